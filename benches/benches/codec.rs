@@ -12,8 +12,8 @@ use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
 use ottla_protocol::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 
-const PRODUCE: i16 = 12;
-const FETCH: i16 = 12;
+const PRODUCE_VERSION: i16 = 12;
+const FETCH_VERSION: i16 = 12;
 
 fn decode(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("codec decode");
@@ -31,9 +31,9 @@ fn decode(criterion: &mut Criterion) {
         .into(),
         ..ProduceRequest::default()
     };
-    let frame = encode_to_bytes(&request, PRODUCE).unwrap();
+    let frame = encode_to_bytes(&request, PRODUCE_VERSION).unwrap();
     group.bench_function("produce, one batch of 16 KiB", |bencher| {
-        bencher.iter(|| decode_exact::<ProduceRequest>(frame.clone(), PRODUCE).unwrap());
+        bencher.iter(|| decode_exact::<ProduceRequest>(frame.clone(), PRODUCE_VERSION).unwrap());
     });
     let request = FetchRequest {
         topics: [FetchTopic {
@@ -46,9 +46,9 @@ fn decode(criterion: &mut Criterion) {
         .into(),
         ..FetchRequest::default()
     };
-    let frame = encode_to_bytes(&request, FETCH).unwrap();
+    let frame = encode_to_bytes(&request, FETCH_VERSION).unwrap();
     group.bench_function("fetch, 100 partitions", |bencher| {
-        bencher.iter(|| decode_exact::<FetchRequest>(frame.clone(), FETCH).unwrap());
+        bencher.iter(|| decode_exact::<FetchRequest>(frame.clone(), FETCH_VERSION).unwrap());
     });
     group.finish();
 }
@@ -70,7 +70,7 @@ fn encode(criterion: &mut Criterion) {
     };
     // The encoding time must not depend on the size of the records, because they are not copied.
     group.bench_function("fetch, one batch of 1 MiB", |bencher| {
-        bencher.iter(|| black_box(encode_to_parts(&response, FETCH).unwrap()));
+        bencher.iter(|| black_box(encode_to_parts(&response, FETCH_VERSION).unwrap()));
     });
     group.finish();
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use ottla_benches::{batch, batch_of};
+use ottla_benches::{batch, batch_of_size};
 use ottla_log::{AppendOrigin, FsStorage, LogConfig, OpenInfo, PartitionLog, UnrecoveredLog};
 use ottla_types::{LeaderEpoch, Offset, TopicPartition, WallTime};
 
@@ -18,9 +18,9 @@ const NOW: WallTime = WallTime::from_millis(1);
 const RECOVERED_BYTES: usize = 16 << 20;
 
 /// A temporary directory, removed on drop.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("ottla-bench-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&path).unwrap();
@@ -28,7 +28,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         // If this fails, the OS cleans up the temporary directory eventually.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -57,8 +57,8 @@ fn fill(log: &mut PartitionLog<FsStorage>, batch: &Bytes, bytes: usize) {
 
 fn append(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("log append");
-    for (name, records, value) in [("16 x 1 KiB", 16, 1024), ("160 x 100 B", 160, 100)] {
-        let batch = batch(records, value);
+    for (name, records, value_len) in [("16 x 1 KiB", 16, 1024), ("160 x 100 B", 160, 100)] {
+        let batch = batch(records, value_len);
         group.throughput(Throughput::Bytes(batch.len() as u64));
         let config = config();
         group.bench_function(format!("check {name}"), |bencher| {
@@ -66,8 +66,8 @@ fn append(criterion: &mut Criterion) {
         });
         let prepared = config.prepare(batch.clone(), AppendOrigin::Client, NOW).unwrap();
         group.bench_function(format!("write {name}"), |bencher| {
-            let folder = Folder::new("append");
-            let mut log = create(&folder.0);
+            let temp_dir = TempDir::new("append");
+            let mut log = create(&temp_dir.0);
             bencher.iter(|| {
                 let appended = log.append(&prepared, LeaderEpoch(0), NOW).unwrap();
                 // Keeps the disk from filling up.
@@ -83,8 +83,8 @@ fn append(criterion: &mut Criterion) {
 const LOG_RECORDS_MAX: u64 = 500_000;
 
 fn read(criterion: &mut Criterion) {
-    let folder = Folder::new("read");
-    let mut log = create(&folder.0);
+    let temp_dir = TempDir::new("read");
+    let mut log = create(&temp_dir.0);
     fill(&mut log, &batch(16, 1024), 48 << 20);
     let end = log.end_offset();
     let mut group = criterion.benchmark_group("log read");
@@ -110,10 +110,10 @@ fn recovery(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("log recovery");
     group.sample_size(10);
     group.throughput(Throughput::Bytes(RECOVERED_BYTES as u64));
-    for (name, value) in [("1 KiB records", 1024), ("100 B records", 100)] {
-        let folder = Folder::new("recovery");
-        let mut log = create(&folder.0);
-        fill(&mut log, &batch_of(16 << 10, value), RECOVERED_BYTES);
+    for (name, value_len) in [("1 KiB records", 1024), ("100 B records", 100)] {
+        let temp_dir = TempDir::new("recovery");
+        let mut log = create(&temp_dir.0);
+        fill(&mut log, &batch_of_size(16 << 10, value_len), RECOVERED_BYTES);
         let (dir, end) = (log.dir().to_path_buf(), log.end_offset());
         drop(log);
         group.bench_function(name, |bencher| {

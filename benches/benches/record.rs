@@ -12,8 +12,8 @@ use ottla_types::Timestamp;
 
 fn read(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("record read");
-    for (name, records, value) in [("16 x 1 KiB", 16, 1024), ("160 x 100 B", 160, 100)] {
-        let bytes = batch(records, value);
+    for (name, records, value_len) in [("16 x 1 KiB", 16, 1024), ("160 x 100 B", 160, 100)] {
+        let bytes = batch(records, value_len);
         group.throughput(Throughput::Bytes(bytes.len() as u64));
         group.bench_function(format!("header only, {name}"), |bencher| {
             bencher.iter(|| Batch::parse(bytes.clone()).unwrap());

@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 
-/// Builds an uncompressed batch of `records` records, each with a value of `value` bytes and no key.
+/// Builds an uncompressed batch of `records` records, each with a value of `value_len` bytes and no key.
 ///
 /// # Panics
 /// If the records do not fit in one batch.
-pub fn batch(records: usize, value: usize) -> Bytes {
-    ottla_conformance::load::batch(&vec![b'x'; value], records)
+pub fn batch(records: usize, value_len: usize) -> Bytes {
+    ottla_conformance::load::batch(&vec![b'x'; value_len], records)
         .expect("the records fit in one batch")
 }
 
@@ -18,8 +18,8 @@ pub fn batch(records: usize, value: usize) -> Bytes {
 ///
 /// # Panics
 /// If the records do not fit in one batch.
-pub fn batch_of(bytes: usize, value: usize) -> Bytes {
-    batch((bytes / (value + RECORD_OVERHEAD)).max(1), value)
+pub fn batch_of_size(bytes: usize, value_len: usize) -> Bytes {
+    batch((bytes / (value_len + RECORD_OVERHEAD)).max(1), value_len)
 }
 
 // Length, attributes, timestamp and offset deltas, null key, value length and header count.

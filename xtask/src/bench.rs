@@ -28,11 +28,11 @@ use crate::{process, workspace};
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<Benchmark>,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum Benchmark {
     /// Measure the startup time, resident memory and idle CPU usage of an empty node.
     Footprint,
     /// Compare Ottla with Apache Kafka in interleaved runs, in both durability modes.
@@ -65,16 +65,16 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             &workspace.root,
             &["bench", "--package", "ottla-benches"],
         )),
-        Some(What::Footprint) => footprint::run(&workspace),
-        Some(What::Compare(arguments)) => compare::run(&workspace, arguments),
-        Some(What::Floor(arguments)) => floor::run(&workspace, arguments),
-        Some(What::Tails(arguments)) => tails::run(&workspace, arguments),
-        Some(What::Partitions(arguments)) => partitions::run(&workspace, arguments),
-        Some(What::Overload(arguments)) => overload::run(&workspace, arguments),
-        Some(What::Log(arguments)) => log::run(&workspace, arguments),
-        Some(What::Cluster(arguments)) => cluster::run(&workspace, arguments),
-        Some(What::Joins(arguments)) => joins::run(&workspace, arguments),
-        Some(What::Queues(arguments)) => queues::run(&workspace, arguments),
-        Some(What::Transactions(arguments)) => transactions::run(&workspace, arguments),
+        Some(Benchmark::Footprint) => footprint::run(&workspace),
+        Some(Benchmark::Compare(arguments)) => compare::run(&workspace, arguments),
+        Some(Benchmark::Floor(arguments)) => floor::run(&workspace, arguments),
+        Some(Benchmark::Tails(arguments)) => tails::run(&workspace, arguments),
+        Some(Benchmark::Partitions(arguments)) => partitions::run(&workspace, arguments),
+        Some(Benchmark::Overload(arguments)) => overload::run(&workspace, arguments),
+        Some(Benchmark::Log(arguments)) => log::run(&workspace, arguments),
+        Some(Benchmark::Cluster(arguments)) => cluster::run(&workspace, arguments),
+        Some(Benchmark::Joins(arguments)) => joins::run(&workspace, arguments),
+        Some(Benchmark::Queues(arguments)) => queues::run(&workspace, arguments),
+        Some(Benchmark::Transactions(arguments)) => transactions::run(&workspace, arguments),
     }
 }

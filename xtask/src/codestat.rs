@@ -53,13 +53,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         "t:p"
     );
     for (label, members) in &groups {
-        println!("{}", Measures::of(members).row(label));
+        println!("{}", CodeStats::from_sources(members).row(label));
     }
     for (label, members) in &groups {
-        let measures = Measures::of(members);
+        let stats = CodeStats::from_sources(members);
         println!(
             "{label}: biggest file {}, biggest function {}",
-            measures.biggest_file, measures.biggest_function
+            stats.biggest_file, stats.biggest_function
         );
     }
     Ok(())
@@ -75,13 +75,13 @@ fn crate_of(path: &str) -> String {
 }
 
 #[derive(Default)]
-struct Measures {
+struct CodeStats {
     files: Vec<usize>,
     functions: Vec<usize>,
     code: usize,
     comment: usize,
     doc: usize,
-    heads: usize,
+    module_docs: usize,
     unwraps: usize,
     asserts: usize,
     unsafes: usize,
@@ -91,15 +91,15 @@ struct Measures {
     biggest_function: String,
 }
 
-impl Measures {
-    fn of(sources: &[&Source]) -> Self {
-        let mut measures = Self::default();
+impl CodeStats {
+    fn from_sources(sources: &[&Source]) -> Self {
+        let mut stats = Self::default();
         for source in sources {
-            measures.add(source);
+            stats.add(source);
         }
-        measures.files.sort_unstable();
-        measures.functions.sort_unstable();
-        measures
+        stats.files.sort_unstable();
+        stats.functions.sort_unstable();
+        stats
     }
 
     fn add(&mut self, source: &Source) {
@@ -113,7 +113,7 @@ impl Measures {
             self.biggest_file = format!("{} ({lines})", source.path);
         }
         self.files.push(lines);
-        self.heads += usize::from(source.text.trim_start().starts_with("//!"));
+        self.module_docs += usize::from(source.text.trim_start().starts_with("//!"));
         self.add_lines(source);
         let code = source.production_code();
         self.unwraps += count(&code, &[".unwrap(", ".expect("]);
@@ -161,7 +161,7 @@ impl Measures {
             ratio(100 * short, self.functions.len(), 1),
             ratio(100 * self.comment, total, 0),
             ratio(100 * self.doc, total, 0),
-            ratio(100 * self.heads, self.files.len(), 0),
+            ratio(100 * self.module_docs, self.files.len(), 0),
             ratio(1000 * self.unwraps, self.code, 1),
             ratio(self.asserts, self.functions.len(), 2),
             ratio(1000 * self.unsafes, self.code, 1),
@@ -171,8 +171,8 @@ impl Measures {
     }
 }
 
-fn count(code: &str, words: &[&str]) -> usize {
-    words.iter().map(|w| code.matches(w).count()).sum()
+fn count(code: &str, patterns: &[&str]) -> usize {
+    patterns.iter().map(|w| code.matches(w).count()).sum()
 }
 
 fn quantile(sorted: &[usize], percent: usize) -> usize {
@@ -181,9 +181,9 @@ fn quantile(sorted: &[usize], percent: usize) -> usize {
 }
 
 /// Formats `part / whole` with `decimals` decimal places, using integer arithmetic to avoid float rounding errors.
-fn ratio(part: usize, whole: usize, decimals: u32) -> String {
+fn ratio(numerator: usize, denominator: usize, decimals: u32) -> String {
     let scale = 10_usize.pow(decimals);
-    let scaled = (part * scale + whole / 2) / whole.max(1);
+    let scaled = (numerator * scale + denominator / 2) / denominator.max(1);
     if decimals == 0 {
         return scaled.to_string();
     }
@@ -195,17 +195,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_measured() {
+    fn counts_lines_functions_and_asserts() {
         let text =
             "//! Head.\n\n/// Doc.\nfn f() {\n    assert!(true);\n}\n#[cfg(test)]\nmod tests {}\n";
         let source = Source::parse("crates/x/src/lib.rs", text.into());
-        let measures = Measures::of(&[&source]);
+        let stats = CodeStats::from_sources(&[&source]);
         assert_eq!(
-            (measures.files.as_slice(), measures.functions.as_slice()),
+            (stats.files.as_slice(), stats.functions.as_slice()),
             ([6].as_slice(), [3].as_slice())
         );
-        assert_eq!((measures.code, measures.comment, measures.doc), (3, 2, 2));
-        assert_eq!((measures.asserts, measures.heads, measures.test_lines), (1, 1, 2));
+        assert_eq!((stats.code, stats.comment, stats.doc), (3, 2, 2));
+        assert_eq!((stats.asserts, stats.module_docs, stats.test_lines), (1, 1, 2));
     }
 
     #[test]

@@ -3,9 +3,9 @@
 
 use anyhow::{Context, Result, bail};
 
-use crate::peers::{self, Peer, Status};
+use crate::peers::{self, Peer, PeerStatus};
 use crate::summary::Summary;
-use crate::test::{self, Built, Program};
+use crate::test::{self, BuildArtifacts, TestProgram};
 use crate::workspace::{self, Workspace};
 
 /// Options of `cargo xtask conformance`.
@@ -43,14 +43,14 @@ pub(crate) struct FuzzArguments {
 }
 
 /// The environment variable that selects the broker under test.
-const TARGET: &str = "OTTLA_CONFORMANCE_TARGET";
+const TARGET_VARIABLE: &str = "OTTLA_CONFORMANCE_TARGET";
 
 /// Environment variables for the test programs.
 type Environment = Vec<(&'static str, String)>;
 
 /// Returns the environment variable that makes the tests run against three nodes.
-pub(crate) fn cluster() -> (&'static str, String) {
-    (TARGET, "cluster".to_string())
+pub(crate) fn cluster_variable() -> (&'static str, String) {
+    (TARGET_VARIABLE, "cluster".to_string())
 }
 
 /// Runs the selected conformance tests.
@@ -58,12 +58,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if let Some(name) = &arguments.peer {
         peers::require(&workspace::load()?, name)?;
     }
-    let prepared = Prepared::new(&["conformance"])?;
+    let setup = TestSetup::new(&["conformance"])?;
     let mut summary = Summary::default();
-    prepared.run(&mut summary, &environment(arguments), "", |p| {
-        p.package == "conformance" && wanted(arguments, &p.name)
+    setup.run(&mut summary, &environment(arguments), "", |p| {
+        p.package == "conformance" && is_selected(arguments, &p.name)
     });
-    prepared.verdict(&summary)
+    setup.report(&summary)
 }
 
 /// Fuzzes a node over a socket, and every decoder directly.
@@ -75,25 +75,24 @@ pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
     if let Some(seed) = arguments.seed {
         environment.push(("OTTLA_SEED", seed.to_string()));
     }
-    let prepared =
-        Prepared::new(&["conformance", "protocol", "record", "log", "metadata", "group"])?;
+    let setup = TestSetup::new(&["conformance", "protocol", "record", "log", "metadata", "group"])?;
     let mut summary = Summary::default();
     if 0 < arguments.frames {
-        prepared.run(&mut summary, &environment, "", |p| p.name.ends_with(" hostile"));
+        setup.run(&mut summary, &environment, "", |p| p.name.ends_with(" hostile"));
     }
     if 0 < arguments.cases {
         // Only the tests with corrupt input, because the others interpret `OTTLA_CASES` differently.
-        prepared.run(&mut summary, &environment, "damaged", |p| p.name.ends_with(" generated"));
+        setup.run(&mut summary, &environment, "damaged", |p| p.name.ends_with(" generated"));
     }
-    prepared.verdict(&summary)
+    setup.report(&summary)
 }
 
 fn environment(arguments: &Arguments) -> Environment {
     let mut environment = Environment::new();
     match (arguments.against_kafka, arguments.cluster) {
-        (true, true) => environment.push((TARGET, "kafka-cluster".to_string())),
-        (true, false) => environment.push((TARGET, "kafka".to_string())),
-        (false, true) => environment.push(cluster()),
+        (true, true) => environment.push((TARGET_VARIABLE, "kafka-cluster".to_string())),
+        (true, false) => environment.push((TARGET_VARIABLE, "kafka".to_string())),
+        (false, true) => environment.push(cluster_variable()),
         (false, false) => {}
     }
     if let Some(kills) = arguments.kills {
@@ -102,8 +101,8 @@ fn environment(arguments: &Arguments) -> Environment {
     environment
 }
 
-fn wanted(arguments: &Arguments, program: &str) -> bool {
-    let by_peer = match arguments.peer.as_deref() {
+fn is_selected(arguments: &Arguments, program: &str) -> bool {
+    let matches_peer = match arguments.peer.as_deref() {
         Some("kcat") => program.ends_with(" kcat"),
         Some("prometheus") => program.ends_with(" dashboards"),
         Some("identity") => program.ends_with(" tokens"),
@@ -116,40 +115,47 @@ fn wanted(arguments: &Arguments, program: &str) -> bool {
         }
         _ => true,
     };
-    by_peer && arguments.only.as_ref().is_none_or(|only| program.contains(only.as_str()))
+    matches_peer && arguments.only.as_ref().is_none_or(|only| program.contains(only.as_str()))
 }
 
 /// The status of the peers, and the compiled test programs and server.
-struct Prepared {
+struct TestSetup {
     workspace: Workspace,
-    found: Vec<(&'static Peer, Status)>,
-    built: Built,
+    statuses: Vec<(&'static Peer, PeerStatus)>,
+    artifacts: BuildArtifacts,
 }
 
-impl Prepared {
+impl TestSetup {
     fn new(packages: &[&str]) -> Result<Self> {
         let workspace = workspace::load()?;
-        let found = peers::prepare_all(&workspace);
+        let statuses = peers::prepare_all(&workspace);
         // A missing peer is skipped; a checksum mismatch is an error.
-        peers::verdict(&found, false).with_context(|| peers::table(&found))?;
-        let built = test::build(&workspace, packages)?;
-        Ok(Self { workspace, found, built })
+        peers::check_statuses(&statuses, false).with_context(|| peers::table(&statuses))?;
+        let artifacts = test::build(&workspace, packages)?;
+        Ok(Self { workspace, statuses, artifacts })
     }
 
     fn run(
         &self,
         summary: &mut Summary,
         environment: &Environment,
-        tests: &str,
-        chosen: impl Fn(&Program) -> bool,
+        test_filter: &str,
+        is_chosen: impl Fn(&TestProgram) -> bool,
     ) {
         let mut environment = environment.clone();
-        environment.push(peers::unreachable(&self.found));
-        test::run_programs(&self.workspace, &self.built, summary, &environment, tests, chosen);
+        environment.push(peers::unreachable_variable(&self.statuses));
+        test::run_programs(
+            &self.workspace,
+            &self.artifacts,
+            summary,
+            &environment,
+            test_filter,
+            is_chosen,
+        );
     }
 
-    fn verdict(&self, summary: &Summary) -> Result<()> {
-        println!("\n{}\n\n{}", peers::table(&self.found), summary.render());
+    fn report(&self, summary: &Summary) -> Result<()> {
+        println!("\n{}\n\n{}", peers::table(&self.statuses), summary.render());
         match summary.totals() {
             (0, 0) => bail!("no test program matches the selection"),
             (_, 0) => Ok(()),
@@ -173,17 +179,18 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_chooses_its_programs() {
-        assert!(wanted(&arguments(Some("kcat")), "conformance kcat"));
-        assert!(!wanted(&arguments(Some("kcat")), "conformance groups"));
-        assert!(!wanted(&arguments(Some("java")), "conformance kcat"));
+    fn peer_selects_its_test_programs() {
+        assert!(is_selected(&arguments(Some("kcat")), "conformance kcat"));
+        assert!(!is_selected(&arguments(Some("kcat")), "conformance groups"));
+        assert!(!is_selected(&arguments(Some("java")), "conformance kcat"));
     }
 
     #[test]
-    fn arguments_reach_the_programs_as_variables() {
-        let expected = vec![(TARGET, "kafka".to_string()), ("OTTLA_KILLS", "200".to_string())];
+    fn arguments_become_environment_variables() {
+        let expected =
+            vec![(TARGET_VARIABLE, "kafka".to_string()), ("OTTLA_KILLS", "200".to_string())];
         assert_eq!(environment(&arguments(None)), expected);
-        let three = Arguments { cluster: true, ..arguments(None) };
-        assert_eq!(environment(&three)[0], (TARGET, "kafka-cluster".to_string()));
+        let on_cluster = Arguments { cluster: true, ..arguments(None) };
+        assert_eq!(environment(&on_cluster)[0], (TARGET_VARIABLE, "kafka-cluster".to_string()));
     }
 }

@@ -16,9 +16,17 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["replica", "quorum", "metadata", "group", "txn", "share", "history"],
         ],
     ),
-    ("network", &[&["tls"], &["net"], &["client"], &["links"]]),
-    (NODE, &[&["partitions"], &["coordinators", "controller"], &["telemetry"], &["broker"]]),
-    (TOOLS, &[&["console"], &["kafka-tools", "load"], &["cli"], &["devcluster"]]),
+    ("network", &[&["tls"], &["net"], &["client"], &["node-context"]]),
+    (
+        NODE,
+        &[
+            &["partitions"],
+            &["coordinator-service", "metadata-service"],
+            &["telemetry"],
+            &["broker"],
+        ],
+    ),
+    (TOOLS, &[&["cli-support"], &["kafka-tools", "load"], &["cli"], &["devcluster"]]),
     ("binary", &[&["server"]]),
     ("development", &[&["testkit"], &["sim", "storage-sim", "conformance", "xtask"], &["benches"]]),
 ];
@@ -67,13 +75,13 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
         &[
             "net",
             "client",
-            "links",
+            "node-context",
             "partitions",
-            "coordinators",
-            "controller",
+            "coordinator-service",
+            "metadata-service",
             "telemetry",
             "broker",
-            "console",
+            "cli-support",
             "load",
             "kafka-tools",
             "cli",
@@ -88,13 +96,13 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
         "ottla-protocol",
         &[
             "client",
-            "links",
+            "node-context",
             "partitions",
-            "coordinators",
-            "controller",
+            "coordinator-service",
+            "metadata-service",
             "telemetry",
             "broker",
-            "console",
+            "cli-support",
             "kafka-tools",
             "cli",
             "conformance",
@@ -117,8 +125,8 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
         &[
             "net",
             "partitions",
-            "coordinators",
-            "controller",
+            "coordinator-service",
+            "metadata-service",
             "telemetry",
             "broker",
             "server",
@@ -147,7 +155,7 @@ pub(crate) fn run() -> Result<()> {
 }
 
 fn check(package: &Package) -> Vec<String> {
-    let name = package.short.as_str();
+    let name = package.short_name.as_str();
     let Some((own_layer, own_tier)) = position(name) else {
         return vec![format!("{name} is in no layer: add it to LAYERS in xtask/src/dag.rs")];
     };
@@ -175,7 +183,7 @@ fn check(package: &Package) -> Vec<String> {
 /// Reports each crate that [`RESERVED`] lists for a dependency that it does not have.
 fn unused_exceptions(packages: &[Package]) -> Vec<String> {
     let uses = |user: &str, name: &str| {
-        let package = packages.iter().find(|package| package.short == user);
+        let package = packages.iter().find(|package| package.short_name == user);
         package.is_some_and(|p| p.dependencies.iter().any(|used| used.name == name && !used.dev))
     };
     let permitted =
@@ -193,10 +201,10 @@ mod tests {
 
     fn package(short: &str, dependency: &str, dev: bool) -> Package {
         Package {
-            short: short.into(),
+            short_name: short.into(),
             name: format!("ottla-{short}"),
-            folder: "/".into(),
-            published: true,
+            dir: "/".into(),
+            is_publishable: true,
             dependencies: vec![Dependency { name: dependency.into(), dev }],
         }
     }
@@ -246,7 +254,7 @@ mod tests {
     fn crates_are_classified_by_their_layer() {
         assert_eq!(["record", "log", "txn", "net"].map(is_typed), [false, true, true, false]);
         assert_eq!(
-            ["codec", "client", "links", "cli"].map(is_embeddable),
+            ["codec", "client", "node-context", "cli"].map(is_embeddable),
             [true, true, false, false]
         );
         let pure = pure_crates();

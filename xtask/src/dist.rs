@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use self::tree::{Tree, sha256};
+use self::tree::{PackageTree, sha256};
 use crate::workspace::{self, Workspace};
 use crate::{peers, process};
 
@@ -19,14 +19,14 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The oldest glibc that Rust supports, released in 2012 and used by RHEL 7.
 const GLIBC: &str = "2.17";
 /// A guard against unnoticed growth; the goal in docs/benchmarks.md is lower.
-const BINARY_MAX: u64 = 30 << 20;
+const BINARY_BYTES_MAX: u64 = 30 << 20;
 
 /// Options of `cargo xtask dist`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     /// Also build for this architecture, in addition to the host's; requires `rustup target add`.
     #[arg(long, value_enum)]
-    also: Option<Processor>,
+    also: Option<Architecture>,
     /// Package this binary instead of building one; may be given once per architecture.
     #[arg(long, value_name = "FILE")]
     binary: Vec<PathBuf>,
@@ -36,13 +36,13 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Processor {
+enum Architecture {
     Amd64,
     Arm64,
 }
 
-impl Processor {
-    const OWN: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
+impl Architecture {
+    const HOST: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
 
     /// Returns the architecture's Debian and OCI name, and its Rust target triple.
     fn names(self) -> (&'static str, &'static str) {
@@ -53,7 +53,7 @@ impl Processor {
     }
 
     /// Reads the architecture from `e_machine` in the ELF header.
-    fn of(binary: &Path) -> Result<Self> {
+    fn from_binary(binary: &Path) -> Result<Self> {
         match std::fs::read(binary).with_context(|| binary.display().to_string())?.get(18) {
             Some(62) => Ok(Self::Amd64),
             Some(183) => Ok(Self::Arm64),
@@ -63,8 +63,8 @@ impl Processor {
 }
 
 /// The contents shared by all packages for one architecture.
-struct Contents<'a> {
-    processor: &'static str,
+struct PackageContents<'a> {
+    architecture: &'static str,
     binary: &'a Path,
     /// Man pages, shell completions and the licence, laid out as under `/usr/share`.
     share: &'a Path,
@@ -72,9 +72,9 @@ struct Contents<'a> {
     tools: &'a [String],
 }
 
-impl Contents<'_> {
+impl PackageContents<'_> {
     /// Installs `bin`, `share` and the symlinks for Kafka's tools under `prefix`.
-    fn install(&self, tree: &Tree, prefix: &str) -> Result<()> {
+    fn install(&self, tree: &PackageTree, prefix: &str) -> Result<()> {
         tree.copy(self.binary, &format!("{prefix}/bin/ottla"))?;
         tree.copy(self.share, &format!("{prefix}/share"))?;
         self.tools.iter().try_for_each(|tool| {
@@ -89,31 +89,35 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let mut binaries = arguments
         .binary
         .iter()
-        .map(|path| Ok((Processor::of(path)?, path.canonicalize()?)))
+        .map(|path| Ok((Architecture::from_binary(path)?, path.canonicalize()?)))
         .collect::<Result<Vec<_>>>()?;
-    for processor in arguments.also.into_iter().chain([Processor::OWN]) {
-        if binaries.iter().all(|(given, _)| *given != processor) {
-            binaries.push((processor, build(&workspace, processor)?));
+    for architecture in arguments.also.into_iter().chain([Architecture::HOST]) {
+        if binaries.iter().all(|(existing, _)| *existing != architecture) {
+            binaries.push((architecture, build(&workspace, architecture)?));
         }
     }
     let out = std::path::absolute(
         arguments.out.clone().unwrap_or_else(|| workspace.target.join("packages")),
     )?;
     std::fs::create_dir_all(&out)?;
-    let own = &binaries
+    let host_binary = &binaries
         .iter()
-        .find(|(processor, _)| *processor == Processor::OWN)
+        .find(|(architecture, _)| *architecture == Architecture::HOST)
         .context("no binary for the host architecture")?
         .1;
-    let (share, tools) = (share(own)?, tools(own)?);
+    let (share, tools) = (share_tree(host_binary)?, tool_names(host_binary)?);
     let mut files = vec![chart(&out)?];
-    for (processor, binary) in &binaries {
-        let contents =
-            Contents { processor: processor.names().0, binary, share: share.root(), tools: &tools };
-        eprintln!("packaging for {}", contents.processor);
-        let base = peers::image_base(&workspace, contents.processor)?;
+    for (architecture, binary) in &binaries {
+        let contents = PackageContents {
+            architecture: architecture.names().0,
+            binary,
+            share: share.root(),
+            tools: &tools,
+        };
+        eprintln!("packaging for {}", contents.architecture);
+        let base = peers::image_base(&workspace, contents.architecture)?;
         files.extend([
-            archive(&contents, &out)?,
+            pack_archive(&contents, &out)?,
             debian::pack(&contents, &out)?,
             image::pack(&contents, &base, &out)?,
         ]);
@@ -126,8 +130,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     Ok(std::fs::write(out.join("SHA256SUMS"), sums)?)
 }
 
-fn build(workspace: &Workspace, processor: Processor) -> Result<PathBuf> {
-    let target = processor.names().1;
+fn build(workspace: &Workspace, architecture: Architecture) -> Result<PathBuf> {
+    let target = architecture.names().1;
     let libraries = process::output(Command::new("rustc").args([
         "--print",
         "target-libdir",
@@ -153,20 +157,20 @@ fn build(workspace: &Workspace, processor: Processor) -> Result<PathBuf> {
     let binary = workspace.target.join(target).join("dist/ottla");
     let bytes = binary.metadata()?.len();
     ensure!(
-        bytes <= BINARY_MAX,
-        "{} is {bytes} bytes, which exceeds the limit of {BINARY_MAX}",
+        bytes <= BINARY_BYTES_MAX,
+        "{} is {bytes} bytes, which exceeds the limit of {BINARY_BYTES_MAX}",
         binary.display()
     );
-    if processor == Processor::OWN {
+    if architecture == Architecture::HOST {
         // Scripts expect the unpackaged binary at this path.
         std::fs::copy(&binary, workspace.target.join("dist/ottla"))?;
     }
     Ok(binary)
 }
 
-fn share(binary: &Path) -> Result<Tree> {
-    let share = Tree::new()?;
-    let pages = share.root().join("man/man1");
+fn share_tree(binary: &Path) -> Result<PackageTree> {
+    let share_tree = PackageTree::new()?;
+    let pages = share_tree.root().join("man/man1");
     process::run(Command::new(binary).args(["generate", "man", "--dir"]).arg(&pages))?;
     process::run(Command::new("gzip").arg("-9nr").arg(&pages))?;
     for (shell, file) in [
@@ -174,32 +178,34 @@ fn share(binary: &Path) -> Result<Tree> {
         ("zsh", "zsh/vendor-completions/_ottla"),
         ("fish", "fish/vendor_completions.d/ottla.fish"),
     ] {
-        share.write(file, &process::output(Command::new(binary).args(["completion", shell]))?)?;
+        share_tree
+            .write(file, &process::output(Command::new(binary).args(["completion", shell]))?)?;
     }
     for (file, name) in
         [("LICENSE", "copyright"), ("CHANGELOG.md", "CHANGELOG.md"), ("docs", "manual")]
     {
-        share.copy(&workspace::root().join(file), &format!("doc/ottla/{name}"))?;
+        share_tree.copy(&workspace::root().join(file), &format!("doc/ottla/{name}"))?;
     }
-    Ok(share)
+    Ok(share_tree)
 }
 
-fn tools(binary: &Path) -> Result<Vec<String>> {
-    let links = Tree::new()?;
+fn tool_names(binary: &Path) -> Result<Vec<String>> {
+    let links = PackageTree::new()?;
     process::output(Command::new(binary).arg("link-tools").arg(links.root()))?;
     std::fs::read_dir(links.root())?
         .map(|entry| Ok(entry?.file_name().display().to_string()))
         .collect()
 }
 
-fn archive(contents: &Contents<'_>, out: &Path) -> Result<PathBuf> {
-    let (tree, name) = (Tree::new()?, format!("ottla-{VERSION}-linux-{}", contents.processor));
+fn pack_archive(contents: &PackageContents<'_>, out: &Path) -> Result<PathBuf> {
+    let (tree, name) =
+        (PackageTree::new()?, format!("ottla-{VERSION}-linux-{}", contents.architecture));
     contents.install(&tree, &name)?;
     tree.pack(out.join(format!("{name}.tar.gz")))
 }
 
 fn chart(out: &Path) -> Result<PathBuf> {
-    let tree = Tree::new()?;
+    let tree = PackageTree::new()?;
     tree.copy(&workspace::root().join("packaging/helm"), "ottla")?;
     let chart = std::fs::read_to_string(tree.root().join("ottla/Chart.yaml"))?;
     ensure!(

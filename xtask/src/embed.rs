@@ -20,10 +20,10 @@ use packages::write_if_changed;
 use readme::Readme;
 
 /// The time limit for running an example.
-const LIMIT: Duration = Duration::from_secs(60);
+const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The crate that is also fetched from git.
-const FROM_GIT: &str = "log";
+const GIT_CRATE: &str = "log";
 
 /// Options of `cargo xtask embed`.
 #[derive(clap::Args)]
@@ -37,7 +37,7 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     /// Returns the equivalent of `--all`.
-    pub(crate) fn everything() -> Self {
+    pub(crate) fn all_crates() -> Self {
         Self { crates: Vec::new(), all: true }
     }
 }
@@ -45,32 +45,34 @@ impl Arguments {
 /// Checks the named crates, or all of them.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
-    let chosen: Vec<&Package> = workspace
+    let selected: Vec<&Package> = workspace
         .packages
         .iter()
-        .filter(|p| if arguments.all { is_library(p) } else { arguments.crates.contains(&p.short) })
+        .filter(|p| {
+            if arguments.all { is_library(p) } else { arguments.crates.contains(&p.short_name) }
+        })
         .collect();
-    if chosen.is_empty() {
+    if selected.is_empty() {
         bail!("specify a crate or --all");
     }
-    let folder = workspace.target.join("embed");
-    let needed = packages::needed(&workspace, &chosen);
-    let patches = packages::unpack(&workspace, &needed, &folder.join("packages"))?;
+    let dir = workspace.target.join("embed");
+    let needed = packages::with_dependencies(&workspace, &selected);
+    let patches = packages::unpack(&workspace, &needed, &dir.join("packages"))?;
     let manifest = std::fs::read_to_string(workspace.root.join("Cargo.toml"))?;
-    let profile = profile(&manifest, &needed)?;
-    let programs = folder.join("programs");
+    let profile = dev_profile(&manifest, &needed)?;
+    let programs = dir.join("programs");
     let mut members = Vec::new();
-    for package in &chosen {
-        let readme = std::fs::read_to_string(package.folder.join("README.md"))
+    for package in &selected {
+        let readme = std::fs::read_to_string(package.dir.join("README.md"))
             .with_context(|| format!("{} has no README.md", package.name))?;
         let readme = Readme::parse(&readme, &package.name)
             .with_context(|| format!("README.md of {}", package.name))?;
         // Building the higher-level crates would double the time, and their examples already run as doc tests.
-        if arguments.all && !dag::is_embeddable(&package.short) {
+        if arguments.all && !dag::is_embeddable(&package.short_name) {
             println!("{} can be packaged", package.name);
             continue;
         }
-        let name = format!("embeds-{}", package.short);
+        let name = format!("embeds-{}", package.short_name);
         write_program(&programs.join(&name), &name, &readme)?;
         members.push((*package, name, readme));
     }
@@ -78,91 +80,91 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let root =
         format!("[workspace]\nresolver = \"3\"\nmembers = {names:?}\n\n{patches}\n{profile}");
     write_if_changed(&programs.join("Cargo.toml"), root.as_bytes())?;
-    lock(&workspace, &programs)?;
+    copy_lock_file(&workspace, &programs)?;
     for (package, name, readme) in &members {
         eprintln!("embedding {}", package.name);
         build_and_run(&workspace, &programs, name, readme)
             .with_context(|| format!("{} does not work standalone", package.name))?;
         println!("{} works standalone", package.name);
     }
-    if chosen.iter().any(|package| package.short == FROM_GIT) {
-        from_git(&workspace, &folder.join("git"), &profile)?;
+    if selected.iter().any(|package| package.short_name == GIT_CRATE) {
+        check_git_dependency(&workspace, &dir.join("git"), &profile)?;
     }
     Ok(())
 }
 
 fn is_library(package: &Package) -> bool {
-    package.published && package.folder.join("src/lib.rs").is_file()
+    package.is_publishable && package.dir.join("src/lib.rs").is_file()
 }
 
-fn write_program(folder: &Path, name: &str, readme: &Readme) -> Result<()> {
-    std::fs::create_dir_all(folder.join("src"))?;
+fn write_program(dir: &Path, name: &str, readme: &Readme) -> Result<()> {
+    std::fs::create_dir_all(dir.join("src"))?;
     let head = "version = \"0.0.0\"\nedition = \"2024\"\npublish = false\n";
     let manifest = format!("[package]\nname = \"{name}\"\n{head}\n{}\n", readme.dependencies);
-    write_if_changed(&folder.join("Cargo.toml"), manifest.as_bytes())?;
-    write_if_changed(&folder.join("src/main.rs"), readme.program.as_bytes())
+    write_if_changed(&dir.join("Cargo.toml"), manifest.as_bytes())?;
+    write_if_changed(&dir.join("src/main.rs"), readme.program.as_bytes())
 }
 
 /// Copies the workspace's lock file, so that the versions are the same and cargo needs no registry.
-fn lock(workspace: &Workspace, folder: &Path) -> Result<()> {
-    std::fs::copy(workspace.root.join("Cargo.lock"), folder.join("Cargo.lock"))?;
+fn copy_lock_file(workspace: &Workspace, dir: &Path) -> Result<()> {
+    std::fs::copy(workspace.root.join("Cargo.lock"), dir.join("Cargo.lock"))?;
     Ok(())
 }
 
 /// Builds one program with only the features that it enables, and runs it unless the example is `no_run`.
-fn build_and_run(workspace: &Workspace, folder: &Path, name: &str, readme: &Readme) -> Result<()> {
-    let mut command = process::cargo(folder, &["build", "--quiet", "--package", name]);
+fn build_and_run(workspace: &Workspace, dir: &Path, name: &str, readme: &Readme) -> Result<()> {
+    let mut command = process::cargo(dir, &["build", "--quiet", "--package", name]);
     process::run(command.env("CARGO_TARGET_DIR", &workspace.target))
         .context("the README's [dependencies] must list every crate that its example uses")?;
-    if !readme.runs {
+    if !readme.is_runnable {
         return Ok(());
     }
     let mut example = std::process::Command::new(workspace.target.join("debug").join(name));
-    let ended = process::run_bounded(example.current_dir(folder), LIMIT, |_| ())?;
-    ensure!(ended, "the README's example failed");
+    let succeeded = process::run_bounded(example.current_dir(dir), EXAMPLE_TIMEOUT, |_| ())?;
+    ensure!(succeeded, "the README's example failed");
     Ok(())
 }
 
 /// Builds and runs the example with git dependencies. Uses the last commit, because cargo does not see uncommitted
 /// files.
-fn from_git(workspace: &Workspace, folder: &Path, profile: &str) -> Result<()> {
-    let file = format!("HEAD:crates/{FROM_GIT}/README.md");
+fn check_git_dependency(workspace: &Workspace, dir: &Path, profile: &str) -> Result<()> {
+    let file = format!("HEAD:crates/{GIT_CRATE}/README.md");
     let mut command = std::process::Command::new("git");
     let Ok(text) = process::output(command.args(["show", &file]).current_dir(&workspace.root))
     else {
         eprintln!("not a git repository; skipping the git dependency check");
         return Ok(());
     };
-    let name = format!("fetches-{FROM_GIT}");
+    let name = format!("fetches-{GIT_CRATE}");
     let url = format!("file://{}", workspace.root.display());
-    let mut readme = Readme::parse(&text, &format!("ottla-{FROM_GIT}"))?;
+    let mut readme = Readme::parse(&text, &format!("ottla-{GIT_CRATE}"))?;
     readme.dependencies = readme::with_git(&readme.dependencies, &url);
     readme.dependencies.push_str(&format!("\n[workspace]\n\n{profile}"));
-    eprintln!("embedding ottla-{FROM_GIT} from {url}");
-    write_program(folder, &name, &readme)?;
-    lock(workspace, folder)?;
-    build_and_run(workspace, folder, &name, &readme)
-        .with_context(|| format!("ottla-{FROM_GIT} does not work as a git dependency"))?;
-    println!("ottla-{FROM_GIT} works as a git dependency");
+    eprintln!("embedding ottla-{GIT_CRATE} from {url}");
+    write_program(dir, &name, &readme)?;
+    copy_lock_file(workspace, dir)?;
+    build_and_run(workspace, dir, &name, &readme)
+        .with_context(|| format!("ottla-{GIT_CRATE} does not work as a git dependency"))?;
+    println!("ottla-{GIT_CRATE} works as a git dependency");
     Ok(())
 }
 
 /// Returns our dev profile, which the programs need in order to share build artifacts with the workspace. Our own
 /// crates are not shared, and compile fastest without optimisation.
-fn profile(manifest: &str, needed: &[&Package]) -> Result<String> {
+fn dev_profile(manifest: &str, needed: &[&Package]) -> Result<String> {
     let from = manifest.find("[profile.dev]\n").context("Cargo.toml has no [profile.dev]")?;
     let rest = &manifest[from..];
     let to = rest
         .find("\n[profile.release]")
         .context("Cargo.toml has no [profile.release] after [profile.dev]")?;
-    let foreign = rest[..to].lines().filter(|line| !line.starts_with("ottla-"));
-    let own = needed.iter().map(|package| format!("{} = {{ opt-level = 0 }}", package.name));
-    let (mut text, mut own) = (String::new(), Some(own));
-    for line in foreign {
+    let shared_lines = rest[..to].lines().filter(|line| !line.starts_with("ottla-"));
+    let overrides = needed.iter().map(|package| format!("{} = {{ opt-level = 0 }}", package.name));
+    let (mut text, mut overrides) = (String::new(), Some(overrides));
+    for line in shared_lines {
         text.push_str(line);
         text.push('\n');
         if line == "[profile.dev.package]" {
-            own.take().into_iter().flatten().for_each(|line| text.push_str(&(line + "\n")));
+            overrides.take().into_iter().flatten().for_each(|line| text.push_str(&(line + "\n")));
         }
     }
     Ok(text)
@@ -173,17 +175,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_profile_is_ours_for_outside_crates() {
+    fn profile_keeps_settings_of_third_party_crates() {
         let manifest = "[profile.dev]\nopt-level = 1\n\n[profile.dev.package]\nottla-log = { opt-level = 3 }\nredb = { opt-level = 0 }\n\n[profile.release]\nx = 1\n";
         let log = Package {
-            short: "log".into(),
+            short_name: "log".into(),
             name: "ottla-log".into(),
-            folder: "/r/crates/log".into(),
-            published: true,
+            dir: "/r/crates/log".into(),
+            is_publishable: true,
             dependencies: Vec::new(),
         };
         assert_eq!(
-            profile(manifest, &[&log]).unwrap(),
+            dev_profile(manifest, &[&log]).unwrap(),
             "[profile.dev]\nopt-level = 1\n\n[profile.dev.package]\nottla-log = { opt-level = 0 }\nredb = { opt-level = 0 }\n"
         );
     }

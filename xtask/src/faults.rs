@@ -94,7 +94,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
 }
 
 /// Returns the command that runs combined faults on `binary` until the first failure, or for about `limit`.
-pub(crate) fn campaign(binary: &Path, limit: Duration, record: &Path) -> Command {
+pub(crate) fn campaign_command(binary: &Path, limit: Duration, record: &Path) -> Command {
     let mut command = test_command(COMBINED_TEST);
     command.env("OTTLA_MINUTES", (limit.as_secs() / 60).to_string());
     command.env("OTTLA_FAULTS_BINARY", binary).env("OTTLA_RECORD", record);
@@ -155,13 +155,13 @@ mod tests {
     use super::*;
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         arguments: Arguments,
     }
 
     fn parse(line: &str) -> Result<(&'static str, Vec<(&'static str, OsString)>)> {
-        test_and_environment(&Line::try_parse_from(line.split(' '))?.arguments)
+        test_and_environment(&CommandLine::try_parse_from(line.split(' '))?.arguments)
     }
 
     #[test]

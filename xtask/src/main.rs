@@ -96,7 +96,7 @@ enum Command {
     PowerCuts(power_cuts::Arguments),
     /// Run the checks that need a nightly toolchain: libFuzzer and Miri on the segment log.
     #[command(subcommand)]
-    Nightly(nightly::What),
+    Nightly(nightly::NightlyCheck),
     /// Build the release artifacts: archive, Debian package, container image, Helm chart.
     Dist(dist::Arguments),
     /// Test a rolling upgrade from another release and the rollback, under load.
@@ -136,7 +136,7 @@ fn execute(command: Command) -> Result<()> {
         Command::Healthy(arguments) => healthy::run(&arguments),
         Command::Mutants(arguments) => mutants::run(&arguments),
         Command::PowerCuts(arguments) => power_cuts::run(&arguments),
-        Command::Nightly(what) => nightly::run(&what),
+        Command::Nightly(nightly_check) => nightly::run(&nightly_check),
         Command::Dist(arguments) => dist::run(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
         Command::Codestat(arguments) => codestat::run(&arguments),

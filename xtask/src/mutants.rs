@@ -94,72 +94,76 @@ pub(crate) struct Arguments {
 }
 
 /// The time limit for a test program, since a mutant may make it hang.
-const LIMIT: Duration = Duration::from_secs(300);
+const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Tests the selected mutants, and fails with the names of any that survive.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
-    let folder = workspace.target.join("mutants");
-    let copy = folder.join("sources");
-    copy_sources(&workspace.root, &copy)?;
+    let dir = workspace.target.join("mutants");
+    let source_copy = dir.join("sources");
+    copy_sources(&workspace.root, &source_copy)?;
     if let Some(harness) = arguments.storage {
         let limit = Duration::from_secs(60 * arguments.minutes);
-        return storage::run(harness, &arguments.only, limit, &copy, &folder);
+        return storage::run(harness, &arguments.only, limit, &source_copy, &dir);
     }
     let all = SUITES.iter().flat_map(|suite| suite.mutants.iter().map(move |m| (suite, m)));
-    let chosen: Vec<_> = all
+    let selected: Vec<_> = all
         .filter(|(suite, m)| format!("{}: {}", suite.title, m.name).contains(&arguments.only))
         .collect();
-    ensure!(!chosen.is_empty(), "no mutant name contains `{}`", arguments.only);
-    let mut passed = BTreeSet::new();
-    for (suite, test) in chosen.iter().map(|(suite, mutant)| (suite, mutant.test)) {
-        if passed.insert((suite.title, test)) {
+    ensure!(!selected.is_empty(), "no mutant name contains `{}`", arguments.only);
+    let mut baselines = BTreeSet::new();
+    for (suite, test) in selected.iter().map(|(suite, mutant)| (suite, mutant.test)) {
+        if baselines.insert((suite.title, test)) {
             eprintln!("baseline without mutants: {test} of {}", suite.package);
-            builds(&copy, &folder, suite, test)?;
-            ensure!(passes(&copy, &folder, suite, test)?, "{test} fails even without a mutant");
+            build_tests(&source_copy, &dir, suite, test)?;
+            ensure!(
+                tests_pass(&source_copy, &dir, suite, test)?,
+                "{test} fails even without a mutant"
+            );
         }
     }
-    let mut unnoticed = Vec::new();
-    for (number, (suite, mutant)) in chosen.iter().enumerate() {
-        let path = source(&copy, suite, mutant);
-        let whole = std::fs::read_to_string(&path)?;
-        std::fs::write(&path, changed(&whole, mutant)?)?;
-        let noticed = builds(&copy, &folder, suite, mutant.test)
-            .and_then(|()| passes(&copy, &folder, suite, mutant.test).map(|passed| !passed));
-        std::fs::write(&path, whole)?;
-        let verdict = if noticed? { "noticed" } else { "NOT NOTICED" };
-        println!("{:>2} of {}  {:<62}{verdict}", number + 1, chosen.len(), mutant.name);
+    let mut survivors = Vec::new();
+    for (number, (suite, mutant)) in selected.iter().enumerate() {
+        let path = source_path(&source_copy, suite, mutant);
+        let original = std::fs::read_to_string(&path)?;
+        std::fs::write(&path, apply_mutant(&original, mutant)?)?;
+        let detected = build_tests(&source_copy, &dir, suite, mutant.test).and_then(|()| {
+            tests_pass(&source_copy, &dir, suite, mutant.test).map(|baselines| !baselines)
+        });
+        std::fs::write(&path, original)?;
+        let verdict = if detected? { "noticed" } else { "NOT NOTICED" };
+        println!("{:>2} of {}  {:<62}{verdict}", number + 1, selected.len(), mutant.name);
         if verdict != "noticed" {
-            unnoticed.push(mutant.name);
+            survivors.push(mutant.name);
         }
     }
-    if unnoticed.is_empty() {
+    if survivors.is_empty() {
         Ok(())
     } else {
-        bail!("undetected mutants: {}", unnoticed.join("; "))
+        bail!("undetected mutants: {}", survivors.join("; "))
     }
 }
 
-fn source(root: &Path, suite: &Suite, mutant: &Mutant) -> PathBuf {
+fn source_path(root: &Path, suite: &Suite, mutant: &Mutant) -> PathBuf {
     root.join(suite.sources).join(mutant.file)
 }
 
 /// Returns the source with the mutation applied.
-fn changed(whole: &str, mutant: &Mutant) -> Result<String> {
-    let count = whole.matches(mutant.find).count();
+fn apply_mutant(original: &str, mutant: &Mutant) -> Result<String> {
+    let count = original.matches(mutant.find).count();
     ensure!(
         count == 1,
         "{}: the text to replace occurs in {} {count} times instead of once",
         mutant.name,
         mutant.file
     );
-    Ok(whole.replace(mutant.find, mutant.replace))
+    Ok(original.replace(mutant.find, mutant.replace))
 }
 
 fn copy_sources(root: &Path, to: &Path) -> Result<()> {
     let mut list = Command::new("git");
     list.args(["ls-files", "--cached", "--others", "--exclude-standard"]).current_dir(root);
-    let mut known = BTreeSet::new();
+    let mut copied = BTreeSet::new();
     for name in process::output(&mut list)?.lines() {
         let (from, to) = (root.join(name), to.join(name));
         // The file was deleted, but the deletion is not committed yet.
@@ -172,43 +176,43 @@ fn copy_sources(root: &Path, to: &Path) -> Result<()> {
         if std::fs::read(&to).ok().as_ref() != Some(&content) {
             std::fs::write(&to, content)?;
         }
-        known.insert(to);
+        copied.insert(to);
     }
-    remove_others(to, &known)
+    remove_stale_files(to, &copied)
 }
 
 /// Removes files left by an earlier copy that are no longer among the sources.
-fn remove_others(folder: &Path, known: &BTreeSet<PathBuf>) -> Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+fn remove_stale_files(dir: &Path, copied: &BTreeSet<PathBuf>) -> Result<()> {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            remove_others(&path, known)?;
-        } else if !known.contains(&path) {
+            remove_stale_files(&path, copied)?;
+        } else if !copied.contains(&path) {
             std::fs::remove_file(path)?;
         }
     }
     Ok(())
 }
 
-fn cargo(copy: &Path, folder: &Path, suite: &Suite, test: &str) -> Command {
-    let mut command = process::cargo(copy, &["test", "--quiet", "--package", suite.package]);
+fn test_command(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Command {
+    let mut command = process::cargo(source_copy, &["test", "--quiet", "--package", suite.package]);
     let program = if test == "lib" { &["--lib"][..] } else { &["--test", "it"] };
-    command.args(program).env("CARGO_TARGET_DIR", folder.join("target"));
+    command.args(program).env("CARGO_TARGET_DIR", dir.join("target"));
     command
 }
 
-fn builds(copy: &Path, folder: &Path, suite: &Suite, test: &str) -> Result<()> {
-    process::run(cargo(copy, folder, suite, test).arg("--no-run"))
+fn build_tests(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Result<()> {
+    process::run(test_command(source_copy, dir, suite, test).arg("--no-run"))
 }
 
-fn passes(copy: &Path, folder: &Path, suite: &Suite, test: &str) -> Result<bool> {
-    let mut command = cargo(copy, folder, suite, test);
+fn tests_pass(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Result<bool> {
+    let mut command = test_command(source_copy, dir, suite, test);
     command.arg("--").args(suite.filters);
     if suite.filters.is_empty() && test != "lib" {
         command.arg(format!("{test}::"));
     }
     // A mutant that crashes the test program counts as detected.
-    Ok(process::run_bounded(command.stderr(Stdio::null()), LIMIT, |_| {}).unwrap_or(false))
+    Ok(process::run_bounded(command.stderr(Stdio::null()), TEST_TIMEOUT, |_| {}).unwrap_or(false))
 }
 
 #[cfg(test)]
@@ -236,25 +240,25 @@ mod tests {
             ));
             text.push_str("| bug | in | noticed by |\n|---|---|---|\n");
             for Mutant { name, file, test, .. } in *mutants {
-                let place = if *test == "lib" { "src" } else { "tests" };
+                let test_dir = if *test == "lib" { "src" } else { "tests" };
                 let test = match *test {
                     "lib" => "",
                     "it" => "it",
                     module => &format!("it/{module}.rs"),
                 };
-                text.push_str(&format!("| {name} | `{file}` | `{place}/{test}` |\n"));
+                text.push_str(&format!("| {name} | `{file}` | `{test_dir}/{test}` |\n"));
             }
         }
         text
     }
 
     #[test]
-    fn every_bug_has_its_place_and_its_line() {
+    fn every_mutant_applies_and_is_documented() {
         let root = workspace::root();
         for suite in &SUITES {
             for mutant in suite.mutants {
-                let whole = std::fs::read_to_string(source(&root, suite, mutant)).unwrap();
-                assert_ne!(changed(&whole, mutant).unwrap(), whole, "{}", mutant.name);
+                let original = std::fs::read_to_string(source_path(&root, suite, mutant)).unwrap();
+                assert_ne!(apply_mutant(&original, mutant).unwrap(), original, "{}", mutant.name);
             }
         }
         let path = root.join(PAGE);

@@ -33,48 +33,48 @@ pub(crate) struct Arguments {
 pub(crate) struct Peer {
     /// The name used on the command line and in skip messages.
     pub(crate) name: &'static str,
-    what: &'static str,
+    description: &'static str,
     /// Programs that must be on the `PATH`, each with the Debian package that provides it.
-    needs: &'static [(&'static str, &'static str)],
+    required_programs: &'static [(&'static str, &'static str)],
     /// Whether CI fails without this peer even if its registry is unreachable.
-    always: bool,
-    fetch: fn(&Workspace) -> Result<(), Unavailable>,
+    required_in_ci: bool,
+    fetch: fn(&Workspace) -> Result<(), FetchError>,
 }
 
 /// Whether a peer can be used.
-pub(crate) enum Status {
+pub(crate) enum PeerStatus {
     Ready,
     /// Something is missing on this machine.
     Missing(String),
     /// The registry was unreachable, even after retries.
     Unreachable(String),
     /// The fetched files do not match the lock file. This is always an error, not only in CI.
-    Wrong(String),
+    ChecksumMismatch(String),
 }
 
 /// Why a fetch failed.
-enum Unavailable {
+enum FetchError {
     Registry(String),
-    Wrong(String),
+    ChecksumMismatch(String),
     Other(String),
 }
 
 const PEERS: &[Peer] = &[
     Peer {
         name: "java",
-        what: "Apache Kafka 4.3.1: broker, tools, clients (Maven)",
-        needs: &[
+        description: "Apache Kafka 4.3.1: broker, tools, clients (Maven)",
+        required_programs: &[
             ("java", "openjdk-17-jdk-headless"),
             ("javac", "openjdk-17-jdk-headless"),
             ("mvn", "maven"),
             ("sha256sum", "coreutils"),
         ],
-        always: true,
+        required_in_ci: true,
         fetch: |workspace| {
             jars::KAFKA.fetch(workspace)?;
-            ottla_testkit::use_peers(workspace::peers_folder(workspace));
+            ottla_testkit::use_peers(workspace::peers_dir(workspace));
             // Class data sharing only speeds up the tests, so an error is not fatal.
-            if let Err(error) = Java::find().and_then(|java| java.share_classes()) {
+            if let Err(error) = Java::find().and_then(|java| java.create_class_archives()) {
                 eprintln!("failed to set up Java class data sharing: {error:#}");
             }
             Ok(())
@@ -82,91 +82,110 @@ const PEERS: &[Peer] = &[
     },
     Peer {
         name: "python",
-        what: "confluent-kafka (librdkafka), kafka-python, aiokafka, jolokia (PyPI)",
-        needs: &[("python3", "python3-venv"), ("sh", "dash")],
-        always: false,
+        description: "confluent-kafka (librdkafka), kafka-python, aiokafka, jolokia (PyPI)",
+        required_programs: &[("python3", "python3-venv"), ("sh", "dash")],
+        required_in_ci: false,
         fetch: clients::python,
     },
     Peer {
         name: "python-old",
-        what: "librdkafka 2.0.2 in confluent-kafka 2.0.2 (PyPI)",
-        needs: &[("python3", "python3-venv"), ("sh", "dash")],
-        always: false,
+        description: "librdkafka 2.0.2 in confluent-kafka 2.0.2 (PyPI)",
+        required_programs: &[("python3", "python3-venv"), ("sh", "dash")],
+        required_in_ci: false,
         fetch: clients::python_old,
     },
     Peer {
         name: "node",
-        what: "kafkajs, @platformatic/kafka (npm)",
-        needs: &[("node", "nodejs"), ("npm", "npm"), ("sh", "dash")],
-        always: false,
+        description: "kafkajs, @platformatic/kafka (npm)",
+        required_programs: &[("node", "nodejs"), ("npm", "npm"), ("sh", "dash")],
+        required_in_ci: false,
         fetch: clients::node,
     },
     Peer {
         name: "identity",
-        what: "oidc-provider, an identity provider (npm)",
-        needs: &[("node", "nodejs"), ("npm", "npm"), ("sh", "dash")],
-        always: false,
+        description: "oidc-provider, an identity provider (npm)",
+        required_programs: &[("node", "nodejs"), ("npm", "npm"), ("sh", "dash")],
+        required_in_ci: false,
         fetch: clients::identity,
     },
     Peer {
         name: "go",
-        what: "franz-go, sarama, kafka-go (Go modules)",
-        needs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],
-        always: false,
+        description: "franz-go, sarama, kafka-go (Go modules)",
+        required_programs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],
+        required_in_ci: false,
         fetch: clients::go,
     },
     Peer {
         name: "kcat",
-        what: "kcat 1.7.1 with librdkafka 2.0.2 (Debian 12)",
-        needs: &[("apt-get", "apt"), ("dpkg-deb", "dpkg"), ("env", "coreutils"), ("sh", "dash")],
-        always: false,
+        description: "kcat 1.7.1 with librdkafka 2.0.2 (Debian 12)",
+        required_programs: &[
+            ("apt-get", "apt"),
+            ("dpkg-deb", "dpkg"),
+            ("env", "coreutils"),
+            ("sh", "dash"),
+        ],
+        required_in_ci: false,
         fetch: clients::kcat,
     },
     Peer {
         name: "prometheus",
-        what: "Prometheus 2.42.0 and promtool (Debian 12)",
-        needs: &[("apt-get", "apt"), ("dpkg-deb", "dpkg"), ("env", "coreutils"), ("sh", "dash")],
-        always: false,
+        description: "Prometheus 2.42.0 and promtool (Debian 12)",
+        required_programs: &[
+            ("apt-get", "apt"),
+            ("dpkg-deb", "dpkg"),
+            ("env", "coreutils"),
+            ("sh", "dash"),
+        ],
+        required_in_ci: false,
         fetch: clients::prometheus,
     },
     Peer {
         name: "kerberos",
-        what: "MIT Kerberos 1.20: key distribution centre and library (Debian 12)",
-        needs: &[("apt-get", "apt"), ("dpkg-deb", "dpkg"), ("env", "coreutils"), ("sh", "dash")],
-        always: false,
+        description: "MIT Kerberos 1.20: key distribution centre and library (Debian 12)",
+        required_programs: &[
+            ("apt-get", "apt"),
+            ("dpkg-deb", "dpkg"),
+            ("env", "coreutils"),
+            ("sh", "dash"),
+        ],
+        required_in_ci: false,
         fetch: clients::kerberos,
     },
     Peer {
         name: "xfs",
-        what: "mkfs.xfs 6.1 (Debian 12)",
-        needs: &[("apt-get", "apt"), ("dpkg-deb", "dpkg"), ("env", "coreutils")],
-        always: false,
+        description: "mkfs.xfs 6.1 (Debian 12)",
+        required_programs: &[("apt-get", "apt"), ("dpkg-deb", "dpkg"), ("env", "coreutils")],
+        required_in_ci: false,
         fetch: clients::xfs,
     },
     Peer {
         name: "kafka-clients",
-        what: "several kafka-clients releases, for the client matrix (Maven)",
-        needs: &[("java", "openjdk-17-jdk-headless"), ("mvn", "maven"), ("sha256sum", "coreutils")],
-        always: false,
+        description: "several kafka-clients releases, for the client matrix (Maven)",
+        required_programs: &[
+            ("java", "openjdk-17-jdk-headless"),
+            ("mvn", "maven"),
+            ("sha256sum", "coreutils"),
+        ],
+        required_in_ci: false,
         fetch: |workspace| jars::CLIENTS.fetch(workspace),
     },
     Peer {
         name: "containers",
-        what: "skopeo, umoci, runc, and the libraries of our image (Debian 12)",
-        needs: &[
+        description: "skopeo, umoci, runc, and the libraries of our image (Debian 12)",
+        required_programs: &[
             ("apt-get", "apt"),
             ("dpkg-deb", "dpkg"),
             ("unshare", "util-linux"),
             ("systemd-analyze", "systemd"),
         ],
-        always: false,
+        required_in_ci: false,
         fetch: clients::containers,
     },
     Peer {
         name: "kubernetes",
-        what: "Helm 4.2.0 (conda-forge), Kubernetes' types (Go modules)",
-        needs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],
-        always: false,
+        description: "Helm 4.2.0 (conda-forge), Kubernetes' types (Go modules)",
+        required_programs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],
+        required_in_ci: false,
         fetch: clients::kubernetes,
     },
 ];
@@ -175,32 +194,35 @@ const PEERS: &[Peer] = &[
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     if let Some(unknown) = arguments.names.iter().find(|n| PEERS.iter().all(|p| p.name != **n)) {
-        let known: Vec<_> = PEERS.iter().map(|p| p.name).collect();
-        bail!("unknown peer `{unknown}`; available peers: {}", known.join(", "));
+        let peer_names: Vec<_> = PEERS.iter().map(|p| p.name).collect();
+        bail!("unknown peer `{unknown}`; available peers: {}", peer_names.join(", "));
     }
     if arguments.install_system {
         install_system(arguments)?;
     }
     if arguments.update_lock {
         for (jars, name) in [(jars::KAFKA, "java"), (jars::CLIENTS, "kafka-clients")] {
-            if arguments.names.is_empty() || arguments.names.iter().any(|chosen| chosen == name) {
+            if arguments.names.is_empty()
+                || arguments.names.iter().any(|requested| requested == name)
+            {
                 jars.update_lock(&workspace)?;
             }
         }
     }
-    let named =
+    let is_selected =
         |p: &&Peer| arguments.names.is_empty() || arguments.names.iter().any(|n| n == p.name);
-    let found: Vec<_> = PEERS.iter().filter(named).map(|p| (p, p.prepare(&workspace))).collect();
-    println!("{}", table(&found));
-    let missing = found.iter().any(|(_, s)| !matches!(s, Status::Ready));
+    let statuses: Vec<_> =
+        PEERS.iter().filter(is_selected).map(|p| (p, p.prepare(&workspace))).collect();
+    println!("{}", table(&statuses));
+    let missing = statuses.iter().any(|(_, s)| !matches!(s, PeerStatus::Ready));
     if missing && !arguments.names.is_empty() {
         bail!("some of the requested peers are unavailable");
     }
-    verdict(&found, is_ci())
+    check_statuses(&statuses, is_ci())
 }
 
 /// Fetches all peers for a test run.
-pub(crate) fn prepare_all(workspace: &Workspace) -> Vec<(&'static Peer, Status)> {
+pub(crate) fn prepare_all(workspace: &Workspace) -> Vec<(&'static Peer, PeerStatus)> {
     PEERS.iter().map(|p| (p, p.prepare(workspace))).collect()
 }
 
@@ -211,7 +233,7 @@ pub(crate) fn require(workspace: &Workspace, name: &str) -> Result<()> {
         .find(|peer| peer.name == name)
         .with_context(|| format!("unknown peer `{name}`"))?;
     match peer.prepare(workspace) {
-        Status::Ready => Ok(()),
+        PeerStatus::Ready => Ok(()),
         other => bail!("peer {name} is unavailable\n{}", table(&[(peer, other)])),
     }
 }
@@ -219,22 +241,22 @@ pub(crate) fn require(workspace: &Workspace, name: &str) -> Result<()> {
 /// Fetches zig and cargo-zigbuild, and returns their directory.
 pub(crate) fn linker(workspace: &Workspace) -> Result<PathBuf> {
     clients::linker(workspace)
-        .map_err(Unavailable::into_error)
+        .map_err(FetchError::into_error)
         .context("failed to fetch the linker, which requires python3 and pip")?;
-    Ok(workspace::peers_folder(workspace).join("linker"))
+    Ok(workspace::peers_dir(workspace).join("linker"))
 }
 
 /// Fetches and unpacks the Debian packages for the container image, and returns their directory.
-pub(crate) fn image_base(workspace: &Workspace, processor: &str) -> Result<PathBuf> {
-    let fetched = clients::image_base(workspace, processor).map_err(Unavailable::into_error);
+pub(crate) fn image_base(workspace: &Workspace, architecture: &str) -> Result<PathBuf> {
+    let fetched = clients::image_base(workspace, architecture).map_err(FetchError::into_error);
     fetched.context("failed to fetch the image's libraries, which requires Debian's apt-get")?;
-    Ok(workspace::peers_folder(workspace).join(format!("image-{processor}")))
+    Ok(workspace::peers_dir(workspace).join(format!("image-{architecture}")))
 }
 
-impl Unavailable {
+impl FetchError {
     fn into_error(self) -> anyhow::Error {
-        let (Self::Registry(why) | Self::Wrong(why) | Self::Other(why)) = self;
-        anyhow::Error::msg(why)
+        let (Self::Registry(reason) | Self::ChecksumMismatch(reason) | Self::Other(reason)) = self;
+        anyhow::Error::msg(reason)
     }
 }
 
@@ -244,15 +266,15 @@ pub(crate) fn is_ci() -> bool {
 }
 
 /// Fails on a checksum mismatch, and in CI also on a missing peer, unless its registry was unreachable and the peer is
-/// not marked `always`. Outside CI a missing peer is skipped with a message.
-pub(crate) fn verdict(found: &[(&Peer, Status)], ci: bool) -> Result<()> {
-    let fatal: Vec<&str> = found
+/// not marked `required_in_ci`. Outside CI a missing peer is skipped with a message.
+pub(crate) fn check_statuses(statuses: &[(&Peer, PeerStatus)], ci: bool) -> Result<()> {
+    let fatal: Vec<&str> = statuses
         .iter()
         .filter(|(peer, status)| match status {
-            Status::Ready => false,
-            Status::Missing(_) => ci,
-            Status::Unreachable(_) => ci && peer.always,
-            Status::Wrong(_) => true,
+            PeerStatus::Ready => false,
+            PeerStatus::Missing(_) => ci,
+            PeerStatus::Unreachable(_) => ci && peer.required_in_ci,
+            PeerStatus::ChecksumMismatch(_) => true,
         })
         .map(|(peer, _)| peer.name)
         .collect();
@@ -270,56 +292,61 @@ pub(crate) fn verdict(found: &[(&Peer, Status)], ci: bool) -> Result<()> {
 
 /// Returns the environment variable that lists the optional peers with an unreachable registry, whose tests may be
 /// skipped in CI.
-pub(crate) fn unreachable(found: &[(&Peer, Status)]) -> (&'static str, String) {
-    let optional = found
-        .iter()
-        .filter(|(peer, status)| matches!(status, Status::Unreachable(_)) && !peer.always);
+pub(crate) fn unreachable_variable(statuses: &[(&Peer, PeerStatus)]) -> (&'static str, String) {
+    let optional = statuses.iter().filter(|(peer, status)| {
+        matches!(status, PeerStatus::Unreachable(_)) && !peer.required_in_ci
+    });
     let names: Vec<&str> = optional.map(|(peer, _)| peer.name).collect();
     ("OTTLA_UNREACHABLE", names.join(","))
 }
 
 /// Formats one line for each peer: its name, whether it is available, and the reason if not.
-pub(crate) fn table(found: &[(&Peer, Status)]) -> String {
+pub(crate) fn table(statuses: &[(&Peer, PeerStatus)]) -> String {
     let mut text = format!("{:<14}{:<10}{}", "peer", "", "details");
-    for (peer, status) in found {
-        let (word, why) = match status {
-            Status::Ready => ("ready", peer.what.to_string()),
-            Status::Missing(why) => ("SKIPPED", why.clone()),
-            Status::Unreachable(why) => ("SKIPPED", format!("registry unreachable: {why}")),
-            Status::Wrong(why) => ("REJECTED", why.clone()),
+    for (peer, status) in statuses {
+        let (label, details) = match status {
+            PeerStatus::Ready => ("ready", peer.description.to_string()),
+            PeerStatus::Missing(details) => ("SKIPPED", details.clone()),
+            PeerStatus::Unreachable(details) => {
+                ("SKIPPED", format!("registry unreachable: {details}"))
+            }
+            PeerStatus::ChecksumMismatch(details) => ("REJECTED", details.clone()),
         };
-        text.push_str(&format!("\n{:<14}{word:<10}{why}", peer.name));
+        text.push_str(&format!("\n{:<14}{label:<10}{details}", peer.name));
     }
     text
 }
 
 impl Peer {
-    fn prepare(&self, workspace: &Workspace) -> Status {
-        let missing: Vec<_> =
-            self.needs.iter().filter(|(program, _)| !process::exists(program)).collect();
+    fn prepare(&self, workspace: &Workspace) -> PeerStatus {
+        let missing: Vec<_> = self
+            .required_programs
+            .iter()
+            .filter(|(program, _)| !process::exists(program))
+            .collect();
         if !missing.is_empty() {
-            let words: Vec<_> = missing
+            let descriptions: Vec<_> = missing
                 .iter()
                 .map(|(program, package)| format!("{program} (Debian: {package})"))
                 .collect();
-            return Status::Missing(format!("not found in PATH: {}", words.join(", ")));
+            return PeerStatus::Missing(format!("not found in PATH: {}", descriptions.join(", ")));
         }
         match (self.fetch)(workspace) {
-            Ok(()) => Status::Ready,
-            Err(Unavailable::Registry(why)) => Status::Unreachable(why),
-            Err(Unavailable::Wrong(why)) => Status::Wrong(why),
-            Err(Unavailable::Other(why)) => Status::Missing(why),
+            Ok(()) => PeerStatus::Ready,
+            Err(FetchError::Registry(reason)) => PeerStatus::Unreachable(reason),
+            Err(FetchError::ChecksumMismatch(reason)) => PeerStatus::ChecksumMismatch(reason),
+            Err(FetchError::Other(reason)) => PeerStatus::Missing(reason),
         }
     }
 }
 
 fn install_system(arguments: &Arguments) -> Result<()> {
-    let named =
+    let is_selected =
         |p: &&Peer| arguments.names.is_empty() || arguments.names.iter().any(|n| n == p.name);
     let mut packages: Vec<&str> = PEERS
         .iter()
-        .filter(named)
-        .flat_map(|p| p.needs)
+        .filter(is_selected)
+        .flat_map(|p| p.required_programs)
         .filter(|(program, _)| !process::exists(program))
         .map(|(_, package)| *package)
         .collect();
@@ -337,45 +364,61 @@ fn install_system(arguments: &Arguments) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn peer(always: bool) -> Peer {
-        Peer { name: "p", what: "a peer", needs: &[], always, fetch: |_| Ok(()) }
+    fn peer(required_in_ci: bool) -> Peer {
+        Peer {
+            name: "p",
+            description: "a peer",
+            required_programs: &[],
+            required_in_ci,
+            fetch: |_| Ok(()),
+        }
     }
 
     #[test]
     fn a_missing_peer_fails_only_in_ci() {
-        let found = peer(false);
-        let missing = || [(&found, Status::Missing("no java".into()))];
-        assert!(verdict(&missing(), false).is_ok());
-        assert!(verdict(&missing(), true).is_err());
+        let optional = peer(false);
+        let missing = || [(&optional, PeerStatus::Missing("no java".into()))];
+        assert!(check_statuses(&missing(), false).is_ok());
+        assert!(check_statuses(&missing(), true).is_err());
     }
 
     #[test]
-    fn a_silent_registry_is_reported_unless_the_peer_always_runs() {
-        let (optional, always) = (peer(false), peer(true));
-        assert!(verdict(&[(&optional, Status::Unreachable("timeout".into()))], true).is_ok());
-        assert!(verdict(&[(&always, Status::Unreachable("timeout".into()))], true).is_err());
-        let silent = || Status::Unreachable("timeout".into());
-        let missing = Status::Missing("no node".into());
-        let found = [(&optional, silent()), (&optional, missing), (&always, silent())];
-        assert_eq!(unreachable(&found).1, "p");
-        let text = table(&[(&optional, Status::Unreachable("timeout".into()))]);
+    fn unreachable_registry_is_fatal_only_for_required_peers() {
+        let (optional, required_in_ci) = (peer(false), peer(true));
+        assert!(
+            check_statuses(&[(&optional, PeerStatus::Unreachable("timeout".into()))], true).is_ok()
+        );
+        assert!(
+            check_statuses(&[(&required_in_ci, PeerStatus::Unreachable("timeout".into()))], true)
+                .is_err()
+        );
+        let timed_out = || PeerStatus::Unreachable("timeout".into());
+        let missing = PeerStatus::Missing("no node".into());
+        let statuses =
+            [(&optional, timed_out()), (&optional, missing), (&required_in_ci, timed_out())];
+        assert_eq!(unreachable_variable(&statuses).1, "p");
+        let text = table(&[(&optional, PeerStatus::Unreachable("timeout".into()))]);
         assert!(text.contains("SKIPPED") && text.contains("timeout"), "{text}");
     }
 
     #[test]
-    fn a_peer_that_is_not_the_one_in_the_lock_fails_everywhere() {
-        let found = [(&peer(false), Status::Wrong("a.jar has another checksum".into()))];
-        assert!(verdict(&found, false).is_err() && verdict(&found, true).is_err());
-        assert!(table(&found).contains("REJECTED  a.jar has"), "{}", table(&found));
+    fn checksum_mismatch_fails_with_and_without_ci() {
+        let statuses =
+            [(&peer(false), PeerStatus::ChecksumMismatch("a.jar has another checksum".into()))];
+        assert!(
+            check_statuses(&statuses, false).is_err() && check_statuses(&statuses, true).is_err()
+        );
+        assert!(table(&statuses).contains("REJECTED  a.jar has"), "{}", table(&statuses));
     }
 
     #[test]
     fn a_missing_program_names_its_package() {
-        let needs = Peer { needs: &[("no-such-program", "its-package")], ..peer(false) };
+        let incomplete =
+            Peer { required_programs: &[("no-such-program", "its-package")], ..peer(false) };
         let workspace = Workspace { root: "/".into(), target: "/".into(), packages: Vec::new() };
-        let Status::Missing(why) = needs.prepare(&workspace) else {
+        let PeerStatus::Missing(reason) = incomplete.prepare(&workspace) else {
             panic!("expected Status::Missing")
         };
-        assert!(why.contains("no-such-program (Debian: its-package)"), "{why}");
+        assert!(reason.contains("no-such-program (Debian: its-package)"), "{reason}");
     }
 }

@@ -26,39 +26,39 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
 
 /// Runs a command to completion with inherited output. A non-zero exit code is an error that names the command.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
-    let shown = show(command);
-    let status = command.status().with_context(|| format!("failed to start `{shown}`"))?;
-    if status.success() { Ok(()) } else { bail!("`{shown}` failed with {status}") }
+    let command_line = format_command(command);
+    let status = command.status().with_context(|| format!("failed to start `{command_line}`"))?;
+    if status.success() { Ok(()) } else { bail!("`{command_line}` failed with {status}") }
 }
 
 /// Runs a command to completion and returns its stdout; stderr is inherited.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
-    let shown = show(command);
+    let command_line = format_command(command);
     let output = command
         .stderr(Stdio::inherit())
         .output()
-        .with_context(|| format!("failed to start `{shown}`"))?;
+        .with_context(|| format!("failed to start `{command_line}`"))?;
     if !output.status.success() {
-        bail!("`{shown}` failed with {}", output.status);
+        bail!("`{command_line}` failed with {}", output.status);
     }
     String::from_utf8(output.stdout)
-        .with_context(|| format!("the output of `{shown}` is not valid UTF-8"))
+        .with_context(|| format!("the output of `{command_line}` is not valid UTF-8"))
 }
 
-/// Runs a command with a time limit, and passes each line of stdout to `line`. Returns true if it exited with code 0.
+/// Runs a command with a time limit, and passes each line of stdout to `on_line`. Returns true if it exited with code 0.
 ///
 /// The child is killed at the limit, so that a hanging test cannot block the run.
 pub(crate) fn run_bounded(
     command: &mut Command,
     limit: Duration,
-    mut line: impl FnMut(&str),
+    mut on_line: impl FnMut(&str),
 ) -> Result<bool> {
-    let shown = show(command);
+    let command_line = format_command(command);
     let mut child = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
-        .with_context(|| format!("failed to start `{shown}`"))?;
+        .with_context(|| format!("failed to start `{command_line}`"))?;
     let stdout = child.stdout.take().context("stdout is not piped")?;
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
@@ -70,14 +70,14 @@ pub(crate) fn run_bounded(
     });
     let deadline = Instant::now() + limit;
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        match receiver.recv_timeout(left) {
-            Ok(text) => line(&text),
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        match receiver.recv_timeout(remaining) {
+            Ok(text) => on_line(&text),
             Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => break,
             Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {
                 child.kill().ok();
                 child.wait().ok();
-                eprintln!("`{shown}` timed out after {} s and was killed", limit.as_secs());
+                eprintln!("`{command_line}` timed out after {} s and was killed", limit.as_secs());
                 return Ok(false);
             }
         }
@@ -88,10 +88,10 @@ pub(crate) fn run_bounded(
 /// Whether a program with this name is on the `PATH`.
 pub(crate) fn exists(program: &str) -> bool {
     let Some(path) = std::env::var_os("PATH") else { return false };
-    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
+    std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
 }
 
-fn show(command: &Command) -> String {
+fn format_command(command: &Command) -> String {
     let mut words = vec![command.get_program().to_string_lossy().into_owned()];
     words.extend(command.get_args().map(|a| a.to_string_lossy().into_owned()));
     words.join(" ")
@@ -102,19 +102,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hanging_program_costs_its_limit_only() {
+    fn hanging_program_is_killed_at_the_limit() {
         let start = Instant::now();
-        let ended = run_bounded(
+        let succeeded = run_bounded(
             Command::new("tail").args(["-f", "/dev/null"]),
             Duration::from_millis(50),
             |_| (),
         );
-        assert!(!ended.unwrap());
+        assert!(!succeeded.unwrap());
         assert!(start.elapsed() < Duration::from_secs(10));
     }
 
     #[test]
-    fn a_failing_program_is_named() {
+    fn error_names_the_failing_command() {
         let error = run(Command::new("false").arg("--flag")).unwrap_err();
         assert!(format!("{error}").contains("`false --flag`"), "{error}");
     }

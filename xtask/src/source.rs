@@ -39,8 +39,8 @@ impl Source {
             path: path.to_string(),
             text,
             code: blanked.code,
-            comment: flags(lines, &blanked.comment),
-            doc: flags(lines, &blanked.doc),
+            comment: line_flags(lines, &blanked.comment),
+            doc: line_flags(lines, &blanked.doc),
             test: vec![false; lines],
         };
         source.mark_tests();
@@ -60,11 +60,11 @@ impl Source {
     /// Returns the blanked text with the test lines emptied.
     pub(crate) fn production_code(&self) -> String {
         let code: String = self.code.iter().collect();
-        let kept = code
+        let lines = code
             .lines()
             .enumerate()
             .map(|(at, line)| if self.test.get(at).copied().unwrap_or(false) { "" } else { line });
-        kept.collect::<Vec<_>>().join("\n")
+        lines.collect::<Vec<_>>().join("\n")
     }
 
     /// Returns the functions in production code that have a body.
@@ -74,15 +74,15 @@ impl Source {
         let mut at = 0;
         while let Some(start) = find(&code, at, "fn ") {
             at = start + 3;
-            let preceded =
+            let is_inside_token =
                 start > 0 && !matches!(code[start - 1], ' ' | '\n' | '(' | ';' | '{' | '}');
             let name: String =
                 code[at..].iter().take_while(|c| c.is_alphanumeric() || **c == '_').collect();
-            if preceded || name.is_empty() {
+            if is_inside_token || name.is_empty() {
                 continue;
             }
             let Some(open) = body_start(&code, at) else { continue };
-            let close = matching(&code, open);
+            let close = matching_brace(&code, open);
             let lines = line_of(&code, close) - line_of(&code, start) + 1;
             found.push(Function { name, lines });
         }
@@ -96,7 +96,7 @@ impl Source {
         {
             let open = (start..self.code.len()).find(|i| matches!(self.code[*i], '{' | ';'));
             let Some(open) = open else { return };
-            let end = if self.code[open] == '{' { matching(&self.code, open) } else { open };
+            let end = if self.code[open] == '{' { matching_brace(&self.code, open) } else { open };
             for line in line_of(&self.code, start)..=line_of(&self.code, end) {
                 if let Some(flag) = self.test.get_mut(line) {
                     *flag = true;
@@ -109,12 +109,12 @@ impl Source {
 
 /// Whether a path is test, bench, generated or other code that is not part of the product.
 pub(crate) fn is_test_path(path: &str) -> bool {
-    const FOLDERS: [&str; 8] =
+    const TEST_DIRS: [&str; 8] =
         ["tests", "test", "benches", "fuzz", "examples", "testdata", "generated", "testkit"];
     let mut parts: Vec<&str> = path.split('/').collect();
     let file = parts.pop().unwrap_or_default();
     let stem = file.trim_end_matches(".rs");
-    parts.iter().any(|p| FOLDERS.contains(p) || *p == "conformance" || *p == "sim")
+    parts.iter().any(|p| TEST_DIRS.contains(p) || *p == "conformance" || *p == "sim")
         || stem == "tests"
         || stem == "generated"
         || stem.ends_with("_test")
@@ -122,7 +122,7 @@ pub(crate) fn is_test_path(path: &str) -> bool {
 }
 
 /// Returns the sorted paths of all tracked and untracked, non-ignored files with this suffix.
-pub(crate) fn files(root: &Path, ending: &str) -> Result<Vec<PathBuf>> {
+pub(crate) fn files(root: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
     let mut command = std::process::Command::new("git");
     command.current_dir(root).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
     let listed = crate::process::output(&mut command);
@@ -131,7 +131,7 @@ pub(crate) fn files(root: &Path, ending: &str) -> Result<Vec<PathBuf>> {
         // A source archive is not a git repository, so this falls back to walking the directories.
         Err(_) => walk(root, Path::new("")).context("failed to list the source files")?,
     };
-    paths.retain(|p| p.to_string_lossy().ends_with(ending) && root.join(p).is_file());
+    paths.retain(|p| p.to_string_lossy().ends_with(suffix) && root.join(p).is_file());
     paths.sort();
     paths.dedup();
     Ok(paths)
@@ -148,12 +148,12 @@ pub(crate) fn sources(root: &Path) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-fn walk(root: &Path, below: &Path) -> Result<Vec<PathBuf>> {
+fn walk(root: &Path, subdir: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(root.join(below))? {
+    for entry in std::fs::read_dir(root.join(subdir))? {
         let entry = entry?;
         let name = entry.file_name();
-        let path = below.join(&name);
+        let path = subdir.join(&name);
         if entry.file_type()?.is_dir() {
             if !matches!(name.to_str(), Some("target" | ".git" | "data")) {
                 found.extend(walk(root, &path)?);
@@ -171,14 +171,14 @@ struct Blanked {
     doc: Vec<usize>,
 }
 
-fn flags(lines: usize, set: &[usize]) -> Vec<bool> {
-    let mut flags = vec![false; lines];
+fn line_flags(lines: usize, set: &[usize]) -> Vec<bool> {
+    let mut line_flags = vec![false; lines];
     for line in set {
-        if let Some(flag) = flags.get_mut(*line) {
+        if let Some(flag) = line_flags.get_mut(*line) {
             *flag = true;
         }
     }
-    flags
+    line_flags
 }
 
 /// Blanks out comments and literals, preserving newlines.
@@ -190,9 +190,9 @@ fn blank(text: &str) -> Blanked {
     let mut line = 0;
     while at < input.len() {
         let end = literal_end(&input, at);
-        let is_comment = starts(&input, at, "//") || starts(&input, at, "/*");
+        let is_comment = matches_at(&input, at, "//") || matches_at(&input, at, "/*");
         if is_comment {
-            note_comment(&input, at, end, line, &mut out);
+            record_comment(&input, at, end, line, &mut out);
         }
         if end == at {
             line += usize::from(input[at] == '\n');
@@ -209,14 +209,15 @@ fn blank(text: &str) -> Blanked {
     out
 }
 
-fn note_comment(input: &[char], at: usize, end: usize, line: usize, out: &mut Blanked) {
-    let before = input[..at].iter().rev().take_while(|c| **c != '\n').all(|c| c.is_whitespace());
-    if !before {
+fn record_comment(input: &[char], at: usize, end: usize, line: usize, out: &mut Blanked) {
+    let starts_line =
+        input[..at].iter().rev().take_while(|c| **c != '\n').all(|c| c.is_whitespace());
+    if !starts_line {
         return;
     }
     let newlines = input[at..end].iter().filter(|c| **c == '\n').count();
-    let doc = ["//!", "/*!", "/**"].iter().any(|s| starts(input, at, s))
-        || (starts(input, at, "///") && !starts(input, at, "////"));
+    let doc = ["//!", "/*!", "/**"].iter().any(|s| matches_at(input, at, s))
+        || (matches_at(input, at, "///") && !matches_at(input, at, "////"));
     for covered in line..=line + newlines {
         out.comment.push(covered);
         if doc {
@@ -227,10 +228,10 @@ fn note_comment(input: &[char], at: usize, end: usize, line: usize, out: &mut Bl
 
 /// Returns the end of the comment or literal that starts at `at`, or `at` if there is none.
 fn literal_end(input: &[char], at: usize) -> usize {
-    if starts(input, at, "//") {
+    if matches_at(input, at, "//") {
         return (at..input.len()).find(|i| input[*i] == '\n').unwrap_or(input.len());
     }
-    if starts(input, at, "/*") {
+    if matches_at(input, at, "/*") {
         return block_comment_end(input, at);
     }
     let in_word = at > 0 && (input[at - 1].is_alphanumeric() || input[at - 1] == '_');
@@ -252,10 +253,10 @@ fn block_comment_end(input: &[char], at: usize) -> usize {
     let mut depth = 1;
     let mut end = at + 2;
     while end < input.len() && depth > 0 {
-        if starts(input, end, "/*") {
+        if matches_at(input, end, "/*") {
             depth += 1;
             end += 2;
-        } else if starts(input, end, "*/") {
+        } else if matches_at(input, end, "*/") {
             depth -= 1;
             end += 2;
         } else {
@@ -290,12 +291,12 @@ fn char_end(input: &[char], at: usize) -> Option<usize> {
     (input.get(at + 2) == Some(&'\'')).then_some(at + 3)
 }
 
-fn starts(input: &[char], at: usize, word: &str) -> bool {
-    word.chars().enumerate().all(|(i, c)| input.get(at + i) == Some(&c))
+fn matches_at(input: &[char], at: usize, pattern: &str) -> bool {
+    pattern.chars().enumerate().all(|(i, c)| input.get(at + i) == Some(&c))
 }
 
-fn find(input: &[char], from: usize, word: &str) -> Option<usize> {
-    (from..input.len()).find(|at| starts(input, *at, word))
+fn find(input: &[char], from: usize, pattern: &str) -> Option<usize> {
+    (from..input.len()).find(|at| matches_at(input, *at, pattern))
 }
 
 fn line_of(code: &[char], at: usize) -> usize {
@@ -318,7 +319,7 @@ fn body_start(code: &[char], at: usize) -> Option<usize> {
 }
 
 /// Finds the closing brace that matches the one at `open`, or the last character if there is none.
-fn matching(code: &[char], open: usize) -> usize {
+fn matching_brace(code: &[char], open: usize) -> usize {
     let mut depth = 0_i32;
     for (i, c) in code.iter().enumerate().skip(open) {
         match c {
@@ -342,18 +343,18 @@ mod tests {
     }
 
     #[test]
-    fn literals_and_comments_hide_braces() {
+    fn braces_in_literals_and_comments_are_ignored() {
         let source = parse(
             "//! Head.\nfn one() {\n    let a = \"}\"; // }\n    let b = '}';\n    r#\"}\"#;\n}\nfn two() {}\n",
         );
         let functions = source.functions();
-        let seen: Vec<_> = functions.iter().map(|f| (f.name.as_str(), f.lines)).collect();
-        assert_eq!(seen, [("one", 5), ("two", 1)]);
+        let lengths: Vec<_> = functions.iter().map(|f| (f.name.as_str(), f.lines)).collect();
+        assert_eq!(lengths, [("one", 5), ("two", 1)]);
         assert!(source.comment[0] && source.doc[0] && !source.comment[2]);
     }
 
     #[test]
-    fn lifetimes_are_no_characters() {
+    fn lifetimes_are_not_character_literals() {
         let source = parse("fn f<'a>(x: &'a str) -> &'a str {\n    x\n}\n");
         assert_eq!(source.functions()[0].lines, 3);
     }

@@ -14,12 +14,12 @@ pub(crate) enum Outcome {
 /// Collects the steps of a run.
 pub(crate) struct Summary {
     steps: Vec<Step>,
-    begun: Instant,
+    started: Instant,
 }
 
 impl Default for Summary {
     fn default() -> Self {
-        Self { steps: Vec::new(), begun: Instant::now() }
+        Self { steps: Vec::new(), started: Instant::now() }
     }
 }
 
@@ -27,7 +27,7 @@ struct Step {
     name: String,
     passed: usize,
     failed: usize,
-    took: Duration,
+    duration: Duration,
 }
 
 impl Summary {
@@ -42,18 +42,18 @@ impl Summary {
                 1
             }
         };
-        self.note(name, 1 - failed, failed, start.elapsed())
+        self.record(name, 1 - failed, failed, start.elapsed())
     }
 
     /// Records a step with its own test counts.
-    pub(crate) fn note(
+    pub(crate) fn record(
         &mut self,
         name: &str,
         passed: usize,
         failed: usize,
-        took: Duration,
+        duration: Duration,
     ) -> Outcome {
-        self.steps.push(Step { name: name.to_string(), passed, failed, took });
+        self.steps.push(Step { name: name.to_string(), passed, failed, duration });
         if failed == 0 { Outcome::Passed } else { Outcome::Failed }
     }
 
@@ -66,14 +66,14 @@ impl Summary {
     pub(crate) fn render(&self) -> String {
         let mut text = format!("{:<34}{:>8}{:>8}{:>10}\n", "step", "passed", "failed", "seconds");
         for step in &self.steps {
-            let seconds = format!("{:.1}", step.took.as_secs_f64());
+            let seconds = format!("{:.1}", step.duration.as_secs_f64());
             text.push_str(&format!(
                 "{:<34}{:>8}{:>8}{seconds:>10}\n",
                 step.name, step.passed, step.failed
             ));
         }
         // Steps may run concurrently, so this is not the sum of their durations.
-        let total = self.begun.elapsed();
+        let total = self.started.elapsed();
         let (passed, failed) = self.totals();
         text.push_str(&format!(
             "took {:.1} s\n{passed} passed, {failed} failed",
@@ -89,7 +89,7 @@ impl Summary {
 }
 
 /// Parses the counts from libtest's result line, `test result: ok. 3 passed; 0 failed; ...`.
-pub(crate) fn counts(line: &str) -> Option<(usize, usize)> {
+pub(crate) fn parse_counts(line: &str) -> Option<(usize, usize)> {
     let rest = line.strip_prefix("test result: ")?;
     let number = |word: &str| {
         let before = rest.split(word).next()?.trim_end();
@@ -103,19 +103,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_closing_line_adds_up() {
+    fn last_line_shows_the_totals() {
         let mut summary = Summary::default();
         summary.check("one", || Ok(()));
         summary.check("two", || anyhow::bail!("no"));
-        summary.note("three", 40, 1, Duration::from_secs(2));
+        summary.record("three", 40, 1, Duration::from_secs(2));
         assert!(summary.render().ends_with("41 passed, 2 failed"), "{}", summary.render());
     }
 
     #[test]
-    fn libtest_counts_are_read() {
+    fn parses_libtest_counts() {
         let line =
             "test result: FAILED. 12 passed; 3 failed; 0 ignored; 0 measured; 1 filtered out";
-        assert_eq!(counts(line), Some((12, 3)));
-        assert_eq!(counts("running 3 tests"), None);
+        assert_eq!(parse_counts(line), Some((12, 3)));
+        assert_eq!(parse_counts("running 3 tests"), None);
     }
 }

@@ -42,21 +42,24 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             .arg("upgrade::rolling::kafka")
             .env("OTTLA_UPGRADE_FROM", peers::kafka_release(&workspace, version)?);
     } else {
-        let folder = build(&workspace, &arguments.from)?;
-        let binary = folder.join("target/debug/ottla");
+        let dir = build(&workspace, &arguments.from)?;
+        let binary = dir.join("target/debug/ottla");
         if arguments.record {
-            let said = process::output(Command::new(&binary).arg("--version"))?;
-            let to = workspace.root.join("crates/conformance/released").join(
-                said.split_whitespace().last().context("`ottla --version` printed no version")?,
+            let version_output = process::output(Command::new(&binary).arg("--version"))?;
+            let baseline_dir = workspace.root.join("crates/conformance/released").join(
+                version_output
+                    .split_whitespace()
+                    .last()
+                    .context("`ottla --version` printed no version")?,
             );
-            std::fs::create_dir_all(&to)?;
+            std::fs::create_dir_all(&baseline_dir)?;
             std::fs::write(
-                to.join("api.txt"),
-                api::uses(&folder.join("source"), &folder.join("doc"))?,
+                baseline_dir.join("api.txt"),
+                api::uses(&dir.join("source"), &dir.join("doc"))?,
             )?;
             tests
                 .args(["upgrade::golden::", "upgrade::journal::", "promises::"])
-                .env("OTTLA_RECORD", to);
+                .env("OTTLA_RECORD", baseline_dir);
         } else {
             tests.arg("upgrade::rolling::ottla");
         }
@@ -69,7 +72,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     ))?;
     tests
         .env("OTTLA_BIN", workspace.target.join("debug/ottla"))
-        .env("OTTLA_PEERS", workspace::peers_folder(&workspace));
+        .env("OTTLA_PEERS", workspace::peers_dir(&workspace));
     process::run(tests.env("OTTLA_UPGRADE_ROUNDS", arguments.rounds.to_string()))
 }
 
@@ -89,12 +92,10 @@ fn build(workspace: &Workspace, revision: &str) -> Result<PathBuf> {
     let commit = commit.with_context(|| {
         format!("revision {revision} not found; in a shallow clone, run `git fetch --unshallow`")
     })?;
-    let folder = workspace.target.join("upgrade").join(commit.trim());
-    let source = folder.join("source");
+    let dir = workspace.target.join("upgrade").join(commit.trim());
+    let source = dir.join("source");
     std::fs::create_dir_all(&source)?;
-    process::run(
-        git().args(["archive", commit.trim(), "--output"]).arg(folder.join("source.tar")),
-    )?;
+    process::run(git().args(["archive", commit.trim(), "--output"]).arg(dir.join("source.tar")))?;
     process::run(Command::new("tar").args(["-xf", "../source.tar"]).current_dir(&source))?;
     let mut cargo = process::cargo(
         &source,
@@ -106,5 +107,5 @@ fn build(workspace: &Workspace, revision: &str) -> Result<PathBuf> {
                 .map(|name| (name, "0")),
         ),
     )?;
-    Ok(folder)
+    Ok(dir)
 }

@@ -20,13 +20,13 @@ pub(crate) struct Workspace {
 /// A workspace member.
 pub(crate) struct Package {
     /// The package name without the `ottla-` prefix: `log` for `ottla-log`.
-    pub(crate) short: String,
+    pub(crate) short_name: String,
     /// Package name.
     pub(crate) name: String,
     /// The directory that contains its `Cargo.toml`.
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Whether it may be published.
-    pub(crate) published: bool,
+    pub(crate) is_publishable: bool,
     /// Direct dependencies of every kind.
     pub(crate) dependencies: Vec<Dependency>,
 }
@@ -41,8 +41,8 @@ pub(crate) struct Dependency {
 
 /// Root of the repository: the parent of xtask's own directory.
 pub(crate) fn root() -> PathBuf {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    own.parent().unwrap_or(own).to_path_buf()
+    let xtask_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    xtask_dir.parent().unwrap_or(xtask_dir).to_path_buf()
 }
 
 /// Reads the workspace from `cargo metadata`.
@@ -69,17 +69,17 @@ fn parse(root: &Path, text: &str) -> Result<Workspace> {
 fn parse_package(package: &Value) -> Result<Package> {
     let name = package["name"].as_str().context("package without name")?;
     let manifest = package["manifest_path"].as_str().context("package without manifest_path")?;
-    let folder = Path::new(manifest)
+    let dir = Path::new(manifest)
         .parent()
         .context("manifest_path has no parent directory")?
         .to_path_buf();
     let dependencies =
         package["dependencies"].as_array().context("package without dependencies")?;
     Ok(Package {
-        short: name.strip_prefix("ottla-").unwrap_or(name).to_string(),
+        short_name: name.strip_prefix("ottla-").unwrap_or(name).to_string(),
         name: name.to_string(),
-        folder,
-        published: package["publish"].is_null(),
+        dir,
+        is_publishable: package["publish"].is_null(),
         dependencies: dependencies
             .iter()
             .map(|d| Dependency {
@@ -91,8 +91,8 @@ fn parse_package(package: &Value) -> Result<Package> {
 }
 
 /// Directory of the fetched peers: `OTTLA_PEERS`, or `peers` in the target directory.
-pub(crate) fn peers_folder(workspace: &Workspace) -> PathBuf {
-    let chosen = std::env::var_os("OTTLA_PEERS").filter(|p| !p.is_empty());
+pub(crate) fn peers_dir(workspace: &Workspace) -> PathBuf {
+    let configured = std::env::var_os("OTTLA_PEERS").filter(|p| !p.is_empty());
     // The path must be absolute, because test programs run in their crates' directories.
-    chosen.map_or_else(|| workspace.target.join("peers"), |p| workspace.root.join(p))
+    configured.map_or_else(|| workspace.target.join("peers"), |p| workspace.root.join(p))
 }

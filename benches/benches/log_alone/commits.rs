@@ -10,64 +10,70 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_log::{FlushJob, FsStorage, LogConfig, PreparedAppend};
 
-use crate::runs::{Folder, Runs};
+use crate::fixtures::{EPOCH, Log, NOW, batch, config, create, prepare};
+use crate::harness::{Harness, TempDir};
 use crate::stores::{Fjall, Redb};
-use crate::written::{EPOCH, Log, NOW, batch, config, create, prepare};
 
-const BATCH: usize = 4 << 10;
+const BATCH_BYTES: usize = 4 << 10;
 /// The name and thread count of each workload.
 const WORKLOADS: [(&str, usize); 2] = [("commit, 16 threads", 16), ("commit, 1 thread", 1)];
 
-pub(crate) fn run(runs: &mut Runs) {
+pub(crate) fn run(harness: &mut Harness) {
     for (workload, threads) in WORKLOADS {
-        run_with(runs, workload, threads);
+        run_workload(harness, workload, threads);
     }
 }
 
-fn run_with(runs: &Runs, workload: &'static str, threads: usize) {
-    let milliseconds = runs.scale.of(3_200) as u64;
+fn run_workload(harness: &Harness, workload: &'static str, threads: usize) {
+    let milliseconds = harness.scale.apply(3_200) as u64;
     let limit = Duration::from_millis(milliseconds);
-    let batch = &batch(BATCH);
-    let note = move |contestant, commits: u64| {
-        runs.note(workload, contestant, commits as f64 / limit.as_secs_f64(), "commits/s");
+    let batch = &batch(BATCH_BYTES);
+    let report = move |contestant, commits: u64| {
+        harness.report(workload, contestant, commits as f64 / limit.as_secs_f64(), "commits/s");
     };
-    runs.in_turns(vec![
-        Box::new(move |f: &Folder| {
-            note("pwrite, fdatasync", shared(RawLog::new(f.path(), batch), threads, limit));
+    harness.run_interleaved(vec![
+        Box::new(move |dir: &TempDir| {
+            report(
+                "pwrite, fdatasync",
+                group_commit(RawLog::new(dir.path(), batch), threads, limit),
+            );
         }),
-        Box::new(move |f: &Folder| {
-            note("ottla", shared(Appended::new(f.path(), batch, false), threads, limit));
+        Box::new(move |dir: &TempDir| {
+            report("ottla", group_commit(OttlaLog::new(dir.path(), batch, false), threads, limit));
         }),
-        Box::new(move |f: &Folder| {
-            let log = Appended::new(f.path(), batch, true);
-            note("ottla, preallocated", shared(log, threads, limit));
+        Box::new(move |dir: &TempDir| {
+            let log = OttlaLog::new(dir.path(), batch, true);
+            report("ottla, preallocated", group_commit(log, threads, limit));
         }),
-        Box::new(move |f: &Folder| {
-            let store = Fjall::open(f.path());
+        Box::new(move |dir: &TempDir| {
+            let store = Fjall::open(dir.path());
             let commit = |number| {
                 store.append(number, batch);
                 store.sync();
             };
-            note("fjall", alone(threads, limit, commit));
+            report("fjall", count_commits(threads, limit, commit));
         }),
-        Box::new(move |f: &Folder| {
-            let store = Redb::open(f.path());
-            note("redb", alone(threads, limit, |number| store.append(number, batch, true)));
+        Box::new(move |dir: &TempDir| {
+            let store = Redb::open(dir.path());
+            report(
+                "redb",
+                count_commits(threads, limit, |number| store.append(number, batch, true)),
+            );
         }),
     ]);
 }
 
 /// A log that many threads append to while a single thread fsyncs on their behalf.
-trait Commits: Send {
+trait DurableLog: Send {
     type Job;
     /// Appends one batch and returns the new end of the log.
     fn append(&mut self) -> u64;
     /// Prepares an fsync, or returns `None` if there is nothing to sync.
-    fn begin(&mut self) -> Option<Self::Job>;
+    fn prepare_sync(&mut self) -> Option<Self::Job>;
     /// Performs the fsync while other threads keep appending.
     fn sync(job: &Self::Job);
     /// Completes an fsync and returns the end of the durable part of the log.
-    fn complete(&mut self, job: Self::Job) -> u64;
+    fn complete_sync(&mut self, job: Self::Job) -> u64;
 }
 
 struct RawLog {
@@ -77,13 +83,13 @@ struct RawLog {
 }
 
 impl RawLog {
-    fn new(folder: &Path, batch: &Bytes) -> Self {
-        let file = Arc::new(File::create(folder.join("raw")).unwrap());
+    fn new(dir: &Path, batch: &Bytes) -> Self {
+        let file = Arc::new(File::create(dir.join("raw")).unwrap());
         Self { file, batch: batch.clone(), end: 0 }
     }
 }
 
-impl Commits for RawLog {
+impl DurableLog for RawLog {
     type Job = (Arc<File>, u64);
 
     fn append(&mut self) -> u64 {
@@ -92,7 +98,7 @@ impl Commits for RawLog {
         self.end
     }
 
-    fn begin(&mut self) -> Option<Self::Job> {
+    fn prepare_sync(&mut self) -> Option<Self::Job> {
         Some((Arc::clone(&self.file), self.end))
     }
 
@@ -100,31 +106,31 @@ impl Commits for RawLog {
         job.0.sync_data().unwrap();
     }
 
-    fn complete(&mut self, job: Self::Job) -> u64 {
+    fn complete_sync(&mut self, job: Self::Job) -> u64 {
         job.1
     }
 }
 
-struct Appended {
+struct OttlaLog {
     log: Log,
     prepared: PreparedAppend,
 }
 
-impl Appended {
-    fn new(folder: &Path, batch: &Bytes, preallocate: bool) -> Self {
+impl OttlaLog {
+    fn new(dir: &Path, batch: &Bytes, preallocate: bool) -> Self {
         let config = Arc::new(LogConfig { preallocate, ..*config(1 << 30) });
-        Self { log: create(folder, 0, &config), prepared: prepare(&config, batch) }
+        Self { log: create(dir, 0, &config), prepared: prepare(&config, batch) }
     }
 }
 
-impl Commits for Appended {
+impl DurableLog for OttlaLog {
     type Job = FlushJob<FsStorage>;
 
     fn append(&mut self) -> u64 {
         self.log.append(&self.prepared, EPOCH, NOW).unwrap().last_offset.0 + 1
     }
 
-    fn begin(&mut self) -> Option<Self::Job> {
+    fn prepare_sync(&mut self) -> Option<Self::Job> {
         self.log.prepare_flush()
     }
 
@@ -132,12 +138,12 @@ impl Commits for Appended {
         job.run().unwrap();
     }
 
-    fn complete(&mut self, job: Self::Job) -> u64 {
+    fn complete_sync(&mut self, job: Self::Job) -> u64 {
         self.log.complete_flush(job, Ok(())).unwrap().0
     }
 }
 
-struct Shared<C> {
+struct GroupCommit<C> {
     state: Mutex<State<C>>,
     appended: Condvar,
     durable: Condvar,
@@ -151,52 +157,52 @@ struct State<C> {
 }
 
 /// Counts the commits of all threads within `limit`. Each thread waits until its append is durable.
-fn shared<C: Commits>(log: C, threads: usize, limit: Duration) -> u64 {
+fn group_commit<C: DurableLog>(log: C, threads: usize, limit: Duration) -> u64 {
     let state = State { log, end: 0, durable: 0, stopped: false };
-    let shared =
-        Shared { state: Mutex::new(state), appended: Condvar::new(), durable: Condvar::new() };
+    let group_commit =
+        GroupCommit { state: Mutex::new(state), appended: Condvar::new(), durable: Condvar::new() };
     std::thread::scope(|scope| {
-        scope.spawn(|| flush(&shared));
-        let commits = alone(threads, limit, |_| {
-            let mut state = shared.state.lock().unwrap();
+        scope.spawn(|| flush_loop(&group_commit));
+        let commits = count_commits(threads, limit, |_| {
+            let mut state = group_commit.state.lock().unwrap();
             let end = state.log.append();
             state.end = end;
-            shared.appended.notify_one();
+            group_commit.appended.notify_one();
             while state.durable < end {
-                state = shared.durable.wait(state).unwrap();
+                state = group_commit.durable.wait(state).unwrap();
             }
         });
-        shared.state.lock().unwrap().stopped = true;
-        shared.appended.notify_one();
+        group_commit.state.lock().unwrap().stopped = true;
+        group_commit.appended.notify_one();
         commits
     })
 }
 
-fn flush<C: Commits>(shared: &Shared<C>) {
-    let mut state = shared.state.lock().unwrap();
+fn flush_loop<C: DurableLog>(group_commit: &GroupCommit<C>) {
+    let mut state = group_commit.state.lock().unwrap();
     while !state.stopped {
         if state.durable == state.end {
-            state = shared.appended.wait(state).unwrap();
+            state = group_commit.appended.wait(state).unwrap();
             continue;
         }
-        let Some(job) = state.log.begin() else { continue };
+        let Some(job) = state.log.prepare_sync() else { continue };
         drop(state);
         C::sync(&job);
-        state = shared.state.lock().unwrap();
-        state.durable = state.log.complete(job);
-        shared.durable.notify_all();
+        state = group_commit.state.lock().unwrap();
+        state.durable = state.log.complete_sync(job);
+        group_commit.durable.notify_all();
     }
 }
 
 /// Calls `commit` in a loop on each thread for `limit`, and returns the total number of calls.
-fn alone(threads: usize, limit: Duration, commit: impl Fn(u64) + Sync) -> u64 {
+fn count_commits(threads: usize, limit: Duration, commit: impl Fn(u64) + Sync) -> u64 {
     let next = AtomicU64::new(0);
     let done = AtomicU64::new(0);
-    let end = Instant::now() + limit;
+    let deadline = Instant::now() + limit;
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while Instant::now() < end {
+                while Instant::now() < deadline {
                     commit(next.fetch_add(1, Ordering::Relaxed));
                     done.fetch_add(1, Ordering::Relaxed);
                 }

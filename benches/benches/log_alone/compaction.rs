@@ -8,56 +8,56 @@ use ottla_log::{AppendOrigin, LogConfig, MapSettings};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::Timestamp;
 
-use crate::runs::{Numbers, Runs, Scale, timed};
-use crate::written::{EPOCH, Log, NOW, VALUE, create};
+use crate::fixtures::{EPOCH, Log, NOW, VALUE_BYTES, create};
+use crate::harness::{Harness, Rng, Scale, timed};
 
-const TOTAL: usize = 512 << 20;
-const SEGMENT: u64 = 64 << 20;
-const RECORDS_OF_BATCH: usize = 16;
+const TOTAL_BYTES: usize = 512 << 20;
+const SEGMENT_BYTES: u64 = 64 << 20;
+const RECORDS_PER_BATCH: usize = 16;
 /// A fifth of the number of records, so that compaction removes most of the log.
-const KEYS: u64 = 100_000;
+const KEY_COUNT: u64 = 100_000;
 
-pub(crate) fn run(runs: &mut Runs) {
-    let folder = runs.folder();
-    let mut log = keyed(folder.path(), runs.scale);
+pub(crate) fn run(harness: &mut Harness) {
+    let dir = harness.temp_dir();
+    let mut log = build_keyed_log(dir.path(), harness.scale);
     let cleanable = log.cleanable(None, log.end_offset(), NOW).unwrap();
     let mut job = log.prepare_compaction(cleanable, NOW).unwrap().unwrap();
-    let mut pace = |_| ControlFlow::Continue(());
-    let mut old = Vec::new();
+    let mut throttle = |_| ControlFlow::Continue(());
+    let mut old_segments = Vec::new();
     let (time, ()) = timed(|| {
         let mut map = job.offset_map(MapSettings { memory: 128 << 20, load: 0.9, seed: 0 });
-        job.index(&mut map, &mut pace).unwrap();
-        while let Some(cleaned) = job.clean_next(&map, &mut pace).unwrap() {
-            old.push(log.complete_compaction(cleaned).unwrap());
+        job.index(&mut map, &mut throttle).unwrap();
+        while let Some(cleaned) = job.clean_next(&map, &mut throttle).unwrap() {
+            old_segments.push(log.complete_compaction(cleaned).unwrap());
         }
     });
     // Both brokers delete old segments asynchronously, so the rate of Kafka's log cleaner excludes this too.
-    old.into_iter().for_each(|files| files.remove().unwrap());
+    old_segments.into_iter().for_each(|files| files.remove().unwrap());
     let stats = job.stats();
     assert!(stats.written_bytes < stats.read_bytes);
-    runs.rate("compaction", "ottla", usize::try_from(stats.read_bytes).unwrap(), time);
+    harness.report_rate("compaction", "ottla", usize::try_from(stats.read_bytes).unwrap(), time);
 }
 
 /// Writes the same log that `run` compacts to `parent`, as input for Kafka's log cleaner.
-pub(crate) fn write(parent: &Path, scale: Scale) {
-    keyed(parent, scale).close().unwrap();
+pub(crate) fn write_keyed_log(parent: &Path, scale: Scale) {
+    build_keyed_log(parent, scale).close().unwrap();
 }
 
-fn keyed(parent: &Path, scale: Scale) -> Log {
+fn build_keyed_log(parent: &Path, scale: Scale) -> Log {
     let config = Arc::new(LogConfig {
-        segment_bytes: SEGMENT,
+        segment_bytes: SEGMENT_BYTES,
         compact: true,
         delete: false,
         ..LogConfig::default()
     });
     let mut log = create(parent, 0, &config);
-    let mut numbers = Numbers::new();
-    let values = numbers.bytes(VALUE * RECORDS_OF_BATCH);
-    let keys = scale.of(usize::try_from(KEYS).unwrap()) as u64;
-    while log.size_bytes() < scale.of(TOTAL) {
+    let mut rng = Rng::new();
+    let values = rng.bytes(VALUE_BYTES * RECORDS_PER_BATCH);
+    let keys = scale.apply(usize::try_from(KEY_COUNT).unwrap()) as u64;
+    while log.size_bytes() < scale.apply(TOTAL_BYTES) {
         let mut builder = BatchBuilder::new(Compression::None);
-        for value in values.chunks_exact(VALUE) {
-            let key = format!("key-{:010}", numbers.below(keys));
+        for value in values.chunks_exact(VALUE_BYTES) {
+            let key = format!("key-{:010}", rng.below(keys));
             builder.push_pair(Timestamp(1), Some(key.as_bytes()), Some(value));
         }
         let batch = builder.build().unwrap();

@@ -16,59 +16,59 @@
 mod appends;
 mod commits;
 mod compaction;
+mod fixtures;
+mod group_commit;
+mod harness;
 mod opening;
 mod reading;
 mod recovery;
-mod runs;
-mod sharing;
 mod stores;
-mod written;
 
 use std::path::PathBuf;
 
-use runs::Runs;
+use harness::Harness;
 
-type Workload = fn(&mut Runs);
+type Workload = fn(&mut Harness);
 
 fn main() {
     // `cargo test` starts this without `--bench`, which selects a short smoke test.
     let mut short = !std::env::args().any(|argument| argument == "--bench");
     let mut rounds = if short { 1 } else { 5 };
-    let mut folder = std::env::temp_dir();
+    let mut dir = std::env::temp_dir();
     let mut only = String::new();
-    let mut keyed = None;
+    let mut keyed_log_dir = None;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().unwrap_or_else(|| panic!("{argument} needs a value"));
         match argument.as_str() {
             "--rounds" => rounds = value().parse().unwrap(),
-            "--folder" => folder = PathBuf::from(value()),
+            "--folder" => dir = PathBuf::from(value()),
             "--only" => only = value(),
-            "--keyed" => keyed = Some(PathBuf::from(value())),
+            "--keyed" => keyed_log_dir = Some(PathBuf::from(value())),
             "--short" => short = true,
             // Cargo passes this flag to every benchmark.
             "--bench" => {}
             other => panic!("unknown argument {other}"),
         }
     }
-    if let Some(parent) = keyed {
-        compaction::write(&parent, runs::Scale::new(short));
+    if let Some(parent) = keyed_log_dir {
+        compaction::write_keyed_log(&parent, harness::Scale::new(short));
         return;
     }
     let workloads: [(&str, Workload); 7] = [
         ("append", appends::run),
         ("commit", commits::run),
-        ("sharing", sharing::run),
+        ("sharing", group_commit::run),
         ("read", reading::run),
         ("recovery", recovery::run),
         ("compaction", compaction::run),
         ("opening", opening::run),
     ];
     for round in 1..=rounds {
-        let mut runs = Runs::new(round, short, folder.clone());
+        let mut harness = Harness::new(round, short, dir.clone());
         for (name, workload) in workloads.iter().filter(|(name, _)| name.contains(&only)) {
             eprintln!("round {round} of {rounds}: {name}");
-            workload(&mut runs);
+            workload(&mut harness);
         }
     }
 }

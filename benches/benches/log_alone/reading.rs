@@ -11,48 +11,48 @@ use ottla_log::FsStorage;
 use ottla_record::format::HEADER_LEN;
 use ottla_types::Offset;
 
-use crate::runs::{Folder, Numbers, Runs, timed};
+use crate::fixtures::{Log, batch, config, create, fill, open};
+use crate::harness::{Harness, Rng, TempDir, timed};
 use crate::stores::{Fjall, Redb};
-use crate::written::{Log, batch, config, create, fill, open};
 
-const TOTAL: usize = 256 << 20;
-const SEGMENT: u64 = 64 << 20;
-const BATCH: usize = 16 << 10;
-const CHUNK: usize = 1 << 20;
+const TOTAL_BYTES: usize = 256 << 20;
+const SEGMENT_BYTES: u64 = 64 << 20;
+const BATCH_BYTES: usize = 16 << 10;
+const CHUNK_BYTES: usize = 1 << 20;
 const CALLS: usize = 200_000;
 
-pub(crate) fn run(runs: &mut Runs) {
-    let runs = &*runs;
-    let batch = &batch(BATCH);
-    let total = runs.scale.of(TOTAL);
+pub(crate) fn run(harness: &mut Harness) {
+    let harness = &*harness;
+    let batch = &batch(BATCH_BYTES);
+    let total = harness.scale.apply(TOTAL_BYTES);
     let count = total / batch.len();
-    runs.in_turns(vec![
-        Box::new(move |folder: &Folder| raw(runs, folder.path(), batch, count)),
-        Box::new(move |folder: &Folder| {
-            let mut log = closed(folder.path(), batch, total);
-            plans(runs, &mut log);
-            bytes(runs, &mut log, count);
+    harness.run_interleaved(vec![
+        Box::new(move |dir: &TempDir| measure_raw_reads(harness, dir.path(), batch, count)),
+        Box::new(move |dir: &TempDir| {
+            let mut log = reopened_log(dir.path(), batch, total);
+            measure_read_plans(harness, &mut log);
+            measure_log_reads(harness, &mut log, count);
         }),
-        Box::new(move |folder: &Folder| {
-            let store = Fjall::open(folder.path());
+        Box::new(move |dir: &TempDir| {
+            let store = Fjall::open(dir.path());
             (0..count as u64).for_each(|number| store.append(number, batch));
             store.sync();
-            points(runs, "fjall", count, |number| store.get(number));
-            scan(runs, "fjall", || store.scan());
+            measure_point_reads(harness, "fjall", count, |number| store.get(number));
+            measure_scan(harness, "fjall", || store.scan());
         }),
-        Box::new(move |folder: &Folder| {
-            let store = Redb::open(folder.path());
+        Box::new(move |dir: &TempDir| {
+            let store = Redb::open(dir.path());
             store.fill(count as u64, batch);
-            store.reading(|get| points(runs, "redb", count, get));
-            scan(runs, "redb", || store.scan());
+            store.with_reader(|get| measure_point_reads(harness, "redb", count, get));
+            measure_scan(harness, "redb", || store.scan());
         }),
     ]);
 }
 
 /// Builds a log, then closes and reopens it, so that all its indexes are memory-mapped.
-fn closed(folder: &Path, batch: &Bytes, total: usize) -> Log {
-    let config = config(SEGMENT);
-    let mut log = create(folder, 0, &config);
+fn reopened_log(parent: &Path, batch: &Bytes, total: usize) -> Log {
+    let config = config(SEGMENT_BYTES);
+    let mut log = create(parent, 0, &config);
     fill(&mut log, batch, total);
     log.close().unwrap();
     let (end, dir) = (log.end_offset(), log.dir().to_path_buf());
@@ -61,90 +61,121 @@ fn closed(folder: &Path, batch: &Bytes, total: usize) -> Log {
     open(&storage, &dir, 0, &config, Some(end)).recover().unwrap().0
 }
 
-fn plans(runs: &Runs, log: &mut Log) {
+fn measure_read_plans(harness: &Harness, log: &mut Log) {
     let end = log.end_offset();
-    let mut numbers = Numbers::new();
+    let mut rng = Rng::new();
     let lookup = |_| {
-        black_box(log.indexed_position(Offset(numbers.below(end.0))).unwrap());
+        black_box(log.indexed_position(Offset(rng.below(end.0))).unwrap());
     };
-    runs.each("index lookup, anywhere", "ottla", CALLS, timed(|| (0..CALLS).for_each(lookup)).0);
+    harness.report_mean_time(
+        "index lookup, anywhere",
+        "ottla",
+        CALLS,
+        timed(|| (0..CALLS).for_each(lookup)).0,
+    );
     // The last 1% of the log, where caught-up consumers read.
-    let hot = end.0 - end.0 / 100;
+    let hot_start = end.0 - end.0 / 100;
     let lookup = |_| {
-        black_box(log.indexed_position(Offset(hot + numbers.below(end.0 - hot))).unwrap());
+        black_box(log.indexed_position(Offset(hot_start + rng.below(end.0 - hot_start))).unwrap());
     };
-    runs.each("index lookup", "ottla", CALLS, timed(|| (0..CALLS).for_each(lookup)).0);
+    harness.report_mean_time(
+        "index lookup",
+        "ottla",
+        CALLS,
+        timed(|| (0..CALLS).for_each(lookup)).0,
+    );
     let mut from = Offset(0);
-    let next = |_| {
-        let slice = log.read(from, CHUNK, end, true).unwrap();
+    let read_sequential = |_| {
+        let slice = log.read(from, CHUNK_BYTES, end, true).unwrap();
         from = if slice.next_offset < end { slice.next_offset } else { Offset(0) };
     };
-    runs.each("read plan, reading on", "ottla", CALLS, timed(|| (0..CALLS).for_each(next)).0);
-    let anywhere = |_| {
-        black_box(log.read(Offset(numbers.below(end.0)), CHUNK, end, true).unwrap());
+    harness.report_mean_time(
+        "read plan, reading on",
+        "ottla",
+        CALLS,
+        timed(|| (0..CALLS).for_each(read_sequential)).0,
+    );
+    let read_random = |_| {
+        black_box(log.read(Offset(rng.below(end.0)), CHUNK_BYTES, end, true).unwrap());
     };
-    runs.each("read plan, anywhere", "ottla", CALLS, timed(|| (0..CALLS).for_each(anywhere)).0);
+    harness.report_mean_time(
+        "read plan, anywhere",
+        "ottla",
+        CALLS,
+        timed(|| (0..CALLS).for_each(read_random)).0,
+    );
 }
 
-fn bytes(runs: &Runs, log: &mut Log, count: usize) {
+fn measure_log_reads(harness: &Harness, log: &mut Log, count: usize) {
     let end = log.end_offset();
-    let records = end.0 / count as u64;
-    points(runs, "ottla", count, |number| {
-        log.read_bytes(Offset(number * records), 1, end).unwrap().len()
+    let records_per_batch = end.0 / count as u64;
+    measure_point_reads(harness, "ottla", count, |number| {
+        log.read_bytes(Offset(number * records_per_batch), 1, end).unwrap().len()
     });
-    scan(runs, "ottla", || {
+    measure_scan(harness, "ottla", || {
         let (mut from, mut sum) = (Offset(0), 0);
         while from < end {
-            let slice = log.read(from, CHUNK, end, true).unwrap();
-            sum += log.read_bytes(from, CHUNK, end).unwrap().len();
+            let slice = log.read(from, CHUNK_BYTES, end, true).unwrap();
+            sum += log.read_bytes(from, CHUNK_BYTES, end).unwrap().len();
             from = slice.next_offset;
         }
         sum
     });
 }
 
-fn raw(runs: &Runs, folder: &Path, batch: &Bytes, count: usize) {
-    let path = folder.join("raw");
+fn measure_raw_reads(harness: &Harness, dir: &Path, batch: &Bytes, count: usize) {
+    let path = dir.join("raw");
     let file = File::create(&path).unwrap();
     let len = batch.len();
     (0..count).for_each(|at| file.write_all_at(batch, (at * len) as u64).unwrap());
     let file = File::open(&path).unwrap();
-    let mut numbers = Numbers::new();
-    let header = |_| {
-        let at = numbers.below(count as u64) * len as u64;
+    let mut rng = Rng::new();
+    let read_header = |_| {
+        let at = rng.below(count as u64) * len as u64;
         file.read_exact_at(&mut [0; HEADER_LEN], at).unwrap();
     };
     // A read plan reads at least one batch header, so one such read is the lower bound.
     let workload = "read plan, reading on";
-    runs.each(workload, "pread of a header", CALLS, timed(|| (0..CALLS).for_each(header)).0);
-    points(runs, "pread", count, |number| {
+    harness.report_mean_time(
+        workload,
+        "pread of a header",
+        CALLS,
+        timed(|| (0..CALLS).for_each(read_header)).0,
+    );
+    measure_point_reads(harness, "pread", count, |number| {
         let mut buffer = vec![0; len];
         file.read_exact_at(&mut buffer, number * len as u64).unwrap();
         buffer.len()
     });
-    scan(runs, "pread", || {
+    measure_scan(harness, "pread", || {
         let mut sum = 0;
         loop {
-            let mut buffer = vec![0; CHUNK];
+            let mut buffer = vec![0; CHUNK_BYTES];
             match file.read_at(&mut buffer, sum as u64).unwrap() {
                 0 => return sum,
-                got => sum += got,
+                bytes_read => sum += bytes_read,
             }
         }
     });
 }
 
 /// Reads single batches in random order.
-fn points(runs: &Runs, contestant: &str, count: usize, mut get: impl FnMut(u64) -> usize) {
+fn measure_point_reads(
+    harness: &Harness,
+    contestant: &str,
+    count: usize,
+    mut get: impl FnMut(u64) -> usize,
+) {
     let calls = CALLS / 10;
-    let mut numbers = Numbers::new();
-    let (time, got) = timed(|| (0..calls).map(|_| get(numbers.below(count as u64))).sum::<usize>());
-    assert!(got >= calls * BATCH / 2, "{contestant} read {got} bytes");
-    runs.each("read of one batch of 16 KiB", contestant, calls, time);
+    let mut rng = Rng::new();
+    let (time, bytes_read) =
+        timed(|| (0..calls).map(|_| get(rng.below(count as u64))).sum::<usize>());
+    assert!(bytes_read >= calls * BATCH_BYTES / 2, "{contestant} read {bytes_read} bytes");
+    harness.report_mean_time("read of one batch of 16 KiB", contestant, calls, time);
 }
 
 /// Reads all batches in order.
-fn scan(runs: &Runs, contestant: &str, read: impl FnOnce() -> usize) {
-    let (time, got) = timed(read);
-    runs.rate("read of everything", contestant, got, time);
+fn measure_scan(harness: &Harness, contestant: &str, read: impl FnOnce() -> usize) {
+    let (time, bytes_read) = timed(read);
+    harness.report_rate("read of everything", contestant, bytes_read, time);
 }

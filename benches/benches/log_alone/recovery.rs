@@ -9,35 +9,35 @@ use std::sync::Arc;
 use ottla_log::{FsStorage, SegmentCheck};
 use ottla_types::Offset;
 
-use crate::runs::{Runs, timed};
-use crate::written::{batch, config, create, fill, open};
+use crate::fixtures::{batch, config, create, fill, open};
+use crate::harness::{Harness, timed};
 
-const TOTAL: usize = 512 << 20;
-const SEGMENT: u64 = 64 << 20;
-const CHUNK: usize = 1 << 20;
+const TOTAL_BYTES: usize = 512 << 20;
+const SEGMENT_BYTES: u64 = 64 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 const WORKLOAD: &str = "recovery";
 
-pub(crate) fn run(runs: &mut Runs) {
-    let folder = runs.folder();
-    let config = config(SEGMENT);
-    let mut log = create(folder.path(), 0, &config);
-    fill(&mut log, &batch(16 << 10), runs.scale.of(TOTAL));
+pub(crate) fn run(harness: &mut Harness) {
+    let temp_dir = harness.temp_dir();
+    let config = config(SEGMENT_BYTES);
+    let mut log = create(temp_dir.path(), 0, &config);
+    fill(&mut log, &batch(16 << 10), harness.scale.apply(TOTAL_BYTES));
     let (dir, end, bytes) = (log.dir().to_path_buf(), log.end_offset(), log.size_bytes());
     drop(log);
-    let runs = &*runs;
+    let harness = &*harness;
     let storage = &Arc::new(FsStorage::default());
     let recover = |contestant, run: &dyn Fn(&mut [SegmentCheck<FsStorage>])| {
         let log = open(storage, &dir, 0, &config, None);
         let (time, (log, report)) = timed(|| log.recover_with(run).unwrap());
         assert_eq!((log.end_offset(), report.checked_bytes), (end, bytes as u64));
-        runs.rate(WORKLOAD, contestant, bytes, time);
+        harness.report_rate(WORKLOAD, contestant, bytes, time);
     };
-    let plain = || {
-        let (time, read) = timed(|| read_and_check(&dir));
+    let baseline = || {
+        let (time, read) = timed(|| read_and_checksum(&dir));
         assert_eq!(read, bytes);
-        runs.rate(WORKLOAD, "pread, CRC-32C", bytes, time);
+        harness.report_rate(WORKLOAD, "pread, CRC-32C", bytes, time);
     };
-    plain();
+    baseline();
     recover("ottla", &|checks| checks.iter_mut().for_each(SegmentCheck::run));
     recover("ottla, two threads", &|checks| {
         let (left, right) = checks.split_at_mut(checks.len() / 2);
@@ -49,8 +49,8 @@ pub(crate) fn run(runs: &mut Runs) {
     assert!(end > Offset(0));
 }
 
-fn read_and_check(dir: &Path) -> usize {
-    let mut buffer = vec![0; CHUNK];
+fn read_and_checksum(dir: &Path) -> usize {
+    let mut buffer = vec![0; CHUNK_BYTES];
     let mut sum = 0;
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -60,10 +60,12 @@ fn read_and_check(dir: &Path) -> usize {
         let file = File::open(path).unwrap();
         let mut at = 0;
         loop {
-            let got = file.read_at(&mut buffer, at).unwrap();
-            let Some(read) = buffer.get(..got).filter(|read| !read.is_empty()) else { break };
+            let bytes_read = file.read_at(&mut buffer, at).unwrap();
+            let Some(read) = buffer.get(..bytes_read).filter(|read| !read.is_empty()) else {
+                break;
+            };
             black_box(ottla_record::crc32c(read));
-            at += got as u64;
+            at += bytes_read as u64;
         }
         sum += usize::try_from(at).unwrap();
     }

@@ -16,8 +16,8 @@ pub(crate) struct Fjall {
 }
 
 impl Fjall {
-    pub(crate) fn open(folder: &Path) -> Self {
-        let database = Database::builder(folder.join("fjall")).open().unwrap();
+    pub(crate) fn open(dir: &Path) -> Self {
+        let database = Database::builder(dir.join("fjall")).open().unwrap();
         let options = || {
             KeyspaceCreateOptions::default()
                 .with_kv_separation(Some(KvSeparationOptions::default()))
@@ -36,12 +36,12 @@ impl Fjall {
     }
 
     pub(crate) fn get(&self, number: u64) -> usize {
-        self.keyspace.get(number.to_be_bytes()).unwrap().map_or(0, |value| own(&value))
+        self.keyspace.get(number.to_be_bytes()).unwrap().map_or(0, |value| copy_value(&value))
     }
 
     /// Reads all values in key order and returns their total length.
     pub(crate) fn scan(&self) -> usize {
-        self.keyspace.iter().map(|entry| own(&entry.value().unwrap())).sum()
+        self.keyspace.iter().map(|entry| copy_value(&entry.value().unwrap())).sum()
     }
 }
 
@@ -49,8 +49,8 @@ impl Fjall {
 pub(crate) struct Redb(redb::Database);
 
 impl Redb {
-    pub(crate) fn open(folder: &Path) -> Self {
-        Self(redb::Database::create(folder.join("redb")).unwrap())
+    pub(crate) fn open(dir: &Path) -> Self {
+        Self(redb::Database::create(dir.join("redb")).unwrap())
     }
 
     pub(crate) fn append(&self, number: u64, value: &[u8], sync: bool) {
@@ -73,20 +73,20 @@ impl Redb {
         transaction.commit().unwrap();
     }
 
-    /// Calls `each` with a lookup function that reads a value and returns its length.
-    pub(crate) fn reading(&self, each: impl FnOnce(&dyn Fn(u64) -> usize)) {
+    /// Calls `action` with a lookup function that reads a value and returns its length.
+    pub(crate) fn with_reader(&self, action: impl FnOnce(&dyn Fn(u64) -> usize)) {
         let table = self.0.begin_read().unwrap().open_table(TABLE).unwrap();
-        each(&|number| table.get(number).unwrap().map_or(0, |value| own(value.value())));
+        action(&|number| table.get(number).unwrap().map_or(0, |value| copy_value(value.value())));
     }
 
     /// Reads all values in key order and returns their total length.
     pub(crate) fn scan(&self) -> usize {
         let table = self.0.begin_read().unwrap().open_table(TABLE).unwrap();
-        table.range::<u64>(..).unwrap().map(|entry| own(entry.unwrap().1.value())).sum()
+        table.range::<u64>(..).unwrap().map(|entry| copy_value(entry.unwrap().1.value())).sum()
     }
 }
 
 // A value borrows the store's memory. Copying it keeps the comparison fair, because a file read also copies.
-fn own(value: &[u8]) -> usize {
+fn copy_value(value: &[u8]) -> usize {
     black_box(value.to_vec()).len()
 }

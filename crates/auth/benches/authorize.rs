@@ -25,9 +25,9 @@ fn read(principal: Principal, name: &str) -> Acl {
     Acl::allow(principal, Operation::Read, ResourceType::Topic, name)
 }
 
-fn decisions(c: &mut Criterion) {
+fn bench_authorize(c: &mut Criterion) {
     let user = |at: u64| Principal::user(&format!("CN=service-{at:05},O=Shop"));
-    let spread: [(&str, Authorizer); 4] = [
+    let distributions: [(&str, Authorizer); 4] = [
         ("a topic for each user", authorizer(|at| read(user(at), &topic(at)))),
         ("all topics for one user", authorizer(|at| read(user(0), &topic(at)))),
         ("all users of one topic", authorizer(|at| read(user(at), &topic(0)))),
@@ -43,7 +43,7 @@ fn decisions(c: &mut Criterion) {
     let users: Vec<Principal> = (0..ACLS).map(user).collect();
     let topics: Vec<String> = (0..ACLS).map(topic).collect();
     let mut group = c.benchmark_group("authorize");
-    for (name, authorizer) in &spread {
+    for (name, authorizer) in &distributions {
         let mut at = 0;
         group.bench_function(*name, |b| {
             b.iter(|| {
@@ -59,11 +59,11 @@ fn decisions(c: &mut Criterion) {
         });
     }
     group.finish();
-    let mut authorizer = spread[1].1.clone();
+    let mut authorizer = distributions[1].1.clone();
     c.bench_function("add one ACL to a user with 10,000", |b| {
         b.iter(|| authorizer.change([], [(Uuid::ONE, read(user(0), "bills"))]));
     });
 }
 
-criterion_group!(benches, decisions);
+criterion_group!(benches, bench_authorize);
 criterion_main!(benches);

@@ -103,16 +103,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_written_as_java_does() {
-        let written = |text: &str| host_name(text.parse().unwrap());
-        assert_eq!(written("10.0.0.1"), "10.0.0.1");
-        assert_eq!(written("::ffff:10.0.0.1"), "10.0.0.1");
-        assert_eq!(written("::1"), "0:0:0:0:0:0:0:1");
-        assert_eq!(written("2001:db8::a0"), "2001:db8:0:0:0:0:0:a0");
+    fn hosts_are_formatted_as_in_java() {
+        let formatted = |text: &str| host_name(text.parse().unwrap());
+        assert_eq!(formatted("10.0.0.1"), "10.0.0.1");
+        assert_eq!(formatted("::ffff:10.0.0.1"), "10.0.0.1");
+        assert_eq!(formatted("::1"), "0:0:0:0:0:0:0:1");
+        assert_eq!(formatted("2001:db8::a0"), "2001:db8:0:0:0:0:0:a0");
     }
 
     #[test]
-    fn an_acl_is_printed_as_in_the_audit_log() {
+    fn acl_display_matches_authorizer_log() {
         let acl = Acl::allow(Principal::user("a"), Operation::Read, ResourceType::Topic, "t");
         assert_eq!(
             acl.to_string(),

@@ -16,8 +16,8 @@ use ottla_types::Uuid;
 
 use crate::Principal;
 use crate::acl::{Acl, AclFilter, Operation, Permission, ResourceType};
-use crate::principal::KnownHash;
-use table::{Numbered, Table};
+use crate::principal::PrehashedHasher;
+use table::{StoredAcl, Table};
 
 /// The client being authorized.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +89,7 @@ struct Rules([Arc<Table>; ResourceType::ALL.len()]);
 
 impl Rules {
     fn table(&self, kind: ResourceType) -> Option<&Table> {
-        self.0.get(place(kind)).map(|table| &**table)
+        self.0.get(table_index(kind)).map(|table| &**table)
     }
 
     fn is_empty(&self) -> bool {
@@ -97,12 +97,12 @@ impl Rules {
     }
 }
 
-fn place(kind: ResourceType) -> usize {
+fn table_index(kind: ResourceType) -> usize {
     kind as usize
 }
 
 type ByPrincipal =
-    GenericHashMap<Principal, Rules, BuildHasherDefault<KnownHash>, DefaultSharedPtr>;
+    GenericHashMap<Principal, Rules, BuildHasherDefault<PrehashedHasher>, DefaultSharedPtr>;
 
 /// The ACLs of a cluster, indexed for authorization.
 ///
@@ -110,12 +110,12 @@ type ByPrincipal =
 #[derive(Clone, Default)]
 pub struct Authorizer {
     super_users: Arc<[Principal]>,
-    by_id: OrdMap<Uuid, Arc<Numbered>>,
+    by_id: OrdMap<Uuid, Arc<StoredAcl>>,
     by_principal: ByPrincipal,
     /// The rules of `User:*`.
     everyone: Rules,
     /// The combined rules of all principals. Maintained only if `allow.everyone.if.no.acl.found` is set.
-    all: Option<Rules>,
+    all_principals: Option<Rules>,
 }
 
 impl fmt::Debug for Authorizer {
@@ -123,7 +123,7 @@ impl fmt::Debug for Authorizer {
         f.debug_struct("Authorizer")
             .field("super_users", &self.super_users)
             .field("acls", &self.by_id.len())
-            .field("allows_by_default", &self.all.is_some())
+            .field("allows_by_default", &self.all_principals.is_some())
             .finish_non_exhaustive()
     }
 }
@@ -133,7 +133,7 @@ impl Authorizer {
     pub fn new(super_users: impl IntoIterator<Item = Principal>, allows_by_default: bool) -> Self {
         Self {
             super_users: super_users.into_iter().collect(),
-            all: allows_by_default.then(Rules::default),
+            all_principals: allows_by_default.then(Rules::default),
             ..Self::default()
         }
     }
@@ -150,7 +150,7 @@ impl Authorizer {
 
     /// The ACLs that match `filter`, with their ids, ordered by id.
     pub fn acls<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = (Uuid, &'a Acl)> {
-        let acls = self.by_id.iter().map(|(&id, numbered)| (id, &numbered.acl));
+        let acls = self.by_id.iter().map(|(&id, stored)| (id, &stored.acl));
         acls.filter(|(_, acl)| filter.matches(acl))
     }
 
@@ -167,9 +167,9 @@ impl Authorizer {
             delta.remove(self.by_id.remove(&id));
         }
         for (id, acl) in added {
-            let numbered = Arc::new(Numbered { id, acl });
-            delta.remove(self.by_id.insert(id, Arc::clone(&numbered)));
-            delta.touched(&numbered).insert(id, numbered);
+            let stored = Arc::new(StoredAcl { id, acl });
+            delta.remove(self.by_id.insert(id, Arc::clone(&stored)));
+            delta.added_to_table(&stored).insert(id, stored);
         }
         for ((principal, kind), added) in &delta.added {
             if principal.is_everyone() {
@@ -182,9 +182,9 @@ impl Authorizer {
                 self.by_principal.remove(principal);
             }
         }
-        if let Some(all) = &mut self.all {
+        if let Some(all) = &mut self.all_principals {
             for &kind in ResourceType::ALL {
-                let added = delta.added.iter().filter(|((_, touched), _)| *touched == kind);
+                let added = delta.added.iter().filter(|((_, added_kind), _)| *added_kind == kind);
                 let mut added = added.peekable();
                 if added.peek().is_some() {
                     delta.apply(all, kind, added.flat_map(|(_, added)| added.values()));
@@ -205,7 +205,7 @@ impl Authorizer {
                 return Decision::Denied(acl);
             }
         }
-        let all = self.all.as_ref().and_then(|all| all.table(action.resource_type));
+        let all = self.all_principals.as_ref().and_then(|all| all.table(action.resource_type));
         match allowed {
             Some(acl) => Decision::Allowed(acl),
             None if all.is_some_and(|all| !all.has_rules_for(action.name)) => {
@@ -232,14 +232,15 @@ impl Authorizer {
             return decision;
         }
         let tables = || self.tables(client.principal, resource_type);
-        let naming = || tables().flat_map(|table| table.naming(operation, client.host));
-        let mut allowing = naming().filter(|acl| acl.permission == Permission::Allow);
-        let is_free =
-            |acl: &&Acl| !tables().any(|table| table.forbids_pattern(acl, operation, client.host));
-        if let Some(acl) = allowing.find(is_free) {
+        let explicit_acls =
+            || tables().flat_map(|table| table.explicit_acls(operation, client.host));
+        let mut allowing = explicit_acls().filter(|acl| acl.permission == Permission::Allow);
+        let is_not_denied =
+            |acl: &&Acl| !tables().any(|table| table.denies_pattern(acl, operation, client.host));
+        if let Some(acl) = allowing.find(is_not_denied) {
             return Decision::Allowed(acl);
         }
-        let mut denials = naming().filter(|acl| acl.permission == Permission::Deny);
+        let mut denials = explicit_acls().filter(|acl| acl.permission == Permission::Deny);
         denials
             .find(|acl| acl.is_for_all_names())
             .map_or(Decision::DeniedByDefault, Decision::Denied)
@@ -252,7 +253,7 @@ impl Authorizer {
         }
         let tables = self.tables(client.principal, action.resource_type);
         let (allowing, denials): (Vec<_>, Vec<_>) = tables
-            .flat_map(|table| table.saying(action.name, action.operation, client.host))
+            .flat_map(|table| table.matching_acls(action.name, action.operation, client.host))
             .partition(|acl| acl.permission == Permission::Allow);
         let missing = allowing.is_empty().then(|| Acl {
             host: client.host.to_owned(),
@@ -268,8 +269,8 @@ impl Authorizer {
 
     /// The tables that apply to a principal: its own and that of `User:*`.
     fn tables(&self, principal: &Principal, kind: ResourceType) -> impl Iterator<Item = &Table> {
-        let own = self.by_principal.get(principal);
-        own.into_iter().chain([&self.everyone]).filter_map(move |rules| rules.table(kind))
+        let own_rules = self.by_principal.get(principal);
+        own_rules.into_iter().chain([&self.everyone]).filter_map(move |rules| rules.table(kind))
     }
 }
 
@@ -278,31 +279,31 @@ impl Authorizer {
 struct Delta {
     removed: BTreeSet<Uuid>,
     /// Has an entry, possibly empty, for every affected table, including tables with only removals.
-    added: BTreeMap<(Principal, ResourceType), BTreeMap<Uuid, Arc<Numbered>>>,
+    added: BTreeMap<(Principal, ResourceType), BTreeMap<Uuid, Arc<StoredAcl>>>,
 }
 
 impl Delta {
-    fn touched(&mut self, numbered: &Numbered) -> &mut BTreeMap<Uuid, Arc<Numbered>> {
-        let Acl { principal, resource_type, .. } = &numbered.acl;
+    fn added_to_table(&mut self, stored: &StoredAcl) -> &mut BTreeMap<Uuid, Arc<StoredAcl>> {
+        let Acl { principal, resource_type, .. } = &stored.acl;
         self.added.entry((principal.clone(), *resource_type)).or_default()
     }
 
     /// Records the removal of an existing ACL.
-    fn remove(&mut self, numbered: Option<Arc<Numbered>>) {
-        let Some(numbered) = numbered else { return };
+    fn remove(&mut self, stored: Option<Arc<StoredAcl>>) {
+        let Some(stored) = stored else { return };
         // It may have been added earlier in the same batch.
-        self.touched(&numbered).remove(&numbered.id);
-        self.removed.insert(numbered.id);
+        self.added_to_table(&stored).remove(&stored.id);
+        self.removed.insert(stored.id);
     }
 
     fn apply<'a>(
         &self,
         rules: &mut Rules,
         kind: ResourceType,
-        added: impl Iterator<Item = &'a Arc<Numbered>>,
+        added: impl Iterator<Item = &'a Arc<StoredAcl>>,
     ) {
-        if let Some(table) = rules.0.get_mut(place(kind)) {
-            *table = Arc::new(table.changed(|id| self.removed.contains(&id), added.cloned()));
+        if let Some(table) = rules.0.get_mut(table_index(kind)) {
+            *table = Arc::new(table.with_changes(|id| self.removed.contains(&id), added.cloned()));
         }
     }
 }

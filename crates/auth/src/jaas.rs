@@ -102,13 +102,14 @@ impl JaasModule {
         for option in 1.. {
             let name = match tokens.next() {
                 None => break,
-                Some(Token::Sign(';')) => return Ok(Self { class, options }),
+                Some(Token::Symbol(';')) => return Ok(Self { class, options }),
                 Some(Token::Text(name)) => name,
-                Some(Token::Sign(_) | Token::Number) => {
+                Some(Token::Symbol(_) | Token::Number) => {
                     return Err(JaasError::Name { module, option });
                 }
             };
-            let (Some(Token::Sign('=')), Some(Token::Text(value))) = (tokens.next(), tokens.next())
+            let (Some(Token::Symbol('=')), Some(Token::Text(value))) =
+                (tokens.next(), tokens.next())
             else {
                 return Err(JaasError::Value { module, option });
             };
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_are_read_as_by_kafka() {
+    fn modules_are_parsed_as_in_kafka() {
         // Inputs and how Kafka 4.3.1 parses them.
         for (text, expected) in [
             (
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_refuses_is_refused_with_a_reason() {
+    fn input_that_kafka_rejects_is_rejected_with_a_reason() {
         let (module, option) = (1, 1);
         let value = JaasError::Value { module, option };
         let name = JaasError::Name { module, option };
@@ -201,7 +202,7 @@ mod tests {
 
     /// The password contains an unescaped quote.
     #[test]
-    fn errors_have_no_piece_of_a_password() {
+    fn errors_do_not_leak_password_fragments() {
         let text = r#"a.B required username="alice" password="hun"ter2";"#;
         assert_eq!(
             parsed(text),

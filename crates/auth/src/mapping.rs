@@ -18,8 +18,8 @@ pub struct InvalidRule {
 }
 
 impl InvalidRule {
-    fn new(rule: &str, why: impl Into<String>) -> Self {
-        Self { rule: rule.to_owned(), why: why.into() }
+    fn new(rule: &str, reason: impl Into<String>) -> Self {
+        Self { rule: rule.to_owned(), why: reason.into() }
     }
 }
 
@@ -36,24 +36,24 @@ pub struct NoRule {
 /// The case conversion applied to a mapped name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Case {
-    Kept,
+    Unchanged,
     Lower,
     Upper,
 }
 
 impl Case {
     /// Parses a rule's optional `L` or `U` suffix.
-    fn from_letter(letter: Option<&str>) -> Self {
-        match letter {
+    fn from_suffix(suffix: Option<&str>) -> Self {
+        match suffix {
             Some("L") => Self::Lower,
             Some("U") => Self::Upper,
-            _ => Self::Kept,
+            _ => Self::Unchanged,
         }
     }
 
     fn apply(self, text: String) -> String {
         match self {
-            Self::Kept => text,
+            Self::Unchanged => text,
             Self::Lower => text.to_lowercase(),
             Self::Upper => text.to_uppercase(),
         }

@@ -50,26 +50,26 @@ pub enum OAuthError {
 }
 
 impl OAuthError {
-    fn token(why: impl Into<String>) -> Self {
-        Self::Token(why.into())
+    fn token(reason: impl Into<String>) -> Self {
+        Self::Token(reason.into())
     }
 
     /// The error response to send before failing authentication; the client acknowledges it with a single 0x01 byte.
     /// `None` means fail immediately.
     pub fn answer(&self) -> Option<Vec<u8>> {
-        let answer = match self {
+        let response = match self {
             Self::Message(_) | Self::OtherUser | Self::Answer(_) => return None,
             Self::Token(_) | Self::UnknownKey(_) => r#"{"status":"invalid_token"}"#.to_owned(),
             Self::Scope(scope) => {
                 format!(r#"{{"status":"insufficient_scope", "scope":"[{}]"}}"#, scope.join(", "))
             }
         };
-        Some(answer.into_bytes())
+        Some(response.into_bytes())
     }
 }
 
 /// Sanitizes untrusted text for an error message: one line of at most 100 characters.
-fn shown(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars().take(100).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 

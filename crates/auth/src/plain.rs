@@ -10,7 +10,7 @@ use crate::JaasModule;
 
 /// Passwords are padded to this length, so comparing any password up to this size, or a missing one, takes the same
 /// time.
-const ROOM: usize = 256;
+const PADDED_LEN: usize = 256;
 
 /// A PLAIN authentication failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,31 +87,31 @@ impl PlainMessage {
         Ok(Self { acts_as: acts_as.to_owned(), ..Self::new(user, password.into()) })
     }
 
-    /// Checks the password against `known`, which is `None` for an unknown user.
+    /// Checks the password against `stored`, which is `None` for an unknown user.
     ///
     /// # Errors
     ///
     /// Fails if the credentials are invalid or the authorization id differs from the username.
-    pub fn check(&self, known: Option<&Secret>) -> Result<(), PlainError> {
-        self.check_by(known, digest)
+    pub fn check(&self, stored: Option<&Secret>) -> Result<(), PlainError> {
+        self.check_with_digest(stored, digest)
     }
 
     /// Like `check`, with an injectable hash function.
-    fn check_by(
+    fn check_with_digest(
         &self,
-        known: Option<&Secret>,
+        stored: Option<&Secret>,
         mut digest: impl FnMut([&[u8]; 3]) -> Digest256,
     ) -> Result<(), PlainError> {
         // The padded inputs and the digests have fixed lengths, so timing reveals neither the password nor whether the
         // user exists.
         let mut digest = |text: &str| {
-            let zeros = [0; ROOM];
+            let zeros = [0; PADDED_LEN];
             let zeros = zeros.get(text.len()..).unwrap_or_default();
             digest([&text.len().to_be_bytes(), text.as_bytes(), zeros])
         };
         let is_same =
-            digest(known.map_or("", Secret::expose)).ct_eq(&digest(self.password.expose()));
-        if !bool::from(is_same) || known.is_none() {
+            digest(stored.map_or("", Secret::expose)).ct_eq(&digest(self.password.expose()));
+        if !bool::from(is_same) || stored.is_none() {
             return Err(PlainError::Credentials);
         }
         if self.acts_as.is_empty() || self.acts_as == self.user {
@@ -140,26 +140,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_user_costs_what_a_wrong_password_costs() {
+    fn unknown_user_costs_the_same_as_wrong_password() {
         let message = PlainMessage::new("alice", "wrong".into());
         // The number of bytes hashed by each call.
-        let work = |known: Option<Secret>| {
-            let mut work = Vec::new();
-            let result = message.check_by(known.as_ref(), |pieces| {
-                work.push(pieces.concat().len());
+        let hashed_lens = |stored: Option<Secret>| {
+            let mut hashed_lens = Vec::new();
+            let result = message.check_with_digest(stored.as_ref(), |pieces| {
+                hashed_lens.push(pieces.concat().len());
                 digest(pieces)
             });
             assert_eq!(result, Err(PlainError::Credentials));
-            work
+            hashed_lens
         };
-        assert_eq!(work(None), [ROOM + 8; 2]);
-        for len in 0..=ROOM {
-            assert_eq!(work(Some("x".repeat(len).into())), work(None), "{len}");
+        assert_eq!(hashed_lens(None), [PADDED_LEN + 8; 2]);
+        for len in 0..=PADDED_LEN {
+            assert_eq!(hashed_lens(Some("x".repeat(len).into())), hashed_lens(None), "{len}");
         }
     }
 
     #[test]
-    fn a_message_is_read_as_it_was_written() {
+    fn message_round_trips() {
         let message = PlainMessage::new("alice", "päss word".into());
         assert_eq!(message.to_bytes(), "\0alice\0päss word".as_bytes());
         assert_eq!(PlainMessage::parse(&message.to_bytes()), Ok(message.clone()));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_options_of_the_login_module() {
+    fn users_are_read_from_login_module_options() {
         let text = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"secret\";";
         let module = JaasModule::parse_all(text).unwrap().remove(0);
         let check =

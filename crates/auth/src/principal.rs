@@ -75,7 +75,7 @@ impl Principal {
     ///
     /// Fails if a principal has no type.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, InvalidPrincipal> {
-        text.split(';').map(str::trim).filter(|one| !one.is_empty()).map(str::parse).collect()
+        text.split(';').map(str::trim).filter(|entry| !entry.is_empty()).map(str::parse).collect()
     }
 }
 
@@ -128,9 +128,9 @@ impl Hash for Principal {
 
 /// A hasher only for principals: it passes through their cached hash.
 #[derive(Default)]
-pub(crate) struct KnownHash(u64);
+pub(crate) struct PrehashedHasher(u64);
 
-impl Hasher for KnownHash {
+impl Hasher for PrehashedHasher {
     fn write(&mut self, bytes: &[u8]) {
         for &byte in bytes {
             self.0 = self.0.rotate_left(8) ^ u64::from(byte);
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_principal_is_parsed_at_its_first_colon_and_printed_as_it_was() {
+    fn principal_splits_at_first_colon_and_round_trips() {
         let name = "User:CN=broker:1,O=Ottla";
         let principal: Principal = name.parse().unwrap();
         assert_eq!((principal.kind(), principal.name()), ("User", "CN=broker:1,O=Ottla"));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn super_users_stand_between_semicolons() {
+    fn super_users_are_separated_by_semicolons() {
         let users = Principal::parse_list(" User:CN=a,O=b ; User:admin;").unwrap();
         assert_eq!(users, [Principal::user("CN=a,O=b"), Principal::user("admin")]);
         assert!(Principal::parse_list("User:a;admin").is_err());

@@ -22,13 +22,13 @@ const OPERATIONS: [Operation; 6] = [
 const TYPES: [ResourceType; 2] = [ResourceType::Topic, ResourceType::Group];
 
 /// A reference model of Kafka's documented rules.
-struct Naive {
+struct NaiveAuthorizer {
     acls: BTreeMap<Uuid, Acl>,
     allows_by_default: bool,
 }
 
-impl Naive {
-    fn is_for_client(acl: &Acl, client: Client<'_>) -> bool {
+impl NaiveAuthorizer {
+    fn matches_client(acl: &Acl, client: Client<'_>) -> bool {
         (acl.principal == *client.principal || acl.principal.as_str() == "User:*")
             && (acl.host == client.host || acl.host == WILDCARD)
     }
@@ -37,20 +37,20 @@ impl Naive {
         if client.principal.name() == "root" {
             return true;
         }
-        let of_resource = || {
+        let resource_acls = || {
             self.acls.values().filter(|acl| {
-                let is_named = match acl.pattern_type {
+                let matches_name = match acl.pattern_type {
                     PatternType::Literal => {
                         acl.resource_name == action.name || acl.resource_name == WILDCARD
                     }
                     PatternType::Prefixed => action.name.starts_with(&acl.resource_name),
                 };
-                acl.resource_type == action.resource_type && is_named
+                acl.resource_type == action.resource_type && matches_name
             })
         };
-        let has = |permission, operations: &[Operation]| {
-            of_resource().any(|acl| {
-                Self::is_for_client(acl, client)
+        let has_acl = |permission, operations: &[Operation]| {
+            resource_acls().any(|acl| {
+                Self::matches_client(acl, client)
                     && acl.permission == permission
                     && (operations.contains(&acl.operation) || acl.operation == Operation::All)
             })
@@ -68,9 +68,9 @@ impl Naive {
             }
             other => vec![other],
         };
-        !has(Permission::Deny, &[action.operation])
-            && (has(Permission::Allow, &implying)
-                || self.allows_by_default && of_resource().next().is_none())
+        !has_acl(Permission::Deny, &[action.operation])
+            && (has_acl(Permission::Allow, &implying)
+                || self.allows_by_default && resource_acls().next().is_none())
     }
 
     /// Mirrors the default method of Kafka's `Authorizer` interface.
@@ -87,7 +87,7 @@ impl Naive {
         let patterns = |permission| {
             let acls = self.acls.values().filter(move |acl| {
                 acl.resource_type == kind
-                    && Self::is_for_client(acl, client)
+                    && Self::matches_client(acl, client)
                     && [operation, Operation::All].contains(&acl.operation)
                     && acl.permission == permission
             });
@@ -145,7 +145,7 @@ fn changes() -> impl Strategy<Value = Vec<Change>> {
     prop::collection::vec(change, 1..6)
 }
 
-fn compare(naive: &Naive, authorizer: &Authorizer) {
+fn compare(naive: &NaiveAuthorizer, authorizer: &Authorizer) {
     // The long names differ only after the eight bytes that the index covers.
     let names = [
         "a",
@@ -188,7 +188,12 @@ fn compare(naive: &Naive, authorizer: &Authorizer) {
     }
 }
 
-fn compare_one(naive: &Naive, authorizer: &Authorizer, client: Client<'_>, action: Action<'_>) {
+fn compare_one(
+    naive: &NaiveAuthorizer,
+    authorizer: &Authorizer,
+    client: Client<'_>,
+    action: Action<'_>,
+) {
     let decision = authorizer.authorize(client, action);
     let acls: Vec<_> = naive.acls.values().collect();
     let expected = naive.authorize(client, action);
@@ -212,8 +217,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn decisions_are_those_of_a_plain_list(changes in changes(), allows_by_default: bool) {
-        let mut naive = Naive { acls: BTreeMap::new(), allows_by_default };
+    fn decisions_match_linear_scan(changes in changes(), allows_by_default: bool) {
+        let mut naive = NaiveAuthorizer { acls: BTreeMap::new(), allows_by_default };
         let mut authorizer = Authorizer::new([Principal::user("root")], allows_by_default);
         for (removed, added) in changes {
             let before = authorizer.clone();
@@ -229,7 +234,7 @@ proptest! {
 }
 
 #[test]
-fn a_decision_says_which_rule_made_it() {
+fn decision_reports_the_matching_rule() {
     let alice = Principal::user("alice");
     let allow = Acl::allow(alice.clone(), Operation::Write, ResourceType::Topic, "orders");
     let deny = Acl {

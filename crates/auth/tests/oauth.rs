@@ -10,7 +10,7 @@ const KEYS: &str = include_str!("testdata/jwks.json");
 const TOKENS: &str = include_str!("testdata/tokens.txt");
 const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
-fn rules() -> SignedTokens {
+fn validator() -> SignedTokens {
     SignedTokens {
         audiences: vec!["kafka".into()],
         issuer: Some("https://login".into()),
@@ -19,26 +19,26 @@ fn rules() -> SignedTokens {
 }
 
 #[test]
-fn signatures_of_all_algorithms_are_taken() {
+fn all_supported_signature_algorithms_are_accepted() {
     let keys = JsonWebKeys::parse(KEYS).unwrap();
     assert_eq!(keys.len(), 3);
     for line in TOKENS.lines() {
         let (name, token) = line.split_once(' ').unwrap();
-        let checked = rules().check(token, &keys, NOW);
+        let result = validator().check(token, &keys, NOW);
         if name == "ES512" {
             // The `ring` crate does not support curve P-521.
-            let error = checked.unwrap_err().to_string();
+            let error = result.unwrap_err().to_string();
             assert!(error.contains("`ES512`; expected one of RS256"), "{error}");
             continue;
         }
-        let token = checked.unwrap_or_else(|error| panic!("{name}: {error}"));
+        let token = result.unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(token.user, "alice");
         assert_eq!(token.scope.len(), 2);
     }
 }
 
 #[test]
-fn changed_tokens_and_unknown_keys_are_refused() {
+fn tampered_tokens_and_unknown_keys_are_rejected() {
     let keys = JsonWebKeys::parse(KEYS).unwrap();
     for line in TOKENS.lines().filter(|line| !line.starts_with("ES512")) {
         let (name, token) = line.split_once(' ').unwrap();
@@ -46,12 +46,12 @@ fn changed_tokens_and_unknown_keys_are_refused() {
         let (header, _) = signed.split_once('.').unwrap();
         // {"sub":"eve"}
         let forged = format!("{header}.eyJzdWIiOiJldmUifQ.{signature}");
-        let error = rules().check(&forged, &keys, NOW).unwrap_err();
+        let error = validator().check(&forged, &keys, NOW).unwrap_err();
         assert_eq!(error, OAuthError::Token("signature verification failed".into()), "{name}");
-        let error = rules().check(token, &JsonWebKeys::default(), NOW).unwrap_err();
+        let error = validator().check(token, &JsonWebKeys::default(), NOW).unwrap_err();
         assert!(matches!(error, OAuthError::UnknownKey(_)), "{name}");
         // {"alg":"none"}
         let unsecured = format!("eyJhbGciOiJub25lIn0.{}.", signed.split_once('.').unwrap().1);
-        assert!(matches!(rules().check(&unsecured, &keys, NOW), Err(OAuthError::Token(_))));
+        assert!(matches!(validator().check(&unsecured, &keys, NOW), Err(OAuthError::Token(_))));
     }
 }

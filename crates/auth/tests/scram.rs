@@ -5,10 +5,10 @@
 use ottla_auth::{
     NonceBytes, ScramClient, ScramCredential, ScramDecoy, ScramError, ScramMechanism, ScramServer,
 };
-use ottla_testkit::Memory;
+use ottla_testkit::CountingAllocator;
 
 #[global_allocator]
-static MEMORY: Memory = Memory;
+static MEMORY: CountingAllocator = CountingAllocator;
 
 const NONCES: [NonceBytes; 2] = [[1; 24], [2; 24]];
 const MECHANISM: ScramMechanism = ScramMechanism::Sha256;
@@ -18,7 +18,7 @@ fn decoy() -> ScramDecoy {
 }
 
 /// Runs an exchange against a server that stores `credential`. Returns the challenge and the result.
-fn log_in(
+fn authenticate(
     user: &str,
     password: &str,
     credential: Option<ScramCredential>,
@@ -28,50 +28,50 @@ fn log_in(
     assert_eq!(server.user(), user);
     let (challenge, server) = server.challenge(credential, &decoy(), &NONCES[1]).unwrap();
     let (proof, client) = client.answer(&challenge).unwrap();
-    let result = server.finish(&proof).and_then(|answer| client.verify(&answer));
+    let result = server.finish(&proof).and_then(|response| client.verify(&response));
     (String::from_utf8(challenge).unwrap(), result)
 }
 
 #[test]
-fn an_unknown_user_sees_what_a_wrong_password_shows() {
+fn unknown_user_is_indistinguishable_from_wrong_password() {
     let credential =
         ScramCredential::new(MECHANISM, b"secret", b"0123456789abcdefghijklmnop", 4_096);
-    let (known, result) = log_in("CN=alice,O=shop", "secret", Some(credential.clone()));
+    let (known, result) = authenticate("CN=alice,O=shop", "secret", Some(credential.clone()));
     assert_eq!(result, Ok(()));
-    let (_, wrong) = log_in("alice", "wrong", Some(credential));
+    let (_, wrong) = authenticate("alice", "wrong", Some(credential));
     assert_eq!(wrong, Err(ScramError::Credentials));
-    let (unknown, result) = log_in("bob", "secret", None);
+    let (unknown, result) = authenticate("bob", "secret", None);
     assert_eq!(result, Err(ScramError::Credentials));
     assert_eq!(unknown.len(), known.len());
     // The decoy salt is stable for a name and differs between names.
-    assert_eq!(log_in("bob", "other", None).0, unknown);
-    assert_ne!(log_in("eve", "other", None).0, unknown);
+    assert_eq!(authenticate("bob", "other", None).0, unknown);
+    assert_ne!(authenticate("eve", "other", None).0, unknown);
 }
 
 /// Each hash allocates, so the allocation count measures the number of hashes.
 #[test]
-fn an_unknown_user_costs_what_a_wrong_password_costs() {
+fn unknown_user_costs_the_same_as_wrong_password() {
     for mechanism in ScramMechanism::ALL {
         let (first, client) = ScramClient::start(mechanism, "bob", "x".into(), false, &NONCES[0]);
         let salt = b"0123456789abcdefghijklmnop";
-        let known = ScramCredential::new(mechanism, b"secret", salt, 4_096);
-        let work = [Some(known), None].map(|credential| {
+        let stored = ScramCredential::new(mechanism, b"secret", salt, 4_096);
+        let allocations = [Some(stored), None].map(|credential| {
             let server = ScramServer::start(mechanism, &first).unwrap();
             let (challenged, before) =
-                Memory::measure(|| server.challenge(credential, &decoy(), &NONCES[1]));
+                CountingAllocator::measure(|| server.challenge(credential, &decoy(), &NONCES[1]));
             let (challenge, server) = challenged.unwrap();
             let (proof, _) = client.clone().answer(&challenge).unwrap();
-            let (result, after) = Memory::measure(|| server.finish(&proof));
+            let (result, after) = CountingAllocator::measure(|| server.finish(&proof));
             assert_eq!(result, Err(ScramError::Credentials));
             (before.count, after.count)
         });
-        assert_eq!(work[0], work[1]);
-        assert!(work[0].0 > 4 && work[0].1 > 3, "{work:?}");
+        assert_eq!(allocations[0], allocations[1]);
+        assert!(allocations[0].0 > 4 && allocations[0].1 > 3, "{allocations:?}");
     }
 }
 
 #[test]
-fn tokens_are_marked_and_other_users_refused() {
+fn client_first_message_flags_tokens_and_is_validated() {
     let (message, _) = ScramClient::start(MECHANISM, "id", "hmac".into(), true, &NONCES[0]);
     assert!(message.ends_with(b",tokenauth=true"));
     assert!(ScramServer::start(MECHANISM, &message).unwrap().is_by_token());
@@ -93,7 +93,7 @@ fn tokens_are_marked_and_other_users_refused() {
 }
 
 #[test]
-fn too_few_iterations_are_refused_by_both_sides() {
+fn too_few_iterations_are_rejected_by_both_sides() {
     let credential = ScramCredential::new(MECHANISM, b"secret", b"salt", 4_095);
     let (message, client) = ScramClient::start(MECHANISM, "a", "secret".into(), false, &NONCES[0]);
     let server = ScramServer::start(MECHANISM, &message).unwrap();

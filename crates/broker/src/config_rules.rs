@@ -13,22 +13,22 @@ use ottla_metadata::{ConfigKind, ConfigResource};
 use ottla_types::ErrorCode;
 
 /// Validates configs on top of this node's static settings.
-pub(crate) struct NodeRules {
+pub(crate) struct NodeConfigRules {
     layers: Layers,
 }
 
-impl NodeRules {
+impl NodeConfigRules {
     /// Creates the rules from the node's static settings.
     pub(crate) fn new(layers: Layers) -> Self {
         Self { layers }
     }
 
-    fn with(&self, layers: TopicLayers<'_>) -> Layers {
+    fn merged_layers(&self, layers: TopicLayers<'_>) -> Layers {
         self.layers.with_dynamic(layers.every_broker, layers.broker).0
     }
 }
 
-impl ConfigRules for NodeRules {
+impl ConfigRules for NodeConfigRules {
     fn validate(
         &self,
         resource: &ConfigResource,
@@ -80,25 +80,25 @@ impl ConfigRules for NodeRules {
     }
 
     fn topic_config(&self, name: &str, layers: TopicLayers<'_>) -> Option<String> {
-        let described = self.with(layers).describe_topic(layers.topic);
+        let described = self.merged_layers(layers).describe_topic(layers.topic);
         described.into_iter().find(|config| config.name == name)?.value
     }
 
     fn topic_configs(&self, layers: TopicLayers<'_>) -> Vec<EffectiveConfig> {
-        let described = self.with(layers).describe_topic(layers.topic);
+        let described = self.merged_layers(layers).describe_topic(layers.topic);
         described
             .into_iter()
             .map(|config| EffectiveConfig {
                 name: config.name.to_owned(),
                 value: config.value,
-                source: source(config.source.code()),
+                source: config_source(config.source.code()),
                 sensitive: config.sensitive,
             })
             .collect()
     }
 }
 
-fn source(code: i8) -> ConfigSource {
+fn config_source(code: i8) -> ConfigSource {
     match code {
         1 => ConfigSource::Topic,
         2 => ConfigSource::Broker,

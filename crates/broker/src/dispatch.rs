@@ -12,18 +12,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_auth::Operation;
 use ottla_codec::{DecodeError, Message, Reader, Sink, Writer};
-use ottla_controller::{GREETING, MESSAGE, PEER_API, PEER_HEADER_VERSION};
-use ottla_links::Phase;
+use ottla_metadata_service::{HELLO_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION};
 use ottla_net::{Answer, ConnectionContext, Handled, Service};
+use ottla_node_context::BrokerPhase;
 use ottla_protocol::{ApiKey, ProduceRequest, RequestHeader, ResponseHeader};
-use ottla_telemetry::{Client, Sender};
+use ottla_telemetry::{ClientConnection, RequestSender};
 use ottla_types::MonoTime;
 use parking_lot::Mutex;
 
 use crate::api;
-use crate::authentication::{Access, Outcome, is_of_access};
-use crate::node::until_listener_may_open;
-use crate::parts::{Parts, Uses};
+use crate::authentication::{AuthOutcome, AuthState, is_allowed_before_auth};
+use crate::node::wait_until_listener_may_open;
+use crate::parts::{FromParts, NodeParts};
 use crate::request::{ListenerKind, Reply, RequestContext};
 use crate::request_timer::RequestTimer;
 
@@ -32,18 +32,18 @@ use crate::request_timer::RequestTimer;
 pub(crate) struct ClientSession {
     /// Whether the connection is on a broker or a controller listener.
     kind: ListenerKind,
-    pub(crate) client: Arc<Client>,
+    pub(crate) client: Arc<ClientConnection>,
     /// Shared with requests that complete asynchronously.
-    pub(crate) access: Arc<Mutex<Access>>,
+    pub(crate) auth_state: Arc<Mutex<AuthState>>,
     /// When the client last started a re-authentication.
-    pub(crate) renewed: Option<MonoTime>,
+    pub(crate) last_reauth: Option<MonoTime>,
     /// Maximum request size before authentication.
     receive_max: usize,
 }
 
 /// The service that handles requests on all of a node's listeners.
 pub(crate) struct Dispatcher {
-    parts: Arc<Parts>,
+    parts: Arc<NodeParts>,
 }
 
 impl Service for Dispatcher {
@@ -55,21 +55,21 @@ impl Service for Dispatcher {
             true => ListenerKind::Controller,
             false => ListenerKind::Broker,
         };
-        let client = self.parts.telemetry.clients.opened(connection, self.parts.node.clock.now());
-        let access = self.parts.authentication.first(connection);
-        match access {
-            Access::Granted { .. } => {
-                Outcome::Succeeded.count(&self.parts.node.metrics, &connection.listener)
+        let client = self.parts.telemetry.clients.add(connection, self.parts.node.clock.now());
+        let auth_state = self.parts.authentication.initial_state(connection);
+        match auth_state {
+            AuthState::Authenticated { .. } => {
+                AuthOutcome::Succeeded.record(&self.parts.node.metrics, &connection.listener)
             }
-            Access::Refused(_) => self.handshake_failed(&connection.listener),
-            Access::Expected | Access::Exchanging { .. } => {}
+            AuthState::Failed(_) => self.handshake_failed(&connection.listener),
+            AuthState::AwaitingHandshake | AuthState::Exchanging { .. } => {}
         }
         let receive_max = self.parts.authentication.receive_max(&connection.listener);
         ClientSession {
             kind,
             client,
-            access: Arc::new(Mutex::new(access)),
-            renewed: None,
+            auth_state: Arc::new(Mutex::new(auth_state)),
+            last_reauth: None,
             receive_max,
         }
     }
@@ -79,19 +79,19 @@ impl Service for Dispatcher {
     fn ready(self: Arc<Self>, listener: &str) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let node = &self.parts.node;
         let is_controller = node.config.load().listeners.is_controller(listener);
-        let is_early = is_controller && node.layers.load().starts_early(listener);
+        let starts_early = is_controller && node.layers.load().starts_early(listener);
         let listener = listener.to_owned();
         Box::pin(async move {
             let ready = async {
                 if !is_controller {
                     let mut phase = self.parts.node.registration.phase.subscribe();
                     // This cannot fail: the node owns the sender.
-                    let _ = phase.wait_for(|phase| *phase == Phase::Running).await;
+                    let _ = phase.wait_for(|phase| *phase == BrokerPhase::Running).await;
                 }
-                self.parts.authorization.loaded().await;
+                self.parts.authorization.wait_until_loaded().await;
             };
-            if !is_early {
-                until_listener_may_open(&self.parts, &listener, ready).await;
+            if !starts_early {
+                wait_until_listener_may_open(&self.parts, &listener, ready).await;
             }
             self.parts.opened_listeners.lock().insert(listener);
         })
@@ -99,19 +99,19 @@ impl Service for Dispatcher {
 
     /// Unauthenticated clients have a lower request size limit.
     fn frame_size_max(&self, session: &ClientSession, configured: usize) -> usize {
-        match &*session.access.lock() {
-            Access::Granted { .. } => configured,
+        match &*session.auth_state.lock() {
+            AuthState::Authenticated { .. } => configured,
             _ => configured.min(session.receive_max),
         }
     }
 
     fn handshake_failed(&self, listener: &str) {
-        Outcome::Failed.count(&self.parts.node.metrics, listener);
+        AuthOutcome::Failed.record(&self.parts.node.metrics, listener);
     }
 
     fn closed(&self, session: ClientSession, connection: &Arc<ConnectionContext>) {
-        self.parts.coordinators.shares.queues.disconnected(connection.id);
-        self.parts.telemetry.clients.closed(&session.client);
+        self.parts.coordinators.shares.partitions.on_disconnect(connection.id);
+        self.parts.telemetry.clients.remove(&session.client);
     }
 
     fn call(
@@ -120,28 +120,29 @@ impl Service for Dispatcher {
         connection: &Arc<ConnectionContext>,
         frame: Bytes,
     ) -> Handled {
-        if let Some(handled) = api::sasl::bare(&self.parts, session, connection, &frame) {
+        if let Some(handled) = api::sasl::handle_raw_frame(&self.parts, session, connection, &frame)
+        {
             return handled;
         }
-        if session.kind == ListenerKind::Controller && is_of_peer(&frame) {
-            return Handled::Now(self.peer_message(session, frame));
+        if session.kind == ListenerKind::Controller && is_raft_message(&frame) {
+            return Handled::Now(self.handle_raft_message(session, frame));
         }
         let received = self.parts.node.clock.now();
         match self.read_header(session, connection, &frame, received) {
-            Ok(Parsed::Request(ctx, body))
-                if ctx.rights.awaits_acls() && !is_of_access(ctx.api) =>
+            Ok(ParsedHeader::Request(ctx, body))
+                if ctx.permissions.awaits_acls() && !is_allowed_before_auth(ctx.api) =>
             {
                 route_when_loaded(self.parts.clone(), ctx, body)
             }
-            Ok(Parsed::Request(ctx, body)) => handle(&self.parts, session, ctx, body),
-            Ok(Parsed::Answered(answer)) => Handled::Now(answer),
+            Ok(ParsedHeader::Request(ctx, body)) => handle(&self.parts, session, ctx, body),
+            Ok(ParsedHeader::Response(response)) => Handled::Now(response),
             Err(reason) => Handled::Now(Answer::Close(reason)),
         }
     }
 
     fn gathers(&self, session: &ClientSession) -> bool {
         session.kind == ListenerKind::Broker
-            && matches!(&*session.access.lock(), Access::Granted { .. })
+            && matches!(&*session.auth_state.lock(), AuthState::Authenticated { .. })
     }
 
     /// Batches consecutive Produce requests that arrived together.
@@ -160,8 +161,8 @@ impl Service for Dispatcher {
             {
                 run.push(next);
             }
-            if let Some(together) = self.produce_run(session, connection, &run) {
-                handled.extend(together);
+            if let Some(batched) = self.produce_run(session, connection, &run) {
+                handled.extend(batched);
                 continue;
             }
             for frame in run {
@@ -179,18 +180,18 @@ fn is_produce(frame: &Bytes) -> bool {
     frame.first_chunk().is_some_and(|key| i16::from_be_bytes(*key) == ApiKey::Produce.key())
 }
 
-fn is_of_peer(frame: &Bytes) -> bool {
+fn is_raft_message(frame: &Bytes) -> bool {
     frame.first_chunk().is_some_and(|key| i16::from_be_bytes(*key) == PEER_API)
 }
 
 /// Result of decoding a header.
-enum Parsed {
+enum ParsedHeader {
     Request(RequestContext, Reader),
-    Answered(Answer),
+    Response(Answer),
 }
 
 fn handle(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     session: &mut ClientSession,
     ctx: RequestContext,
     body: Reader,
@@ -209,38 +210,39 @@ fn handle(
 /// How long a request to a controller waits for the ACLs to load before it is denied. A normal startup is faster.
 const ACL_LOADING_TIMEOUT: Duration = Duration::from_secs(3);
 
-fn route_when_loaded(parts: Arc<Parts>, mut ctx: RequestContext, body: Reader) -> Handled {
+fn route_when_loaded(parts: Arc<NodeParts>, mut ctx: RequestContext, body: Reader) -> Handled {
     Handled::later(async move {
-        let _ = tokio::time::timeout(ACL_LOADING_TIMEOUT, parts.authorization.loaded()).await;
-        ctx.begun = parts.node.clock.now();
+        let _ = tokio::time::timeout(ACL_LOADING_TIMEOUT, parts.authorization.wait_until_loaded())
+            .await;
+        ctx.started = parts.node.clock.now();
         api::route(&parts, ctx, body).answer().await
     })
 }
 
 impl Dispatcher {
     /// Creates the service for this node's listeners.
-    pub(crate) fn new(parts: Arc<Parts>) -> Self {
-        Outcome::register(&parts.node.metrics, &parts.node.config.load().listeners.all);
+    pub(crate) fn new(parts: Arc<NodeParts>) -> Self {
+        AuthOutcome::register(&parts.node.metrics, &parts.node.config.load().listeners.all);
         Self { parts }
     }
 
     /// Passes another controller's Raft message to the quorum; there is no response.
-    fn peer_message(&self, session: &ClientSession, frame: Bytes) -> Answer {
+    fn handle_raft_message(&self, session: &ClientSession, frame: Bytes) -> Answer {
         let now = self.parts.node.clock.now();
-        let identity = match session.access.lock().authenticated("a Raft message", now) {
+        let identity = match session.auth_state.lock().valid_identity("a Raft message", now) {
             Ok(identity) => identity,
             Err(reason) => return Answer::Close(reason),
         };
-        let rights = self.parts.authorization.rights(identity, "Raft", now);
-        if rights.awaits_acls() {
-            let principal = &rights.identity.principal;
+        let permissions = self.parts.authorization.permissions(identity, "Raft", now);
+        if permissions.awaits_acls() {
+            let principal = &permissions.identity.principal;
             let text = format!(
                 "{principal} sent a Raft message, which only super users may do until this controller has \
                  loaded its ACLs: add the controllers' principal to super.users"
             );
             return Answer::Close(text.into());
         }
-        if !rights.allow_cluster(Operation::ClusterAction) {
+        if !permissions.allows_on_cluster(Operation::ClusterAction) {
             return Answer::Close(
                 "Raft messages require the ClusterAction permission on the cluster".into(),
             );
@@ -248,15 +250,15 @@ impl Dispatcher {
         let mut body = Reader::new(frame);
         let header = match RequestHeader::decode(&mut body, PEER_HEADER_VERSION) {
             Ok(header) => header,
-            Err(error) => return Answer::Close(unreadable(&error)),
+            Err(error) => return Answer::Close(header_error(&error)),
         };
         match header.request_api_version {
-            GREETING => self.parts.quorum.greeting(body.rest()),
-            MESSAGE => self.parts.quorum.peer_message(body.rest()),
+            HELLO_VERSION => self.parts.quorum.peer_hello(body.rest()),
+            RAFT_MESSAGE_VERSION => self.parts.quorum.peer_message(body.rest()),
             newer => {
                 let text = format!(
                     "a controller sent a Raft message of version {newer}, but this release supports only \
-                     versions up to {GREETING}: upgrade this node"
+                     versions up to {HELLO_VERSION}: upgrade this node"
                 );
                 return Answer::Close(text.into());
             }
@@ -278,7 +280,7 @@ impl Dispatcher {
         let (mut contexts, mut requests) = (Vec::new(), Vec::new());
         for frame in frames {
             let parsed = self.read_header(session, connection, frame, received).ok()?;
-            let Parsed::Request(ctx, mut body) = parsed else { return None };
+            let ParsedHeader::Request(ctx, mut body) = parsed else { return None };
             let request = ProduceRequest::decode(&mut body, ctx.version).ok()?;
             // With acks=0, an error must close the connection before the next request is handled.
             if request.acks == 0 {
@@ -288,11 +290,13 @@ impl Dispatcher {
             requests.push(request);
         }
         let parts = &self.parts;
-        let timers: Vec<_> =
-            contexts.iter().map(|ctx| RequestTimer::start(parts, ctx, Sender::Client)).collect();
+        let timers: Vec<_> = contexts
+            .iter()
+            .map(|ctx| RequestTimer::start(parts, ctx, RequestSender::Client))
+            .collect();
         let replies = api::produce::handle_run(parts, contexts.iter().zip(requests).collect());
         let handled = contexts.into_iter().zip(replies).zip(timers);
-        Some(handled.map(|((ctx, reply), timer)| settle(ctx, reply, timer)).collect())
+        Some(handled.map(|((ctx, reply), timer)| complete_reply(ctx, reply, timer)).collect())
     }
 
     fn read_header(
@@ -301,26 +305,28 @@ impl Dispatcher {
         connection: &Arc<ConnectionContext>,
         frame: &Bytes,
         received: MonoTime,
-    ) -> Result<Parsed, Cow<'static, str>> {
+    ) -> Result<ParsedHeader, Cow<'static, str>> {
         let mut peek = Reader::new(frame.clone());
-        let key = peek.i16("request_api_key").map_err(|error| unreadable(&error))?;
-        let version = peek.i16("request_api_version").map_err(|error| unreadable(&error))?;
-        let correlation_id = peek.i32("correlation_id").map_err(|error| unreadable(&error))?;
+        let key = peek.i16("request_api_key").map_err(|error| header_error(&error))?;
+        let version = peek.i16("request_api_version").map_err(|error| header_error(&error))?;
+        let correlation_id = peek.i32("correlation_id").map_err(|error| header_error(&error))?;
         let api = ApiKey::from_key(key).ok_or_else(|| format!("unknown API key {key}"))?;
-        if !api::offers(session.kind, api, version) {
+        if !api::is_supported(session.kind, api, version) {
             if api == ApiKey::ApiVersions {
-                return Ok(Parsed::Answered(api::api_versions::unsupported(correlation_id)));
+                return Ok(ParsedHeader::Response(
+                    api::api_versions::unsupported_version_response(correlation_id),
+                ));
             }
             let name = api.name();
             return Err(
                 format!("{name} version {version} is not supported on this listener").into()
             );
         }
-        let identity = session.access.lock().admit(api, received)?;
+        let identity = session.auth_state.lock().admit(api, received)?;
         let mut body = Reader::with_budget(frame.clone(), decode_budget(frame.len()));
         let header = RequestHeader::decode(&mut body, api.request_header_version(version))
-            .map_err(|error| unreadable(&error))?;
-        session.client.uses(api, version, header.client_id.as_ref());
+            .map_err(|error| header_error(&error))?;
+        session.client.record_request(api, version, header.client_id.as_ref());
         let ctx = RequestContext {
             api,
             version,
@@ -332,39 +338,39 @@ impl Dispatcher {
             connection: connection.clone(),
             bytes: u64::try_from(frame.len()).unwrap_or(u64::MAX),
             received,
-            begun: received,
+            started: received,
             forwarded: false,
-            rights: self.parts.authorization.rights(identity, api.name(), received),
+            permissions: self.parts.authorization.permissions(identity, api.name(), received),
         };
-        Ok(Parsed::Request(ctx, body))
+        Ok(ParsedHeader::Request(ctx, body))
     }
 }
 
 /// Decodes the body, calls `handler`, and encodes its response; used by every route.
 pub(crate) fn serve<'a, P, Q, R>(
-    parts: &'a Arc<Parts>,
+    parts: &'a Arc<NodeParts>,
     ctx: RequestContext,
     body: Reader,
     handler: impl FnOnce(P, &RequestContext, Q) -> Reply<R>,
 ) -> Handled
 where
-    P: Uses<'a>,
+    P: FromParts<'a>,
     Q: Message,
     R: Message + Send + 'static,
 {
-    serve_from(parts, ctx, body, |_, _| Sender::Client, handler)
+    serve_with_sender(parts, ctx, body, |_, _| RequestSender::Client, handler)
 }
 
 /// Like [`serve`], for APIs whose metrics distinguish clients from followers.
-pub(crate) fn serve_from<'a, P, Q, R>(
-    parts: &'a Arc<Parts>,
+pub(crate) fn serve_with_sender<'a, P, Q, R>(
+    parts: &'a Arc<NodeParts>,
     ctx: RequestContext,
     mut body: Reader,
-    sender: impl FnOnce(&RequestContext, &Q) -> Sender,
+    sender: impl FnOnce(&RequestContext, &Q) -> RequestSender,
     handler: impl FnOnce(P, &RequestContext, Q) -> Reply<R>,
 ) -> Handled
 where
-    P: Uses<'a>,
+    P: FromParts<'a>,
     Q: Message,
     R: Message + Send + 'static,
 {
@@ -378,32 +384,36 @@ where
     };
     drop(body);
     let timer = RequestTimer::start(parts, &ctx, sender(&ctx, &request));
-    let reply = handler(P::of(parts), &ctx, request);
-    settle(ctx, reply, timer)
+    let reply = handler(P::from_parts(parts), &ctx, request);
+    complete_reply(ctx, reply, timer)
 }
 
-fn settle<R>(ctx: RequestContext, reply: Reply<R>, mut timer: RequestTimer) -> Handled
+fn complete_reply<R>(ctx: RequestContext, reply: Reply<R>, mut timer: RequestTimer) -> Handled
 where
     R: Message + Send + 'static,
 {
     match reply {
         Reply::Later(wait) => {
-            timer.waits();
+            timer.end_local_time();
             Handled::later(async move {
                 let reply = wait.await;
-                finish(&ctx, reply, timer)
+                finish_reply(&ctx, reply, timer)
             })
         }
-        reply => Handled::Now(finish(&ctx, reply, timer)),
+        reply => Handled::Now(finish_reply(&ctx, reply, timer)),
     }
 }
 
-fn finish<R: Message>(ctx: &RequestContext, reply: Reply<R>, mut timer: RequestTimer) -> Answer {
+fn finish_reply<R: Message>(
+    ctx: &RequestContext,
+    reply: Reply<R>,
+    mut timer: RequestTimer,
+) -> Answer {
     match reply {
-        Reply::Now(response) => answer(ctx, response, timer),
+        Reply::Now(response) => encode_response(ctx, response, timer),
         Reply::Nothing => {
-            timer.throttled(hold_back(ctx, &timer, None));
-            timer.answered(None);
+            timer.set_throttle_time(apply_quotas(ctx, &timer, None));
+            timer.finish(None);
             Answer::Nothing
         }
         Reply::Close(reason) => Answer::Close(reason),
@@ -415,19 +425,30 @@ fn finish<R: Message>(ctx: &RequestContext, reply: Reply<R>, mut timer: RequestT
 
 /// Charges a request to the client's quotas, and mutes the connection if they are exceeded. `throttle_time_ms` is the
 /// response field; if the handler or the controller has already set it, the longer time wins.
-fn hold_back(ctx: &RequestContext, timer: &RequestTimer, said: Option<&mut i32>) -> Duration {
+fn apply_quotas(
+    ctx: &RequestContext,
+    timer: &RequestTimer,
+    throttle_time_ms: Option<&mut i32>,
+) -> Duration {
     let parts = timer.parts();
-    let wanted = said.as_ref().map_or(0, |said| **said);
-    if wanted == 0 && !parts.quotas.are_there() {
+    let existing_ms = throttle_time_ms.as_ref().map_or(0, |throttle_time_ms| **throttle_time_ms);
+    if existing_ms == 0 && !parts.quotas.has_client_quotas() {
         return Duration::ZERO;
     }
     let now = parts.node.clock.now();
-    let exempt = timer.sender() == Sender::Follower || ctx.api == ApiKey::WriteTxnMarkers;
+    let exempt = timer.sender() == RequestSender::Follower || ctx.api == ApiKey::WriteTxnMarkers;
     let config = &parts.node.config.load().quotas;
-    let charged = parts.quotas.settle(ctx, timer.worked(now), exempt, said.is_some(), config, now);
-    let wait = charged.max(Duration::from_millis(u64::try_from(wanted).unwrap_or(0)));
-    if let Some(said) = said {
-        *said = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
+    let charged = parts.quotas.charge_request(
+        ctx,
+        timer.local_time(now),
+        exempt,
+        throttle_time_ms.is_some(),
+        config,
+        now,
+    );
+    let wait = charged.max(Duration::from_millis(u64::try_from(existing_ms).unwrap_or(0)));
+    if let Some(throttle_time_ms) = throttle_time_ms {
+        *throttle_time_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
     }
     // The forwarding broker throttles the client.
     if ctx.forwarded {
@@ -438,21 +459,21 @@ fn hold_back(ctx: &RequestContext, timer: &RequestTimer, said: Option<&mut i32>)
 }
 
 /// Encodes a response's header and body, and records the request and error metrics.
-pub(crate) fn answer<R: Message>(
+pub(crate) fn encode_response<R: Message>(
     ctx: &RequestContext,
     mut response: R,
     mut timer: RequestTimer,
 ) -> Answer {
-    timer.throttled(hold_back(ctx, &timer, response.throttle_time_ms()));
+    timer.set_throttle_time(apply_quotas(ctx, &timer, response.throttle_time_ms()));
     let header_version = ctx.api.response_header_version(ctx.version);
     let header = ResponseHeader { correlation_id: ctx.correlation_id };
-    let mut writer = Writer::with_capacity(RESPONSE);
-    let written = header
+    let mut writer = Writer::with_capacity(RESPONSE_CAPACITY);
+    let encoded = header
         .encode(header_version, &mut writer)
         .and_then(|()| response.encode(ctx.version, &mut writer));
-    timer.answered(Some(writer.errors()));
-    match written {
-        Ok(()) if writer.len() <= MAX_RESPONSE => Answer::Send(writer.into_parts()),
+    timer.finish(Some(writer.errors()));
+    match encoded {
+        Ok(()) if writer.len() <= MAX_RESPONSE_SIZE => Answer::Send(writer.into_parts()),
         Ok(()) => Answer::Close(Cow::Borrowed("the response exceeds the maximum frame size")),
         Err(error) => Answer::Close(format!("failed to encode {}: {error}", R::NAME).into()),
     }
@@ -461,17 +482,17 @@ pub(crate) fn answer<R: Message>(
 // The memory budget for decoding one request. Well-formed messages stay far below it, and a large malicious frame gets
 // little more than its own size.
 fn decode_budget(frame: usize) -> usize {
-    (frame.saturating_mul(8)).min(DECODE_MEMORY).saturating_add(512 << 10)
+    (frame.saturating_mul(8)).min(MAX_DECODE_MEMORY).saturating_add(512 << 10)
 }
 
-const DECODE_MEMORY: usize = 64 << 20;
+const MAX_DECODE_MEMORY: usize = 64 << 20;
 
 // Initial capacity of the response buffer. Most responses fit, excluding file ranges.
-const RESPONSE: usize = 256;
+const RESPONSE_CAPACITY: usize = 256;
 
 // A frame's size is an int32.
-const MAX_RESPONSE: usize = 0x7fff_ffff;
+const MAX_RESPONSE_SIZE: usize = 0x7fff_ffff;
 
-fn unreadable(error: &DecodeError) -> Cow<'static, str> {
+fn header_error(error: &DecodeError) -> Cow<'static, str> {
     format!("failed to decode the request header: {error}").into()
 }

@@ -21,12 +21,12 @@ pub(crate) fn voter_change_error(error: &VoterChangeError) -> ErrorCode {
 
 /// Replaces an error code that is newer than the client's API version, because clients do not recover from unknown
 /// errors.
-pub(crate) fn known_to(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
-    let instead = |row: &&(ApiKey, i16, ErrorCode, ErrorCode)| {
-        let (at, since, newer, _) = **row;
-        at == api && version < since && newer == code
+pub(crate) fn downgrade_error(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
+    let applies = |row: &&(ApiKey, i16, ErrorCode, ErrorCode)| {
+        let (row_api, since, newer, _) = **row;
+        row_api == api && version < since && newer == code
     };
-    NEWER_ERRORS.iter().find(instead).map_or(code, |(.., older)| *older)
+    NEWER_ERRORS.iter().find(applies).map_or(code, |(.., older)| *older)
 }
 
 /// Each row holds the API, the first version that supports the error, the error, and its replacement in older versions.
@@ -53,22 +53,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_clients_get_errors_that_they_know() {
-        let fetch = |version| known_to(ApiKey::Fetch, version, ErrorCode::KafkaStorageError);
+    fn newer_errors_are_downgraded_for_old_versions() {
+        let fetch = |version| downgrade_error(ApiKey::Fetch, version, ErrorCode::KafkaStorageError);
         assert_eq!(
             (fetch(5), fetch(6)),
             (ErrorCode::NotLeaderOrFollower, ErrorCode::KafkaStorageError)
         );
-        let list = |version| known_to(ApiKey::ListOffsets, version, ErrorCode::OffsetNotAvailable);
+        let list =
+            |version| downgrade_error(ApiKey::ListOffsets, version, ErrorCode::OffsetNotAvailable);
         assert_eq!(
             (list(4), list(5)),
             (ErrorCode::LeaderNotAvailable, ErrorCode::OffsetNotAvailable)
         );
-        assert_eq!(known_to(ApiKey::Fetch, 4, ErrorCode::None), ErrorCode::None);
+        assert_eq!(downgrade_error(ApiKey::Fetch, 4, ErrorCode::None), ErrorCode::None);
         for (api, since, newer, older) in NEWER_ERRORS {
             assert!(api.versions().contains(&(since - 1)), "{api}: this version does not exist");
-            assert_eq!(known_to(*api, since - 1, *newer), *older);
-            assert_eq!(known_to(*api, *since, *newer), *newer);
+            assert_eq!(downgrade_error(*api, since - 1, *newer), *older);
+            assert_eq!(downgrade_error(*api, *since, *newer), *newer);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! partitions that changed.
 //!
 //! This module does no I/O; time and session ids are passed in. It decides which partitions a request reads and which
-//! of them the response must include; [`crate::api::fetch`] reads the data.
+//! of them the response must include; [`crate::api::fetch_request`] reads the data.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(crate) struct FetchTarget {
 
 /// The part of a partition's response that the session tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AnswerSummary {
+pub(crate) struct PartitionSummary {
     /// High watermark in the response.
     pub(crate) high_watermark: i64,
     /// Log start offset in the response.
@@ -51,27 +51,27 @@ pub(crate) struct AnswerSummary {
 }
 
 #[derive(Debug)]
-struct Cached {
+struct CachedPartition {
     params: FetchParams,
-    place: u64,
+    position: u64,
     // High watermark and log start offset in the last response; `None` before the first.
     last: Option<(i64, i64)>,
 }
 
 /// The partitions of one session, in the order in which they are served.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
     uses_ids: bool,
-    partitions: HashMap<PartitionKey, Cached>,
+    partitions: HashMap<PartitionKey, CachedPartition>,
     order: BTreeMap<u64, PartitionKey>,
-    next_place: u64,
+    next_position: u64,
     /// The changed partitions of a follower's session, which reads only those. Consumer sessions read all partitions.
     changed: Option<Arc<ChangedPartitions>>,
 }
 
-impl Session {
+impl FetchSession {
     fn new(id: i32, uses_ids: bool, changed: Option<Arc<ChangedPartitions>>) -> Self {
         Self {
             changed,
@@ -80,31 +80,31 @@ impl Session {
             uses_ids,
             partitions: HashMap::new(),
             order: BTreeMap::new(),
-            next_place: 0,
+            next_position: 0,
         }
     }
 
-    fn put(&mut self, target: FetchTarget) {
+    fn upsert(&mut self, target: FetchTarget) {
         if let Some(cached) = self.partitions.get_mut(&target.key) {
             cached.params = target.params;
             return;
         }
-        let place = self.next_place;
-        self.next_place += 1;
+        let position = self.next_position;
+        self.next_position += 1;
         let (topic, index) = target.key;
         // Copy the name, because it outlives the request.
         let topic = match topic {
             TopicKey::Name(name) => TopicKey::Name(name.detached()),
             id @ TopicKey::Id(_) => id,
         };
-        self.order.insert(place, (topic.clone(), index));
-        let cached = Cached { params: target.params, place, last: None };
+        self.order.insert(position, (topic.clone(), index));
+        let cached = CachedPartition { params: target.params, position, last: None };
         self.partitions.insert((topic, index), cached);
     }
 
     fn forget(&mut self, key: &PartitionKey) {
         if let Some(cached) = self.partitions.remove(key) {
-            let removed = self.order.remove(&cached.place);
+            let removed = self.order.remove(&cached.position);
             assert!(removed.is_some(), "a cached partition is missing from the serving order");
         }
     }
@@ -118,13 +118,13 @@ impl Session {
         );
         if let Some(changed) = &self.changed {
             let found = |key| self.partitions.get_key_value(&key);
-            let mut look: Vec<_> = changed.take().into_iter().filter_map(found).collect();
-            look.sort_unstable_by_key(|(_, cached)| cached.place);
-            let target = |(key, cached): (&PartitionKey, &Cached)| FetchTarget {
+            let mut to_read: Vec<_> = changed.take().into_iter().filter_map(found).collect();
+            to_read.sort_unstable_by_key(|(_, cached)| cached.position);
+            let target = |(key, cached): (&PartitionKey, &CachedPartition)| FetchTarget {
                 key: key.clone(),
                 params: cached.params,
             };
-            return look.into_iter().map(target).collect();
+            return to_read.into_iter().map(target).collect();
         }
         let params = |key: &PartitionKey| self.partitions.get(key).map(|cached| cached.params);
         self.order
@@ -137,22 +137,22 @@ impl Session {
     ///
     /// A partition that returned records moves to the end of the order, so that a busy partition cannot starve the
     /// others.
-    fn note(&mut self, key: &PartitionKey, answer: AnswerSummary) -> bool {
-        let Some(cached) = self.partitions.get_mut(key) else { return answer.must_send };
-        if let Some(changed) = self.changed.as_ref().filter(|_| !answer.settled) {
+    fn record_result(&mut self, key: &PartitionKey, summary: PartitionSummary) -> bool {
+        let Some(cached) = self.partitions.get_mut(key) else { return summary.must_send };
+        if let Some(changed) = self.changed.as_ref().filter(|_| !summary.settled) {
             changed.add(key.clone());
         }
-        let now = (answer.high_watermark, answer.log_start_offset);
+        let now = (summary.high_watermark, summary.log_start_offset);
         let changed = cached.last != Some(now);
         cached.last = Some(now);
-        if answer.must_send {
-            let place = self.next_place;
-            self.next_place += 1;
-            let old = std::mem::replace(&mut cached.place, place);
+        if summary.must_send {
+            let position = self.next_position;
+            self.next_position += 1;
+            let old = std::mem::replace(&mut cached.position, position);
             self.order.remove(&old);
-            self.order.insert(place, key.clone());
+            self.order.insert(position, key.clone());
         }
-        answer.must_send || changed
+        summary.must_send || changed
     }
 }
 
@@ -164,7 +164,7 @@ pub(crate) enum FetchContext {
     /// Opens a session if the cache has space; the response includes every partition.
     Full { targets: Few<FetchTarget>, uses_ids: bool },
     /// Continues a session; the response includes only changed partitions.
-    Incremental { session: Arc<Mutex<Session>>, targets: Few<FetchTarget> },
+    Incremental { session: Arc<Mutex<FetchSession>>, targets: Few<FetchTarget> },
 }
 
 impl FetchContext {
@@ -203,29 +203,29 @@ impl FetchContext {
     }
 
     /// Adds the partitions that have changed since the request arrived.
-    pub(crate) fn add_news(&mut self) {
+    pub(crate) fn add_changed_partitions(&mut self) {
         if let Self::Incremental { session, targets } = self {
-            let known: HashSet<_> = targets.iter().map(|target| &target.key).collect();
-            let mut more = session.lock().targets();
-            more.retain(|target| !known.contains(&target.key));
-            targets.extend(more);
+            let present: HashSet<_> = targets.iter().map(|target| &target.key).collect();
+            let mut added = session.lock().targets();
+            added.retain(|target| !present.contains(&target.key));
+            targets.extend(added);
         }
     }
 
-    /// Whether the response must include a partition; see [`Session::note`].
-    pub(crate) fn include(&self, key: &PartitionKey, answer: AnswerSummary) -> bool {
+    /// Whether the response must include a partition; see [`FetchSession::record_result`].
+    pub(crate) fn should_include(&self, key: &PartitionKey, summary: PartitionSummary) -> bool {
         match self {
             Self::Sessionless(_) | Self::Full { .. } => true,
-            Self::Incremental { session, .. } => session.lock().note(key, answer),
+            Self::Incremental { session, .. } => session.lock().record_result(key, summary),
         }
     }
 }
 
 #[derive(Debug)]
-struct Slot {
-    session: Arc<Mutex<Session>>,
+struct CacheSlot {
+    session: Arc<Mutex<FetchSession>>,
     created: MonoTime,
-    used: MonoTime,
+    last_used: MonoTime,
     size: usize,
     privileged: bool,
 }
@@ -235,7 +235,7 @@ struct Slot {
 pub(crate) struct FetchSessionCache {
     slots: usize,
     eviction: Duration,
-    sessions: HashMap<i32, Slot>,
+    sessions: HashMap<i32, CacheSlot>,
     /// Total number of evicted sessions.
     pub(crate) evictions: u64,
 }
@@ -278,8 +278,8 @@ impl FetchSessionCache {
             });
         }
         let slot = self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        let parts = slot.session.clone();
-        let mut session = parts.lock();
+        let shared = slot.session.clone();
+        let mut session = shared.lock();
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
@@ -287,12 +287,12 @@ impl FetchSessionCache {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         if let Some(changed) = &session.changed {
-            changed.fetched(now);
+            changed.record_fetch(now);
             targets.iter().for_each(|target| changed.add(target.key.clone()));
         }
-        targets.into_iter().for_each(|target| session.put(target));
+        targets.into_iter().for_each(|target| session.upsert(target));
         forget.iter().for_each(|key| session.forget(key));
-        slot.used = now;
+        slot.last_used = now;
         slot.size = session.partitions.len();
         if session.partitions.is_empty() {
             self.sessions.remove(&id);
@@ -301,7 +301,7 @@ impl FetchSessionCache {
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         let targets = session.targets();
         drop(session);
-        Ok(FetchContext::Incremental { session: parts, targets })
+        Ok(FetchContext::Incremental { session: shared, targets })
     }
 
     /// Opens a session if the request asked for one, and returns the session id for the response, or 0 for none.
@@ -312,7 +312,7 @@ impl FetchSessionCache {
         &mut self,
         now: MonoTime,
         context: &FetchContext,
-        answers: &[(PartitionKey, AnswerSummary)],
+        summaries: &[(PartitionKey, PartitionSummary)],
         changed: Option<&Arc<ChangedPartitions>>,
         mut new_id: impl FnMut() -> i32,
     ) -> i32 {
@@ -321,20 +321,20 @@ impl FetchSessionCache {
             FetchContext::Full { targets, .. } if targets.is_empty() => 0,
             FetchContext::Full { targets, uses_ids } => {
                 let privileged = changed.is_some();
-                if !self.make_room(now, targets.len(), privileged) {
+                if !self.try_free_slot(now, targets.len(), privileged) {
                     return 0;
                 }
                 let id = std::iter::repeat_with(&mut new_id)
                     .find(|id| *id > 0 && !self.sessions.contains_key(id))
                     .unwrap_or_default();
-                let mut session = Session::new(id, *uses_ids, changed.cloned());
-                targets.iter().for_each(|target| session.put(target.clone()));
-                for (key, answer) in answers {
-                    session.note(key, *answer);
+                let mut session = FetchSession::new(id, *uses_ids, changed.cloned());
+                targets.iter().for_each(|target| session.upsert(target.clone()));
+                for (key, summary) in summaries {
+                    session.record_result(key, *summary);
                 }
                 let size = session.partitions.len();
                 let session = Arc::new(Mutex::new(session));
-                let slot = Slot { session, created: now, used: now, size, privileged };
+                let slot = CacheSlot { session, created: now, last_used: now, size, privileged };
                 self.sessions.insert(id, slot);
                 assert!(self.sessions.len() <= self.slots, "more sessions than slots");
                 id
@@ -344,13 +344,13 @@ impl FetchSessionCache {
 
     /// Frees a slot if the cache is full. Evicts a session that has been idle for the eviction time, or else an old
     /// session of lower priority (followers outrank consumers, then larger sessions outrank smaller ones).
-    fn make_room(&mut self, now: MonoTime, size: usize, privileged: bool) -> bool {
+    fn try_free_slot(&mut self, now: MonoTime, size: usize, privileged: bool) -> bool {
         if self.sessions.len() < self.slots {
             return true;
         }
-        let stale = self.sessions.iter().min_by_key(|(_, slot)| slot.used);
+        let stale = self.sessions.iter().min_by_key(|(_, slot)| slot.last_used);
         let victim = match stale {
-            Some((&id, slot)) if now.since(slot.used) > self.eviction => Some(id),
+            Some((&id, slot)) if now.since(slot.last_used) > self.eviction => Some(id),
             _ => self
                 .sessions
                 .iter()
@@ -394,19 +394,19 @@ mod tests {
         FetchTarget { key: key(partition), params }
     }
 
-    fn answer(high_watermark: i64, must_send: bool) -> AnswerSummary {
-        AnswerSummary { high_watermark, log_start_offset: 0, must_send, settled: !must_send }
+    fn summary(high_watermark: i64, must_send: bool) -> PartitionSummary {
+        PartitionSummary { high_watermark, log_start_offset: 0, must_send, settled: !must_send }
     }
 
     fn open(cache: &mut FetchSessionCache, now: MonoTime, id: i32, partitions: i32) -> i32 {
         let targets = (0..partitions).map(|p| target(p, 0)).collect();
         let context = cache.context(now, (0, 0), false, targets, &[]).unwrap();
-        let answers: Vec<_> = (0..partitions).map(|p| (key(p), answer(5, false))).collect();
-        cache.finish(now, &context, &answers, None, || id)
+        let summaries: Vec<_> = (0..partitions).map(|p| (key(p), summary(5, false))).collect();
+        cache.finish(now, &context, &summaries, None, || id)
     }
 
     #[test]
-    fn incremental_answers_name_only_what_changed() {
+    fn incremental_responses_include_only_changed_partitions() {
         let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         assert_eq!(open(&mut cache, now, 7, 3), 7);
@@ -414,9 +414,9 @@ mod tests {
             cache.context(now, (7, 1), false, Few::from_buf([target(1, 9)]), &[key(2)]).unwrap();
         let offsets: Vec<_> = context.targets().iter().map(|t| t.params.fetch_offset).collect();
         assert_eq!(offsets, [0, 9]);
-        assert!(!context.include(&key(0), answer(5, false)), "nothing changed");
-        assert!(context.include(&key(1), answer(6, false)), "the high watermark moved");
-        assert!(context.include(&key(0), answer(6, true)), "records");
+        assert!(!context.should_include(&key(0), summary(5, false)), "nothing changed");
+        assert!(context.should_include(&key(1), summary(6, false)), "the high watermark moved");
+        assert!(context.should_include(&key(0), summary(6, true)), "records");
         assert_eq!(cache.finish(now, &context, &[], None, || 0), 7);
         // The partition that returned records now comes last.
         let context = cache.context(now, (7, 2), false, Few::new(), &[]).unwrap();
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_looks_only_at_what_it_names_and_at_news() {
+    fn follower_session_reads_only_listed_and_changed_partitions() {
         let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         let changed = ChangedPartitions::new(NodeId(2), now);
@@ -433,39 +433,44 @@ mod tests {
             .context(now, (0, 0), false, (0..1000).map(|p| target(p, 0)).collect(), &[])
             .unwrap();
         // The follower is behind on one partition.
-        let answers: Vec<_> = (0..1000).map(|p| (key(p), answer(5, p == 7))).collect();
-        assert_eq!(cache.finish(now, &context, &answers, Some(&changed), || 7), 7);
-        let looked = |context: &FetchContext| -> Vec<i32> {
+        let summaries: Vec<_> = (0..1000).map(|p| (key(p), summary(5, p == 7))).collect();
+        assert_eq!(cache.finish(now, &context, &summaries, Some(&changed), || 7), 7);
+        let partitions_read = |context: &FetchContext| -> Vec<i32> {
             context.targets().iter().map(|target| target.key.1).collect()
         };
-        let named = Few::from_buf([target(9, 1)]);
-        let context = cache.context(now, (7, 1), false, named, &[]).unwrap();
-        assert_eq!(looked(&context), [9, 7], "the most recently served partition comes last");
-        assert!(!context.include(&key(7), answer(5, false)));
-        assert!(!context.include(&key(9), answer(5, false)));
+        let listed = Few::from_buf([target(9, 1)]);
+        let context = cache.context(now, (7, 1), false, listed, &[]).unwrap();
+        assert_eq!(
+            partitions_read(&context),
+            [9, 7],
+            "the most recently served partition comes last"
+        );
+        assert!(!context.should_include(&key(7), summary(5, false)));
+        assert!(!context.should_include(&key(9), summary(5, false)));
         changed.add(key(500));
         changed.add(key(501));
         let mut context = cache.context(now, (7, 2), false, Few::new(), &[key(501)]).unwrap();
-        assert_eq!(looked(&context), [500], "partition 501 was removed from the session");
+        assert_eq!(partitions_read(&context), [500], "partition 501 was removed from the session");
         changed.add(key(2));
-        context.add_news();
-        assert_eq!(looked(&context), [500, 2]);
+        context.add_changed_partitions();
+        assert_eq!(partitions_read(&context), [500, 2]);
         assert_eq!(cache.partitions(), 999);
     }
 
     #[test]
-    fn wrong_ids_epochs_and_kinds_are_told_apart() {
+    fn wrong_id_epoch_and_topic_key_type_get_distinct_errors() {
         let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         open(&mut cache, now, 7, 1);
-        let mut ask = |session, ids| cache.context(now, session, ids, Few::new(), &[]).unwrap_err();
-        assert_eq!(ask((8, 1), false), ErrorCode::FetchSessionIdNotFound);
-        assert_eq!(ask((7, 2), false), ErrorCode::InvalidFetchSessionEpoch);
-        assert_eq!(ask((7, 1), true), ErrorCode::FetchSessionTopicIdError);
+        let mut error_for =
+            |session, ids| cache.context(now, session, ids, Few::new(), &[]).unwrap_err();
+        assert_eq!(error_for((8, 1), false), ErrorCode::FetchSessionIdNotFound);
+        assert_eq!(error_for((7, 2), false), ErrorCode::InvalidFetchSessionEpoch);
+        assert_eq!(error_for((7, 1), true), ErrorCode::FetchSessionTopicIdError);
     }
 
     #[test]
-    fn closing_and_emptying_end_a_session() {
+    fn closing_or_emptying_a_session_removes_it() {
         let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         open(&mut cache, now, 7, 1);
@@ -479,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_evicts_the_idle_then_the_small() {
+    fn full_cache_evicts_idle_then_smaller_sessions() {
         let mut cache = FetchSessionCache::new(2, Duration::from_secs(120));
         let at = |secs: u64| MonoTime::from_millis(secs * 1000);
         open(&mut cache, at(0), 1, 5);

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{Layers, Loaded, Lookup, NoLookup};
-use ottla_controller::lifecycle::Lifecycle;
-use ottla_controller::publisher::{Publisher, PublisherThread};
-use ottla_controller::quorum::{MetadataDiskError, QuorumThread};
-use ottla_links::{Clock, Identity, NodeContext, Phase, ProtectionError};
+use ottla_metadata_service::lifecycle::Lifecycle;
+use ottla_metadata_service::publisher::{Publisher, PublisherThread};
+use ottla_metadata_service::quorum::{MetadataDiskError, QuorumThread};
 use ottla_net::{BindError, BoundListener, Server};
-use ottla_partitions::{MoverThread, OpenedDirectory, Upkeep};
+use ottla_node_context::{BrokerPhase, Clock, ListenerSecurityError, NodeContext, NodeIdentity};
+use ottla_partitions::{HousekeepingTask, MoverThread, OpenedDirectory};
 use ottla_telemetry::{self as telemetry, BoundHttp, HttpError, HttpServer};
 use ottla_types::IncarnationId;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::log_levels::LogLevels;
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::storage::{self, FormatOptions, FoundDirectories, StorageError};
 
 mod assemble;
@@ -27,16 +27,17 @@ mod dynamic_listeners;
 mod format;
 mod listeners;
 mod metadata;
-mod protection;
 mod reconfigure;
+mod security;
 
 use dynamic_listeners::StaticListeners;
-use protection::Protection;
+use security::NodeSecurity;
 
 pub(crate) use certificates::Certificates;
-pub(crate) use listeners::limit_connections;
+pub(crate) use listeners::apply_connection_limits;
 pub(crate) use reconfigure::{
-    affects_listeners, apply_security, changed_keys, until_listener_may_open, validate_security,
+    affects_listeners, apply_security, changed_keys, validate_security,
+    wait_until_listener_may_open,
 };
 
 /// Options for starting a node.
@@ -123,7 +124,7 @@ pub enum StartError {
     },
     /// A listener's TLS or SASL setup failed.
     #[error(transparent)]
-    Protection(#[from] ProtectionError),
+    Protection(#[from] ListenerSecurityError),
     /// A security setting is invalid.
     #[error("{0}")]
     Security(String),
@@ -140,7 +141,7 @@ impl From<HttpError> for StartError {
         match error {
             HttpError::Bind { address, source } => Self::Http { address, source },
             HttpError::Rules { path, source } => Self::MetricsRules { path, source },
-            wrong @ HttpError::Login { .. } => Self::Security(wrong.to_string()),
+            login_error @ HttpError::Credentials { .. } => Self::Security(login_error.to_string()),
         }
     }
 }
@@ -157,16 +158,16 @@ impl From<MetadataDiskError> for StartError {
 
 /// A running node.
 pub struct Node {
-    parts: Arc<Parts>,
+    parts: Arc<NodeParts>,
     server: Server,
     lifecycle: Option<Lifecycle>,
     publisher: PublisherThread,
     quorum: QuorumThread,
-    upkeep: Upkeep,
+    housekeeping: HousekeepingTask,
     mover: MoverThread,
     http: Option<HttpServer>,
     /// Background tasks that shutdown aborts, such as those that report this node's state to the controller.
-    reports: Vec<JoinHandle<()>>,
+    tasks: Vec<JoinHandle<()>>,
     /// Holds the lock on a dedicated metadata log directory.
     _metadata_directory: Option<OpenedDirectory>,
 }
@@ -187,21 +188,25 @@ impl Node {
         let clock = Clock::start();
         let Loaded { settings, config, .. } = options.loaded;
         let FoundDirectories { mut usable, failed } = storage::find_directories(&config)?;
-        let Protection { outgoing, authentication, authorization, certificates } =
-            Protection::read(&config, &settings.texts())?;
+        let NodeSecurity { outgoing, authentication, authorization, certificates } =
+            NodeSecurity::load(&config, &settings.texts())?;
         // Ports are bound before anything is written, so that a second node with the same configuration fails early.
         let listeners = listeners::bind(&config, &certificates)?;
         // Kafka configurations set no metrics port, so two brokers on one machine would both use the default port.
-        let optional = options.http_optional || !settings.contains(certificates::HTTP);
-        let http = BoundHttp::bind(&config, certificates::of_http(&certificates), optional)?;
-        let (given, ordered) = (options.cluster_id.as_deref(), options.formatting);
-        if (options.format || given.is_some() || ordered.is_some()) && failed.is_empty() {
-            format::format_if_new(&config, &mut usable, given, ordered, clock)?;
+        let optional = options.http_optional || !settings.contains(certificates::HTTP_LISTENER);
+        let http =
+            BoundHttp::bind(&config, certificates::http_certificate(&certificates), optional)?;
+        let (requested_id, format_options) = (options.cluster_id.as_deref(), options.formatting);
+        if (options.format || requested_id.is_some() || format_options.is_some())
+            && failed.is_empty()
+        {
+            format::format_if_new(&config, &mut usable, requested_id, format_options, clock)?;
         }
-        let (cluster_id, directory) = format::own_directories(&config, &mut usable, given)?;
+        let (cluster_id, directory) =
+            format::identify_directories(&config, &mut usable, requested_id)?;
         let layers = Layers::new(settings.texts());
-        let directories = format::take_marks(usable)?;
-        let identity = Identity {
+        let directories = format::take_clean_shutdown_markers(usable)?;
+        let identity = NodeIdentity {
             cluster_id,
             node_id: config.node_id,
             incarnation: IncarnationId(storage::random_uuid()),
@@ -210,11 +215,11 @@ impl Node {
         let cluster = &identity.cluster_id;
         let metadata =
             metadata::open_metadata(&config, &listeners, &directories, cluster, &layers, clock)
-                .inspect_err(|error| format::return_marks(&directories, error))?;
+                .inspect_err(|error| format::restore_clean_shutdown_markers(&directories, error))?;
         let (data, metadata_directory) = format::in_configured_order(&config, directories, failed);
         let node = Arc::new(NodeContext::new(clock, identity, layers, config, outgoing));
         let publisher = Publisher::default();
-        let (parts, quorum) = assemble::assemble(assemble::Pieces {
+        let (parts, quorum) = assemble::assemble(assemble::AssemblyInputs {
             node,
             listeners: &listeners,
             directories: data,
@@ -227,47 +232,53 @@ impl Node {
             certificates,
         })?;
         // Read these before starting the publisher, which applies dynamic configs.
-        let open = StaticListeners::of(&parts);
-        let theirs = parts.clone();
-        let apply = move |last: &_, image: &_| metadata::apply(&theirs, last, image);
-        let applying = publisher.start(parts.node.clone(), apply)?;
-        let (server, lifecycle, mut reports) = Self::serve(&parts, listeners, open);
-        reports.push(metadata::retry_partitions(&parts, publisher));
-        reports.extend(metadata_directory.as_ref().map(metadata::keep_reserve));
+        let static_listeners = StaticListeners::capture(&parts);
+        let publisher_parts = parts.clone();
+        let apply = move |last: &_, image: &_| metadata::apply(&publisher_parts, last, image);
+        let publisher_thread = publisher.start(parts.node.clone(), apply)?;
+        let (server, lifecycle, mut tasks) = Self::serve(&parts, listeners, static_listeners);
+        tasks.push(metadata::retry_partitions(&parts, publisher));
+        tasks.extend(metadata_directory.as_ref().map(metadata::maintain_reserve));
         if http.is_some() || parts.node.config.load().otlp.is_some() {
             telemetry::register(&parts.telemetry);
         }
         let http = http.map(|bound| HttpServer::start(&parts.telemetry, bound));
-        reports.extend(telemetry::push(&parts.telemetry));
-        reports.extend(protection::keep_current(&parts));
-        let upkeep = parts.replicas.start_upkeep();
+        tasks.extend(telemetry::push(&parts.telemetry));
+        tasks.extend(security::start_refresh_tasks(&parts));
+        let housekeeping = parts.replicas.start_housekeeping();
         let mover = MoverThread::start(parts.node.clone(), parts.replicas.directories.clone())?;
         Ok(Self {
             parts,
             server,
             lifecycle,
-            publisher: applying,
+            publisher: publisher_thread,
             quorum,
-            upkeep,
+            housekeeping,
             mover,
             http,
-            reports,
+            tasks,
             _metadata_directory: metadata_directory,
         })
     }
 
     /// Registers with the controller and serves the static listeners in `bound`.
     fn serve(
-        parts: &Arc<Parts>,
+        parts: &Arc<NodeParts>,
         bound: Vec<BoundListener>,
         StaticListeners { advertised, open }: StaticListeners,
     ) -> (Server, Option<Lifecycle>, Vec<JoinHandle<()>>) {
-        let advertised = listeners::with_real_ports(&advertised, &listeners::addresses(&bound));
+        let advertised = listeners::with_bound_ports(&advertised, &listeners::addresses(&bound));
         let advertised = watch::Sender::new(advertised);
-        let (lifecycle, mut tasks) = assemble::start_reports(parts, &bound, advertised.subscribe());
+        let (lifecycle, mut tasks) =
+            assemble::start_controller_tasks(parts, &bound, advertised.subscribe());
         tasks.extend(catch_up::complete_acl_loading(parts));
         let server = listeners::serve(parts, bound);
-        tasks.push(dynamic_listeners::follow(parts, server.listeners(), open, advertised));
+        tasks.push(dynamic_listeners::start_reconciler(
+            parts,
+            server.listeners(),
+            open,
+            advertised,
+        ));
         (server, lifecycle, tasks)
     }
 
@@ -284,8 +295,12 @@ impl Node {
     /// Addresses of the client-facing listeners.
     pub fn bootstrap_addresses(&self) -> Vec<SocketAddr> {
         let config = self.parts.node.config.load();
-        let broker = |name: &str| !config.listeners.is_controller(name);
-        self.addresses().into_iter().filter(|(name, _)| broker(name)).map(|(_, at)| at).collect()
+        let is_broker_listener = |name: &str| !config.listeners.is_controller(name);
+        self.addresses()
+            .into_iter()
+            .filter(|(name, _)| is_broker_listener(name))
+            .map(|(_, at)| at)
+            .collect()
     }
 
     /// Address of the HTTP listener, if there is one.
@@ -305,7 +320,7 @@ impl Node {
             Some(_) => {
                 let mut phase = self.parts.node.registration.phase.subscribe();
                 // This cannot fail: the node owns the sender.
-                let _ = phase.wait_for(|phase| *phase >= Phase::Running).await;
+                let _ = phase.wait_for(|phase| *phase >= BrokerPhase::Running).await;
             }
             None => {
                 let mut committed = self.parts.controllers.committed();
@@ -327,17 +342,18 @@ impl Node {
 
     /// Shuts down: performs a controlled shutdown, completes in-flight requests, syncs and closes the logs, and writes
     /// the clean-shutdown markers.
-    pub async fn shutdown(self, patience: Duration) {
-        let Parts { node, controllers, quorum, replicas, coordinators, .. } = &*self.parts;
+    pub async fn shutdown(self, timeout: Duration) {
+        let NodeParts { node, controllers, quorum, replicas, coordinators, .. } = &*self.parts;
         let epoch = node.registration.epoch();
         if let Some(lifecycle) = self.lifecycle {
             let config = node.config.load_full();
-            let asks = config.lifecycle.controlled_shutdown;
+            let is_controlled = config.lifecycle.controlled_shutdown;
             // The controller cannot respond if the quorum has lost its majority, as when all nodes are stopped at once.
-            let alone = controllers.leaderless_for(3 * config.quorum.election_timeout);
-            lifecycle.shut_down(asks.then_some(patience / 2), alone).await;
+            let quorum_lost =
+                controllers.wait_until_leaderless_for(3 * config.quorum.election_timeout);
+            lifecycle.shut_down(is_controlled.then_some(timeout / 2), quorum_lost).await;
         }
-        for task in self.reports {
+        for task in self.tasks {
             task.abort();
         }
         // Resign while the other controllers can still reach this node, because they may need its vote.
@@ -349,12 +365,12 @@ impl Node {
         coordinators.close();
         // So would consumers waiting for records.
         self.parts.stop_waiting();
-        let report = self.server.shutdown(patience / 2).await;
+        let report = self.server.shutdown(timeout / 2).await;
         if report.cut > 0 {
             tracing::warn!(connections = report.cut, "forcibly closed connections at shutdown");
         }
         replicas.fetchers.stop().await;
-        self.upkeep.stop().await;
+        self.housekeeping.stop().await;
         let (replicas, handle) = (replicas.clone(), quorum.clone());
         let (publisher, quorum, mover) = (self.publisher, self.quorum, self.mover);
         let closed = tokio::task::spawn_blocking(move || {

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use ottla_codec::Str;
 use ottla_config::Lookup;
-use ottla_controller::quorum::{ControllerHandle, QuorumHandle};
-use ottla_coordinators::Coordinators;
-use ottla_links::{Controllers, Forwarder, NodeContext};
+use ottla_coordinator_service::Coordinators;
 use ottla_log::ReadBuffers;
 use ottla_metadata::ClusterImage;
+use ottla_metadata_service::quorum::{ControllerHandle, QuorumHandle};
 use ottla_net::LimitsHandle;
+use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{DiskReads, ReplicaManager};
 use ottla_telemetry::Telemetry;
 use ottla_types::NodeId;
@@ -27,14 +27,14 @@ use crate::fetch_session::FetchSessionCache;
 use crate::log_levels::LogLevels;
 use crate::node::Certificates;
 use crate::quotas::Quotas;
-use crate::topic_creation::TopicCreation;
+use crate::topic_creation::AutoTopicCreator;
 
 /// The components of a running node.
-pub(crate) struct Parts {
+pub(crate) struct NodeParts {
     /// This node's identity, configuration and metadata image.
     pub(crate) node: Arc<NodeContext>,
     /// The view of the metadata quorum that every node has.
-    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) controllers: Arc<ControllerView>,
     /// The metadata quorum's driver.
     pub(crate) quorum: QuorumHandle,
     /// The controller's driver, on nodes with that role.
@@ -50,7 +50,7 @@ pub(crate) struct Parts {
     /// Notified after security settings are loaded, when the configured listeners may have changed.
     pub(crate) listeners_changed: tokio::sync::Notify,
     /// Creates missing topics.
-    pub(crate) topic_creation: Arc<TopicCreation>,
+    pub(crate) topic_creation: Arc<AutoTopicCreator>,
     /// Log directories and partitions.
     pub(crate) replicas: Arc<ReplicaManager>,
     /// The group, transaction and share coordinators.
@@ -86,14 +86,14 @@ pub(crate) struct Parts {
 
 /// Extracts the components that a handler uses: none, one, several or all. The type of the handler's first parameter
 /// selects them.
-pub(crate) trait Uses<'a> {
-    fn of(parts: &'a Arc<Parts>) -> Self;
+pub(crate) trait FromParts<'a> {
+    fn from_parts(parts: &'a Arc<NodeParts>) -> Self;
 }
 
 macro_rules! uses {
     ($($part:ty: |$parts:ident| $get:expr,)*) => {$(
-        impl<'a> Uses<'a> for $part {
-            fn of($parts: &'a Arc<Parts>) -> Self {
+        impl<'a> FromParts<'a> for $part {
+            fn from_parts($parts: &'a Arc<NodeParts>) -> Self {
                 $get
             }
         }
@@ -102,13 +102,13 @@ macro_rules! uses {
 
 uses! {
     (): |_parts| (),
-    &'a Arc<Parts>: |parts| parts,
+    &'a Arc<NodeParts>: |parts| parts,
     &'a Arc<NodeContext>: |parts| &parts.node,
-    &'a Arc<Controllers>: |parts| &parts.controllers,
+    &'a Arc<ControllerView>: |parts| &parts.controllers,
     &'a QuorumHandle: |parts| &parts.quorum,
     Option<&'a ControllerHandle>: |parts| parts.controller.as_ref(),
     &'a Forwarder: |parts| &parts.forwarder,
-    &'a Arc<TopicCreation>: |parts| &parts.topic_creation,
+    &'a Arc<AutoTopicCreator>: |parts| &parts.topic_creation,
     &'a Arc<ReplicaManager>: |parts| &parts.replicas,
     &'a Arc<Coordinators>: |parts| &parts.coordinators,
     &'a Arc<Telemetry>: |parts| &parts.telemetry,
@@ -116,28 +116,28 @@ uses! {
     Option<&'a Arc<dyn LogLevels>>: |parts| parts.log_levels.as_ref(),
 }
 
-impl<'a, A: Uses<'a>, B: Uses<'a>> Uses<'a> for (A, B) {
-    fn of(parts: &'a Arc<Parts>) -> Self {
-        (A::of(parts), B::of(parts))
+impl<'a, A: FromParts<'a>, B: FromParts<'a>> FromParts<'a> for (A, B) {
+    fn from_parts(parts: &'a Arc<NodeParts>) -> Self {
+        (A::from_parts(parts), B::from_parts(parts))
     }
 }
 
-impl<'a, A: Uses<'a>, B: Uses<'a>, C: Uses<'a>> Uses<'a> for (A, B, C) {
-    fn of(parts: &'a Arc<Parts>) -> Self {
-        (A::of(parts), B::of(parts), C::of(parts))
+impl<'a, A: FromParts<'a>, B: FromParts<'a>, C: FromParts<'a>> FromParts<'a> for (A, B, C) {
+    fn from_parts(parts: &'a Arc<NodeParts>) -> Self {
+        (A::from_parts(parts), B::from_parts(parts), C::from_parts(parts))
     }
 }
 
 /// A node's endpoint, as reported to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Node {
+pub(crate) struct BrokerEndpoint {
     pub(crate) id: i32,
     pub(crate) host: Str,
     pub(crate) port: i32,
     pub(crate) rack: Option<Str>,
 }
 
-impl Parts {
+impl NodeParts {
     /// Wakes all waiting fetches at shutdown, and stops new ones from waiting.
     pub(crate) fn stop_waiting(&self) {
         self.stopping.store(true, Ordering::SeqCst);
@@ -156,7 +156,11 @@ impl Parts {
 }
 
 /// The endpoints of `nodes` for the given listener name.
-pub(crate) fn endpoints_of(image: &ClusterImage, nodes: &[i32], listener: &str) -> Vec<Node> {
+pub(crate) fn broker_endpoints(
+    image: &ClusterImage,
+    nodes: &[i32],
+    listener: &str,
+) -> Vec<BrokerEndpoint> {
     let mut nodes: Vec<i32> = nodes.to_vec();
     nodes.sort_unstable();
     nodes.dedup();
@@ -166,7 +170,7 @@ pub(crate) fn endpoints_of(image: &ClusterImage, nodes: &[i32], listener: &str) 
             let node = NodeId::from_wire(id)?;
             let endpoint = image.endpoint(node, listener)?;
             let rack = image.broker(node)?.rack.as_deref().map(Str::from);
-            Some(Node {
+            Some(BrokerEndpoint {
                 id,
                 host: Str::from(endpoint.host.as_str()),
                 port: endpoint.port.into(),

@@ -13,14 +13,14 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dashmap::DashMap;
 use ottla_config::{QuotaConfig, QuotaWindow};
-use ottla_controller::quorum::MutationQuota;
 use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::Allowance;
+use ottla_metadata_service::quorum::MutationQuota;
 use ottla_metrics::Recent;
-use ottla_partitions::window;
+use ottla_partitions::quota_window;
 use ottla_protocol::ApiKey;
 use ottla_quota::{ClientRate, Quota, QuotaKind, QuotaTable, TokenBucket, Window};
-use ottla_telemetry::QuotaUse;
+use ottla_telemetry::QuotaUsage;
 use ottla_types::MonoTime;
 use parking_lot::Mutex;
 
@@ -29,58 +29,58 @@ use crate::request::{ListenerKind, RequestContext};
 /// The quota limits and their usage.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
-    limits: ArcSwap<Limits>,
-    used: DashMap<Sharers, Arc<Used>>,
+    limits: ArcSwap<QuotaLimits>,
+    usage: DashMap<QuotaKey, Arc<QuotaSensor>>,
     /// When idle entries were last removed.
-    cleared: AtomicU64,
+    last_eviction: AtomicU64,
     /// Request time that is exempt from quotas, such as that of inter-broker requests.
     exempt: Mutex<ClientRate>,
 }
 
 /// The quotas in the metadata.
 #[derive(Debug, Default)]
-struct Limits {
+struct QuotaLimits {
     clients: QuotaTable,
     /// `connection_creation_rate` by IP address; the key `None` holds the default.
     addresses: HashMap<Option<IpAddr>, u32>,
 }
 
 /// Quota type, user and client id. Clients with the same key share the quota.
-type Sharers = (QuotaKind, Box<str>, Box<str>);
+type QuotaKey = (QuotaKind, Box<str>, Box<str>);
 
 /// The usage of one quota by the clients that share it.
 #[derive(Debug, Default)]
-struct Used {
-    meter: Mutex<Meter>,
+struct QuotaSensor {
+    meter: Mutex<UsageMeter>,
     /// Recent throttle times, in milliseconds.
     throttled: Recent,
 }
 
-impl Used {
+impl QuotaSensor {
     /// Records a throttle time, unless it is zero.
-    fn throttled(&self, wait: Duration, now: MonoTime) {
-        if !wait.is_zero() {
-            self.throttled.record(since_start(now), wait.as_secs_f64() * 1e3);
+    fn throttled(&self, throttle: Duration, now: MonoTime) {
+        if !throttle.is_zero() {
+            self.throttled.record(since_start(now), throttle.as_secs_f64() * 1e3);
         }
     }
 }
 
 #[derive(Debug, Default)]
-struct Meter {
+struct UsageMeter {
     rate: ClientRate,
     bucket: TokenBucket,
-    last: MonoTime,
+    last_used: MonoTime,
 }
 
 /// Maximum number of usage entries. Beyond it, a new entry evicts idle ones.
-const SHARERS_MAX: usize = 10_000;
+const MAX_USAGE_ENTRIES: usize = 10_000;
 /// How long an idle entry is still reported in metrics.
-const SHOWN_FOR: Duration = Duration::from_secs(3_600);
+const IDLE_ENTRY_RETENTION: Duration = Duration::from_secs(3_600);
 
 impl Quotas {
     /// Loads the quotas from the metadata.
     pub(crate) fn apply(&self, image: &ClusterImage) {
-        let mut limits = Limits::default();
+        let mut limits = QuotaLimits::default();
         for (entity, values) in image.quotas() {
             let part = |kind: &str| entity.0.get(kind).map(Option::as_deref);
             if let Some(address) = part("ip") {
@@ -88,7 +88,7 @@ impl Quotas {
                 let address = address.map(|address| address.map(|address| address.to_canonical()));
                 let rate = values.get("connection_creation_rate");
                 if let (Ok(address), Some(rate)) = (address, rate) {
-                    limits.addresses.insert(address, whole(*rate));
+                    limits.addresses.insert(address, saturating_u32(*rate));
                 }
                 continue;
             }
@@ -102,10 +102,10 @@ impl Quotas {
     }
 
     /// The connection creation rate limits per IP address, and the default for other addresses.
-    pub(crate) fn of_addresses(&self) -> (HashMap<IpAddr, u32>, Option<u32>) {
+    pub(crate) fn connection_rate_limits(&self) -> (HashMap<IpAddr, u32>, Option<u32>) {
         let limits = self.limits.load();
-        let named = limits.addresses.iter().filter_map(|(ip, rate)| Some(((*ip)?, *rate)));
-        (named.collect(), limits.addresses.get(&None).copied())
+        let by_address = limits.addresses.iter().filter_map(|(ip, rate)| Some(((*ip)?, *rate)));
+        (by_address.collect(), limits.addresses.get(&None).copied())
     }
 
     /// Charges `amount` to a client's quota and returns the throttle time.
@@ -118,20 +118,21 @@ impl Quotas {
         now: MonoTime,
     ) -> Duration {
         let limits = self.limits.load();
-        let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client()) else {
+        let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty()) else {
             return Duration::ZERO;
         };
-        let (window, used) = (window(&config.clients), self.used(kind, &quota, now));
-        let mut meter = used.meter.lock();
+        let (window, usage) = (quota_window(&config.clients), self.usage(kind, &quota, now));
+        let mut meter = usage.meter.lock();
         meter.rate.record(amount, &window, now);
-        let wait = meter.rate.throttle_time(quota.limit, &window, now);
-        let wait = if kind == QuotaKind::Request { wait.min(window.sample_length) } else { wait };
-        used.throttled(wait, now);
-        wait
+        let throttle = meter.rate.throttle_time(quota.limit, &window, now);
+        let throttle =
+            if kind == QuotaKind::Request { throttle.min(window.sample_length) } else { throttle };
+        usage.throttled(throttle, now);
+        throttle
     }
 
     /// Returns whether a consumer may receive `bytes` of records now, and its throttle time.
-    pub(crate) fn may_have(
+    pub(crate) fn try_charge_fetch(
         &self,
         bytes: usize,
         ctx: &RequestContext,
@@ -140,33 +141,33 @@ impl Quotas {
     ) -> (bool, Duration) {
         let limits = self.limits.load();
         let kind = QuotaKind::Fetch;
-        let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client()) else {
+        let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty()) else {
             return (true, Duration::ZERO);
         };
-        let (window, used) = (window(&config.clients), self.used(kind, &quota, now));
-        let mut meter = used.meter.lock();
-        let had_nothing = meter.rate.rate(&window, now) <= 0.0;
+        let (window, usage) = (quota_window(&config.clients), self.usage(kind, &quota, now));
+        let mut meter = usage.meter.lock();
+        let was_idle = meter.rate.rate(&window, now) <= 0.0;
         meter.rate.record(bytes as f64, &window, now);
-        let wait = meter.rate.throttle_time(quota.limit, &window, now);
+        let throttle = meter.rate.throttle_time(quota.limit, &window, now);
         // A batch that alone exceeds the quota could never be read, so it is sent if the consumer has no recent usage.
         // The consumer is throttled afterwards.
-        let sends = wait.is_zero() || had_nothing;
-        if !sends {
+        let may_send = throttle.is_zero() || was_idle;
+        if !may_send {
             // The bytes are not sent, so refund them; they are charged when the client fetches again.
             meter.rate.record(-(bytes as f64), &window, now);
         }
-        used.throttled(wait, now);
-        (sends, wait)
+        usage.throttled(throttle, now);
+        (may_send, throttle)
     }
 
     /// Whether any client quota is set.
-    pub(crate) fn are_there(&self) -> bool {
+    pub(crate) fn has_client_quotas(&self) -> bool {
         !self.limits.load().clients.is_empty()
     }
 
     /// Charges a share group member for acquired records, which are sent regardless of the quota. Returns the throttle
     /// time.
-    pub(crate) fn delivered(
+    pub(crate) fn charge_share_fetch(
         &self,
         bytes: usize,
         ctx: &RequestContext,
@@ -178,12 +179,12 @@ impl Quotas {
 
     /// Charges a client for a request's processing time, and for the bytes of a Produce request. Returns the throttle
     /// time. Requests that are `exempt` or have no response are not charged for their time.
-    pub(crate) fn settle(
+    pub(crate) fn charge_request(
         &self,
         ctx: &RequestContext,
-        work: Duration,
+        processing_time: Duration,
         exempt: bool,
-        answered: bool,
+        has_response: bool,
         config: &QuotaConfig,
         now: MonoTime,
     ) -> Duration {
@@ -191,146 +192,148 @@ impl Quotas {
         if ctx.kind == ListenerKind::Controller {
             return Duration::ZERO;
         }
-        let percent = work.as_secs_f64() * 100.0;
-        if exempt || !answered {
-            self.exempt.lock().record(percent, &window(&config.clients), now);
+        let percent = processing_time.as_secs_f64() * 100.0;
+        if exempt || !has_response {
+            self.exempt.lock().record(percent, &quota_window(&config.clients), now);
         }
-        let sent = match ctx.api {
+        let produce_throttle = match ctx.api {
             ApiKey::Produce => self.charge(QuotaKind::Produce, ctx, ctx.bytes as f64, config, now),
             _ => Duration::ZERO,
         };
-        match exempt || !answered {
-            true => sent,
-            false => sent.max(self.charge(QuotaKind::Request, ctx, percent, config, now)),
+        match exempt || !has_response {
+            true => produce_throttle,
+            false => {
+                produce_throttle.max(self.charge(QuotaKind::Request, ctx, percent, config, now))
+            }
         }
     }
 
     /// Maximum number of bytes that a consumer's quota allows in one response, regardless of earlier usage.
     pub(crate) fn fetch_max(&self, ctx: &RequestContext, config: &QuotaConfig) -> Option<usize> {
         let limits = self.limits.load();
-        let quota = limits.clients.find(QuotaKind::Fetch, ctx.user(), ctx.client())?;
+        let quota = limits.clients.find(QuotaKind::Fetch, ctx.user(), ctx.client_id_or_empty())?;
         let QuotaWindow { samples, sample_length } = config.clients;
-        let whole = f64::from(samples.saturating_sub(1)) * sample_length.as_secs_f64();
-        Some(usize::try_from(whole_number(quota.limit * whole)).unwrap_or(usize::MAX))
+        let window_secs = f64::from(samples.saturating_sub(1)) * sample_length.as_secs_f64();
+        Some(usize::try_from(saturating_u64(quota.limit * window_secs)).unwrap_or(usize::MAX))
     }
 
     /// The client's controller mutation quota, if it has one. Requests older than version `strict_since` are throttled
     /// instead of rejected.
-    pub(crate) fn mutations(
+    pub(crate) fn mutation_quota(
         &self,
         ctx: &RequestContext,
         strict_since: i16,
         config: &QuotaConfig,
         now: MonoTime,
-    ) -> Option<Arc<Mutations>> {
+    ) -> Option<Arc<ClientMutationQuota>> {
         let kind = QuotaKind::ControllerMutation;
         let limits = self.limits.load();
-        let quota = limits.clients.find(kind, ctx.user(), ctx.client())?;
-        Some(Arc::new(Mutations {
-            used: self.used(kind, &quota, now),
+        let quota = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty())?;
+        Some(Arc::new(ClientMutationQuota {
+            used: self.usage(kind, &quota, now),
             limit: quota.limit,
-            window: window(&config.controller),
+            window: quota_window(&config.controller),
             strict: strict_since <= ctx.version,
-            until: AtomicU64::default(),
+            throttled_until: AtomicU64::default(),
         }))
     }
 
-    fn used(&self, kind: QuotaKind, quota: &Quota<'_>, now: MonoTime) -> Arc<Used> {
-        let sharers = (kind, Box::from(quota.user), Box::from(quota.client_id));
-        let known = self.used.get(&sharers).map(|used| used.clone());
-        let used = known.unwrap_or_else(|| {
+    fn usage(&self, kind: QuotaKind, quota: &Quota<'_>, now: MonoTime) -> Arc<QuotaSensor> {
+        let key = (kind, Box::from(quota.user), Box::from(quota.client_id));
+        let existing = self.usage.get(&key).map(|used| used.clone());
+        let used = existing.unwrap_or_else(|| {
             // Clients choose their own client ids, so the number of entries is capped; beyond the cap, a new client's
             // usage is not tracked.
-            match SHARERS_MAX <= self.used.len() && !self.make_room(now) {
+            match MAX_USAGE_ENTRIES <= self.usage.len() && !self.try_evict_idle(now) {
                 true => Arc::default(),
-                false => self.used.entry(sharers).or_default().clone(),
+                false => self.usage.entry(key).or_default().clone(),
             }
         });
-        used.meter.lock().last = now;
+        used.meter.lock().last_used = now;
         used
     }
 
     /// Removes entries that have been idle for a minute, at most once per second. Returns false if the table is still
     /// full.
-    fn make_room(&self, now: MonoTime) -> bool {
-        let last = self.cleared.load(Relaxed);
+    fn try_evict_idle(&self, now: MonoTime) -> bool {
+        let last = self.last_eviction.load(Relaxed);
         if now.since(MonoTime::from_nanos(last)) < Duration::from_secs(1) {
             return false;
         }
-        self.cleared.store(now.as_nanos(), Relaxed);
-        self.forget(Duration::from_secs(60), now);
-        self.used.len() < SHARERS_MAX
+        self.last_eviction.store(now.as_nanos(), Relaxed);
+        self.remove_idle(Duration::from_secs(60), now);
+        self.usage.len() < MAX_USAGE_ENTRIES
     }
 
-    fn forget(&self, idle: Duration, now: MonoTime) {
-        self.used.retain(|_, used| now.since(used.meter.lock().last) < idle);
+    fn remove_idle(&self, idle: Duration, now: MonoTime) {
+        self.usage.retain(|_, usage| now.since(usage.meter.lock().last_used) < idle);
     }
 
     /// The quotas that were used in the last hour, with their usage.
-    pub(crate) fn uses(&self, config: &QuotaConfig, now: MonoTime) -> Vec<QuotaUse> {
-        self.forget(SHOWN_FOR, now);
+    pub(crate) fn usage_report(&self, config: &QuotaConfig, now: MonoTime) -> Vec<QuotaUsage> {
+        self.remove_idle(IDLE_ENTRY_RETENTION, now);
         let limits = self.limits.load();
-        let of = |sharers: &Sharers, used: &Used| {
-            let (kind, user, client_id) = sharers.clone();
+        let describe = |key: &QuotaKey, usage: &QuotaSensor| {
+            let (kind, user, client_id) = key.clone();
             let limit = limits.clients.limit(kind, &user, &client_id)?;
-            let window = window(match kind {
+            let window = quota_window(match kind {
                 QuotaKind::ControllerMutation => &config.controller,
                 _ => &config.clients,
             });
-            let mut meter = used.meter.lock();
+            let mut meter = usage.meter.lock();
             let (rate, tokens) =
                 (meter.rate.rate(&window, now), meter.bucket.tokens(limit, &window, now));
-            let throttled_ms = used.throttled.read(since_start(now)).map_or(0.0, |(mean, _)| mean);
-            Some(QuotaUse { kind, user, client_id, limit, rate, tokens, throttled_ms })
+            let throttled_ms = usage.throttled.read(since_start(now)).map_or(0.0, |(mean, _)| mean);
+            Some(QuotaUsage { kind, user, client_id, limit, rate, tokens, throttled_ms })
         };
-        let mut uses: Vec<QuotaUse> =
-            self.used.iter().filter_map(|entry| of(entry.key(), entry.value())).collect();
-        uses.sort_by(|one, other| one.sharers().cmp(&other.sharers()));
-        uses
+        let mut usage_report: Vec<QuotaUsage> =
+            self.usage.iter().filter_map(|entry| describe(entry.key(), entry.value())).collect();
+        usage_report.sort_by(|one, other| one.key().cmp(&other.key()));
+        usage_report
     }
 
     /// Time spent on exempt requests, as a percentage of one thread.
     pub(crate) fn exempt_rate(&self, config: &QuotaConfig, now: MonoTime) -> f64 {
-        self.exempt.lock().rate(&window(&config.clients), now)
+        self.exempt.lock().rate(&quota_window(&config.clients), now)
     }
 }
 
 /// A client's controller mutation quota, which limits partition creation and deletion.
 #[derive(Debug)]
-pub(crate) struct Mutations {
-    used: Arc<Used>,
+pub(crate) struct ClientMutationQuota {
+    used: Arc<QuotaSensor>,
     limit: f64,
     window: Window,
     strict: bool,
     /// When the client's throttling ends.
-    until: AtomicU64,
+    throttled_until: AtomicU64,
 }
 
-impl MutationQuota for Mutations {
+impl MutationQuota for ClientMutationQuota {
     fn allowance(&self, now: MonoTime) -> Allowance {
         let left = self.used.meter.lock().bucket.tokens(self.limit, &self.window, now);
         Allowance { left, taken: 0, strict: self.strict, refused: false }
     }
 
-    fn used(&self, allowance: &Allowance, now: MonoTime) {
+    fn charge(&self, allowance: &Allowance, now: MonoTime) {
         let mut meter = self.used.meter.lock();
         let taken = allowance.taken as f64;
         meter.bucket.take(taken, self.limit, &self.window, now);
         meter.rate.record(taken, &self.window, now);
-        let wait = meter.bucket.throttle_time(self.limit, &self.window, now);
+        let throttle = meter.bucket.throttle_time(self.limit, &self.window, now);
         drop(meter);
         // In newer versions, the client is throttled only if part of its request was rejected.
-        if !wait.is_zero() && (allowance.refused || !self.strict) {
-            self.used.throttled(wait, now);
-            self.until.store(now.after(wait).as_nanos(), Relaxed);
+        if !throttle.is_zero() && (allowance.refused || !self.strict) {
+            self.used.throttled(throttle, now);
+            self.throttled_until.store(now.after(throttle).as_nanos(), Relaxed);
         }
     }
 }
 
-impl Mutations {
+impl ClientMutationQuota {
     /// The remaining throttle time.
     pub(crate) fn throttle_time(&self, now: MonoTime) -> Duration {
-        MonoTime::from_nanos(self.until.load(Relaxed)).since(now)
+        MonoTime::from_nanos(self.throttled_until.load(Relaxed)).since(now)
     }
 }
 
@@ -343,12 +346,12 @@ fn since_start(now: MonoTime) -> Duration {
     clippy::cast_sign_loss,
     reason = "limits are positive, and the cast saturates"
 )]
-fn whole_number(value: f64) -> u64 {
+fn saturating_u64(value: f64) -> u64 {
     value as u64
 }
 
-fn whole(rate: f64) -> u32 {
-    u32::try_from(whole_number(rate)).unwrap_or(u32::MAX)
+fn saturating_u32(rate: f64) -> u32 {
+    u32::try_from(saturating_u64(rate)).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
@@ -356,24 +359,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_cannot_fill_the_memory_with_names() {
+    fn usage_entries_are_capped_despite_many_client_ids() {
         let (quotas, config) = (Quotas::default(), Window::default());
         let at = MonoTime::from_millis;
-        let come = |name: usize, now| {
+        let record_usage = |name: usize, now| {
             let name = name.to_string();
             let quota = Quota { user: "", client_id: &name, limit: 1.0 };
             quotas
-                .used(QuotaKind::Produce, &quota, now)
+                .usage(QuotaKind::Produce, &quota, now)
                 .meter
                 .lock()
                 .rate
                 .record(9.0, &config, now);
         };
-        (0..SHARERS_MAX + 100).for_each(|name| come(name, at(5_000)));
-        assert_eq!(quotas.used.len(), SHARERS_MAX);
+        (0..MAX_USAGE_ENTRIES + 100).for_each(|name| record_usage(name, at(5_000)));
+        assert_eq!(quotas.usage.len(), MAX_USAGE_ENTRIES);
         // An active client keeps its entry; idle entries are evicted.
-        come(7, at(50_000));
-        come(SHARERS_MAX + 1, at(66_000));
-        assert_eq!(quotas.used.len(), 2);
+        record_usage(7, at(50_000));
+        record_usage(MAX_USAGE_ENTRIES + 1, at(66_000));
+        assert_eq!(quotas.usage.len(), 2);
     }
 }

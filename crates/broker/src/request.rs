@@ -11,7 +11,7 @@ use ottla_net::ConnectionContext;
 use ottla_protocol::ApiKey;
 use ottla_types::MonoTime;
 
-use crate::authorization::Rights;
+use crate::authorization::Permissions;
 
 /// The role of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,34 +46,34 @@ pub(crate) struct RequestContext {
     /// When the frame was fully received.
     pub(crate) received: MonoTime,
     /// When the handler was called: immediately, unless the request waited for the ACLs to load.
-    pub(crate) begun: MonoTime,
+    pub(crate) started: MonoTime,
     /// Set for the inner request of an Envelope, whose response is returned as bytes.
     pub(crate) forwarded: bool,
     /// The client's identity and permissions.
-    pub(crate) rights: Rights,
+    pub(crate) permissions: Permissions,
 }
 
 impl RequestContext {
     /// The client id, or an empty string.
-    pub(crate) fn client(&self) -> &str {
+    pub(crate) fn client_id_or_empty(&self) -> &str {
         self.client_id.as_deref().unwrap_or_default()
     }
 
     /// The principal's name.
     pub(crate) fn user(&self) -> &str {
-        self.rights.identity.principal.name()
+        self.permissions.identity.principal.name()
     }
 }
 
 /// A deferred reply.
-pub(crate) type Pending<R> = Pin<Box<dyn Future<Output = Reply<R>> + Send>>;
+pub(crate) type PendingReply<R> = Pin<Box<dyn Future<Output = Reply<R>> + Send>>;
 
 /// The result of a handler.
 pub(crate) enum Reply<R> {
     /// An immediate response.
     Now(R),
     /// A deferred reply. The future must not resolve to `Later` again.
-    Later(Pending<R>),
+    Later(PendingReply<R>),
     /// No response is sent (Produce with acks=0).
     Nothing,
     /// Closes the connection, for this reason.
@@ -88,20 +88,20 @@ impl<R: Send + 'static> Reply<R> {
 
     /// Makes a deferred reply run to completion in a separate task if the connection closes. Spawning the task up front
     /// would break the ordering of the connection's requests.
-    pub(crate) fn completed_in_any_case(self) -> Self {
+    pub(crate) fn complete_on_drop(self) -> Self {
         let Self::Later(wait) = self else { return self };
-        let mut unfinished = Unfinished(Some(wait));
+        let mut guard = SpawnOnDrop(Some(wait));
         Self::Later(Box::pin(async move {
-            let reply = unfinished.0.as_mut().expect("the future is only taken below").await;
-            unfinished.0.take();
+            let reply = guard.0.as_mut().expect("the future is only taken below").await;
+            guard.0.take();
             reply
         }))
     }
 }
 
-struct Unfinished<R: Send + 'static>(Option<Pending<R>>);
+struct SpawnOnDrop<R: Send + 'static>(Option<PendingReply<R>>);
 
-impl<R: Send + 'static> Drop for Unfinished<R> {
+impl<R: Send + 'static> Drop for SpawnOnDrop<R> {
     fn drop(&mut self) {
         if let (Some(wait), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
             runtime.spawn(wait);
@@ -116,11 +116,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_dropped_reply_is_completed_only_on_request() {
+    async fn dropped_reply_completes_only_with_complete_on_drop() {
         for is_completed in [false, true] {
             let (done, completed) = oneshot::channel();
             let reply = Reply::later(async move { done.send(()) });
-            drop(if is_completed { reply.completed_in_any_case() } else { reply });
+            drop(if is_completed { reply.complete_on_drop() } else { reply });
             assert_eq!(completed.await.is_ok(), is_completed);
         }
     }

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, HostPort, Listener};
-use ottla_controller::quorum::QUORUM_STATE_FILE;
 use ottla_log::{DirectoryError, FsStorage, LogDirectory, MetaProperties, Shortage, Storage as _};
 use ottla_metadata::{Bootstrap, BootstrapError, Record};
+use ottla_metadata_service::quorum::QUORUM_STATE_FILE;
 use ottla_partitions::METADATA_TOPIC;
 use ottla_quorum::{
     ControlState, Endpoint, KRaftVersion, ReplicaKey, Snapshot, SnapshotBuilder, SnapshotError,
@@ -79,7 +79,7 @@ pub enum StorageError {
     #[error("log directory {} is already formatted", .0.display())]
     Formatted(PathBuf),
     /// A directory is not formatted.
-    #[error("log directory {} is not formatted{}", path.display(), held(holds))]
+    #[error("log directory {} is not formatted{}", path.display(), contents_suffix(holds))]
     NotFormatted {
         /// The directory.
         path: PathBuf,
@@ -166,17 +166,17 @@ pub fn open_directories(
     let mut opened = Vec::new();
     for path in paths {
         let directory = LogDirectory::open(storage.clone(), Path::new(path));
-        opened.push(directory.map_err(|error| name_twin(error, &opened))?);
+        opened.push(directory.map_err(|error| detect_duplicate_dir(error, &opened))?);
     }
     Ok(opened)
 }
 
 /// Detects whether a locked directory was locked by this node itself, under another path.
-fn name_twin(error: DirectoryError, opened: &[LogDirectory<FsStorage>]) -> StorageError {
+fn detect_duplicate_dir(error: DirectoryError, opened: &[LogDirectory<FsStorage>]) -> StorageError {
     let DirectoryError::Locked(path) = error else { return error.into() };
-    let real = std::fs::canonicalize(&path).ok();
+    let canonical = std::fs::canonicalize(&path).ok();
     let is_same = |other: &&LogDirectory<FsStorage>| {
-        real.is_some() && std::fs::canonicalize(other.path()).ok() == real
+        canonical.is_some() && std::fs::canonicalize(other.path()).ok() == canonical
     };
     match opened.iter().find(is_same) {
         Some(other) => StorageError::Same(other.path().to_owned(), path),
@@ -209,7 +209,7 @@ pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories
             {
                 found.failed.push((path.clone(), source));
             }
-            Err(error) => return Err(name_twin(error, &found.usable)),
+            Err(error) => return Err(detect_duplicate_dir(error, &found.usable)),
         }
     }
     let is_data = |directory: &LogDirectory<FsStorage>| {
@@ -237,7 +237,7 @@ pub fn format(
     now: WallTime,
 ) -> Result<Vec<PathBuf>, StorageError> {
     check_migrated(config, directories)?;
-    check_metadata_place(config)?;
+    check_metadata_location(config)?;
     for directory in directories.iter() {
         check_owner(config, directory, &options.cluster_id)?;
     }
@@ -248,8 +248,8 @@ pub fn format(
     }
     let records = options.bootstrap.records();
     let checkpoint =
-        checkpoint(&records, &ControlState::default(), now, Path::new(BOOTSTRAP_FILE))?;
-    let mut done = Vec::new();
+        encode_checkpoint(&records, &ControlState::default(), now, Path::new(BOOTSTRAP_FILE))?;
+    let mut newly_formatted = Vec::new();
     for directory in directories.iter_mut().filter(|dir| dir.meta().is_none()) {
         let path = directory.path().to_owned();
         let metadata = path == Path::new(&config.dirs.metadata_log_dir);
@@ -257,9 +257,9 @@ pub fn format(
             Some(id) if metadata => id,
             _ => DirectoryId(random_uuid()),
         };
-        replace(&path.join(BOOTSTRAP_FILE), &checkpoint)?;
+        replace_file(&path.join(BOOTSTRAP_FILE), &checkpoint)?;
         if metadata {
-            write_first_voters(config, options, &path, id, now)?;
+            write_initial_voters(config, options, &path, id, now)?;
         }
         // Written last, because it marks the directory as formatted.
         directory.write_meta(MetaProperties {
@@ -268,12 +268,12 @@ pub fn format(
             directory_id: Some(id),
             other: BTreeMap::new(),
         })?;
-        done.push(path);
+        newly_formatted.push(path);
     }
-    Ok(done)
+    Ok(newly_formatted)
 }
 
-fn write_first_voters(
+fn write_initial_voters(
     config: &BrokerConfig,
     options: &FormatOptions,
     path: &Path,
@@ -291,10 +291,10 @@ fn write_first_voters(
     let control =
         ControlState { kraft_version: KRaftVersion::Dynamic, voters: Some(voters), in_log: false };
     let directory = path.join(format!("{METADATA_TOPIC}-0"));
-    let disk = |source| StorageError::Disk { path: directory.clone(), source };
-    FsStorage::default().create_dir(&directory).map_err(disk)?;
+    let disk_error = |source| StorageError::Disk { path: directory.clone(), source };
+    FsStorage::default().create_dir(&directory).map_err(disk_error)?;
     let file = directory.join(SnapshotId::BOOTSTRAP.file_name());
-    replace(&file, &checkpoint(&[], &control, now, &file)?)
+    replace_file(&file, &encode_checkpoint(&[], &control, now, &file)?)
 }
 
 /// The endpoints at which other controllers reach this node, as the voter set stores them.
@@ -315,26 +315,26 @@ pub(crate) fn controller_endpoints(config: &BrokerConfig) -> Vec<Endpoint> {
     endpoints
 }
 
-fn checkpoint(
+fn encode_checkpoint(
     records: &[Record],
     control: &ControlState,
     now: WallTime,
     path: &Path,
 ) -> Result<Bytes, StorageError> {
-    let unusable = |reason: String| StorageError::Record { path: path.to_owned(), reason };
+    let record_error = |reason: String| StorageError::Record { path: path.to_owned(), reason };
     let mut builder = SnapshotBuilder::new(SnapshotId::BOOTSTRAP, now, Timestamp(0), control);
     let values: Vec<Bytes> = records
         .iter()
-        .map(|record| record.encode().map_err(|error| unusable(error.to_string())))
+        .map(|record| record.encode().map_err(|error| record_error(error.to_string())))
         .collect::<Result<_, _>>()?;
     if !values.is_empty() {
         let values = values.iter().map(AsRef::as_ref);
-        builder.push(values).map_err(|error| unusable(error.to_string()))?;
+        builder.push(values).map_err(|error| record_error(error.to_string()))?;
     }
     Ok(builder.finish())
 }
 
-fn replace(path: &Path, bytes: &Bytes) -> Result<(), StorageError> {
+fn replace_file(path: &Path, bytes: &Bytes) -> Result<(), StorageError> {
     FsStorage::default()
         .replace_small(path, bytes)
         .map_err(|source| StorageError::Disk { path: path.to_owned(), source })
@@ -343,20 +343,20 @@ fn replace(path: &Path, bytes: &Bytes) -> Result<(), StorageError> {
 /// Reads the bootstrap records written at format time, if any.
 pub(crate) fn read_bootstrap(directory: &Path) -> Result<Option<Bootstrap>, StorageError> {
     let path = directory.join(BOOTSTRAP_FILE);
-    let disk = |source| StorageError::Disk { path: path.clone(), source };
-    let Some(bytes) = FsStorage::default().read_small(&path).map_err(disk)? else {
+    let disk_error = |source| StorageError::Disk { path: path.clone(), source };
+    let Some(bytes) = FsStorage::default().read_small(&path).map_err(disk_error)? else {
         return Ok(None);
     };
-    let unusable = |reason: String| StorageError::Record { path: path.clone(), reason };
-    let damaged = |source| StorageError::Checkpoint { path: path.clone(), source };
-    let snapshot = Snapshot::read(SnapshotId::BOOTSTRAP, Bytes::from(bytes)).map_err(damaged)?;
+    let record_error = |reason: String| StorageError::Record { path: path.clone(), reason };
+    let corrupt = |source| StorageError::Checkpoint { path: path.clone(), source };
+    let snapshot = Snapshot::read(SnapshotId::BOOTSTRAP, Bytes::from(bytes)).map_err(corrupt)?;
     let mut records = Vec::new();
     for batch in &snapshot.batches {
         let batch = batch.records(&DecompressLimits::default());
-        for record in batch.map_err(|error| unusable(error.to_string()))? {
-            let record = record.map_err(|error| unusable(error.to_string()))?;
+        for record in batch.map_err(|error| record_error(error.to_string()))? {
+            let record = record.map_err(|error| record_error(error.to_string()))?;
             let value = record.value.unwrap_or_default();
-            records.push(Record::decode(value).map_err(|error| unusable(error.to_string()))?);
+            records.push(Record::decode(value).map_err(|error| record_error(error.to_string()))?);
         }
     }
     Ok(Some(Bootstrap::from_records(records)?))
@@ -365,38 +365,43 @@ pub(crate) fn read_bootstrap(directory: &Path) -> Result<Option<Bootstrap>, Stor
 /// Whether this node may format automatically, which requires that it can be the only voter. A node that is configured
 /// to contact another controller would create a second cluster.
 pub fn may_format_itself(config: &BrokerConfig) -> bool {
-    let alone = |id: &NodeId| *id == config.node_id;
+    let is_self = |id: &NodeId| *id == config.node_id;
     let voters = &config.quorum.voters;
     let bootstrap = &config.quorum.bootstrap_servers;
     config.roles.controller
-        && voters.iter().all(|voter| alone(&voter.id))
+        && voters.iter().all(|voter| is_self(&voter.id))
         && (!voters.is_empty()
-            || bootstrap.len() <= 1 && bootstrap.iter().all(|at| is_here(config, at)))
+            || bootstrap.len() <= 1
+                && bootstrap.iter().all(|at| is_local_controller_address(config, at)))
 }
 
 /// Whether an address is one of this node's controller listeners.
-fn is_here(config: &BrokerConfig, at: &HostPort) -> bool {
+fn is_local_controller_address(config: &BrokerConfig, at: &HostPort) -> bool {
     let listeners = &config.listeners;
-    let own = listeners.controller().chain(&listeners.advertised_controller);
-    let own: Vec<&Listener> = own.filter(|listener| listener.port == at.port).collect();
-    let named = own.iter().any(|listener| listener.host.as_ref() == Some(&at.host));
+    let local = listeners.controller().chain(&listeners.advertised_controller);
+    let local: Vec<&Listener> = local.filter(|listener| listener.port == at.port).collect();
+    let host_matches = local.iter().any(|listener| listener.host.as_ref() == Some(&at.host));
     // Binding succeeds only for addresses of this machine.
-    named || !own.is_empty() && UdpSocket::bind((at.host.as_str(), 0)).is_ok()
+    host_matches || !local.is_empty() && UdpSocket::bind((at.host.as_str(), 0)).is_ok()
 }
 
 /// Checks that the opened directories belong to the same cluster and to this node; returns the cluster id.
-pub(crate) fn check(
+pub(crate) fn check_directories(
     config: &BrokerConfig,
     directories: &[LogDirectory<FsStorage>],
 ) -> Result<String, StorageError> {
     check_migrated(config, directories)?;
-    check_metadata_place(config)?;
+    check_metadata_location(config)?;
     let mut formatted = directories.iter().filter_map(LogDirectory::meta);
     let cluster = formatted.next().map(|meta| meta.cluster_id.clone());
     for directory in directories {
         if directory.meta().is_none() {
             let path = directory.path().to_owned();
-            return Err(StorageError::NotFormatted { holds: some_names(&path), path, cluster });
+            return Err(StorageError::NotFormatted {
+                holds: sample_entry_names(&path),
+                path,
+                cluster,
+            });
         }
         check_owner(config, directory, cluster.as_deref().unwrap_or_default())?;
     }
@@ -404,7 +409,7 @@ pub(crate) fn check(
 }
 
 /// Names of a few files and directories in a directory, partitions first, for an error message.
-fn some_names(path: &Path) -> Vec<String> {
+fn sample_entry_names(path: &Path) -> Vec<String> {
     let mut names: Vec<String> = std::fs::read_dir(path)
         .into_iter()
         .flatten()
@@ -412,13 +417,13 @@ fn some_names(path: &Path) -> Vec<String> {
         .filter(|name| !name.starts_with('.') && name != "lost+found")
         .collect();
     names.sort_by_key(|name| (TopicPartition::parse(name).is_none(), name.clone()));
-    names.truncate(NAMES_MAX);
+    names.truncate(MAX_SAMPLE_NAMES);
     names
 }
 
-const NAMES_MAX: usize = 3;
+const MAX_SAMPLE_NAMES: usize = 3;
 
-fn held(names: &[String]) -> String {
+fn contents_suffix(names: &[String]) -> String {
     if names.is_empty() { String::new() } else { format!(", and contains {}", names.join(", ")) }
 }
 
@@ -428,19 +433,19 @@ fn check_migrated(
     config: &BrokerConfig,
     directories: &[LogDirectory<FsStorage>],
 ) -> Result<(), StorageError> {
-    let followed = has_metadata(&config.dirs.metadata_log_dir);
-    let is_old = |directory: &&LogDirectory<FsStorage>| {
+    let has_metadata_log = has_metadata(&config.dirs.metadata_log_dir);
+    let is_zookeeper_dir = |directory: &&LogDirectory<FsStorage>| {
         directory.meta().is_some_and(|m| m.is_from_zookeeper())
     };
-    match directories.iter().find(is_old) {
-        Some(old) if !followed => Err(StorageError::ZooKeeper(old.path().to_owned())),
+    match directories.iter().find(is_zookeeper_dir) {
+        Some(old) if !has_metadata_log => Err(StorageError::ZooKeeper(old.path().to_owned())),
         _ => Ok(()),
     }
 }
 
 /// Checks that a controller's metadata log is in the configured directory; otherwise it would start with empty
 /// metadata. This happens if `log.dirs` was reordered or `metadata.log.dir` has changed.
-fn check_metadata_place(config: &BrokerConfig) -> Result<(), StorageError> {
+fn check_metadata_location(config: &BrokerConfig) -> Result<(), StorageError> {
     let expected = &config.dirs.metadata_log_dir;
     let found = config.dirs.log_dirs.iter().find(|path| has_metadata(path));
     match found {
@@ -460,7 +465,7 @@ fn has_metadata(directory: &str) -> bool {
 /// Before 3.7, directories had no ids, which brokers need for registration; Kafka adds them too. Files of a broker
 /// migrated from ZooKeeper are converted to the KRaft format, so that they are accepted even if the metadata log must
 /// be fetched again.
-pub(crate) fn identify(
+pub(crate) fn ensure_directory_ids(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],
 ) -> Result<DirectoryId, StorageError> {
@@ -515,12 +520,12 @@ pub fn random_uuid() -> Uuid {
 pub fn parse_voters(text: &str, config: &BrokerConfig) -> Result<VoterSet, String> {
     let listener = config.listeners.controller_names.first().cloned().unwrap_or_default();
     let voters = text.split(',').map(|entry| {
-        let wrong = || format!("{entry:?} is not in the format id@host:port:directory-id");
-        let (id, rest) = entry.trim().split_once('@').ok_or_else(wrong)?;
-        let (address, directory) = rest.rsplit_once(':').ok_or_else(wrong)?;
-        let address = ottla_config::host_port(address).ok_or_else(wrong)?;
-        let id = id.parse().ok().and_then(NodeId::from_wire).ok_or_else(wrong)?;
-        let directory: Uuid = directory.parse().map_err(|_| wrong())?;
+        let malformed = || format!("{entry:?} is not in the format id@host:port:directory-id");
+        let (id, rest) = entry.trim().split_once('@').ok_or_else(malformed)?;
+        let (address, directory) = rest.rsplit_once(':').ok_or_else(malformed)?;
+        let address = ottla_config::host_port(address).ok_or_else(malformed)?;
+        let id = id.parse().ok().and_then(NodeId::from_wire).ok_or_else(malformed)?;
+        let directory: Uuid = directory.parse().map_err(|_| malformed())?;
         let endpoint = Endpoint { name: listener.clone(), host: address.host, port: address.port };
         Ok(Voter::new(ReplicaKey::new(id, DirectoryId(directory)), vec![endpoint]))
     });
@@ -529,7 +534,9 @@ pub fn parse_voters(text: &str, config: &BrokerConfig) -> Result<VoterSet, Strin
 
 /// Reads the `meta.properties` of every log directory. A running node's directories are locked, which is reported as an
 /// error.
-pub fn look(config: &BrokerConfig) -> Vec<(String, Result<Option<MetaProperties>, String>)> {
+pub fn read_meta_properties(
+    config: &BrokerConfig,
+) -> Vec<(String, Result<Option<MetaProperties>, String>)> {
     let storage = Arc::new(FsStorage::default());
     config
         .dirs
@@ -549,4 +556,10 @@ pub fn look(config: &BrokerConfig) -> Vec<(String, Result<Option<MetaProperties>
             (path.clone(), found)
         })
         .collect()
+}
+
+/// The former name of [`read_meta_properties`].
+#[deprecated(since = "0.1.2", note = "use `read_meta_properties`")]
+pub fn look(config: &BrokerConfig) -> Vec<(String, Result<Option<MetaProperties>, String>)> {
+    read_meta_properties(config)
 }

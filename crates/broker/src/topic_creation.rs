@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
-use ottla_links::{Forwarder, NodeContext};
+use ottla_coordinator_service::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use ottla_node_context::{Forwarder, NodeContext};
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::{ApiKey, CreateTopicsRequest};
 use ottla_types::{ErrorCode, TopicName};
@@ -19,17 +19,17 @@ use crate::request::RequestContext;
 const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// Requests missing topics from the controller, with at most one request in flight per topic.
-pub(crate) struct TopicCreation {
+pub(crate) struct AutoTopicCreator {
     node: Arc<NodeContext>,
     forwarder: Forwarder,
     /// Topics with a creation request in flight.
-    creating: Mutex<HashSet<TopicName>>,
+    in_flight: Mutex<HashSet<TopicName>>,
 }
 
-impl TopicCreation {
+impl AutoTopicCreator {
     /// Creates an instance with no requests in flight.
     pub(crate) fn new(node: Arc<NodeContext>, forwarder: Forwarder) -> Self {
-        Self { node, forwarder, creating: Mutex::default() }
+        Self { node, forwarder, in_flight: Mutex::default() }
     }
 
     /// Asks the controller to create topics on behalf of `client`, or of this broker if it is `None`. Returns
@@ -39,24 +39,24 @@ impl TopicCreation {
         topics: Vec<TopicName>,
         client: Option<&RequestContext>,
     ) {
-        let mut fresh = Vec::new();
+        let mut new_topics = Vec::new();
         {
-            let mut creating = self.creating.lock();
+            let mut in_flight = self.in_flight.lock();
             for topic in topics {
-                if creating.insert(topic.clone()) {
-                    fresh.push(topic);
+                if in_flight.insert(topic.clone()) {
+                    new_topics.push(topic);
                 }
             }
         }
-        if fresh.is_empty() {
+        if new_topics.is_empty() {
             return;
         }
-        let (creation, client) = (self.clone(), client.cloned());
+        let (creator, client) = (self.clone(), client.cloned());
         tokio::spawn(async move {
-            creation.create(creation.with_defaults(&fresh), client.as_ref()).await;
-            let mut creating = creation.creating.lock();
-            fresh.iter().for_each(|topic| {
-                creating.remove(topic);
+            creator.create(creator.with_defaults(&new_topics), client.as_ref()).await;
+            let mut in_flight = creator.in_flight.lock();
+            new_topics.iter().for_each(|topic| {
+                in_flight.remove(topic);
             });
         });
     }
@@ -70,7 +70,7 @@ impl TopicCreation {
         let timeout = self.node.config.load().network.request_timeout;
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let request = CreateTopicsRequest { topics, timeout_ms, ..Default::default() };
-        let answered = match client {
+        let results = match client {
             Some(client) => {
                 let (api, version) = (ApiKey::CreateTopics, CREATE_TOPICS_VERSION);
                 let ctx = RequestContext { api, version, ..client.clone() };
@@ -78,11 +78,11 @@ impl TopicCreation {
             }
             None => self.forwarder.send(&request).await,
         };
-        let answered = answered
+        let results = results
             .map(|it| it.topics)
             .inspect_err(|error| tracing::warn!(%error, "failed to auto-create topics"));
-        let mut refused = Vec::new();
-        for topic in answered.unwrap_or_default() {
+        let mut rejected = Vec::new();
+        for topic in results.unwrap_or_default() {
             let code =
                 ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
             if [ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&code) {
@@ -98,9 +98,9 @@ impl TopicCreation {
             let advice = (code == ErrorCode::InvalidReplicationFactor)
                 .then(|| format!("lower {key} to the number of brokers"));
             tracing::warn!(%name, %code, why, advice, "failed to auto-create topic");
-            refused.push((name, why.unwrap_or_else(|| code.message()).to_owned()));
+            rejected.push((name, why.unwrap_or_else(|| code.message()).to_owned()));
         }
-        refused
+        rejected
     }
 
     fn with_defaults(&self, topics: &[TopicName]) -> Vec<CreatableTopic> {
@@ -109,7 +109,7 @@ impl TopicCreation {
             if &**name == OFFSETS_TOPIC {
                 let offsets = &config.groups.offsets_topic;
                 let segment = offsets.segment_bytes.to_string();
-                return creatable(
+                return creatable_topic(
                     name,
                     offsets.partitions,
                     offsets.replication_factor,
@@ -127,7 +127,7 @@ impl TopicCreation {
                 let topic = &config.topics.transaction_log;
                 let (segment, min_isr) =
                     (topic.segment_bytes.to_string(), topic.min_insync_replicas.to_string());
-                return creatable(
+                return creatable_topic(
                     name,
                     topic.partitions,
                     topic.replication_factor,
@@ -140,7 +140,7 @@ impl TopicCreation {
                     ],
                 );
             }
-            creatable(name, config.topics.partitions, config.topics.replication_factor, &[])
+            creatable_topic(name, config.topics.partitions, config.topics.replication_factor, &[])
         });
         topics.collect()
     }
@@ -157,10 +157,10 @@ fn share_topic(name: &TopicName, topic: &ottla_config::InternalTopic) -> Creatab
         ("retention.ms", "-1"),
         ("segment.bytes", &segment),
     ];
-    creatable(name, topic.partitions, topic.replication_factor, &configs)
+    creatable_topic(name, topic.partitions, topic.replication_factor, &configs)
 }
 
-fn creatable(
+fn creatable_topic(
     name: &TopicName,
     partitions: u32,
     replicas: u32,

@@ -26,26 +26,26 @@ use ottla_protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchR
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::*;
 use ottla_record::{BatchBuilder, Batches, Compression, DecompressLimits};
-use ottla_testkit::Folder;
+use ottla_testkit::TempDir;
 use ottla_types::{ErrorCode, Timestamp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-const PATIENCE: Duration = Duration::from_secs(20);
-const COMPACTED: &[(&str, &str)] = &[
+const TIMEOUT: Duration = Duration::from_secs(20);
+const COMPACTED_TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("internal.segment.bytes", "2000"),
     ("min.cleanable.dirty.ratio", "0.01"),
     ("file.delete.delay.ms", "0"),
 ];
 
-struct Bench {
+struct TestBroker {
     node: Node,
     client: Connection,
 }
 
-impl Bench {
-    async fn start(folder: &Path, extra: &[(&str, &str)]) -> Self {
-        let data = folder.join("data").display().to_string();
+impl TestBroker {
+    async fn start(dir: &Path, extra: &[(&str, &str)]) -> Self {
+        let data = dir.join("data").display().to_string();
         let overrides = [
             ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
             ("log.dirs", &data),
@@ -61,7 +61,7 @@ impl Bench {
         let mut options = StartOptions::new(loaded);
         options.format = true;
         let node = Node::start(options).await.unwrap();
-        tokio::time::timeout(PATIENCE, node.ready()).await.unwrap();
+        tokio::time::timeout(TIMEOUT, node.ready()).await.unwrap();
         let address = node.bootstrap_addresses()[0];
         let address = HostPort::new(address.ip().to_string(), address.port());
         let client = Connection::open(address, &ConnectionOptions::default()).await.unwrap();
@@ -69,7 +69,7 @@ impl Bench {
     }
 
     async fn stop(self) {
-        self.node.shutdown(PATIENCE).await;
+        self.node.shutdown(TIMEOUT).await;
     }
 
     async fn create(&self, topic: &str, configs: &[(&str, &str)]) {
@@ -123,18 +123,19 @@ impl Bench {
         };
         let write = async {
             loop {
-                let response = self.client.send_capped(&request, 12, PATIENCE).await.unwrap();
+                let response = self.client.send_capped(&request, 12, TIMEOUT).await.unwrap();
                 let code = response.responses[0].partition_responses[0].error_code;
                 if code == 0 {
                     return;
                 }
-                let known = ErrorCode::from_code(code).unwrap();
-                let soon = [ErrorCode::UnknownTopicOrPartition, ErrorCode::NotLeaderOrFollower];
-                assert!(soon.contains(&known), "{known:?}");
+                let error = ErrorCode::from_code(code).unwrap();
+                let retriable =
+                    [ErrorCode::UnknownTopicOrPartition, ErrorCode::NotLeaderOrFollower];
+                assert!(retriable.contains(&error), "{error:?}");
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, write).await.unwrap();
+        tokio::time::timeout(TIMEOUT, write).await.unwrap();
     }
 
     /// Produces twenty rounds of ten keys; the last round has the value `19`.
@@ -166,15 +167,15 @@ impl Bench {
                 .into(),
                 ..Default::default()
             };
-            let response = self.client.send_capped(&request, 12, PATIENCE).await.unwrap();
-            let answer = &response.responses[0].partitions[0];
-            if answer.error_code == ErrorCode::NotLeaderOrFollower.code() {
+            let response = self.client.send_capped(&request, 12, TIMEOUT).await.unwrap();
+            let partition_data = &response.responses[0].partitions[0];
+            if partition_data.error_code == ErrorCode::NotLeaderOrFollower.code() {
                 // After startup the broker may not be the leader yet.
                 tokio::task::yield_now().await;
                 continue;
             }
-            assert_eq!(answer.error_code, 0);
-            let bytes = answer.records.as_ref().and_then(RecordData::as_bytes).cloned();
+            assert_eq!(partition_data.error_code, 0);
+            let bytes = partition_data.records.as_ref().and_then(RecordData::as_bytes).cloned();
             let mut end = from;
             for batch in Batches::new(bytes.unwrap_or_default()) {
                 let batch = batch.unwrap();
@@ -199,38 +200,38 @@ impl Bench {
             tokio::net::TcpStream::connect(self.node.http_address().unwrap()).await.unwrap();
         let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         socket.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).await.unwrap();
-        let found = answer.lines().find_map(|shown| shown.strip_prefix(line));
-        found.unwrap_or_else(|| panic!("{line}: {answer}")).trim().parse().unwrap()
+        let mut response = String::new();
+        socket.read_to_string(&mut response).await.unwrap();
+        let found = response.lines().find_map(|metric_line| metric_line.strip_prefix(line));
+        found.unwrap_or_else(|| panic!("{line}: {response}")).trim().parse().unwrap()
     }
 
-    async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
+    async fn wait_until(&self, description: &str, condition: impl AsyncFn() -> bool) {
         let wait = async {
-            while !holds().await {
+            while !condition().await {
                 tokio::task::yield_now().await;
             }
         };
-        assert!(tokio::time::timeout(PATIENCE, wait).await.is_ok(), "{what}");
+        assert!(tokio::time::timeout(TIMEOUT, wait).await.is_ok(), "{description}");
     }
 
     /// Waits until each key has at most one record outside the newest segments.
-    async fn until_compacted(&self, topic: &str) -> Vec<(u64, String, String)> {
-        self.until("compacted", async || self.consume(topic).await.len() < 60).await;
+    async fn wait_until_compacted(&self, topic: &str) -> Vec<(u64, String, String)> {
+        self.wait_until("compacted", async || self.consume(topic).await.len() < 60).await;
         self.consume(topic).await
     }
 }
 
-fn newest(records: &[(u64, String, String)]) -> BTreeMap<&str, &str> {
+fn latest_values(records: &[(u64, String, String)]) -> BTreeMap<&str, &str> {
     records.iter().map(|(_, key, value)| (key.as_str(), value.as_str())).collect()
 }
 
-fn checkpoint(folder: &Path) -> String {
-    std::fs::read_to_string(folder.join("data/cleaner-offset-checkpoint")).unwrap_or_default()
+fn checkpoint(dir: &Path) -> String {
+    std::fs::read_to_string(dir.join("data/cleaner-offset-checkpoint")).unwrap_or_default()
 }
 
-fn log_files(folder: &Path, topic: &str) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder.join("data").join(format!("{topic}-0"))).unwrap();
+fn log_files(dir: &Path, topic: &str) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir.join("data").join(format!("{topic}-0"))).unwrap();
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     files.sort();
@@ -238,51 +239,52 @@ fn log_files(folder: &Path, topic: &str) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compacted_topic_shrinks_and_keeps_every_keys_newest_value() {
-    let folder = Folder::new("compaction").unwrap();
-    let bench = Bench::start(folder.path(), &[]).await;
-    bench.create("c", COMPACTED).await;
-    bench.create("d", &[("internal.segment.bytes", "2000"), ("retention.ms", "-1")]).await;
-    bench.fill("c").await;
-    bench.fill("d").await;
-    let records = bench.until_compacted("c").await;
-    assert_eq!(newest(&records).len(), 10);
-    assert!(newest(&records).values().all(|value| *value == "19"), "{records:?}");
+async fn compacted_topic_shrinks_and_keeps_the_latest_value_per_key() {
+    let dir = TempDir::new("compaction").unwrap();
+    let broker = TestBroker::start(dir.path(), &[]).await;
+    broker.create("c", COMPACTED_TOPIC_CONFIGS).await;
+    broker.create("d", &[("internal.segment.bytes", "2000"), ("retention.ms", "-1")]).await;
+    broker.fill("c").await;
+    broker.fill("d").await;
+    let records = broker.wait_until_compacted("c").await;
+    assert_eq!(latest_values(&records).len(), 10);
+    assert!(latest_values(&records).values().all(|value| *value == "19"), "{records:?}");
     assert!(records.is_sorted_by(|a, b| a.0 < b.0));
-    assert_eq!(bench.consume("d").await.len(), 200, "the non-compacted topic is unchanged");
-    bench.until("a checkpoint", async || checkpoint(folder.path()).contains("\nc 0 ")).await;
-    assert!(!checkpoint(folder.path()).contains("\nd 0 "));
-    bench
-        .until("metrics", async || {
-            bench.metric("kafka_log_logcleaner_cleaner_recopy_percent ").await > 0.0
-                && bench.metric("kafka_log_logcleaner_max_buffer_utilization_percent ").await >= 0.0
+    assert_eq!(broker.consume("d").await.len(), 200, "the non-compacted topic is unchanged");
+    broker.wait_until("a checkpoint", async || checkpoint(dir.path()).contains("\nc 0 ")).await;
+    assert!(!checkpoint(dir.path()).contains("\nd 0 "));
+    broker
+        .wait_until("metrics", async || {
+            broker.metric("kafka_log_logcleaner_cleaner_recopy_percent ").await > 0.0
+                && broker.metric("kafka_log_logcleaner_max_buffer_utilization_percent ").await
+                    >= 0.0
         })
         .await;
-    assert_eq!(bench.metric("kafka_log_logcleaner_deadthreadcount ").await, 0.0);
-    bench.stop().await;
+    assert_eq!(broker.metric("kafka_log_logcleaner_deadthreadcount ").await, 0.0);
+    broker.stop().await;
     // After a restart, the cleaner resumes from its checkpoint.
-    let before = checkpoint(folder.path());
-    let bench = Bench::start(folder.path(), &[]).await;
-    let again = bench.consume("c").await;
-    assert_eq!(newest(&again), newest(&records));
-    bench.fill("c").await;
-    let records = bench.until_compacted("c").await;
-    assert!(records.first().unwrap().0 > 100 && newest(&records).len() == 10, "{records:?}");
-    bench.until("another checkpoint", async || checkpoint(folder.path()) != before).await;
-    bench.stop().await;
+    let before = checkpoint(dir.path());
+    let broker = TestBroker::start(dir.path(), &[]).await;
+    let after_restart = broker.consume("c").await;
+    assert_eq!(latest_values(&after_restart), latest_values(&records));
+    broker.fill("c").await;
+    let records = broker.wait_until_compacted("c").await;
+    assert!(records.first().unwrap().0 > 100 && latest_values(&records).len() == 10, "{records:?}");
+    broker.wait_until("another checkpoint", async || checkpoint(dir.path()) != before).await;
+    broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn committed_offsets_do_not_pile_up() {
-    let folder = Folder::new("compaction").unwrap();
+async fn offsets_topic_is_compacted() {
+    let dir = TempDir::new("compaction").unwrap();
     let extra = [
         ("offsets.topic.segment.bytes", "1048576"),
         ("log.cleaner.min.cleanable.ratio", "0.01"),
         ("log.segment.delete.delay.ms", "0"),
     ];
-    let bench = Bench::start(folder.path(), &extra).await;
-    bench.create("t", &[]).await;
-    bench.produce("t", &["k".to_owned()], "v").await;
+    let broker = TestBroker::start(dir.path(), &extra).await;
+    broker.create("t", &[]).await;
+    broker.produce("t", &["k".to_owned()], "v").await;
     let commit = |offset| OffsetCommitRequest {
         group_id: Str::from("g"),
         topics: vec![OffsetCommitRequestTopic {
@@ -298,25 +300,25 @@ async fn committed_offsets_do_not_pile_up() {
         ..Default::default()
     };
     // The first FindCoordinator request creates the offsets topic.
-    let question =
+    let find_coordinator =
         FindCoordinatorRequest { coordinator_keys: vec![Str::from("g")], ..Default::default() };
-    bench
-        .until("a coordinator", async || {
-            let answer = bench.client.send(&question).await.unwrap();
-            answer.coordinators[0].error_code == 0
+    broker
+        .wait_until("a coordinator", async || {
+            let found = broker.client.send(&find_coordinator).await.unwrap();
+            found.coordinators[0].error_code == 0
         })
         .await;
     for offset in 0..600 {
         let committed = async || {
-            let response = bench.client.send_capped(&commit(offset), 9, PATIENCE).await.unwrap();
+            let response = broker.client.send_capped(&commit(offset), 9, TIMEOUT).await.unwrap();
             response.topics[0].partitions[0].error_code == 0
         };
-        bench.until("a commit", committed).await;
+        broker.wait_until("a commit", committed).await;
     }
-    let records = async || bench.consume("__consumer_offsets").await.len();
-    bench.until("shrunk", async || records().await < 300).await;
-    bench.stop().await;
-    let bench = Bench::start(folder.path(), &extra).await;
+    let records = async || broker.consume("__consumer_offsets").await.len();
+    broker.wait_until("shrunk", async || records().await < 300).await;
+    broker.stop().await;
+    let broker = TestBroker::start(dir.path(), &extra).await;
     let fetch = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
             group_id: Str::from("g"),
@@ -329,69 +331,70 @@ async fn committed_offsets_do_not_pile_up() {
         }],
         ..Default::default()
     };
-    bench
-        .until("the last commit", async || {
-            let response = bench.client.send_capped(&fetch, 9, PATIENCE).await.unwrap();
+    broker
+        .wait_until("the last commit", async || {
+            let response = broker.client.send_capped(&fetch, 9, TIMEOUT).await.unwrap();
             let group = &response.groups[0];
             group.error_code == 0 && group.topics[0].partitions[0].committed_offset == 599
         })
         .await;
-    bench.stop().await;
+    broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_log_keeps_no_other_from_being_compacted() {
-    let folder = Folder::new("compaction").unwrap();
+async fn corrupt_log_does_not_block_compaction_of_other_logs() {
+    let dir = TempDir::new("compaction").unwrap();
     // Start with the cleaner disabled, so that nothing is compacted yet.
-    let bench = Bench::start(folder.path(), &[("log.cleaner.enable", "false")]).await;
-    bench.create("bad", COMPACTED).await;
-    bench.create("good", COMPACTED).await;
-    bench.fill("bad").await;
-    bench.fill("good").await;
-    bench.stop().await;
-    let damaged = log_files(folder.path(), "bad").remove(0);
-    let mut content = std::fs::read(&damaged).unwrap();
+    let broker = TestBroker::start(dir.path(), &[("log.cleaner.enable", "false")]).await;
+    broker.create("bad", COMPACTED_TOPIC_CONFIGS).await;
+    broker.create("good", COMPACTED_TOPIC_CONFIGS).await;
+    broker.fill("bad").await;
+    broker.fill("good").await;
+    broker.stop().await;
+    let corrupt = log_files(dir.path(), "bad").remove(0);
+    let mut content = std::fs::read(&corrupt).unwrap();
     content[80] ^= 1;
-    std::fs::write(&damaged, &content).unwrap();
-    let bench = Bench::start(folder.path(), &[]).await;
-    bench.until_compacted("good").await;
-    let data = folder.path().join("data").display().to_string();
+    std::fs::write(&corrupt, &content).unwrap();
+    let broker = TestBroker::start(dir.path(), &[]).await;
+    broker.wait_until_compacted("good").await;
+    let data = dir.path().join("data").display().to_string();
     let labels = format!("{{logDirectory=\"{data}\"}} ");
     let count = format!("kafka_log_logcleanermanager_uncleanable_partitions_count{labels}");
-    bench.until("uncleanable", async || bench.metric(&count).await == 1.0).await;
+    broker.wait_until("uncleanable", async || broker.metric(&count).await == 1.0).await;
     let bytes = format!("kafka_log_logcleanermanager_uncleanable_bytes{labels}");
-    assert!(bench.metric(&bytes).await > 5000.0);
-    assert_eq!(std::fs::read(&damaged).unwrap(), content, "the corrupt segment is unchanged");
+    assert!(broker.metric(&bytes).await > 5000.0);
+    assert_eq!(std::fs::read(&corrupt).unwrap(), content, "the corrupt segment is unchanged");
     // The uncleanable log still accepts writes.
-    bench.produce("bad", &["k".to_owned()], "v").await;
-    bench.stop().await;
+    broker.produce("bad", &["k".to_owned()], "v").await;
+    broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_pass_holds_up_no_client() {
-    let folder = Folder::new("compaction").unwrap();
+async fn slow_compaction_does_not_block_clients() {
+    let dir = TempDir::new("compaction").unwrap();
     let slow = [("log.cleaner.io.max.bytes.per.second", "1"), ("log.cleaner.io.buffer.size", "2")];
-    let bench = Bench::start(folder.path(), &slow).await;
-    bench.create("c", COMPACTED).await;
-    bench.fill("c").await;
+    let broker = TestBroker::start(dir.path(), &slow).await;
+    broker.create("c", COMPACTED_TOPIC_CONFIGS).await;
+    broker.fill("c").await;
     // Cleaning is in progress: the dirty ratio was computed, and the throttled cleaner has been busy since.
-    bench
-        .until("the cleaner has selected the log", async || {
-            bench.metric("kafka_log_logcleanermanager_max_dirty_percent ").await > 0.0
+    broker
+        .wait_until("the cleaner has selected the log", async || {
+            broker.metric("kafka_log_logcleanermanager_max_dirty_percent ").await > 0.0
         })
         .await;
-    bench.fill("c").await;
-    assert_eq!(bench.consume("c").await.len(), 400);
-    bench.delete("c").await;
-    let gone = |entry: &std::io::Result<std::fs::DirEntry>| {
+    broker.fill("c").await;
+    assert_eq!(broker.consume("c").await.len(), 400);
+    broker.delete("c").await;
+    let is_partition_dir = |entry: &std::io::Result<std::fs::DirEntry>| {
         entry.as_ref().unwrap().file_name().to_string_lossy() == "c-0"
     };
-    let is_there = || std::fs::read_dir(folder.path().join("data")).unwrap().any(|e| gone(&e));
-    bench.until("deleted", async || !is_there()).await;
-    bench.create("c", COMPACTED).await;
-    bench.fill("c").await;
-    assert_eq!(bench.consume("c").await.len(), 200);
-    let began = std::time::Instant::now();
-    bench.stop().await;
-    assert!(began.elapsed() < PATIENCE / 4, "{:?}", began.elapsed());
+    let dir_exists =
+        || std::fs::read_dir(dir.path().join("data")).unwrap().any(|e| is_partition_dir(&e));
+    broker.wait_until("deleted", async || !dir_exists()).await;
+    broker.create("c", COMPACTED_TOPIC_CONFIGS).await;
+    broker.fill("c").await;
+    assert_eq!(broker.consume("c").await.len(), 200);
+    let started = std::time::Instant::now();
+    broker.stop().await;
+    assert!(started.elapsed() < TIMEOUT / 4, "{:?}", started.elapsed());
 }

@@ -17,79 +17,84 @@ use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::{ApiKey, FetchRequest, ProduceRequest, RequestHeader};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::{Folder, Memory};
+use ottla_testkit::{CountingAllocator, TempDir};
 use ottla_types::{Timestamp, Uuid};
 
 #[global_allocator]
-static MEMORY: Memory = Memory;
+static MEMORY: CountingAllocator = CountingAllocator;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "counted";
-const WARM: u64 = 500;
-const COUNTED: u64 = 2000;
-const IDLE: u32 = 2000;
+const WARMUP_REQUESTS: u64 = 500;
+const MEASURED_REQUESTS: u64 = 2000;
+const IDLE_PARTITIONS: u32 = 2000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_allocates_little() {
-    let folder = Folder::new("counts").unwrap();
-    let node = start(&folder).await;
+async fn produce_and_fetch_stay_within_allocation_budget() {
+    let dir = TempDir::new("counts").unwrap();
+    let node = start(&dir).await;
     let address = node.bootstrap_addresses()[0];
-    let topic_id = create(address, TOPIC, 1).await;
-    for (what, request, most) in [
+    let topic_id = create_topic(address, TOPIC, 1).await;
+    for (case, request, max_allocations) in [
         // One allocation for the response.
-        ("produce", produce(13, topic_id), 1.0),
+        ("produce", produce_request(13, topic_id), 1.0),
         // One more for the topic name in the response.
-        ("produce by name", produce(12, topic_id), 2.0),
+        ("produce by name", produce_request(12, topic_id), 2.0),
         // The response, and the holder of the records that it shares.
-        ("fetch", fetch(17, topic_id), 2.0),
-        ("fetch by name", fetch(12, topic_id), 2.0),
+        ("fetch", fetch_request(17, topic_id), 2.0),
+        ("fetch by name", fetch_request(12, topic_id), 2.0),
     ] {
-        let counting = tokio::task::spawn_blocking(move || count(address, &request));
-        let (each, bytes) = counting.await.unwrap();
+        let counting = tokio::task::spawn_blocking(move || count_allocations(address, &request));
+        let (allocations, bytes) = counting.await.unwrap();
         // The margin covers a few allocations by background work.
         assert!(
-            each <= most + 0.1,
-            "{what}: {each:.2} allocations per request, expected at most {most}"
+            allocations <= max_allocations + 0.1,
+            "{case}: {allocations:.2} allocations per request, expected at most {max_allocations}"
         );
         // The records are never copied.
-        assert!(bytes < 2048.0, "{what}: {bytes:.0} bytes allocated per request");
+        assert!(bytes < 2048.0, "{case}: {bytes:.0} bytes allocated per request");
     }
-    scrapes_leave_nothing_behind(&node).await;
-    node.shutdown(PATIENCE).await;
+    assert_scrapes_retain_no_memory(&node).await;
+    node.shutdown(TIMEOUT).await;
 }
 
 /// An idle partition's series exist only while `/metrics` is being read, so they use no memory between scrapes.
-async fn scrapes_leave_nothing_behind(node: &Node) {
+async fn assert_scrapes_retain_no_memory(node: &Node) {
     let http = node.http_address().unwrap();
     let scrape = || async move { tokio::task::spawn_blocking(move || scrape(http)).await.unwrap() };
     // The first scrape allocates the state that all scrapes share.
     scrape().await;
-    let mut left = Vec::new();
+    let mut retained = Vec::new();
     // A leak would show for every topic. Try several, because setting up a new topic may still allocate after the
     // baseline is taken.
     for topic in ["idle-1", "idle-2", "idle-3"] {
-        create(node.bootstrap_addresses()[0], topic, IDLE).await;
-        let before = Memory::held();
-        let mut each = u64::MAX;
+        create_topic(node.bootstrap_addresses()[0], topic, IDLE_PARTITIONS).await;
+        let before = CountingAllocator::live_bytes();
+        let mut per_partition = u64::MAX;
         // A leak shows after every scrape, and background work only after some, so take the minimum.
         for _ in 0..10 {
             let text = scrape().await;
             let series = text.matches(&format!("topic=\"{topic}\"")).count();
-            assert!(IDLE as usize * 10 < series, "only {series} series for the idle partitions");
+            assert!(
+                IDLE_PARTITIONS as usize * 10 < series,
+                "only {series} series for the idle partitions"
+            );
             drop(text);
-            each = each.min(Memory::held().saturating_sub(before) / u64::from(IDLE));
+            per_partition = per_partition.min(
+                CountingAllocator::live_bytes().saturating_sub(before) / u64::from(IDLE_PARTITIONS),
+            );
         }
-        if each < 20 {
+        if per_partition < 20 {
             return;
         }
-        left.push(each);
+        retained.push(per_partition);
     }
-    panic!("scrapes retained {left:?} bytes per idle partition");
+    panic!("scrapes retained {retained:?} bytes per idle partition");
 }
 
 fn scrape(address: SocketAddr) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
@@ -97,30 +102,30 @@ fn scrape(address: SocketAddr) -> String {
 }
 
 /// Allocation count and bytes per request, when the request is repeated on one connection.
-fn count(address: SocketAddr, request: &[u8]) -> (f64, f64) {
+fn count_allocations(address: SocketAddr, request: &[u8]) -> (f64, f64) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_nodelay(true).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut answer = vec![0; 1 << 20];
-    let mut ask = || {
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut response = vec![0; 1 << 20];
+    let mut round_trip = || {
         stream.write_all(request).unwrap();
         let mut length = [0; 4];
         stream.read_exact(&mut length).unwrap();
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap();
-        stream.read_exact(&mut answer[..length]).unwrap();
+        stream.read_exact(&mut response[..length]).unwrap();
     };
-    (0..WARM).for_each(|_| ask());
-    let before = Memory::allocations();
-    (0..COUNTED).for_each(|_| ask());
-    let after = Memory::allocations();
-    let each = |before, after| (after - before) as f64 / COUNTED as f64;
-    (each(before.0, after.0), each(before.1, after.1))
+    (0..WARMUP_REQUESTS).for_each(|_| round_trip());
+    let before = CountingAllocator::allocations();
+    (0..MEASURED_REQUESTS).for_each(|_| round_trip());
+    let after = CountingAllocator::allocations();
+    let per_request = |before, after| (after - before) as f64 / MEASURED_REQUESTS as f64;
+    (per_request(before.0, after.0), per_request(before.1, after.1))
 }
 
-async fn start(folder: &Folder) -> Node {
+async fn start(dir: &TempDir) -> Node {
     let overrides = [
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0".to_owned()),
-        ("log.dirs", folder.path().display().to_string()),
+        ("log.dirs", dir.path().display().to_string()),
         ("ottla.http.listener", "127.0.0.1:0".to_owned()),
         ("ottla.durability", "os".to_owned()),
     ];
@@ -129,24 +134,24 @@ async fn start(folder: &Folder) -> Node {
     let mut options = StartOptions::new(loaded);
     options.format = true;
     let node = Node::start(options).await.unwrap();
-    tokio::time::timeout(PATIENCE, node.ready()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, node.ready()).await.unwrap();
     node
 }
 
-async fn create(address: SocketAddr, topic: &str, partitions: u32) -> Uuid {
+async fn create_topic(address: SocketAddr, topic: &str, partitions: u32) -> Uuid {
     let server = HostPort::new(address.ip().to_string(), address.port());
     let admin = Admin::new(Client::new(ClientOptions::new(vec![server])));
     let new =
         NewTopic { name: topic.to_owned(), partitions: Some(partitions), ..NewTopic::default() };
     let id = admin.create_topics(&[new], false).await.unwrap().pop().unwrap().unwrap().id;
     // The controller responds first; the broker learns of the topic a moment later.
-    let known = async { while admin.client().refreshed_topic(topic, false).await.is_err() {} };
-    tokio::time::timeout(PATIENCE, known).await.unwrap();
+    let visible = async { while admin.client().refreshed_topic(topic, false).await.is_err() {} };
+    tokio::time::timeout(TIMEOUT, visible).await.unwrap();
     id
 }
 
 /// A Produce request with one 16 KiB batch and acks=1.
-fn produce(version: i16, topic_id: Uuid) -> Vec<u8> {
+fn produce_request(version: i16, topic_id: Uuid) -> Vec<u8> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let mut builder = BatchBuilder::new(Compression::None);
     for _ in 0..16 {
@@ -162,11 +167,11 @@ fn produce(version: i16, topic_id: Uuid) -> Vec<u8> {
         topic_data: [topic].into(),
         ..Default::default()
     };
-    frame(ApiKey::Produce, version, &request)
+    encode_frame(ApiKey::Produce, version, &request)
 }
 
 /// A Fetch request for the first batch.
-fn fetch(version: i16, topic_id: Uuid) -> Vec<u8> {
+fn fetch_request(version: i16, topic_id: Uuid) -> Vec<u8> {
     let partition = FetchPartition { partition_max_bytes: 16 << 10, ..Default::default() };
     let topic = FetchTopic { topic: TOPIC.into(), topic_id, partitions: [partition].into() };
     let request = FetchRequest {
@@ -177,10 +182,10 @@ fn fetch(version: i16, topic_id: Uuid) -> Vec<u8> {
         topics: [topic].into(),
         ..Default::default()
     };
-    frame(ApiKey::Fetch, version, &request)
+    encode_frame(ApiKey::Fetch, version, &request)
 }
 
-fn frame(api: ApiKey, version: i16, request: &impl Message) -> Vec<u8> {
+fn encode_frame(api: ApiKey, version: i16, request: &impl Message) -> Vec<u8> {
     let header = RequestHeader {
         request_api_key: api.key(),
         request_api_version: version,

@@ -20,7 +20,7 @@ use ottla_protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopi
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::*;
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::Folder;
+use ottla_testkit::TempDir;
 use ottla_types::{ErrorCode, Timestamp, Uuid};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -33,9 +33,9 @@ type Changes<'a> = &'a [(&'a str, i8, Option<&'a str>)];
 
 /// Fake loggers that only store their levels.
 #[derive(Default)]
-struct Loggers(Mutex<BTreeMap<String, LogLevel>>);
+struct FakeLoggers(Mutex<BTreeMap<String, LogLevel>>);
 
-impl LogLevels for Loggers {
+impl LogLevels for FakeLoggers {
     fn levels(&self) -> BTreeMap<String, LogLevel> {
         let mut all: BTreeMap<String, LogLevel> =
             [ROOT_LOGGER, "ottla_log"].map(|logger| (logger.to_owned(), LogLevel::Info)).into();
@@ -52,20 +52,20 @@ impl LogLevels for Loggers {
     }
 }
 
-struct Bench {
+struct TestBroker {
     node: Node,
     client: Connection,
-    _folder: Folder,
+    _dir: TempDir,
 }
 
-impl Bench {
+impl TestBroker {
     async fn start() -> Self {
         Self::start_with(&[]).await
     }
 
     async fn start_with(extra: &[(&str, &str)]) -> Self {
-        let folder = Folder::new("operation").unwrap();
-        let data = folder.path().join("data");
+        let dir = TempDir::new("operation").unwrap();
+        let data = dir.path().join("data");
         std::fs::create_dir_all(&data).unwrap();
         let overrides = [
             ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
@@ -78,17 +78,17 @@ impl Bench {
         let loaded = load(&Input { overrides, ..Input::default() }, &NoLookup).unwrap();
         let mut options = StartOptions::new(loaded);
         options.format = true;
-        options.log_levels = Some(Arc::new(Loggers::default()));
+        options.log_levels = Some(Arc::new(FakeLoggers::default()));
         let node = Node::start(options).await.unwrap();
-        tokio::time::timeout(PATIENCE, node.ready()).await.unwrap();
+        tokio::time::timeout(TIMEOUT, node.ready()).await.unwrap();
         let address = node.bootstrap_addresses()[0];
         let address = HostPort::new(address.ip().to_string(), address.port());
         let client = Connection::open(address, &ConnectionOptions::default()).await.unwrap();
-        Self { node, client, _folder: folder }
+        Self { node, client, _dir: dir }
     }
 
     async fn stop(self) {
-        self.node.shutdown(PATIENCE).await;
+        self.node.shutdown(TIMEOUT).await;
     }
 
     async fn create(&self, topic: &str, configs: &[(&str, &str)]) {
@@ -113,12 +113,12 @@ impl Bench {
         let response = self.client.send(&request).await.unwrap();
         assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
         // The broker learns of a topic only after the controller has responded.
-        let known = async {
-            while self.describe(TOPIC, topic, &["retention.ms"]).await == UNKNOWN {
+        let visible = async {
+            while self.describe(TOPIC, topic, &["retention.ms"]).await == UNKNOWN_TOPIC {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, known).await.unwrap();
+        tokio::time::timeout(TIMEOUT, visible).await.unwrap();
     }
 
     /// Returns the error, or one line per requested config: `name=value:source`, followed by its synonyms.
@@ -167,21 +167,21 @@ impl Bench {
         let request =
             IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
         let response = self.client.send(&request).await.unwrap();
-        let told = response.responses.iter().map(|one| {
-            let code = ErrorCode::from_code(one.error_code).unwrap();
-            format!("{code:?}:{}", one.error_message.as_deref().unwrap_or("-"))
+        let results = response.responses.iter().map(|entry| {
+            let code = ErrorCode::from_code(entry.error_code).unwrap();
+            format!("{code:?}:{}", entry.error_message.as_deref().unwrap_or("-"))
         });
-        told.collect::<Vec<_>>().join(" | ")
+        results.collect::<Vec<_>>().join(" | ")
     }
 
     /// Polls until the config is as expected, because a change takes effect only after it is committed.
-    async fn until(&self, kind: i8, name: &str, key: &str, expected: &str) {
+    async fn wait_for_config(&self, kind: i8, name: &str, key: &str, expected: &str) {
         let wait = async {
             while self.describe(kind, name, &[key]).await != expected {
                 tokio::task::yield_now().await;
             }
         };
-        let waited = tokio::time::timeout(PATIENCE, wait).await;
+        let waited = tokio::time::timeout(TIMEOUT, wait).await;
         assert!(waited.is_ok(), "{}", self.describe(kind, name, &[key]).await);
     }
 
@@ -211,19 +211,19 @@ impl Bench {
             ..Default::default()
         };
         // Version 12 identifies topics by name.
-        let response = self.client.send_capped(&request, 12, PATIENCE).await.unwrap();
+        let response = self.client.send_capped(&request, 12, TIMEOUT).await.unwrap();
         let code = response.responses[0].partition_responses[0].error_code;
         ErrorCode::from_code(code).unwrap()
     }
 
     /// The log end offset of a metadata log observer.
-    async fn observed(&self, id: i32) -> Option<i64> {
+    async fn observer_end_offset(&self, id: i32) -> Option<i64> {
         let partitions = vec![describe_quorum_request::PartitionData::default()];
         let topic_name = Str::from("__cluster_metadata");
         let topics = vec![describe_quorum_request::TopicData { topic_name, partitions }];
         let request = DescribeQuorumRequest { topics };
-        let answer = self.client.send(&request).await.unwrap();
-        let observers = &answer.topics[0].partitions[0].observers;
+        let response = self.client.send(&request).await.unwrap();
+        let observers = &response.topics[0].partitions[0].observers;
         observers.iter().find(|o| o.replica_id == id).map(|o| o.log_end_offset)
     }
 
@@ -237,30 +237,30 @@ impl Bench {
     }
 }
 
-const UNKNOWN: &str = "UnknownTopicOrPartition -";
-const PATIENCE: Duration = Duration::from_secs(20);
+const UNKNOWN_TOPIC: &str = "UnknownTopicOrPartition -";
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn get(address: SocketAddr, path: &str) -> (u16, String) {
+async fn http_get(address: SocketAddr, path: &str) -> (u16, String) {
     let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
 #[tokio::test]
-async fn configs_say_where_they_come_from_and_change() {
-    let bench = Bench::start().await;
-    bench.create("orders", &[("retention.bytes", "5")]).await;
+async fn configs_report_their_source_and_follow_changes() {
+    let broker = TestBroker::start().await;
+    broker.create("orders", &[("retention.bytes", "5")]).await;
     assert_eq!(
-        bench.describe(TOPIC, "orders", &["retention.bytes", "retention.ms"]).await,
+        broker.describe(TOPIC, "orders", &["retention.bytes", "retention.ms"]).await,
         "retention.bytes=5:1 retention.bytes=5:1 log.retention.bytes=-1:5\n\
          retention.ms=3600000:4 log.retention.ms=3600000:4 log.retention.hours=168:5"
     );
     let cases = [
-        (TOPIC, "nobody", UNKNOWN),
+        (TOPIC, "nobody", UNKNOWN_TOPIC),
         (
             BROKER,
             "2",
@@ -276,38 +276,38 @@ async fn configs_say_where_they_come_from_and_change() {
         (99, "x", "InvalidRequest Unexpected resource type for resource x"),
     ];
     for (kind, name, expected) in cases {
-        assert_eq!(bench.describe(kind, name, &[]).await, expected);
+        assert_eq!(broker.describe(kind, name, &[]).await, expected);
     }
     // A cluster-wide default applies to the topic, and a per-broker value overrides it.
-    let told = bench.alter(&[(BROKER, "", &[("log.retention.ms", 0, Some("7000"))])]).await;
-    assert_eq!(told, "None:-");
+    let results = broker.alter(&[(BROKER, "", &[("log.retention.ms", 0, Some("7000"))])]).await;
+    assert_eq!(results, "None:-");
     let expected = "retention.ms=7000:3 log.retention.ms=7000:3 log.retention.ms=3600000:4 \
                     log.retention.hours=168:5";
-    bench.until(TOPIC, "orders", "retention.ms", expected).await;
-    bench.alter(&[(BROKER, "1", &[("log.retention.ms", 0, Some("9000"))])]).await;
+    broker.wait_for_config(TOPIC, "orders", "retention.ms", expected).await;
+    broker.alter(&[(BROKER, "1", &[("log.retention.ms", 0, Some("9000"))])]).await;
     let expected = "log.retention.ms=9000:2 log.retention.ms=9000:2 log.retention.ms=7000:3 \
                     log.retention.ms=3600000:4 \
                     log.retention.hours=168:5";
-    bench.until(BROKER, "1", "log.retention.ms", expected).await;
-    bench.stop().await;
+    broker.wait_for_config(BROKER, "1", "log.retention.ms", expected).await;
+    broker.stop().await;
 }
 
 #[tokio::test]
-async fn a_stop_does_not_wait_for_those_who_follow_the_metadata() {
+async fn shutdown_does_not_wait_for_metadata_observer_fetches() {
     // The idle controller writes nothing, so a fetch at the log end waits.
-    let bench = Bench::start_with(&[("metadata.max.idle.interval.ms", "0")]).await;
-    let addresses = bench.node.addresses();
+    let broker = TestBroker::start_with(&[("metadata.max.idle.interval.ms", "0")]).await;
+    let addresses = broker.node.addresses();
     let (_, controller) = addresses.iter().find(|(name, _)| name == "CONTROLLER").unwrap();
     let address = HostPort::new(controller.ip().to_string(), controller.port());
     let observer = Connection::open(address, &ConnectionOptions::default()).await.unwrap();
-    let mut asked = FetchPartition { fetch_offset: 0, ..Default::default() };
-    let fetch = |asked: &FetchPartition, max_wait_ms| FetchRequest {
+    let mut position = FetchPartition { fetch_offset: 0, ..Default::default() };
+    let fetch = |position: &FetchPartition, max_wait_ms| FetchRequest {
         max_wait_ms,
         max_bytes: 1 << 20,
         replica_state: ReplicaState { replica_id: 70, replica_epoch: -1 },
         topics: [FetchTopic {
             topic_id: Uuid::ONE,
-            partitions: [asked.clone()].into(),
+            partitions: [position.clone()].into(),
             ..Default::default()
         }]
         .into(),
@@ -315,30 +315,30 @@ async fn a_stop_does_not_wait_for_those_who_follow_the_metadata() {
     };
     // Learn the epoch and the log end offset from the first responses.
     for _ in 0..2 {
-        let answer = observer.send(&fetch(&asked, 0)).await.unwrap();
-        let told = &answer.responses[0].partitions[0];
-        asked.current_leader_epoch =
-            told.current_leader.leader_epoch.max(asked.current_leader_epoch);
-        asked.last_fetched_epoch = asked.current_leader_epoch;
-        asked.fetch_offset = told.high_watermark.max(0);
+        let response = observer.send(&fetch(&position, 0)).await.unwrap();
+        let partition = &response.responses[0].partitions[0];
+        position.current_leader_epoch =
+            partition.current_leader.leader_epoch.max(position.current_leader_epoch);
+        position.last_fetched_epoch = position.current_leader_epoch;
+        position.fetch_offset = partition.high_watermark.max(0);
     }
-    asked.high_watermark = asked.fetch_offset;
-    let (request, end) = (fetch(&asked, 600_000), asked.fetch_offset);
-    let parked = tokio::spawn(async move {
-        observer.send_capped(&request, i16::MAX, PATIENCE * 30).await.unwrap().responses.len()
+    position.high_watermark = position.fetch_offset;
+    let (request, end) = (fetch(&position, 600_000), position.fetch_offset);
+    let pending_fetch = tokio::spawn(async move {
+        observer.send_capped(&request, i16::MAX, TIMEOUT * 30).await.unwrap().responses.len()
     });
-    let arrived = async { while bench.observed(70).await != Some(end) {} };
-    tokio::time::timeout(PATIENCE, arrived).await.unwrap();
-    let began = std::time::Instant::now();
-    bench.stop().await;
-    assert!(began.elapsed() < PATIENCE / 4, "{:?}", began.elapsed());
-    assert_eq!(parked.await.unwrap(), 1);
+    let arrived = async { while broker.observer_end_offset(70).await != Some(end) {} };
+    tokio::time::timeout(TIMEOUT, arrived).await.unwrap();
+    let started = std::time::Instant::now();
+    broker.stop().await;
+    assert!(started.elapsed() < TIMEOUT / 4, "{:?}", started.elapsed());
+    assert_eq!(pending_fetch.await.unwrap(), 1);
 }
 
 #[tokio::test]
-async fn alterations_are_refused_in_kafkas_order() {
-    let bench = Bench::start().await;
-    bench.create("orders", &[]).await;
+async fn invalid_config_changes_are_rejected_in_kafkas_order() {
+    let broker = TestBroker::start().await;
+    broker.create("orders", &[]).await;
     let cases: &[(i8, &str, Changes<'_>, &str)] = &[
         (
             BROKER,
@@ -373,22 +373,22 @@ async fn alterations_are_refused_in_kafkas_order() {
         (99, "orders", &[], "InvalidRequest:Unknown resource type 99"),
     ];
     for (kind, name, configs, expected) in cases {
-        assert_eq!(bench.alter(&[(*kind, name, configs)]).await, *expected);
+        assert_eq!(broker.alter(&[(*kind, name, configs)]).await, *expected);
     }
     let twice: Changes<'_> = &[("retention.ms", 0, Some("1"))];
-    let told = bench.alter(&[(TOPIC, "orders", twice), (TOPIC, "orders", twice)]).await;
+    let results = broker.alter(&[(TOPIC, "orders", twice), (TOPIC, "orders", twice)]).await;
     let once = "InvalidRequest:Each resource must appear at most once.";
-    assert_eq!(told, format!("{once} | {once}"));
-    bench.stop().await;
+    assert_eq!(results, format!("{once} | {once}"));
+    broker.stop().await;
 }
 
 #[tokio::test]
-async fn levels_of_loggers_change_beside_what_is_stored() {
-    let bench = Bench::start().await;
-    bench.create("orders", &[]).await;
-    assert_eq!(bench.describe(BROKER_LOGGER, "1", &[]).await, "ottla_log=INFO:6\nroot=INFO:6");
+async fn one_request_changes_log_levels_and_stored_configs() {
+    let broker = TestBroker::start().await;
+    broker.create("orders", &[]).await;
+    assert_eq!(broker.describe(BROKER_LOGGER, "1", &[]).await, "ottla_log=INFO:6\nroot=INFO:6");
     // One request changes both a logger, which is handled locally, and a topic, which is forwarded.
-    let told = bench
+    let results = broker
         .alter(&[
             (BROKER_LOGGER, "1", &[("ottla_log", 0, Some("DEBUG"))]),
             (TOPIC, "orders", &[("retention.ms", 0, Some("5"))]),
@@ -396,61 +396,61 @@ async fn levels_of_loggers_change_beside_what_is_stored() {
         ])
         .await;
     let id = "InvalidRequest:Unexpected broker id, expected 1, but received 2";
-    assert_eq!(told, format!("None:- | None:- | {id}"));
-    assert_eq!(bench.describe(BROKER_LOGGER, "1", &["ottla_log"]).await, "ottla_log=DEBUG:6");
+    assert_eq!(results, format!("None:- | None:- | {id}"));
+    assert_eq!(broker.describe(BROKER_LOGGER, "1", &["ottla_log"]).await, "ottla_log=DEBUG:6");
     let expected = "retention.ms=5:1 retention.ms=5:1 log.retention.ms=3600000:4 \
                     log.retention.hours=168:5";
-    bench.until(TOPIC, "orders", "retention.ms", expected).await;
-    let told = bench.alter(&[(BROKER_LOGGER, "1", &[("nobody", 0, Some("DEBUG"))])]).await;
-    assert_eq!(told, "InvalidConfig:Logger nobody does not exist!");
-    bench.stop().await;
+    broker.wait_for_config(TOPIC, "orders", "retention.ms", expected).await;
+    let results = broker.alter(&[(BROKER_LOGGER, "1", &[("nobody", 0, Some("DEBUG"))])]).await;
+    assert_eq!(results, "InvalidConfig:Logger nobody does not exist!");
+    broker.stop().await;
 }
 
 #[tokio::test]
 async fn dynamic_configs_take_effect_on_open_partitions() {
-    let bench = Bench::start().await;
-    bench.create("orders", &[]).await;
-    assert_eq!(bench.produce("orders", 3).await, ErrorCode::None);
+    let broker = TestBroker::start().await;
+    broker.create("orders", &[]).await;
+    assert_eq!(broker.produce("orders", 3).await, ErrorCode::None);
     // First the broker default applies, then the topic config, which overrides it.
-    bench.alter(&[(BROKER, "", &[("message.max.bytes", 0, Some("200"))])]).await;
-    let refused = async {
-        while bench.produce("orders", 3).await != ErrorCode::MessageTooLarge {
+    broker.alter(&[(BROKER, "", &[("message.max.bytes", 0, Some("200"))])]).await;
+    let rejected = async {
+        while broker.produce("orders", 3).await != ErrorCode::MessageTooLarge {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, refused).await.unwrap();
-    bench.alter(&[(TOPIC, "orders", &[("max.message.bytes", 0, Some("100000"))])]).await;
-    let taken = async {
-        while bench.produce("orders", 3).await != ErrorCode::None {
+    tokio::time::timeout(TIMEOUT, rejected).await.unwrap();
+    broker.alter(&[(TOPIC, "orders", &[("max.message.bytes", 0, Some("100000"))])]).await;
+    let accepted = async {
+        while broker.produce("orders", 3).await != ErrorCode::None {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, taken).await.unwrap();
-    bench.stop().await;
+    tokio::time::timeout(TIMEOUT, accepted).await.unwrap();
+    broker.stop().await;
 }
 
 /// Syncs are deferred while no client waits for one, so a request for the end offset must wait for the sync.
 #[tokio::test]
-async fn a_producer_that_was_answered_finds_its_records_counted() {
-    let bench = Bench::start().await;
-    bench.create("orders", &[]).await;
+async fn latest_offset_includes_acknowledged_records() {
+    let broker = TestBroker::start().await;
+    broker.create("orders", &[]).await;
     for produced in 1..=100 {
-        assert_eq!(bench.produce_with(1, "orders", 1).await, ErrorCode::None);
-        assert_eq!(bench.latest_offset("orders").await, produced);
+        assert_eq!(broker.produce_with(1, "orders", 1).await, ErrorCode::None);
+        assert_eq!(broker.latest_offset("orders").await, produced);
     }
-    bench.stop().await;
+    broker.stop().await;
 }
 
 #[tokio::test]
-async fn metrics_show_what_was_done() {
-    let bench = Bench::start().await;
-    let http = bench.node.http_address().unwrap();
-    bench.create("orders", &[]).await;
-    assert_eq!(bench.produce("orders", 3).await, ErrorCode::None);
-    assert_eq!(get(http, "/livez").await, (200, "ok\n".to_owned()));
-    assert_eq!(get(http, "/readyz").await, (200, "ready\n".to_owned()));
-    assert_eq!(get(http, "/elsewhere").await.0, 404);
-    let (status, text) = get(http, "/metrics").await;
+async fn metrics_reflect_broker_activity() {
+    let broker = TestBroker::start().await;
+    let http = broker.node.http_address().unwrap();
+    broker.create("orders", &[]).await;
+    assert_eq!(broker.produce("orders", 3).await, ErrorCode::None);
+    assert_eq!(http_get(http, "/livez").await, (200, "ok\n".to_owned()));
+    assert_eq!(http_get(http, "/readyz").await, (200, "ready\n".to_owned()));
+    assert_eq!(http_get(http, "/elsewhere").await.0, 404);
+    let (status, text) = http_get(http, "/metrics").await;
     assert_eq!(status, 200);
     for line in [
         "kafka_server_brokertopicmetrics_messagesin_total{topic=\"orders\"} 3",
@@ -467,7 +467,7 @@ async fn metrics_show_what_was_done() {
         "kafka_server_kafkaserver_brokerstate 3",
         "kafka_server_raftmetrics_current_leader 1",
     ] {
-        assert!(text.lines().any(|shown| shown == line), "{line}\n{text}");
+        assert!(text.lines().any(|actual| actual == line), "{line}\n{text}");
     }
-    bench.stop().await;
+    broker.stop().await;
 }

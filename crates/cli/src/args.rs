@@ -366,11 +366,11 @@ impl StorageFormatArgs {
     /// # Errors
     /// Fails if an argument is not of the form `name=level`.
     pub fn feature_levels(&self) -> Result<Vec<(String, i16)>, crate::Failure> {
-        self.features.iter().map(|text| feature_level(text)).collect()
+        self.features.iter().map(|text| parse_feature_level(text)).collect()
     }
 }
 
-pub(crate) fn feature_level(text: &str) -> Result<(String, i16), crate::Failure> {
+pub(crate) fn parse_feature_level(text: &str) -> Result<(String, i16), crate::Failure> {
     let parsed = text.split_once('=').and_then(|(name, level)| {
         Some((name.trim().to_owned(), level.trim().parse().ok().filter(|level| *level >= 0)?))
     });
@@ -382,7 +382,7 @@ pub(crate) fn feature_level(text: &str) -> Result<(String, i16), crate::Failure>
 }
 
 /// Parses a `key=value` config argument.
-pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
+pub(crate) fn parse_key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ottla_cli_support::SystemLookup;
+use ottla_cli_support::{METADATA_MAX_AGE, report_waits, startup_timeout};
 use ottla_client::{Admin, Client, ClientOptions, HostPort, Security};
-use ottla_console::SystemLookup;
-use ottla_console::{METADATA_MAX_AGE, report_waits, start_patience};
 
 use crate::args::ConnectionArgs;
 use crate::exit::Failure;
@@ -26,29 +26,29 @@ pub(crate) fn options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
     let timeout = Duration::from_secs(args.timeout.max(1));
     let mut options = ClientOptions::new(bootstrap);
     options.api_timeout = timeout;
-    options.start_patience = start_patience(timeout);
+    options.start_patience = startup_timeout(timeout);
     options.metadata_max_age = METADATA_MAX_AGE;
     options.connection.request_timeout = timeout;
-    options.connection.outbound.connect_timeout = timeout.min(CONNECT_MAX);
+    options.connection.outbound.connect_timeout = timeout.min(MAX_CONNECT_TIMEOUT);
     options.connection.client_id.clone_from(&args.client_id);
     if let Some(path) = &args.command_config {
-        security(path)?.apply(&mut options.connection);
+        read_security(path)?.apply(&mut options.connection);
     }
     Ok(options)
 }
 
 /// Reads the TLS and SASL settings from a client properties file.
-fn security(path: &Path) -> Result<Security, Failure> {
-    let wrong = |error: &dyn std::error::Error| {
+fn read_security(path: &Path) -> Result<Security, Failure> {
+    let invalid = |error: &dyn std::error::Error| {
         Failure::usage(format!("{}: {error}", path.display()))
             .with_hint("This file was specified by --command-config or OTTLA_CLIENT_CONFIG.")
     };
-    let bytes = std::fs::read(path).map_err(|error| wrong(&error))?;
-    let entries = ottla_config::properties::read(&bytes).map_err(|error| wrong(&error))?;
+    let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
+    let entries = ottla_config::properties::read(&bytes).map_err(|error| invalid(&error))?;
     let properties = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
     let properties = ottla_config::complete_client_settings(properties, &SystemLookup)
-        .map_err(|error| wrong(&error))?;
-    Security::from_properties(&properties).map_err(|error| wrong(&error))
+        .map_err(|error| invalid(&error))?;
+    Security::from_properties(&properties).map_err(|error| invalid(&error))
 }
 
 /// Like [`client`], for administrative calls.
@@ -57,4 +57,4 @@ pub(crate) fn admin(args: &ConnectionArgs) -> Result<Admin, Failure> {
 }
 
 /// Upper bound on the connect timeout; a broker that takes longer is down, or the address is wrong.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const MAX_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,7 +16,7 @@ pub enum Exit {
     /// The command line is invalid.
     Usage = 2,
     /// The operation failed for only some of the resources.
-    Partly = 3,
+    PartialFailure = 3,
     /// No broker was reachable, or none responded in time.
     Connection = 4,
     /// Authentication or authorization failed.
@@ -28,7 +28,7 @@ pub enum Exit {
     /// A check found a problem.
     Unhealthy = 10,
     /// A load test crossed a threshold. This code and the next five match k6's.
-    Thresholds = 99,
+    ThresholdCrossed = 99,
     /// A load test's setup timed out.
     SetupTimeout = 100,
     /// A load test's teardown (deleting its topics) timed out.
@@ -96,7 +96,7 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let exit = match (&error, error.code()) {
             (ClientError::Invalid(_), _) => Exit::Usage,
-            (_, Some(code)) => of_code(code),
+            (_, Some(code)) => exit_for_code(code),
             _ if error.is_connection() => Exit::Connection,
             _ => Exit::Failed,
         };
@@ -105,8 +105,8 @@ impl From<ClientError> for Failure {
 }
 
 impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
-        Self::from(ClientError::from(refusal))
+    fn from(rejection: Refusal) -> Self {
+        Self::from(ClientError::from(rejection))
     }
 }
 
@@ -125,7 +125,7 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     })
 }
 
-pub(crate) fn of_code(code: ErrorCode) -> Exit {
+pub(crate) fn exit_for_code(code: ErrorCode) -> Exit {
     match code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId
@@ -149,24 +149,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_find_their_exit_codes() {
-        let refused = |code| {
+    fn errors_map_to_exit_codes() {
+        let exit_of = |code| {
             let what = "topic a".to_owned();
             Failure::from(Refusal { what, code, message: None }).exit
         };
-        assert_eq!(refused(ErrorCode::UnknownTopicOrPartition), Exit::NotFound);
-        assert_eq!(refused(ErrorCode::TopicAlreadyExists), Exit::Conflict);
-        assert_eq!(refused(ErrorCode::TopicAuthorizationFailed), Exit::Denied);
-        assert_eq!(refused(ErrorCode::InvalidConfig), Exit::Failed);
-        let late = ClientError::TimedOut { what: "x".to_owned(), last: None };
-        assert_eq!(Failure::from(late).exit, Exit::Connection);
+        assert_eq!(exit_of(ErrorCode::UnknownTopicOrPartition), Exit::NotFound);
+        assert_eq!(exit_of(ErrorCode::TopicAlreadyExists), Exit::Conflict);
+        assert_eq!(exit_of(ErrorCode::TopicAuthorizationFailed), Exit::Denied);
+        assert_eq!(exit_of(ErrorCode::InvalidConfig), Exit::Failed);
+        let timed_out = ClientError::TimedOut { what: "x".to_owned(), last: None };
+        assert_eq!(Failure::from(timed_out).exit, Exit::Connection);
         assert_eq!(Failure::from(ClientError::Invalid("x".to_owned())).exit, Exit::Usage);
     }
 
     #[test]
-    fn advice_travels_with_the_failure() {
+    fn failure_keeps_client_error_hint() {
         let code = ErrorCode::UnknownTopicOrPartition;
-        let refusal = Refusal { what: "topic a".to_owned(), code, message: None };
-        assert!(Failure::from(refusal).hint.unwrap().contains("ottla topic list"));
+        let rejection = Refusal { what: "topic a".to_owned(), code, message: None };
+        assert!(Failure::from(rejection).hint.unwrap().contains("ottla topic list"));
     }
 }

@@ -34,7 +34,7 @@ impl Format {
         let mut chars = text.chars();
         while let Some(next) = chars.next() {
             match next {
-                '%' => match verb(chars.next())? {
+                '%' => match specifier(chars.next())? {
                     Piece::Literal(bytes) => literal.extend(bytes),
                     piece => {
                         if !literal.is_empty() {
@@ -43,7 +43,7 @@ impl Format {
                         pieces.push(piece);
                     }
                 },
-                '\\' => literal.push(escape(&mut chars)?),
+                '\\' => literal.push(parse_escape(&mut chars)?),
                 plain => literal.extend(plain.to_string().into_bytes()),
             }
         }
@@ -74,7 +74,7 @@ impl Format {
     }
 }
 
-fn verb(letter: Option<char>) -> Result<Piece, Failure> {
+fn specifier(letter: Option<char>) -> Result<Piece, Failure> {
     Ok(match letter {
         Some('t') => Piece::Topic,
         Some('p') => Piece::Partition,
@@ -87,15 +87,16 @@ fn verb(letter: Option<char>) -> Result<Piece, Failure> {
         Some('V' | 'S') => Piece::ValueLen,
         Some('%') => Piece::Literal(b"%".to_vec()),
         other => {
-            let verb = other.map(String::from).unwrap_or_default();
-            return Err(Failure::usage(format!("unknown format specifier %{verb}")).with_hint(
-                "Valid specifiers: %t %p %o %k %v %h %T %K %V %%; escapes: \\n \\t \\xHH.",
-            ));
+            let specifier = other.map(String::from).unwrap_or_default();
+            return Err(Failure::usage(format!("unknown format specifier %{specifier}"))
+                .with_hint(
+                    "Valid specifiers: %t %p %o %k %v %h %T %K %V %%; escapes: \\n \\t \\xHH.",
+                ));
         }
     })
 }
 
-fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, Failure> {
+fn parse_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, Failure> {
     match chars.next() {
         Some('n') => Ok(b'\n'),
         Some('r') => Ok(b'\r'),
@@ -149,24 +150,24 @@ mod tests {
         record
     }
 
-    fn shown(format: &str, record: &ConsumedRecord) -> String {
+    fn render(format: &str, record: &ConsumedRecord) -> String {
         let mut out = Vec::new();
         Format::parse(format).unwrap().write(record, &mut out);
         String::from_utf8(out).unwrap()
     }
 
     #[test]
-    fn verbs_and_escapes() {
+    fn expands_specifiers_and_escapes() {
         assert_eq!(
-            shown("%t-%p@%o %k=%v [%h] %T %K/%V 100%%\\n\\x41", &record()),
+            render("%t-%p@%o %k=%v [%h] %T %K/%V 100%%\\n\\x41", &record()),
             "orders-3@41 k=v\u{e9} [a=1,b=] 1000 1/3 100%\nA"
         );
         let empty = ConsumedRecord::new("t", PartitionIndex(0), Offset(0));
-        assert_eq!(shown("%k|%v|%h|%K|%V", &empty), "|||-1|-1");
+        assert_eq!(render("%k|%v|%h|%K|%V", &empty), "|||-1|-1");
     }
 
     #[test]
-    fn what_is_unknown_is_named() {
+    fn error_names_invalid_specifier_or_escape() {
         let message = |format| Format::parse(format).unwrap_err().message;
         assert_eq!(message("%z"), "unknown format specifier %z");
         assert_eq!(message("%"), "unknown format specifier %");

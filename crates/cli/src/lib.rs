@@ -2,7 +2,7 @@
 //!
 //! [`Cli`] is the parsed command line; [`run`] executes a command and returns its exit code. Commands that run a node
 //! or access its storage (`server`, `dev`, `storage format` and `storage info`) are parsed here but executed by the
-//! binary, which links the broker: see [`Cli::local`].
+//! binary, which links the broker: see [`Cli::binary_command`].
 //!
 //! Conventions: results go to stdout as text, JSON or YAML, and everything else to stderr; colour and progress bars
 //! appear only on a terminal; destructive commands prompt on a terminal and require `--yes` otherwise; exit codes are
@@ -35,12 +35,12 @@ pub use args::{
     Cli, Color, ConnectionArgs, DevArgs, DevFormat, LogFormat, OutputFormat, ServerArgs,
     StorageCommand, StorageFormatArgs, StorageInfoArgs,
 };
-pub use commands::doctor::who_listens;
+pub use commands::doctor::describe_port_owner;
 pub use exit::{Exit, Failure, with_causes};
-pub use ottla_console::{SystemLookup, apply_java_trust_store};
-pub use ottla_kafka_tools::{Disk, FormatOrder, OrderedVoters, Tool};
+pub use ottla_cli_support::{SystemLookup, apply_java_trust_store};
+pub use ottla_kafka_tools::{FormatRequest, InitialVoters, StorageFormatter, Tool};
 pub use output::{Render, TableRow, Text};
-pub use run::{Local, run};
-pub use settings::{given_cluster_id, read_settings};
+pub use run::{BinaryCommand, run};
+pub use settings::{cluster_id_from_env, read_settings};
 pub use table::Table;
 pub use terminal::Terminal;

@@ -62,7 +62,7 @@ impl Text {
     }
 
     /// Adds an empty line, unless it would be the first.
-    pub fn gap(&mut self) {
+    pub fn blank_line(&mut self) {
         if !self.out.is_empty() {
             self.out.push('\n');
         }
@@ -75,7 +75,7 @@ pub(crate) fn render(
     format: OutputFormat,
     no_header: bool,
 ) -> Result<String, Failure> {
-    let failed = |error: String| Failure::new(Exit::Failed, error);
+    let to_failure = |error: String| Failure::new(Exit::Failed, error);
     match format {
         OutputFormat::Text => {
             let mut text = Text { out: String::new(), no_header };
@@ -83,10 +83,11 @@ pub(crate) fn render(
             Ok(text.into_string())
         }
         OutputFormat::Json => {
-            let json = serde_json::to_string_pretty(value).map_err(|e| failed(e.to_string()))?;
+            let json =
+                serde_json::to_string_pretty(value).map_err(|e| to_failure(e.to_string()))?;
             Ok(format!("{json}\n"))
         }
-        OutputFormat::Yaml => serde_norway::to_string(value).map_err(|e| failed(e.to_string())),
+        OutputFormat::Yaml => serde_norway::to_string(value).map_err(|e| to_failure(e.to_string())),
     }
 }
 
@@ -99,12 +100,12 @@ pub(crate) fn list<T: ToString>(items: &[T]) -> String {
 }
 
 /// Formats an optional value, or `-` if it is `None`.
-pub(crate) fn maybe<T: ToString>(value: Option<T>) -> String {
+pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// Formats a byte count for humans: `17 B`, `3.2 KiB`, `1.0 GiB`.
-pub(crate) fn bytes(count: u64) -> String {
+pub(crate) fn format_bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if count < 1024 {
         return format!("{count} B");
@@ -122,7 +123,7 @@ pub(crate) fn bytes(count: u64) -> String {
 }
 
 /// Quotes `text`, if necessary, so that a shell treats it as one word.
-pub(crate) fn quoted(text: &str) -> String {
+pub(crate) fn shell_quote(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:@%+=,/".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();
@@ -143,16 +144,16 @@ mod tests {
 
     impl Render for Sample {
         fn text(&self, text: &mut Text) {
-            text.gap();
+            text.blank_line();
             text.field("name", self.name);
             let mut table = Table::new(&["size", "leader"]);
-            table.row([bytes(self.size_bytes), maybe(self.leader)]);
+            table.row([format_bytes(self.size_bytes), or_dash(self.leader)]);
             text.table(&table);
         }
     }
 
     #[test]
-    fn one_value_three_forms() {
+    fn renders_as_text_json_and_yaml() {
         let sample = Sample { name: "a", size_bytes: 3_300, leader: None };
         assert_eq!(
             render(&sample, OutputFormat::Text, false).unwrap(),
@@ -170,18 +171,20 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_readable() {
-        let shown = [0, 1023, 1024, 1_048_575, 1 << 20, 3 << 30, u64::MAX].map(bytes);
+    fn byte_counts_use_binary_units() {
+        let formatted = [0, 1023, 1024, 1_048_575, 1 << 20, 3 << 30, u64::MAX].map(format_bytes);
         assert_eq!(
-            shown,
+            formatted,
             ["0 B", "1023 B", "1.0 KiB", "1023.9 KiB", "1.0 MiB", "3.0 GiB", "16383.9 PiB"]
         );
     }
 
     #[test]
-    fn words_of_a_shell_are_quoted() {
-        for (text, said) in [("a.b-c", "a.b-c"), ("*", "'*'"), ("it's", r"'it'\''s'"), ("", "''")] {
-            assert_eq!(quoted(text), said);
+    fn shell_metacharacters_are_quoted() {
+        for (text, expected) in
+            [("a.b-c", "a.b-c"), ("*", "'*'"), ("it's", r"'it'\''s'"), ("", "''")]
+        {
+            assert_eq!(shell_quote(text), expected);
         }
     }
 }

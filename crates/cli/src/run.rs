@@ -16,7 +16,7 @@ use crate::terminal::Terminal;
 
 /// Commands that need the broker, which only the binary links.
 #[derive(Clone, Debug)]
-pub enum Local {
+pub enum BinaryCommand {
     /// Run a node.
     Server(ServerArgs),
     /// Run a throwaway node or cluster.
@@ -39,36 +39,37 @@ impl Cli {
         T: Into<OsString>,
     {
         let mut arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
-        let of_server = arguments.get(1).and_then(|first| first.to_str()).is_some_and(|first| {
-            let option = first.split('=').next().unwrap_or(first);
-            ["--override", "--strict", "--log-format", "--metrics-rules"].contains(&option)
-                || first.ends_with(".properties")
-        });
-        if of_server {
+        let is_server_arg =
+            arguments.get(1).and_then(|first| first.to_str()).is_some_and(|first| {
+                let option = first.split('=').next().unwrap_or(first);
+                ["--override", "--strict", "--log-format", "--metrics-rules"].contains(&option)
+                    || first.ends_with(".properties")
+            });
+        if is_server_arg {
             arguments.insert(1, OsString::from("server"));
         }
-        commands::load::shield_flags_of_tools(&mut arguments);
+        commands::load::escape_tool_flags(&mut arguments);
         let mut command = Self::command();
         let mut matches = command.try_get_matches_from_mut(arguments)?;
-        let given = matches.value_source("brokers") != Some(ValueSource::DefaultValue);
+        let is_explicit = matches.value_source("brokers") != Some(ValueSource::DefaultValue);
         let cli = Self::from_arg_matches_mut(&mut matches);
         let mut cli = cli.map_err(|error| error.format(&mut command))?;
-        cli.connection.brokers_given = given;
+        cli.connection.brokers_given = is_explicit;
         cli.connection.quiet = cli.quiet;
         Ok(cli)
     }
 
     /// Returns the command if the binary must execute it, rather than [`run`].
-    pub fn local(&self) -> Option<Local> {
+    pub fn binary_command(&self) -> Option<BinaryCommand> {
         match &self.command {
-            None => Some(Local::Server(ServerArgs::default())),
-            Some(Command::Server(args)) => Some(Local::Server(args.clone())),
-            Some(Command::Dev(args)) => Some(Local::Dev(args.clone())),
+            None => Some(BinaryCommand::Server(ServerArgs::default())),
+            Some(Command::Server(args)) => Some(BinaryCommand::Server(args.clone())),
+            Some(Command::Dev(args)) => Some(BinaryCommand::Dev(args.clone())),
             Some(Command::Storage(StorageCommand::Format(args))) => {
-                Some(Local::StorageFormat(args.clone()))
+                Some(BinaryCommand::StorageFormat(args.clone()))
             }
             Some(Command::Storage(StorageCommand::Info(args))) => {
-                Some(Local::StorageInfo(args.clone()))
+                Some(BinaryCommand::StorageInfo(args.clone()))
             }
             Some(_) => None,
         }
@@ -81,13 +82,13 @@ impl Cli {
     }
 }
 
-/// Runs a command for which [`Cli::local`] is `None`; reports its failure on stderr.
+/// Runs a command for which [`Cli::binary_command`] is `None`; reports its failure on stderr.
 pub async fn run(cli: Cli) -> Exit {
     let terminal = cli.terminal();
     match dispatch(cli, terminal).await {
         Ok(exit) => exit,
         Err(failure) => {
-            terminal.fail(&failure);
+            terminal.report_failure(&failure);
             failure.exit
         }
     }
@@ -95,7 +96,7 @@ pub async fn run(cli: Cli) -> Exit {
 
 async fn dispatch(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
     let connection = &cli.connection;
-    let done = match cli.command {
+    let result = match cli.command {
         Some(Command::Topic(command)) => commands::topic::run(command, connection, terminal).await,
         Some(Command::Partition(command)) => {
             commands::partition::run(command, connection, terminal).await
@@ -140,9 +141,9 @@ async fn dispatch(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
             Err(Failure::usage("this command is only available in the `ottla` binary"))
         }
     };
-    match done {
+    match result {
         // The reader closed the pipe, as `| head` does.
         Err(failure) if failure.exit == Exit::Ok => Ok(Exit::Ok),
-        done => done,
+        result => result,
     }
 }

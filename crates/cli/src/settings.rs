@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use ottla_cli_support::SystemLookup;
 use ottla_config::properties::decode;
 use ottla_config::{
     ConfigError, Input, Loaded, Lookup, Notice, Problem, Rejected, load, parse_override,
 };
-use ottla_console::SystemLookup;
 use ottla_metrics::MetricsRules;
 
 use crate::exit::{Exit, Failure, with_causes};
@@ -20,13 +20,13 @@ pub fn read_settings(
     overrides: &[String],
     strict: bool,
 ) -> Result<Loaded, Failure> {
-    judge(&input(file, overrides, strict)?).map_err(|rejected| {
-        Failure::new(Exit::Usage, rejected.to_string()).with_hint(advice(&rejected))
+    validate_config(&input(file, overrides, strict)?).map_err(|rejected| {
+        Failure::new(Exit::Usage, rejected.to_string()).with_hint(config_hint(&rejected))
     })
 }
 
 /// Validates a configuration, both at node startup and for `ottla config check`.
-pub(crate) fn judge(input: &Input) -> Result<Loaded, Rejected> {
+pub(crate) fn validate_config(input: &Input) -> Result<Loaded, Rejected> {
     let mut loaded = load(input, &SystemLookup)?;
     let config = &loaded.config;
     let Some(path) = config.metrics_rules.as_ref().filter(|_| config.http_listener.is_some())
@@ -40,7 +40,9 @@ pub(crate) fn judge(input: &Input) -> Result<Loaded, Rejected> {
     match rules {
         Ok(rules) => {
             let ignored = rules.ignored().iter();
-            loaded.notices.extend(ignored.map(|what| Notice::Doubtful(format!("{path}: {what}"))));
+            loaded
+                .notices
+                .extend(ignored.map(|warning| Notice::Doubtful(format!("{path}: {warning}"))));
             Ok(loaded)
         }
         Err(reason) => {
@@ -53,7 +55,7 @@ pub(crate) fn judge(input: &Input) -> Result<Loaded, Rejected> {
 }
 
 /// The hint for an invalid configuration.
-pub(crate) fn advice(rejected: &Rejected) -> &'static str {
+pub(crate) fn config_hint(rejected: &Rejected) -> &'static str {
     let missing = |problem: &Problem| matches!(problem.error, ConfigError::Missing { .. });
     if rejected.problems.iter().any(missing) {
         "A combined broker and controller needs process.roles=broker,controller, node.id, \
@@ -88,22 +90,22 @@ pub(crate) fn input(
     let overrides = overrides.collect::<Result<Vec<_>, _>>();
     Ok(Input {
         file,
-        env: variables(),
+        env: config_env_vars(),
         overrides: overrides.map_err(|error| Failure::usage(error.to_string()))?,
         strict,
     })
 }
 
 /// The cluster id from the environment variables of Apache's and Bitnami's container images.
-pub fn given_cluster_id() -> Option<String> {
+pub fn cluster_id_from_env() -> Option<String> {
     let names = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
-    let given =
+    let lookup =
         |name| SystemLookup.env(name).map(|id| id.trim().to_owned()).filter(|id| !id.is_empty());
-    names.into_iter().find_map(given)
+    names.into_iter().find_map(lookup)
 }
 
 /// The environment variables that may set configs; others are ignored.
-fn variables() -> Vec<(String, String)> {
+fn config_env_vars() -> Vec<(String, String)> {
     let text = |os: std::ffi::OsString| decode(os.as_encoded_bytes());
     let all = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     all.filter(|(name, _)| name.starts_with("KAFKA_")).collect()

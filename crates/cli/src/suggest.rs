@@ -6,24 +6,28 @@ use ottla_types::ErrorCode;
 use crate::exit::Failure;
 
 /// Suggests the most similar existing topic in a failure about an unknown topic.
-pub(crate) async fn with_topic(client: &Client, wrong: &str, failure: Failure) -> Failure {
+pub(crate) async fn with_topic_suggestion(
+    client: &Client,
+    unknown: &str,
+    failure: Failure,
+) -> Failure {
     let Ok(metadata) = client.metadata(None, false).await else { return failure };
     let names = metadata.topics.iter().map(|topic| topic.name.as_str());
-    with_name(wrong, names, failure)
+    with_suggestion(unknown, names, failure)
 }
 
 /// Suggests the most similar of `names` in the failure's hint.
-pub(crate) fn with_name<'a>(
-    wrong: &str,
+pub(crate) fn with_suggestion<'a>(
+    unknown: &str,
     names: impl Iterator<Item = &'a str>,
     failure: Failure,
 ) -> Failure {
-    match ottla_config::nearest(wrong, names) {
+    match ottla_config::nearest(unknown, names) {
         // The name exists, so the failure is about something else, such as a partition.
-        Some(near) if near == wrong => failure,
-        Some(near) => {
+        Some(similar) if similar == unknown => failure,
+        Some(similar) => {
             let rest = failure.hint.as_deref().map(|hint| format!(" {hint}")).unwrap_or_default();
-            failure.with_hint(format!("Did you mean {near}?{rest}"))
+            failure.with_hint(format!("Did you mean {similar}?{rest}"))
         }
         None => failure,
     }
@@ -40,11 +44,12 @@ mod tests {
     use crate::exit::Exit;
 
     #[test]
-    fn a_near_name_is_offered_first() {
+    fn suggestion_precedes_existing_hint() {
         let failure =
             || Failure::new(Exit::NotFound, "topic ordres: unknown").with_hint("List them.");
-        let hint =
-            |names: &[&str]| with_name("ordres", names.iter().copied(), failure()).hint.unwrap();
+        let hint = |names: &[&str]| {
+            with_suggestion("ordres", names.iter().copied(), failure()).hint.unwrap()
+        };
         assert_eq!(hint(&["orders", "payments"]), "Did you mean orders? List them.");
         assert_eq!(hint(&["payments"]), "List them.");
         assert_eq!(hint(&["ordres", "orders"]), "List them.");

@@ -62,16 +62,16 @@ struct Column {
 fn render_line(cells: &[String], columns: &[Column]) -> String {
     let mut line = String::new();
     for (at, (cell, column)) in cells.iter().zip(columns).enumerate() {
-        let gap = " ".repeat(column.width.saturating_sub(width(cell)));
+        let padding = " ".repeat(column.width.saturating_sub(width(cell)));
         if 0 < at {
             line.push_str("  ");
         }
         if column.is_number {
-            line.push_str(&gap);
+            line.push_str(&padding);
             line.push_str(cell);
         } else {
             line.push_str(cell);
-            line.push_str(&gap);
+            line.push_str(&padding);
         }
     }
     line.truncate(line.trim_end().len());
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up_and_numbers_stand_right() {
+    fn columns_are_aligned_with_numbers_on_the_right() {
         let mut table = Table::new(&["name", "partitions", "note"]);
         table.row(["orders", "3", ""].map(str::to_owned));
         table.row(["é", "120", "new"].map(str::to_owned));
@@ -111,7 +111,7 @@ x                -  x
     }
 
     #[test]
-    fn an_empty_table_is_its_header() {
+    fn empty_table_renders_only_header() {
         assert_eq!(Table::new(&["name", "id"]).render(true), "NAME  ID\n");
         assert_eq!(Table::new(&["name"]).render(false), "");
     }

@@ -20,13 +20,13 @@ pub struct Terminal {
 
 impl Terminal {
     pub(crate) fn new(format: OutputFormat, color: Color, no_header: bool, quiet: bool) -> Self {
-        let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         let color = match color {
             Color::Always => true,
             Color::Never => false,
-            Color::Auto if set("NO_COLOR") => false,
-            Color::Auto if set("CLICOLOR_FORCE") => true,
+            Color::Auto if is_set("NO_COLOR") => false,
+            Color::Auto if is_set("CLICOLOR_FORCE") => true,
             Color::Auto => io::stderr().is_terminal() && !dumb,
         };
         Self { format, no_header, color, quiet }
@@ -42,14 +42,14 @@ impl Terminal {
     /// # Errors
     /// Fails if stdout is closed or full.
     pub fn print(&self, value: &impl Render) -> Result<(), Failure> {
-        self.raw(render(value, self.format, self.no_header)?.as_bytes())
+        self.write_raw(render(value, self.format, self.no_header)?.as_bytes())
     }
 
     /// Writes raw bytes to stdout.
     ///
     /// # Errors
     /// Fails if stdout is closed or full.
-    pub fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
+    pub fn write_raw(&self, bytes: &[u8]) -> Result<(), Failure> {
         let mut out = io::stdout().lock();
         out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
             // A broken pipe is not a failure: a reader such as `head` has read enough.
@@ -59,7 +59,7 @@ impl Terminal {
     }
 
     /// Prints a status message on stderr, unless `--quiet` is set.
-    pub fn say(&self, line: impl AsRef<str>) {
+    pub fn info(&self, line: impl AsRef<str>) {
         if !self.quiet {
             eprintln!("{}", line.as_ref());
         }
@@ -71,7 +71,7 @@ impl Terminal {
     }
 
     /// Reports a failure on stderr.
-    pub fn fail(&self, failure: &Failure) {
+    pub fn report_failure(&self, failure: &Failure) {
         eprintln!("{} {}", self.paint("1;31", "error:"), failure.message);
         if let Some(hint) = &failure.hint {
             eprintln!("{}", hint);
@@ -84,7 +84,7 @@ impl Terminal {
     }
 
     /// Whether results on stdout may be coloured.
-    pub(crate) fn colors_results(&self) -> bool {
+    pub(crate) fn colors_stdout(&self) -> bool {
         self.color && io::stdout().is_terminal()
     }
 
@@ -139,13 +139,13 @@ mod tests {
     }
 
     #[test]
-    fn colour_is_there_only_when_it_is_wanted() {
+    fn paint_follows_color_option() {
         assert_eq!(terminal(Color::Never).paint("31", "x"), "x");
         assert_eq!(terminal(Color::Always).paint("31", "x"), "\x1b[31mx\x1b[0m");
     }
 
     #[test]
-    fn yes_is_not_asked_again() {
+    fn yes_flag_skips_confirmation() {
         assert!(terminal(Color::Never).confirm(true, "Delete everything?").is_ok());
     }
 }

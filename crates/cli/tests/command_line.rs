@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use ottla_cli::{Cli, Local};
+use ottla_cli::{BinaryCommand, Cli};
 
 fn parse(line: &str) -> Result<Cli, String> {
     Cli::from_arguments(std::iter::once("ottla").chain(line.split_whitespace()))
@@ -10,14 +10,14 @@ fn parse(line: &str) -> Result<Cli, String> {
 }
 
 fn server(line: &str) -> ottla_cli::ServerArgs {
-    match parse(line).unwrap().local() {
-        Some(Local::Server(args)) => args,
+    match parse(line).unwrap().binary_command() {
+        Some(BinaryCommand::Server(args)) => args,
         other => panic!("{line:?} parsed as {other:?}"),
     }
 }
 
 #[test]
-fn the_server_is_the_default_command() {
+fn server_is_the_default_command() {
     assert!(server("").file.is_none());
     assert_eq!(server("server a.properties").file.unwrap().to_str(), Some("a.properties"));
     assert_eq!(server("a.properties").file.unwrap().to_str(), Some("a.properties"));
@@ -28,23 +28,23 @@ fn the_server_is_the_default_command() {
 }
 
 #[test]
-fn dev_and_storage_belong_to_the_binary() {
+fn dev_and_storage_format_are_binary_commands() {
     assert!(
-        matches!(parse("dev --port 9092").unwrap().local(), Some(Local::Dev(dev)) if dev.port == 9092)
+        matches!(parse("dev --port 9092").unwrap().binary_command(), Some(BinaryCommand::Dev(dev)) if dev.port == 9092)
     );
     let line =
         "storage format -t abc -c x.properties --standalone --feature kraft.version=1 -f a=2";
-    let Some(Local::StorageFormat(format)) = parse(line).unwrap().local() else {
+    let Some(BinaryCommand::StorageFormat(format)) = parse(line).unwrap().binary_command() else {
         panic!("{line}");
     };
     assert!(format.standalone);
     let levels = format.feature_levels().unwrap();
     assert_eq!(levels, [("kraft.version".to_owned(), 1), ("a".to_owned(), 2)]);
-    assert!(parse("storage random-uuid").unwrap().local().is_none());
+    assert!(parse("storage random-uuid").unwrap().binary_command().is_none());
 }
 
 #[test]
-fn near_misses_are_named() {
+fn typos_get_suggestions() {
     for (line, tip) in [
         ("tpoic list", "'topic'"),
         ("topic lst", "'list'"),
@@ -56,7 +56,7 @@ fn near_misses_are_named() {
 }
 
 #[test]
-fn contradictions_are_usage_errors() {
+fn missing_invalid_or_conflicting_arguments_are_rejected() {
     for line in [
         "topic",
         "topic create",

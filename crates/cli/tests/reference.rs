@@ -21,7 +21,7 @@ Regenerate it with `UPDATE_EXPECT=1 cargo test -p ottla-cli --test reference`.
 ";
 
 #[test]
-fn the_page_is_what_the_definition_says() {
+fn cli_reference_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
     let page = page();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
@@ -39,14 +39,14 @@ fn page() -> String {
     root.build();
     let mut page = HEAD.to_owned();
     page.push_str("\n| command | description |\n|---|---|\n");
-    for command in shown(&root) {
+    for command in visible_subcommands(&root) {
         let name = command.get_name();
         writeln!(page, "| [`{name}`](#ottla-{name}) | {} |", about(command)).unwrap();
     }
     page.push_str("\n## Global options\n");
-    let shared = root.get_arguments().filter(|arg| is_listed(arg));
-    page.push_str(&arguments(shared));
-    for command in shown(&root) {
+    let global = root.get_arguments().filter(|arg| is_listed(arg));
+    page.push_str(&arguments(global));
+    for command in visible_subcommands(&root) {
         describe(command, "##", &mut page);
     }
     page
@@ -56,20 +56,20 @@ fn describe(command: &Command, level: &str, page: &mut String) {
     let name = command.get_bin_name().unwrap_or_else(|| command.get_name());
     write!(page, "\n{level} {name}\n\n{}\n", long_about(command)).unwrap();
     if command.has_subcommands() {
-        shown(command).for_each(|sub| describe(sub, &format!("{level}#"), page));
+        visible_subcommands(command).for_each(|sub| describe(sub, &format!("{level}#"), page));
         return;
     }
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ").lines().map(str::trim_start);
     let usage = usage.collect::<Vec<_>>().join("\n");
     write!(page, "\n```text\n{usage}\n```\n").unwrap();
-    let own = |arg: &&Arg| !arg.is_global_set() && is_listed(arg);
-    let positional = command.get_positionals().filter(own);
-    let named = command.get_arguments().filter(|arg| !arg.is_positional()).filter(own);
+    let is_local = |arg: &&Arg| !arg.is_global_set() && is_listed(arg);
+    let positional = command.get_positionals().filter(is_local);
+    let named = command.get_arguments().filter(|arg| !arg.is_positional()).filter(is_local);
     page.push_str(&arguments(positional.chain(named)));
 }
 
-fn shown(command: &Command) -> impl Iterator<Item = &Command> {
+fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|sub| !sub.is_hide_set() && sub.get_name() != "help")
 }
 
@@ -93,7 +93,7 @@ fn long_about(command: &Command) -> String {
 fn arguments<'a>(all: impl Iterator<Item = &'a Arg>) -> String {
     let mut rows = String::new();
     for arg in all {
-        writeln!(rows, "| {} | {} |", spelling(arg), cell(&meaning(arg))).unwrap();
+        writeln!(rows, "| {} | {} |", spelling(arg), cell(&description(arg))).unwrap();
     }
     match rows.as_str() {
         "" => rows,
@@ -123,7 +123,7 @@ fn spelling(arg: &Arg) -> String {
     names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
-fn meaning(arg: &Arg) -> String {
+fn description(arg: &Arg) -> String {
     let help = arg.get_long_help().or_else(|| arg.get_help());
     let mut text = help.map(ToString::to_string).unwrap_or_default();
     let possible: Vec<_> = arg.get_possible_values();

@@ -11,11 +11,11 @@ use ottla_protocol::{FindCoordinatorRequest, MetadataRequest, metadata_request};
 use ottla_types::{ErrorCode, HostPort, NodeId, PartitionIndex};
 use tokio::time::Instant;
 
+use crate::connect::ConnectionMode;
 use crate::connection::{Connection, ConnectionOptions};
 use crate::error::{ClientError, Refusal};
 use crate::metadata::{ClusterMetadata, Node, TopicMetadata};
-use crate::reach::Purpose;
-use crate::waits::{Board, Waits};
+use crate::waits::{WaitRegistry, Waits};
 
 /// Options of a client.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ pub struct Client {
 #[derive(Debug)]
 struct Inner {
     options: ClientOptions,
-    board: Board,
+    wait_registry: WaitRegistry,
     state: Mutex<State>,
 }
 
@@ -70,31 +70,35 @@ struct Inner {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     /// Whether any connection has succeeded.
-    pub(crate) reached: bool,
+    pub(crate) has_connected: bool,
     /// The connection for requests that any broker can handle.
     pub(crate) bootstrap: Option<Connection>,
     /// How often the client has switched `bootstrap` to another broker.
-    pub(crate) passed: usize,
+    pub(crate) broker_switches: usize,
     pub(crate) nodes: HashMap<NodeId, Connection>,
     /// Addresses that the brokers advertise.
     pub(crate) addresses: BTreeMap<NodeId, HostPort>,
     /// Whether any advertised address was reachable.
-    pub(crate) advertised_works: bool,
-    pub(crate) topics: HashMap<String, Known>,
+    pub(crate) has_reached_advertised: bool,
+    pub(crate) topics: HashMap<String, CachedTopic>,
 }
 
 /// A topic's metadata, and when it was fetched.
 #[derive(Clone, Debug)]
-pub(crate) struct Known {
+pub(crate) struct CachedTopic {
     topic: Arc<TopicMetadata>,
-    asked: Instant,
+    fetched_at: Instant,
 }
 
 impl Client {
     /// Creates a client that connects on first use.
     pub fn new(options: ClientOptions) -> Self {
         Self {
-            inner: Arc::new(Inner { options, board: Board::default(), state: Mutex::default() }),
+            inner: Arc::new(Inner {
+                options,
+                wait_registry: WaitRegistry::default(),
+                state: Mutex::default(),
+            }),
         }
     }
 
@@ -106,7 +110,7 @@ impl Client {
     /// Returns a handle that reports slow operations, so that an application can show them to its user. The handle does
     /// not keep the client alive.
     pub fn waits(&self) -> Waits {
-        self.inner.board.waits()
+        self.inner.wait_registry.waits()
     }
 
     /// Fetches metadata for the brokers and the given topics; `None` means all topics.
@@ -132,22 +136,22 @@ impl Client {
         let metadata = ClusterMetadata::from_wire(response);
         if !metadata.brokers.is_empty() {
             // A broker that is missing from the response is gone and must no longer be contacted.
-            let is_there = |id: &NodeId| metadata.broker(*id).is_some();
-            self.state().addresses.retain(|id, _| is_there(id));
+            let exists = |id: &NodeId| metadata.broker(*id).is_some();
+            self.state().addresses.retain(|id, _| exists(id));
         }
-        self.remember(&metadata.brokers);
-        let asked = Instant::now();
+        self.cache_addresses(&metadata.brokers);
+        let fetched_at = Instant::now();
         let mut state = self.state();
         for topic in &metadata.topics {
-            let known = Known { topic: Arc::new(topic.clone()), asked };
-            state.topics.insert(topic.name.clone(), known);
+            let cached = CachedTopic { topic: Arc::new(topic.clone()), fetched_at };
+            state.topics.insert(topic.name.clone(), cached);
         }
         drop(state);
         Ok(metadata)
     }
 
     /// Caches the addresses of nodes.
-    pub(crate) fn remember(&self, nodes: &[Node]) {
+    pub(crate) fn cache_addresses(&self, nodes: &[Node]) {
         let mut state = self.state();
         for node in nodes {
             let address = node.address.clone();
@@ -172,29 +176,29 @@ impl Client {
         name: &str,
         create: bool,
     ) -> Result<Arc<TopicMetadata>, ClientError> {
-        let Some((known, is_old)) = self.known_topic(name) else {
+        let Some((cached, is_expired)) = self.cached_topic(name) else {
             return self.refreshed_topic(name, create).await.map(Arc::new);
         };
-        if is_old {
+        if is_expired {
             // If the refresh fails, use the cached metadata; the next request shows whether it is still valid.
-            let asked = self.metadata(Some(&[name]), false).await;
-            let newer = asked.ok().and_then(|_| self.known_topic(name));
-            return Ok(newer.map_or(known, |(newer, _)| newer));
+            let refreshed = self.metadata(Some(&[name]), false).await;
+            let newer = refreshed.ok().and_then(|_| self.cached_topic(name));
+            return Ok(newer.map_or(cached, |(newer, _)| newer));
         }
-        Ok(known)
+        Ok(cached)
     }
 
     /// Returns a topic's cached metadata, and whether it has expired. Expiry is reported only once, to the caller that
     /// must then refresh it.
-    pub(crate) fn known_topic(&self, name: &str) -> Option<(Arc<TopicMetadata>, bool)> {
+    pub(crate) fn cached_topic(&self, name: &str) -> Option<(Arc<TopicMetadata>, bool)> {
         let mut state = self.state();
-        let known = state.topics.get_mut(name).filter(|known| known.topic.error.is_none())?;
+        let cached = state.topics.get_mut(name).filter(|cached| cached.topic.error.is_none())?;
         let now = Instant::now();
-        let is_old = self.inner.options.metadata_max_age <= now - known.asked;
-        if is_old {
-            known.asked = now;
+        let is_expired = self.inner.options.metadata_max_age <= now - cached.fetched_at;
+        if is_expired {
+            cached.fetched_at = now;
         }
-        Some((Arc::clone(&known.topic), is_old))
+        Some((Arc::clone(&cached.topic), is_expired))
     }
 
     /// Like [`Self::topic`], but always fetches the metadata.
@@ -206,17 +210,17 @@ impl Client {
         name: &str,
         create: bool,
     ) -> Result<TopicMetadata, ClientError> {
-        let ask = || async {
+        let attempt = || async {
             let metadata = self.metadata(Some(&[name]), create).await?;
             let found = metadata.topics.into_iter().find(|topic| topic.name == name);
-            let topic = found.ok_or_else(|| unknown(name))?;
+            let topic = found.ok_or_else(|| unknown_topic_error(name))?;
             match topic.error {
                 Some(error) => Err(error.into()),
                 None => Ok(topic),
             }
         };
         // Wait for a missing topic only if it is being created.
-        self.retry(&format!("waiting for topic {name}"), create, ask).await
+        self.retry(&format!("waiting for topic {name}"), create, attempt).await
     }
 
     /// Returns a connection to the leader of a partition.
@@ -241,20 +245,20 @@ impl Client {
         topic: &str,
         partition: PartitionIndex,
     ) -> Result<NodeId, ClientError> {
-        let known = self.shared_topic(topic, false).await?;
+        let cached = self.shared_topic(topic, false).await?;
         let what = || format!("{topic}-{partition}");
-        let found = known.partitions.iter().find(|one| one.index == partition);
+        let found = cached.partitions.iter().find(|it| it.index == partition);
         let found = found.ok_or_else(|| Refusal {
             what: what(),
             code: ErrorCode::UnknownTopicOrPartition,
-            message: Some(partitions_there_are(topic, known.partitions.len())),
+            message: Some(partition_range_message(topic, cached.partitions.len())),
         })?;
-        let none = || {
+        let no_leader = || {
             // There is no leader during an election; the next attempt must fetch new metadata.
             self.forget_topic(topic);
             Refusal { what: what(), code: ErrorCode::LeaderNotAvailable, message: None }
         };
-        Ok(found.leader.ok_or_else(none)?)
+        Ok(found.leader.ok_or_else(no_leader)?)
     }
 
     /// Invalidates a topic's cached metadata, after a broker reported it as stale or did not respond. The next refresh
@@ -262,16 +266,16 @@ impl Client {
     pub fn forget_topic(&self, name: &str) {
         let removed = self.state().topics.remove(name);
         if removed.is_some() {
-            self.ask_another();
+            self.switch_broker();
         }
     }
 
     /// Switches requests that any broker can handle to another broker, if there is one.
-    pub(crate) fn ask_another(&self) {
+    pub(crate) fn switch_broker(&self) {
         let mut state = self.state();
         if 1 < self.inner.options.bootstrap.len().max(state.addresses.len()) {
             state.bootstrap = None;
-            state.passed = state.passed.wrapping_add(1);
+            state.broker_switches = state.broker_switches.wrapping_add(1);
         }
     }
 
@@ -280,24 +284,24 @@ impl Client {
     /// # Errors
     /// Fails if the coordinator is not found before the timeout.
     pub async fn coordinator(&self, group: &str) -> Result<Connection, ClientError> {
-        Ok(self.coordinator_node(Keeps::Groups, group, Purpose::Any).await?.1)
+        Ok(self.coordinator_node(CoordinatorType::Group, group, ConnectionMode::Shared).await?.1)
     }
 
     /// Like [`Self::coordinator`], but also returns the node id.
     pub(crate) async fn coordinator_node(
         &self,
-        keeps: Keeps,
+        coordinator_type: CoordinatorType,
         key: &str,
-        purpose: Purpose,
+        mode: ConnectionMode,
     ) -> Result<(NodeId, Connection), ClientError> {
-        let what = || format!("coordinator of {} {key}", keeps.name());
+        let what = || format!("coordinator of {} {key}", coordinator_type.name());
         let find = || async {
             let connection = self.bootstrap().await?;
-            let key_type = keeps as i8;
+            let key_type = coordinator_type as i8;
             let mut request = FindCoordinatorRequest { key_type, ..Default::default() };
             // Several keys per request are supported since version 4 (KIP-699).
-            let many = connection.version_of::<FindCoordinatorRequest>(i16::MAX)? >= 4;
-            if many {
+            let is_batched = connection.version_of::<FindCoordinatorRequest>(i16::MAX)? >= 4;
+            if is_batched {
                 request.coordinator_keys = vec![Str::from(key)];
             } else {
                 request.key = Str::from(key);
@@ -314,16 +318,16 @@ impl Client {
                     response.node_id
                 }
             };
-            let none = || Refusal {
+            let unavailable = || Refusal {
                 what: what(),
                 code: ErrorCode::CoordinatorNotAvailable,
                 message: None,
             };
-            let id = NodeId::from_wire(node).ok_or_else(none)?;
-            match self.node_for(id, purpose).await {
+            let id = NodeId::from_wire(node).ok_or_else(unavailable)?;
+            match self.node_for(id, mode).await {
                 // The coordinator has gone down since the lookup; another broker will take over.
                 Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
-                    Err(none().into())
+                    Err(unavailable().into())
                 }
                 found => Ok((id, found?)),
             }
@@ -331,8 +335,8 @@ impl Client {
         self.retry(&format!("finding the {}", what()), true, find).await
     }
 
-    pub(crate) fn board(&self) -> &Board {
-        &self.inner.board
+    pub(crate) fn wait_registry(&self) -> &WaitRegistry {
+        &self.inner.wait_registry
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -344,29 +348,29 @@ impl Client {
 /// The coordinator type; the discriminants are Kafka's FindCoordinator key types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub(crate) enum Keeps {
-    Groups = 0,
-    Transactions = 1,
+pub(crate) enum CoordinatorType {
+    Group = 0,
+    Transaction = 1,
 }
 
-impl Keeps {
+impl CoordinatorType {
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::Groups => "group",
-            Self::Transactions => "transactional id",
+            Self::Group => "group",
+            Self::Transaction => "transactional id",
         }
     }
 }
 
 /// Returns an error message that states a topic's valid partition indexes.
-pub(crate) fn partitions_there_are(topic: &str, partitions: usize) -> String {
+pub(crate) fn partition_range_message(topic: &str, partitions: usize) -> String {
     match partitions {
         1 => format!("topic {topic} has only partition 0"),
-        many => format!("topic {topic} has {many} partitions, numbered from 0"),
+        count => format!("topic {topic} has {count} partitions, numbered from 0"),
     }
 }
 
-fn unknown(topic: &str) -> Refusal {
+fn unknown_topic_error(topic: &str) -> Refusal {
     let code = ErrorCode::UnknownTopicOrPartition;
     Refusal { what: format!("topic {topic}"), code, message: None }
 }

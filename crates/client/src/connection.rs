@@ -17,10 +17,10 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::api::Request;
+use crate::connect::first_success;
 use crate::error::{ClientError, Refusal};
-use crate::login::{Login, log_in};
-use crate::reach::first_of;
-use crate::waits::{Board, Wait};
+use crate::login::{Login, authenticate};
+use crate::waits::{WaitGuard, WaitRegistry};
 
 /// Options of a connection.
 #[derive(Clone, Debug)]
@@ -57,10 +57,10 @@ pub struct Connection {
     offered: Arc<ApiVersionsResponse>,
     ranges: Arc<HashMap<i16, (i16, i16)>>,
     /// Where pending operations are registered, if the connection belongs to a client.
-    board: Option<Board>,
-    silent_until: Arc<Mutex<Option<Instant>>>,
+    wait_registry: Option<WaitRegistry>,
+    throttled_until: Arc<Mutex<Option<Instant>>>,
     /// When the SASL session is about to expire. The connection is then replaced instead of re-authenticated.
-    use_until: Option<Instant>,
+    replace_at: Option<Instant>,
 }
 
 impl Connection {
@@ -72,17 +72,17 @@ impl Connection {
         Self::connect(address, options, None).await
     }
 
-    /// Like [`Self::open`], but registers pending operations in `board`.
-    pub(crate) async fn watched(
+    /// Like [`Self::open`], but registers pending operations in `wait_registry`.
+    pub(crate) async fn open_tracked(
         address: HostPort,
         options: &ConnectionOptions,
-        board: Board,
+        wait_registry: WaitRegistry,
     ) -> Result<Self, ClientError> {
-        let _wait = board.begin(format!("connecting to {address}"), Instant::now());
+        let _wait = wait_registry.register(format!("connecting to {address}"), Instant::now());
         // Boxed because any request may have to connect: this keeps the request futures small and their types shallow
         // for the compiler.
         let connect: std::pin::Pin<Box<dyn Future<Output = _> + Send>> =
-            Box::pin(Self::connect(address, options, Some(board.clone())));
+            Box::pin(Self::connect(address, options, Some(wait_registry.clone())));
         connect.await
     }
 
@@ -91,25 +91,25 @@ impl Connection {
     async fn connect(
         address: HostPort,
         options: &ConnectionOptions,
-        board: Option<Board>,
+        wait_registry: Option<WaitRegistry>,
     ) -> Result<Self, ClientError> {
-        let late = || ConnectError::TimedOut {
+        let timed_out = || ConnectError::TimedOut {
             host: address.host.clone(),
             port: address.port,
             timeout: options.outbound.connect_timeout,
         };
-        let found = tokio::time::timeout(options.outbound.connect_timeout, resolve(&address));
-        let found = found.await.map_err(|_| late())??;
-        let tries = found.into_iter().map(|socket| {
+        let addresses = tokio::time::timeout(options.outbound.connect_timeout, resolve(&address));
+        let addresses = addresses.await.map_err(|_| timed_out())??;
+        let attempts = addresses.into_iter().map(|socket| {
             let (address, options) = (address.clone(), options.clone());
-            Self::connect_to(socket, address, options, board.clone())
+            Self::connect_to(socket, address, options, wait_registry.clone())
         });
-        first_of(tries.collect(), NEXT_ADDRESS).await.map_err(|mut errors| {
+        first_success(attempts.collect(), NEXT_ADDRESS_DELAY).await.map_err(|mut errors| {
             // An error on an established connection is more informative than a failure to connect.
-            let told = errors.iter().position(|error| !matches!(error, ClientError::Connect(_)));
-            match told {
-                Some(told) => errors.swap_remove(told),
-                None => errors.pop().unwrap_or_else(|| late().into()),
+            let index = errors.iter().position(|error| !matches!(error, ClientError::Connect(_)));
+            match index {
+                Some(index) => errors.swap_remove(index),
+                None => errors.pop().unwrap_or_else(|| timed_out().into()),
             }
         })
     }
@@ -118,7 +118,7 @@ impl Connection {
         socket: SocketAddr,
         address: HostPort,
         options: ConnectionOptions,
-        board: Option<Board>,
+        wait_registry: Option<WaitRegistry>,
     ) -> Result<Self, ClientError> {
         let timeout = options.outbound.connect_timeout;
         let stream = match tokio::time::timeout(timeout, TcpStream::connect(socket)).await {
@@ -139,19 +139,22 @@ impl Connection {
             request_timeout: options.request_timeout,
             offered: Arc::default(),
             ranges: Arc::default(),
-            board,
-            silent_until: Arc::default(),
-            use_until: None,
+            wait_registry,
+            throttled_until: Arc::default(),
+            replace_at: None,
         };
-        let offered = connection.negotiate().await?;
-        let ranges =
-            offered.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
+        let api_versions = connection.negotiate().await?;
+        let ranges = api_versions
+            .api_keys
+            .iter()
+            .map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.ranges = Arc::new(ranges.collect());
-        connection.offered = Arc::new(offered);
+        connection.offered = Arc::new(api_versions);
         if let Some(login) = &options.login {
-            let begun = Instant::now();
-            let life = log_in(&connection, login).await?;
-            connection.use_until = life.map(|life| begun + life.mul_f64(USED_OF_LIFE));
+            let start = Instant::now();
+            let lifetime = authenticate(&connection, login).await?;
+            connection.replace_at =
+                lifetime.map(|lifetime| start + lifetime.mul_f64(SESSION_LIFETIME_FRACTION));
         }
         Ok(connection)
     }
@@ -178,7 +181,7 @@ impl Connection {
 
     /// Whether the connection is closed, or must be replaced because its SASL session is about to expire.
     pub fn is_closed(&self) -> bool {
-        self.outbound.is_closed() || self.use_until.is_some_and(|until| until < Instant::now())
+        self.outbound.is_closed() || self.replace_at.is_some_and(|until| until < Instant::now())
     }
 
     /// Lowest and highest supported version of an API.
@@ -205,8 +208,8 @@ impl Connection {
         version_max: i16,
         timeout: Duration,
     ) -> Result<Q::Response, ClientError> {
-        let version = self.pick(Q::API, Q::VERSIONS, version_max)?;
-        self.keep_silent().await;
+        let version = self.select_version(Q::API, Q::VERSIONS, version_max)?;
+        self.wait_out_throttle().await;
         self.exchange(request, version, timeout).await
     }
 
@@ -219,7 +222,7 @@ impl Connection {
         request: &Q,
         version_max: i16,
     ) -> Result<(), ClientError> {
-        let version = self.pick(Q::API, Q::VERSIONS, version_max)?;
+        let version = self.select_version(Q::API, Q::VERSIONS, version_max)?;
         let encode = |id| encode_request(Q::API, version, id, &self.client_id, request);
         Ok(self.outbound.send_only(encode).await?)
     }
@@ -229,20 +232,26 @@ impl Connection {
     /// # Errors
     /// Fails if no version is supported by both sides.
     pub fn version_of<Q: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
-        self.pick(Q::API, Q::VERSIONS, version_max)
+        self.select_version(Q::API, Q::VERSIONS, version_max)
     }
 
-    fn pick(&self, api: ApiKey, ours: (i16, i16), version_max: i16) -> Result<i16, ClientError> {
-        let ours = (ours.0, ours.1.min(version_max));
-        let theirs = self.range(api);
-        let common = theirs.map(|(low, high)| (low.max(ours.0), high.min(ours.1)));
+    fn select_version(
+        &self,
+        api: ApiKey,
+        client_range: (i16, i16),
+        version_max: i16,
+    ) -> Result<i16, ClientError> {
+        let client_range = (client_range.0, client_range.1.min(version_max));
+        let broker_range = self.range(api);
+        let common =
+            broker_range.map(|(low, high)| (low.max(client_range.0), high.min(client_range.1)));
         match common {
             Some((low, high)) if low <= high => Ok(high),
             _ => Err(ClientError::Unsupported {
                 peer: self.address.clone(),
                 api: api.name(),
-                ours,
-                theirs,
+                ours: client_range,
+                theirs: broker_range,
             }),
         }
     }
@@ -255,47 +264,54 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Q::Response, ClientError> {
         let encode = |id| encode_request(Q::API, version, id, &self.client_id, request);
-        let wait = self.wait_for(Q::API, timeout);
+        let wait = self.register_wait(Q::API, timeout);
         let frame = self.outbound.call(timeout, encode).await?;
         drop(wait);
-        let response = self.read(Q::API, decode_response(Q::API, version, frame))?;
-        self.throttled(Q::throttle_ms(&response));
+        let response = self.map_decode_error(Q::API, decode_response(Q::API, version, frame))?;
+        self.record_throttle(Q::throttle_ms(&response));
         Ok(response)
     }
 
     /// Waits until the throttle time is over. The broker mutes the connection after a quota violation, so a request
     /// sent earlier could time out (KIP-219).
-    pub(crate) async fn keep_silent(&self) {
-        let Some(until) = self.silent_until() else { return };
+    pub(crate) async fn wait_out_throttle(&self) {
+        let Some(until) = self.throttled_until() else { return };
         let what = || format!("throttled by {} for exceeding a quota", self.address);
-        let _wait = self.board.as_ref().map(|board| board.begin(what(), Instant::now()));
+        let _wait = self
+            .wait_registry
+            .as_ref()
+            .map(|wait_registry| wait_registry.register(what(), Instant::now()));
         tokio::time::sleep_until(until).await;
     }
 
-    pub(crate) fn silent_until(&self) -> Option<Instant> {
-        let until = *self.silent_until.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        let until = *self.throttled_until.lock().unwrap_or_else(PoisonError::into_inner);
         until.filter(|until| Instant::now() < *until)
     }
 
-    fn throttled(&self, millis: i32) {
+    fn record_throttle(&self, millis: i32) {
         // Brokers before 2.0, which do not support Fetch version 8, delay the response instead.
-        let waits_itself = self.range(ApiKey::Fetch).is_none_or(|(_, highest)| highest < 8);
-        let time = u64::try_from(millis).unwrap_or_default();
-        if 0 < time && !waits_itself {
-            let until = Instant::now() + Duration::from_millis(time);
-            let mut known = self.silent_until.lock().unwrap_or_else(PoisonError::into_inner);
-            *known = (*known).max(Some(until));
+        let delays_responses = self.range(ApiKey::Fetch).is_none_or(|(_, highest)| highest < 8);
+        let throttle_ms = u64::try_from(millis).unwrap_or_default();
+        if 0 < throttle_ms && !delays_responses {
+            let until = Instant::now() + Duration::from_millis(throttle_ms);
+            let mut current = self.throttled_until.lock().unwrap_or_else(PoisonError::into_inner);
+            *current = (*current).max(Some(until));
         }
     }
 
-    fn wait_for(&self, api: ApiKey, timeout: Duration) -> Option<Wait> {
+    fn register_wait(&self, api: ApiKey, timeout: Duration) -> Option<WaitGuard> {
         // A request with an extended timeout, such as Fetch, is reported as waiting only after the extra time.
-        let usual = Instant::now() + timeout.saturating_sub(self.request_timeout);
+        let overdue_at = Instant::now() + timeout.saturating_sub(self.request_timeout);
         let what = || format!("waiting for {} to respond to {}", self.address, api.name());
-        self.board.as_ref().map(|board| board.begin(what(), usual))
+        self.wait_registry.as_ref().map(|wait_registry| wait_registry.register(what(), overdue_at))
     }
 
-    fn read<T>(&self, api: ApiKey, read: Result<T, DecodeError>) -> Result<T, ClientError> {
+    fn map_decode_error<T>(
+        &self,
+        api: ApiKey,
+        read: Result<T, DecodeError>,
+    ) -> Result<T, ClientError> {
         read.map_err(|source| ClientError::Malformed {
             peer: self.address.clone(),
             api: api.name(),
@@ -311,25 +327,25 @@ impl Connection {
             client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
             ..ApiVersionsRequest::default()
         };
-        let mut version = FIRST_TRY;
+        let mut version = PREFERRED_API_VERSIONS_VERSION;
         loop {
             let encode =
                 |id| encode_request(ApiKey::ApiVersions, version, id, &self.client_id, &request);
-            let _wait = self.wait_for(ApiKey::ApiVersions, self.request_timeout);
+            let _wait = self.register_wait(ApiKey::ApiVersions, self.request_timeout);
             let frame = self.outbound.call(self.request_timeout, encode).await?;
-            let read =
+            let decoded =
                 decode_response::<ApiVersionsResponse>(ApiKey::ApiVersions, version, frame.clone());
             let unsupported = ErrorCode::UnsupportedVersion.code();
-            let response = match read {
+            let response = match decoded {
                 Ok(response) if response.error_code != unsupported => response,
-                _ if version == 0 => self.read(ApiKey::ApiVersions, read)?,
+                _ if version == 0 => self.map_decode_error(ApiKey::ApiVersions, decoded)?,
                 _ => {
                     let fallback =
                         decode_response::<ApiVersionsResponse>(ApiKey::ApiVersions, 0, frame);
-                    let fallback = self.read(ApiKey::ApiVersions, fallback)?;
-                    let own = ApiKey::ApiVersions.key();
-                    let has = fallback.api_keys.iter().find(|api| api.api_key == own);
-                    version = has.map_or(0, |api| api.max_version.clamp(0, version - 1));
+                    let fallback = self.map_decode_error(ApiKey::ApiVersions, fallback)?;
+                    let own_key = ApiKey::ApiVersions.key();
+                    let supported = fallback.api_keys.iter().find(|api| api.api_key == own_key);
+                    version = supported.map_or(0, |api| api.max_version.clamp(0, version - 1));
                     continue;
                 }
             };
@@ -342,21 +358,21 @@ impl Connection {
 
 async fn resolve(address: &HostPort) -> Result<Vec<SocketAddr>, ClientError> {
     let (host, port) = (address.host.as_str(), address.port);
-    let found = tokio::net::lookup_host((host, port)).await.map(Vec::from_iter);
-    let none = || io::Error::new(io::ErrorKind::NotFound, "no address");
-    found.and_then(|all| if all.is_empty() { Err(none()) } else { Ok(all) }).map_err(|source| {
-        ConnectError::Unresolved { host: address.host.clone(), port, source }.into()
-    })
+    let addresses = tokio::net::lookup_host((host, port)).await.map(Vec::from_iter);
+    let no_address = || io::Error::new(io::ErrorKind::NotFound, "no address");
+    addresses.and_then(|all| if all.is_empty() { Err(no_address()) } else { Ok(all) }).map_err(
+        |source| ConnectError::Unresolved { host: address.host.clone(), port, source }.into(),
+    )
 }
 
 /// The fraction of the SASL session lifetime after which the connection is replaced, so that in-flight requests
 /// complete before the session expires.
-const USED_OF_LIFE: f64 = 0.85;
+const SESSION_LIFETIME_FRACTION: f64 = 0.85;
 
 /// After this time without a response, the next address is tried in parallel (RFC 8305).
-const NEXT_ADDRESS: Duration = Duration::from_millis(250);
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// Every broker since Kafka 3.9 supports version 4; older brokers trigger the fallback.
-const FIRST_TRY: i16 = 4;
+const PREFERRED_API_VERSIONS_VERSION: i16 = 4;
 
 fn encode_request<M: Message>(
     api: ApiKey,
@@ -373,7 +389,7 @@ fn encode_request<M: Message>(
     };
     let header_version = api.request_header_version(version);
     let len = header.encoded_len(header_version)? + body.encoded_len(version)?;
-    let mut writer = Writer::with_capacity(len.min(INLINE_MAX));
+    let mut writer = Writer::with_capacity(len.min(MAX_INITIAL_CAPACITY));
     header.encode(header_version, &mut writer)?;
     body.encode(version, &mut writer)?;
     debug_assert_eq!(writer.len(), len, "encoded_len of {}", M::NAME);
@@ -382,7 +398,7 @@ fn encode_request<M: Message>(
 
 /// Maximum initial buffer size for a request, in bytes. Larger requests consist mostly of records, which are shared
 /// rather than copied.
-const INLINE_MAX: usize = 1000;
+const MAX_INITIAL_CAPACITY: usize = 1000;
 
 fn decode_response<M: Message>(api: ApiKey, version: i16, frame: Bytes) -> Result<M, DecodeError> {
     let mut reader = Reader::new(frame);

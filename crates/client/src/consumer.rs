@@ -22,9 +22,9 @@ use crate::admin::{Admin, OffsetSpec};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::metadata::TopicMetadata;
-use crate::waits::{Wait, Waiting};
-use session::Session;
-use tasks::Done;
+use crate::waits::{WaitGuard, Waiting};
+use session::FetchSession;
+use tasks::TaskResult;
 
 /// Options of a consumer.
 #[derive(Clone, Debug)]
@@ -125,58 +125,58 @@ impl ConsumedRecord {
 pub struct Consumer {
     client: Client,
     options: ConsumerOptions,
-    positions: BTreeMap<Partition, Position>,
+    positions: BTreeMap<PartitionKey, FetchPosition>,
     /// Topics whose new partitions are assigned automatically, with the known partition count.
     followed: BTreeMap<Arc<str>, usize>,
     /// The topic ids that the positions refer to; a recreated topic has a different id.
-    ids: BTreeMap<Arc<str>, Uuid>,
-    tasks: JoinSet<Done>,
-    sessions: BTreeMap<NodeId, Session>,
+    topic_ids: BTreeMap<Arc<str>, Uuid>,
+    tasks: JoinSet<TaskResult>,
+    sessions: BTreeMap<NodeId, FetchSession>,
     stats: ConsumerStats,
     /// Topics whose metadata is being fetched.
-    asked: BTreeSet<Arc<str>>,
-    hindered: Option<Hindered>,
+    refreshing_topics: BTreeSet<Arc<str>>,
+    hindered: Option<BlockedPartitions>,
 }
 
-type Partition = (Arc<str>, PartitionIndex);
+type PartitionKey = (Arc<str>, PartitionIndex);
 
 /// The end offsets of the partitions at the time of [`Consumer::ends`].
 #[derive(Clone, Debug)]
-pub struct Ends(BTreeMap<Partition, Offset>);
+pub struct Ends(BTreeMap<PartitionKey, Offset>);
 
 #[derive(Clone, Copy, Debug)]
-struct Position {
+struct FetchPosition {
     next: Offset,
     high_watermark: Option<Offset>,
-    state: State,
+    state: FetchState,
     /// The preferred read replica that the leader named, and when that choice expires.
-    replica: Option<(NodeId, Instant)>,
+    preferred_replica: Option<(NodeId, Instant)>,
 }
 
-impl Position {
-    fn new(next: Offset, state: State) -> Self {
-        Self { next, high_watermark: None, state, replica: None }
+impl FetchPosition {
+    fn new(next: Offset, state: FetchState) -> Self {
+        Self { next, high_watermark: None, state, preferred_replica: None }
     }
 }
 
 /// The fetch state of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum FetchState {
     /// The partition can be fetched from its next offset.
     Ready,
     /// The topic's metadata must be refreshed, because the leader returned an error or did not respond.
-    Stale,
+    AwaitingMetadata,
     /// The offset must be looked up.
-    Lost(OffsetSpec),
+    AwaitingReset(OffsetSpec),
     /// The offset lookup is in progress.
-    Sought(OffsetSpec),
+    Resetting(OffsetSpec),
 }
 
 /// Partitions that currently cannot be fetched.
 #[derive(Debug)]
-struct Hindered {
-    partitions: BTreeSet<Partition>,
-    wait: Wait,
+struct BlockedPartitions {
+    partitions: BTreeSet<PartitionKey>,
+    wait: WaitGuard,
 }
 
 impl Consumer {
@@ -187,11 +187,11 @@ impl Consumer {
             options,
             positions: BTreeMap::new(),
             followed: BTreeMap::new(),
-            ids: BTreeMap::new(),
+            topic_ids: BTreeMap::new(),
             tasks: JoinSet::new(),
             sessions: BTreeMap::new(),
             stats: ConsumerStats::default(),
-            asked: BTreeSet::new(),
+            refreshing_topics: BTreeSet::new(),
             hindered: None,
         }
     }
@@ -203,9 +203,9 @@ impl Consumer {
 
     /// Assigns a partition, or changes its position; `next` is the next offset to read.
     pub fn assign(&mut self, topic: &str, partition: PartitionIndex, next: Offset) {
-        self.forget_tasks();
-        let position = Position::new(next, State::Ready);
-        self.ids.remove(topic);
+        self.cancel_tasks();
+        let position = FetchPosition::new(next, FetchState::Ready);
+        self.topic_ids.remove(topic);
         self.positions.insert((Arc::from(topic), partition), position);
     }
 
@@ -219,7 +219,7 @@ impl Consumer {
         partition: PartitionIndex,
         spec: OffsetSpec,
     ) -> Result<Offset, ClientError> {
-        let next = look_up(&self.client, topic, partition, spec).await?;
+        let next = look_up_offset(&self.client, topic, partition, spec).await?;
         self.assign(topic, partition, next);
         Ok(next)
     }
@@ -229,36 +229,38 @@ impl Consumer {
     pub fn assign_from(&mut self, topic: &str, partition: PartitionIndex, spec: OffsetSpec) {
         self.assign(topic, partition, Offset::ZERO);
         if let Some(position) = self.positions.get_mut(&(Arc::from(topic), partition)) {
-            position.state = State::Lost(spec);
+            position.state = FetchState::AwaitingReset(spec);
         }
     }
 
-    /// Automatically assigns a topic's new partitions (those not in `known`), starting at their earliest offset. They
+    /// Automatically assigns a topic's new partitions (those not in `metadata`), starting at their earliest offset. They
     /// are discovered when the topic's metadata is refreshed
     /// ([`ClientOptions::metadata_max_age`](crate::ClientOptions::metadata_max_age)).
-    pub fn follow(&mut self, known: &TopicMetadata) {
-        self.followed.insert(Arc::from(known.name.as_str()), known.partitions.len());
+    pub fn follow(&mut self, metadata: &TopicMetadata) {
+        self.followed.insert(Arc::from(metadata.name.as_str()), metadata.partitions.len());
     }
 
     /// Removes a partition.
     pub fn unassign(&mut self, topic: &str, partition: PartitionIndex) {
-        self.forget_tasks();
+        self.cancel_tasks();
         self.positions.remove(&(Arc::from(topic), partition));
     }
 
     /// Removes all partitions.
     pub fn unassign_all(&mut self) {
-        self.forget_tasks();
+        self.cancel_tasks();
         self.positions.clear();
         self.followed.clear();
-        self.ids.clear();
+        self.topic_ids.clear();
     }
 
     /// The next offset of each partition, if known.
     pub fn positions(&self) -> impl Iterator<Item = (&str, PartitionIndex, Offset)> {
-        let is_known = |at: &Position| matches!(at.state, State::Ready | State::Stale);
-        let known = self.positions.iter().filter(move |(_, at)| is_known(at));
-        known.map(|((topic, index), at)| (&**topic, *index, at.next))
+        let is_known = |position: &FetchPosition| {
+            matches!(position.state, FetchState::Ready | FetchState::AwaitingMetadata)
+        };
+        let known = self.positions.iter().filter(move |(_, position)| is_known(position));
+        known.map(|((topic, index), position)| (&**topic, *index, position.next))
     }
 
     /// Returns the consumer's statistics.
@@ -270,13 +272,15 @@ impl Consumer {
     pub fn lag(&self) -> u64 {
         self.positions
             .values()
-            .filter_map(|at| Some(at.high_watermark?.0.saturating_sub(at.next.0)))
+            .filter_map(|position| Some(position.high_watermark?.0.saturating_sub(position.next.0)))
             .sum()
     }
 
     /// Whether all partitions have been read to the end, according to the latest responses.
     pub fn is_at_end(&self) -> bool {
-        self.positions.values().all(|at| at.high_watermark.is_some_and(|end| end <= at.next))
+        self.positions
+            .values()
+            .all(|position| position.high_watermark.is_some_and(|end| end <= position.next))
     }
 
     /// Why some partitions currently cannot be fetched, and since when: the leader is missing or does not respond.
@@ -296,7 +300,7 @@ impl Consumer {
     pub async fn ends(&self) -> Result<Ends, ClientError> {
         let mut ends = BTreeMap::new();
         for key in self.positions.keys().filter(|_| !self.options.read_committed) {
-            let end = look_up(&self.client, &key.0, key.1, OffsetSpec::Latest).await?;
+            let end = look_up_offset(&self.client, &key.0, key.1, OffsetSpec::Latest).await?;
             ends.insert(key.clone(), end);
         }
         Ok(Ends(ends))
@@ -304,33 +308,35 @@ impl Consumer {
 
     /// Whether everything before `ends` has been read, and no records are left according to the latest responses.
     pub fn is_past(&self, ends: &Ends) -> bool {
-        let past = |(key, at): (_, &Position)| ends.0.get(key).is_none_or(|end| *end <= at.next);
+        let past = |(key, position): (_, &FetchPosition)| {
+            ends.0.get(key).is_none_or(|end| *end <= position.next)
+        };
         self.is_at_end() && self.positions.iter().all(past)
     }
 
-    /// Returns the records of the next response, in offset order per partition, or no records after `patience`.
+    /// Returns the records of the next response, in offset order per partition, or no records after `timeout`.
     /// Cancelling the call loses no records.
     ///
     /// # Errors
     /// Fails if no broker is reachable, a topic was deleted, or records are invalid. The consumer discovers new leaders
     /// and waits for missing leaders by itself ([`Self::hindered`]). After a retriable error, the next call resumes at
     /// the same position.
-    pub async fn poll(&mut self, patience: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let deadline = Instant::now() + patience;
+    pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
+        let deadline = Instant::now() + timeout;
         loop {
-            self.begin_tasks()?;
+            self.spawn_due_tasks()?;
             if self.tasks.is_empty() {
                 tokio::time::sleep_until(deadline).await;
                 return Ok(Vec::new());
             }
-            let Ok(done) = tokio::time::timeout_at(deadline, self.tasks.join_next()).await else {
+            let Ok(result) = tokio::time::timeout_at(deadline, self.tasks.join_next()).await else {
                 return Ok(Vec::new());
             };
-            match done {
-                Some(Ok(done)) => {
-                    if let Some(mut records) = self.settle(done)? {
+            match result {
+                Some(Ok(result)) => {
+                    if let Some(mut records) = self.handle_task_result(result)? {
                         if !records.is_empty() {
-                            self.gather(&mut records);
+                            self.drain_completed_tasks(&mut records);
                         }
                         return Ok(records);
                     }
@@ -343,30 +349,32 @@ impl Consumer {
 
     /// Adds the records that other brokers have returned in the meantime, and starts the next fetches. Errors are
     /// dropped; they recur in the next poll.
-    fn gather(&mut self, records: &mut Vec<ConsumedRecord>) {
-        while let Some(done) = self.tasks.try_join_next() {
-            match done {
-                Ok(done) => records.extend(self.settle(done).into_iter().flatten().flatten()),
+    fn drain_completed_tasks(&mut self, records: &mut Vec<ConsumedRecord>) {
+        while let Some(result) = self.tasks.try_join_next() {
+            match result {
+                Ok(result) => {
+                    records.extend(self.handle_task_result(result).into_iter().flatten().flatten())
+                }
                 Err(_) => self.restart_tasks(),
             }
         }
-        let _ = self.begin_tasks();
+        let _ = self.spawn_due_tasks();
     }
 }
 
 /// Looks up an offset at the partition's leader.
-pub(crate) async fn look_up(
+pub(crate) async fn look_up_offset(
     client: &Client,
     topic: &str,
     partition: PartitionIndex,
     spec: OffsetSpec,
 ) -> Result<Offset, ClientError> {
     let what = format!("looking up an offset of {topic}-{partition}");
-    client.retry(&what, true, || look_up_once(client, topic, partition, spec)).await
+    client.retry(&what, true, || look_up_offset_once(client, topic, partition, spec)).await
 }
 
-/// Like [`look_up`], without retries.
-async fn look_up_once(
+/// Like [`look_up_offset`], without retries.
+async fn look_up_offset_once(
     client: &Client,
     topic: &str,
     partition: PartitionIndex,
@@ -374,8 +382,8 @@ async fn look_up_once(
 ) -> Result<Offset, ClientError> {
     let admin = Admin::new(client.clone());
     // If there is no record at or after the timestamp, use the end offset.
-    for at in [spec, OffsetSpec::Latest] {
-        let mut all = admin.list_offsets(topic, &[partition], at).await?;
+    for target in [spec, OffsetSpec::Latest] {
+        let mut all = admin.list_offsets(topic, &[partition], target).await?;
         let found = all.remove(&partition).transpose()?.and_then(|found| found.offset);
         if let Some(offset) = found {
             return Ok(offset);

@@ -5,33 +5,37 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ottla_types::ErrorCode;
 
 use crate::api::Request;
-use crate::client::{Client, Keeps};
+use crate::client::{Client, CoordinatorType};
+use crate::connect::ConnectionMode;
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
-use crate::reach::Purpose;
-use crate::tries::{Passing, Tries};
+use crate::retry::{Retrier, RetryPolicy};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Coordinator {
     pub(crate) client: Client,
     pub(crate) key: Arc<str>,
-    keeps: Keeps,
-    open: Arc<Mutex<Option<Connection>>>,
+    coordinator_type: CoordinatorType,
+    cached: Arc<Mutex<Option<Connection>>>,
 }
 
 impl Coordinator {
-    pub(crate) fn new(client: Client, keeps: Keeps, key: &str) -> Self {
-        Self { client, key: Arc::from(key), keeps, open: Arc::default() }
+    pub(crate) fn new(client: Client, coordinator_type: CoordinatorType, key: &str) -> Self {
+        Self { client, key: Arc::from(key), coordinator_type, cached: Arc::default() }
     }
 
     pub(crate) async fn connection(&self) -> Result<Connection, ClientError> {
-        let open = self.open().clone().filter(|open| !open.is_closed());
-        if let Some(open) = open {
-            return Ok(open);
+        let cached = self.cached().clone().filter(|cached| !cached.is_closed());
+        if let Some(cached) = cached {
+            return Ok(cached);
         }
-        let found = self.client.coordinator_node(self.keeps, &self.key, Purpose::Waiting);
-        let (_, connection) = Box::pin(found).await?;
-        *self.open() = Some(connection.clone());
+        let lookup = self.client.coordinator_node(
+            self.coordinator_type,
+            &self.key,
+            ConnectionMode::Dedicated,
+        );
+        let (_, connection) = Box::pin(lookup).await?;
+        *self.cached() = Some(connection.clone());
         Ok(connection)
     }
 
@@ -41,12 +45,12 @@ impl Coordinator {
         if moved.iter().any(|moved| moved.code() == code) {
             self.disconnect();
         }
-        Refusal::check(code, message, || format!("{} {}", self.keeps.name(), self.key))
+        Refusal::check(code, message, || format!("{} {}", self.coordinator_type.name(), self.key))
     }
 
     /// Drops the connection, so that the next request rediscovers the coordinator.
     pub(crate) fn disconnect(&self) {
-        *self.open() = None;
+        *self.cached() = None;
     }
 
     pub(crate) async fn send<Q: Request>(
@@ -59,25 +63,27 @@ impl Coordinator {
     }
 
     /// Retries a request until `code` finds no error in the response, the error is permanent, or the timeout expires.
-    pub(crate) async fn insist<Q: Request>(
+    pub(crate) async fn send_with_retries<Q: Request>(
         &self,
         request: &Q,
         version_max: i16,
         code: fn(&Q::Response) -> i16,
     ) -> Result<Q::Response, ClientError> {
-        let what = format!("sending {} for {} {}", Q::API.name(), self.keeps.name(), self.key);
-        let mut tries = Tries::new(&self.client, &what, Passing { missing: true, outage: true });
+        let what =
+            format!("sending {} for {} {}", Q::API.name(), self.coordinator_type.name(), self.key);
+        let mut retrier =
+            Retrier::new(&self.client, &what, RetryPolicy { missing_topic: true, outage: true });
         loop {
-            let response = tries.run(self.send(request, version_max)).await;
+            let response = retrier.run(self.send(request, version_max)).await;
             match response.and_then(|it| Ok(self.check(code(&it), None).map(|()| it)?)) {
                 Ok(response) => return Ok(response),
-                Err(error) => tries.again(error).await?,
+                Err(error) => retrier.back_off(error).await?,
             }
         }
     }
 
-    fn open(&self) -> MutexGuard<'_, Option<Connection>> {
+    fn cached(&self) -> MutexGuard<'_, Option<Connection>> {
         // The value is replaced in a single assignment, so it is valid even after a panic.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,7 +9,7 @@ use ottla_types::{ErrorCode, HostPort, NodeId};
 #[non_exhaustive]
 pub enum ClientError {
     /// None of the bootstrap addresses is reachable.
-    #[error("no broker is reachable at {}", list(tried))]
+    #[error("no broker is reachable at {}", format_attempts(tried))]
     NoBroker {
         /// The addresses that were tried, each with its error.
         tried: Vec<(HostPort, Box<Self>)>,
@@ -114,9 +114,9 @@ pub struct Refusal {
 
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let said = self.message.as_deref().filter(|text| !text.is_empty());
-        let meaning = said.unwrap_or_else(|| self.code.message());
-        write!(f, "{}: {} ({})", self.what, meaning.trim_end_matches('.'), self.code.name())
+        let broker_message = self.message.as_deref().filter(|text| !text.is_empty());
+        let message = broker_message.unwrap_or_else(|| self.code.message());
+        write!(f, "{}: {} ({})", self.what, message.trim_end_matches('.'), self.code.name())
     }
 }
 
@@ -125,18 +125,18 @@ impl std::error::Error for Refusal {}
 impl Refusal {
     /// Converts an error code in a response; `Ok` for 0.
     pub(crate) fn check(
-        raw: i16,
+        raw_code: i16,
         message: Option<&str>,
         what: impl FnOnce() -> String,
     ) -> Result<(), Self> {
-        if raw == 0 {
+        if raw_code == 0 {
             return Ok(());
         }
         let message = message.map(str::to_owned);
-        let (code, message) = match ErrorCode::from_code(raw) {
+        let (code, message) = match ErrorCode::from_code(raw_code) {
             Some(code) => (code, message),
             None => {
-                let unknown = || format!("unknown error code {raw}");
+                let unknown = || format!("unknown error code {raw_code}");
                 (ErrorCode::UnknownServerError, message.or_else(|| Some(unknown())))
             }
         };
@@ -148,7 +148,7 @@ impl ClientError {
     /// The Kafka error code, if a broker rejected the request.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            Self::Refused(refusal) => Some(refusal.code),
+            Self::Refused(rejection) => Some(rejection.code),
             Self::TimedOut { last, .. } => last.as_ref()?.code(),
             Self::MustAbort(cause) => cause.code(),
             Self::NoBroker { .. }
@@ -166,7 +166,7 @@ impl ClientError {
     /// Whether the same call may succeed later.
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::Refused(refusal) => refusal.code.retriable(),
+            Self::Refused(rejection) => rejection.code.retriable(),
             Self::Call(error) => {
                 !matches!(error, CallError::Encode(_) | CallError::Protocol { .. })
             }
@@ -209,20 +209,20 @@ impl ClientError {
     }
 
     /// Whether the request may succeed later, at this leader or at a new one.
-    pub(crate) fn passes_at_a_leader(&self) -> bool {
+    pub(crate) fn is_retriable_at_leader(&self) -> bool {
         match self {
             Self::Advertised { .. } | Self::NoBroker { .. } => false,
-            Self::Refused(refusal) if refusal.code == ErrorCode::BrokerNotAvailable => true,
+            Self::Refused(rejection) if rejection.code == ErrorCode::BrokerNotAvailable => true,
             other => other.is_retriable(),
         }
     }
 
     /// Whether all addresses have refused the connection.
-    pub(crate) fn is_refused_connection(&self) -> bool {
+    pub(crate) fn is_connection_refused(&self) -> bool {
         match self {
             Self::Connect(ConnectError::Refused { .. }) => true,
             Self::NoBroker { tried } => {
-                tried.iter().all(|(_, error)| error.is_refused_connection())
+                tried.iter().all(|(_, error)| error.is_connection_refused())
             }
             _ => false,
         }
@@ -285,7 +285,7 @@ impl ClientError {
             Self::Unsupported { theirs: None, .. } => {
                 Some("The broker does not implement this API.".to_owned())
             }
-            Self::Refused(refusal) => hint(refusal.code).map(str::to_owned),
+            Self::Refused(rejection) => hint(rejection.code).map(str::to_owned),
             Self::TimedOut { last: Some(last), .. }
                 if last.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
             {
@@ -361,8 +361,8 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-fn list(tried: &[(HostPort, Box<ClientError>)]) -> String {
-    let each: Vec<String> = tried
+fn format_attempts(tried: &[(HostPort, Box<ClientError>)]) -> String {
+    let entries: Vec<String> = tried
         .iter()
         .map(|(address, error)| {
             let cause = std::error::Error::source(&**error);
@@ -372,7 +372,7 @@ fn list(tried: &[(HostPort, Box<ClientError>)]) -> String {
             }
         })
         .collect();
-    each.join(", ")
+    entries.join(", ")
 }
 
 #[cfg(test)]
@@ -380,13 +380,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_says_what_and_why() {
-        let refused = |message| Refusal::check(36, message, || "topic a".to_owned()).unwrap_err();
+    fn rejection_message_includes_item_reason_and_code() {
+        let rejection = |message| Refusal::check(36, message, || "topic a".to_owned()).unwrap_err();
         assert_eq!(
-            refused(Some("Topic 'a' already exists.")).to_string(),
+            rejection(Some("Topic 'a' already exists.")).to_string(),
             "topic a: Topic 'a' already exists (TOPIC_ALREADY_EXISTS)"
         );
-        assert!(refused(None).to_string().ends_with("(TOPIC_ALREADY_EXISTS)"));
+        assert!(rejection(None).to_string().ends_with("(TOPIC_ALREADY_EXISTS)"));
         assert_eq!(
             Refusal::check(12_345, None, || "x".to_owned()).unwrap_err().to_string(),
             "x: unknown error code 12345 (UNKNOWN_SERVER_ERROR)"
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_advertised_listener_is_explained() {
+    fn unreachable_advertised_listener_has_a_message_and_hint() {
         let bootstrap = HostPort::new("127.0.0.1", 9092);
         let source = ConnectError::TimedOut {
             host: "kafka".to_owned(),

@@ -19,13 +19,13 @@ use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use tokio::time::Instant;
 
 use crate::admin::OffsetSpec;
-use crate::client::{Client, Keeps};
+use crate::client::{Client, CoordinatorType};
 use crate::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, Ends};
 use crate::coordinator::Coordinator;
 use crate::error::ClientError;
-use crate::tries::{Passing, Tries};
+use crate::retry::{Retrier, RetryPolicy};
 use crate::waits::Waiting;
-use classic::Basis;
+use classic::MetadataSnapshot;
 use heartbeat::TopicIds;
 pub(crate) use heartbeat::new_member_id;
 pub(crate) use member::by_topic;
@@ -93,27 +93,27 @@ pub struct GroupConsumer {
     consumer: Consumer,
     reset: OffsetSpec,
     member: Arc<Member>,
-    stage: Stage,
+    state: MemberState,
     /// The generation or member epoch of the current assignment. A task may already have seen a later one.
     generation: i32,
     owned: Partitions,
     /// Owned partitions whose committed offsets have not been fetched yet.
-    unstarted: Partitions,
+    awaiting_offsets: Partitions,
     committed: Offsets,
     /// Offsets of revoked partitions, to be committed before the revocation is reported to the coordinator.
-    unsaved: Offsets,
-    basis: Basis,
+    revoked_offsets: Offsets,
+    snapshot: MetadataSnapshot,
     topic_ids: TopicIds,
     rebalances: u64,
     tasks: Tasks,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum MemberState {
     /// The member must join. With a cooperative assignor it keeps consuming its partitions in the meantime.
-    Outside,
+    Unjoined,
     Joining,
-    Member,
+    Stable,
 }
 
 impl GroupConsumer {
@@ -126,18 +126,18 @@ impl GroupConsumer {
         consumer: ConsumerOptions,
         options: GroupOptions,
     ) -> Self {
-        let coordinator = Coordinator::new(client.clone(), Keeps::Groups, &group.into());
+        let coordinator = Coordinator::new(client.clone(), CoordinatorType::Group, &group.into());
         Self {
             reset: consumer.reset.unwrap_or(OffsetSpec::Latest),
             member: Member::new(coordinator, topics, options, consumer.rack.as_deref()),
             consumer: Consumer::new(client, consumer),
-            stage: Stage::Outside,
+            state: MemberState::Unjoined,
             generation: 0,
             owned: Partitions::new(),
-            unstarted: Partitions::new(),
+            awaiting_offsets: Partitions::new(),
             committed: Offsets::new(),
-            unsaved: Offsets::new(),
-            basis: Basis::default(),
+            revoked_offsets: Offsets::new(),
+            snapshot: MetadataSnapshot::default(),
             topic_ids: TopicIds::new(),
             rebalances: 0,
             tasks: Tasks::new(),
@@ -164,7 +164,7 @@ impl GroupConsumer {
     pub fn position(&self) -> GroupPosition {
         GroupPosition {
             group: Arc::clone(&self.member.coordinator.key),
-            member_id: self.member.known().id.clone(),
+            member_id: self.member.membership().id.clone(),
             generation: self.generation,
             offsets: self.uncommitted(),
         }
@@ -174,7 +174,7 @@ impl GroupConsumer {
     pub fn rewind_to_committed(&mut self) {
         self.consumer.unassign_all();
         self.committed.clear();
-        self.unstarted = self.owned.clone();
+        self.awaiting_offsets = self.owned.clone();
         self.tasks.cancel_lookup();
     }
 
@@ -185,7 +185,7 @@ impl GroupConsumer {
 
     /// Whether this client is a member and has read all its partitions to the end.
     pub fn is_at_end(&self) -> bool {
-        self.reads() && self.consumer.is_at_end()
+        self.is_consuming() && self.consumer.is_at_end()
     }
 
     /// Like [`Consumer::ends`], for this member's partitions.
@@ -198,7 +198,7 @@ impl GroupConsumer {
 
     /// Like [`Consumer::is_past`]; false while this client is not a member.
     pub fn is_past(&self, ends: &Ends) -> bool {
-        self.reads() && self.consumer.is_past(ends)
+        self.is_consuming() && self.consumer.is_past(ends)
     }
 
     /// Like [`Consumer::hindered`], for this member's partitions.
@@ -213,23 +213,23 @@ impl GroupConsumer {
     /// Fails if the group rejects this member, the coordinator is not found in time
     /// ([`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout)), or [`Consumer::poll`] fails. The next call
     /// starts over.
-    pub async fn poll(&mut self, patience: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let deadline = Instant::now() + patience;
-        let before = self.rebalances;
+    pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
+        let deadline = Instant::now() + timeout;
+        let rebalances_before = self.rebalances;
         loop {
-            while let Some(report) = self.tasks.ended() {
-                self.settle(report)?;
+            while let Some(result) = self.tasks.try_next() {
+                self.handle_task_result(result)?;
             }
-            let wake = self.begin_tasks().map_or(deadline, |due| due.min(deadline));
-            if before != self.rebalances && self.reads() {
+            let wake_at = self.spawn_due_tasks().map_or(deadline, |due| due.min(deadline));
+            if rebalances_before != self.rebalances && self.is_consuming() {
                 return Ok(Vec::new());
             }
-            let patience = wake.saturating_duration_since(Instant::now());
+            let timeout = wake_at.saturating_duration_since(Instant::now());
             tokio::select! {
                 biased;
-                Some(report) = self.tasks.next() => self.settle(report)?,
-                records = self.consumer.poll(patience) => {
-                    let is_interrupted = wake < deadline && wake <= Instant::now();
+                Some(result) = self.tasks.next() => self.handle_task_result(result)?,
+                records = self.consumer.poll(timeout) => {
+                    let is_interrupted = wake_at < deadline && wake_at <= Instant::now();
                     if !is_interrupted || !records.as_ref().is_ok_and(Vec::is_empty) {
                         return records;
                     }
@@ -240,9 +240,9 @@ impl GroupConsumer {
 
     /// Seeks back to a record that was returned but not processed, so that its offset is not committed.
     pub fn rewind(&mut self, topic: &str, partition: PartitionIndex, to: Offset) {
-        let has =
+        let is_ahead =
             |(name, index, next): (&str, _, _)| name == topic && index == partition && to < next;
-        if self.consumer.positions().any(has) {
+        if self.consumer.positions().any(is_ahead) {
             self.consumer.assign(topic, partition, to);
         }
     }
@@ -255,39 +255,41 @@ impl GroupConsumer {
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let member = Arc::clone(&self.member);
         let what = format!("committing the offsets of group {}", member.coordinator.key);
-        let passing = Passing { missing: false, outage: true };
-        let mut tries = Tries::new(&member.coordinator.client, &what, passing);
+        let policy = RetryPolicy { missing_topic: false, outage: true };
+        let mut retrier = Retrier::new(&member.coordinator.client, &what, policy);
         loop {
             // The in-flight commit has older offsets, which must not overwrite these.
             self.tasks.cancel_commit();
-            tries.run(self.finish_join()).await?;
+            retrier.run(self.finish_join()).await?;
             let mut offsets = self.uncommitted();
-            offsets.extend(self.unsaved.clone());
+            offsets.extend(self.revoked_offsets.clone());
             if offsets.is_empty() {
                 return Ok(());
             }
-            let Err(error) = tries.run(member.commit(&offsets)).await else {
+            let Err(error) = retrier.run(member.commit(&offsets)).await else {
                 self.committed.extend(offsets);
                 return Ok(());
             };
             match &error {
                 // A concurrent heartbeat has bumped the member epoch.
                 ClientError::Refused(it) if it.code == ErrorCode::StaleMemberEpoch => {
-                    tries.after(error, true).await?
+                    retrier.back_off_if(error, true).await?
                 }
-                ClientError::Refused(it) if !it.code.retriable() => return self.look_at(error),
-                _ => tries.again(error).await?,
+                ClientError::Refused(it) if !it.code.retriable() => {
+                    return self.handle_coordinator_error(error);
+                }
+                _ => retrier.back_off(error).await?,
             }
         }
     }
 
     /// Waits for a join in progress, because the coordinator rejects commits from a joining member.
     async fn finish_join(&mut self) -> Result<(), ClientError> {
-        while self.stage == Stage::Joining
+        while self.state == MemberState::Joining
             && !self.uncommitted().is_empty()
-            && let Some(report) = self.tasks.next().await
+            && let Some(result) = self.tasks.next().await
         {
-            self.settle(report)?;
+            self.handle_task_result(result)?;
         }
         Ok(())
     }
@@ -303,7 +305,7 @@ impl GroupConsumer {
         };
         // No task may rejoin the group from here on.
         self.tasks.shutdown().await;
-        if committed.is_ok() && !self.member.known().id.is_empty() {
+        if committed.is_ok() && !self.member.membership().id.is_empty() {
             let leave = async {
                 match self.member.options.protocol {
                     GroupProtocol::Consumer => heartbeat::leave(&self.member).await,
@@ -311,23 +313,23 @@ impl GroupConsumer {
                 }
             };
             // If the coordinator is unreachable, it removes the member when the session expires.
-            let _ = tokio::time::timeout(LEAVE_MAX, leave).await;
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, leave).await;
         }
         committed
     }
 
     /// Whether this client is a member and knows its start offsets.
-    fn reads(&self) -> bool {
-        self.stage == Stage::Member && self.unstarted.is_empty()
+    fn is_consuming(&self) -> bool {
+        self.state == MemberState::Stable && self.awaiting_offsets.is_empty()
     }
 
     /// Offsets that were consumed but not committed.
     fn uncommitted(&self) -> Offsets {
         let positions =
             self.consumer.positions().map(|(topic, index, next)| ((topic.to_owned(), index), next));
-        positions.filter(|(of, next)| self.committed.get(of) != Some(next)).collect()
+        positions.filter(|(partition, next)| self.committed.get(partition) != Some(next)).collect()
     }
 }
 
 /// Timeout of the request to leave the group.
-const LEAVE_MAX: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,10 +8,11 @@
 
 #![doc = include_str!("../README.md")]
 
-mod aborted;
+mod aborted_transactions;
 mod admin;
 mod api;
 mod client;
+mod connect;
 mod connection;
 mod consumer;
 mod coordinator;
@@ -21,12 +22,11 @@ mod login;
 mod metadata;
 mod partitioner;
 mod producer;
-mod reach;
+mod retry;
 mod security;
 mod settings;
 mod share;
 mod tokens;
-mod tries;
 mod waits;
 
 pub use admin::{

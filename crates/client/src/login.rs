@@ -16,7 +16,7 @@ use ottla_types::Secret;
 
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
-use crate::tokens::{AccessTokens, Lookup, now};
+use crate::tokens::{AccessTokens, SettingLookup, now};
 
 pub use kerberos::KerberosLogin;
 
@@ -93,11 +93,11 @@ impl Login {
     /// # Errors
     /// Fails if the mechanism is unknown, or the JAAS configuration is malformed or incomplete.
     pub fn from_jaas(mechanism: &str, jaas: &str) -> Result<Self, LoginError> {
-        Self::read(mechanism, jaas, None)
+        Self::parse(mechanism, jaas, None)
     }
 
     /// `service` is `sasl.kerberos.service.name`.
-    fn read(mechanism: &str, jaas: &str, service: Option<&str>) -> Result<Self, LoginError> {
+    fn parse(mechanism: &str, jaas: &str, service: Option<&str>) -> Result<Self, LoginError> {
         let module = JaasModule::parse_all(jaas)?.swap_remove(0);
         let option = |name: &'static str| module.option(name).ok_or(LoginError::Missing(name));
         let user = || Ok::<_, LoginError>(option("username")?.expose().to_owned());
@@ -126,8 +126,8 @@ impl Login {
         jaas: &str,
         setting: &dyn Fn(&str) -> Option<&'a str>,
     ) -> Result<Self, LoginError> {
-        match Self::read(mechanism, jaas, setting("sasl.kerberos.service.name"))? {
-            Self::UnsecuredToken(module) if asks_provider(setting)? => {
+        match Self::parse(mechanism, jaas, setting("sasl.kerberos.service.name"))? {
+            Self::UnsecuredToken(module) if uses_identity_provider(setting)? => {
                 Ok(Self::Tokens(AccessTokens::new(&module, setting)?))
             }
             login => Ok(login),
@@ -147,16 +147,16 @@ impl Login {
 
 /// Whether tokens come from an identity provider: true if its URL or Kafka's login callback handler class is
 /// configured.
-fn asks_provider(setting: Lookup<'_, '_>) -> Result<bool, LoginError> {
+fn uses_identity_provider(setting: SettingLookup<'_, '_>) -> Result<bool, LoginError> {
     let class_of = |key: &'static str| setting(key).map(|class| (key, class));
     let unsupported =
         |(key, value): (_, &str)| LoginError::Unsupported { key, value: value.to_owned() };
-    let own = |class: &str| {
+    let kafka_class_name = |class: &str| {
         let inner = class.strip_prefix("org.apache.kafka.common.security.oauthbearer.")?;
         inner.rsplit('.').next().map(str::to_owned)
     };
     let handler = class_of("sasl.login.callback.handler.class");
-    let asks = match handler.map(|found| (found, own(found.1))) {
+    let uses_provider = match handler.map(|found| (found, kafka_class_name(found.1))) {
         None => setting("sasl.oauthbearer.token.endpoint.url").is_some(),
         Some((_, Some(class))) if class == "OAuthBearerLoginCallbackHandler" => true,
         Some((_, Some(class))) if class == "OAuthBearerUnsecuredLoginCallbackHandler" => false,
@@ -168,96 +168,99 @@ fn asks_provider(setting: Lookup<'_, '_>) -> Result<bool, LoginError> {
         "FileJwtRetriever",
         "JwtBearerJwtRetriever",
     ];
-    let is_known = |class: &str| own(class).is_some_and(|own| RETRIEVERS.contains(&&*own));
+    let is_known = |class: &str| {
+        kafka_class_name(class)
+            .is_some_and(|kafka_class_name| RETRIEVERS.contains(&&*kafka_class_name))
+    };
     let retriever = class_of("sasl.oauthbearer.jwt.retriever.class");
     let unknown = retriever.filter(|(_, class)| !is_known(class));
-    match unknown.filter(|_| asks) {
+    match unknown.filter(|_| uses_provider) {
         Some(found) => Err(unsupported(found)),
-        None => Ok(asks),
+        None => Ok(uses_provider),
     }
 }
 
 /// The state of the SASL exchange between two broker responses.
-enum Exchange {
+enum SaslState {
     /// The last message was sent; the broker's response ends the exchange.
-    Sent,
+    AwaitingResult,
     Scram(ScramClient),
-    Verify(ScramVerifier),
-    Ticket(Box<kerberos::Conversation>),
+    ScramFinal(ScramVerifier),
+    Gssapi(Box<kerberos::GssapiExchange>),
 }
 
 /// Authenticates a new connection; returns the session lifetime, if the broker limits it.
-pub(crate) async fn log_in(
+pub(crate) async fn authenticate(
     connection: &Connection,
     login: &Login,
 ) -> Result<Option<Duration>, ClientError> {
     let failed = |reason: String| ClientError::Login { peer: connection.address().clone(), reason };
     // Build the first message before the handshake, because an identity provider may take longer than the broker waits
     // for the next message.
-    let (mut message, mut exchange) =
-        begin(login, &connection.address().host.to_string()).await.map_err(failed)?;
+    let (mut message, mut state) =
+        initial_message(login, &connection.address().host.to_string()).await.map_err(failed)?;
     let what = || format!("authentication with {}", connection.address());
     let mechanism = Str::from_static(login.mechanism());
-    let answer = connection.send(&SaslHandshakeRequest { mechanism }).await?;
-    let offered = || {
-        let names: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
+    let response = connection.send(&SaslHandshakeRequest { mechanism }).await?;
+    let describe_mechanisms = || {
+        let names: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
         format!("{}: the broker supports {}, not {}", what(), names.join(", "), login.mechanism())
     };
-    Refusal::check(answer.error_code, None, offered)?;
+    Refusal::check(response.error_code, None, describe_mechanisms)?;
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
-        let answer = connection.send(&request).await?;
-        Refusal::check(answer.error_code, answer.error_message.as_deref(), what)?;
-        let life = u64::try_from(answer.session_lifetime_ms).ok().filter(|time| 0 < *time);
-        let life = life.map(Duration::from_millis);
-        let wrong = |error: ScramError| failed(error.to_string());
-        match exchange {
-            Exchange::Sent if answer.auth_bytes.is_empty() => return Ok(life),
+        let response = connection.send(&request).await?;
+        Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
+        let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|time| 0 < *time);
+        let lifetime = lifetime.map(Duration::from_millis);
+        let scram_failed = |error: ScramError| failed(error.to_string());
+        match state {
+            SaslState::AwaitingResult if response.auth_bytes.is_empty() => return Ok(lifetime),
             // The broker has sent its reason for rejecting the token, and expects an acknowledgement.
-            Exchange::Sent => (message, exchange) = (vec![1], Exchange::Sent),
-            Exchange::Verify(verifier) => {
-                verifier.verify(&answer.auth_bytes).map_err(wrong)?;
-                return Ok(life);
+            SaslState::AwaitingResult => (message, state) = (vec![1], SaslState::AwaitingResult),
+            SaslState::ScramFinal(verifier) => {
+                verifier.verify(&response.auth_bytes).map_err(scram_failed)?;
+                return Ok(lifetime);
             }
-            Exchange::Ticket(conversation) => {
-                let next = conversation.answer(answer.auth_bytes.to_vec()).await;
-                let (next, conversation) = next.map_err(failed)?;
-                let next_state = |conversation| Exchange::Ticket(Box::new(conversation));
-                (message, exchange) = (next, conversation.map_or(Exchange::Sent, next_state));
+            SaslState::Gssapi(gssapi) => {
+                let next = gssapi.respond(response.auth_bytes.to_vec()).await;
+                let (next, gssapi) = next.map_err(failed)?;
+                let next_state = |gssapi| SaslState::Gssapi(Box::new(gssapi));
+                (message, state) = (next, gssapi.map_or(SaslState::AwaitingResult, next_state));
             }
-            Exchange::Scram(client) => {
-                let (next, verifier) = client.answer(&answer.auth_bytes).map_err(wrong)?;
-                (message, exchange) = (next, Exchange::Verify(verifier));
+            SaslState::Scram(client) => {
+                let (next, verifier) = client.answer(&response.auth_bytes).map_err(scram_failed)?;
+                (message, state) = (next, SaslState::ScramFinal(verifier));
             }
         }
     }
 }
 
 /// Builds the first SASL message for the broker at `host`, or returns the reason for the failure.
-async fn begin(login: &Login, host: &str) -> Result<(Vec<u8>, Exchange), String> {
+async fn initial_message(login: &Login, host: &str) -> Result<(Vec<u8>, SaslState), String> {
     Ok(match login {
         Login::Plain { user, password } => {
-            (PlainMessage::new(user, password.clone()).to_bytes(), Exchange::Sent)
+            (PlainMessage::new(user, password.clone()).to_bytes(), SaslState::AwaitingResult)
         }
         Login::Scram { mechanism, user, password, is_token } => {
             let nonce = ottla_sys::random_bytes();
             let (message, client) =
                 ScramClient::start(*mechanism, user, password.clone(), *is_token, &nonce);
-            (message, Exchange::Scram(client))
+            (message, SaslState::Scram(client))
         }
         Login::UnsecuredToken(module) => {
             let token = unsecured_token(module, now());
             let message = token.and_then(|token| OAuthMessage::new(token, BTreeMap::new()));
-            (message.map_err(|error| error.to_string())?.to_bytes(), Exchange::Sent)
+            (message.map_err(|error| error.to_string())?.to_bytes(), SaslState::AwaitingResult)
         }
         Login::Tokens(tokens) => {
             let message = tokens.message().await.map_err(|error| error.to_string())?;
-            (message, Exchange::Sent)
+            (message, SaslState::AwaitingResult)
         }
         Login::Kerberos(login) => {
-            let started = kerberos::Conversation::start(login, host).await;
-            let (message, conversation) = started.map_err(|error| error.to_string())?;
-            (message, Exchange::Ticket(Box::new(conversation)))
+            let started = kerberos::GssapiExchange::start(login, host).await;
+            let (message, gssapi) = started.map_err(|error| error.to_string())?;
+            (message, SaslState::Gssapi(Box::new(gssapi)))
         }
     })
 }
@@ -267,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_kafkas_clients_are_read() {
+    fn parses_kafka_jaas_config_lines() {
         let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required \
                      username=\"alice\" password=\"a;b\";";
         let login = Login::from_jaas("PLAIN", plain).unwrap();
@@ -279,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn error_names_the_missing_option_or_mechanism() {
         let error = |mechanism: &str, jaas: &str| {
             Login::from_jaas(mechanism, jaas).unwrap_err().to_string()
         };
@@ -291,29 +294,32 @@ mod tests {
     }
 
     #[test]
-    fn tokens_come_from_a_provider_where_kafkas_clients_have_one() {
+    fn identity_provider_is_selected_as_in_kafka_clients() {
         let login = |settings: &[(&str, &'static str)]| {
             let setting =
-                |name: &str| settings.iter().find(|(known, _)| *known == name).map(|(_, to)| *to);
+                |name: &str| settings.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
             let jaas = "x required clientId=\"a\" clientSecret=\"b\";";
             Login::from_settings("OAUTHBEARER", jaas, &setting)
         };
         let url = ("sasl.oauthbearer.token.endpoint.url", "https://login/token");
         let handler = "sasl.login.callback.handler.class";
-        let own = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler";
-        let old =
+        let current_class =
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler";
+        let legacy_class =
             "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler";
         assert!(matches!(login(&[]), Ok(Login::UnsecuredToken(_))));
-        for settings in [&[url][..], &[url, (handler, own)], &[url, (handler, old)]] {
+        for settings in
+            [&[url][..], &[url, (handler, current_class)], &[url, (handler, legacy_class)]]
+        {
             assert!(matches!(login(settings), Ok(Login::Tokens(_))), "{settings:?}");
         }
-        assert!(matches!(login(&[(handler, own)]), Err(LoginError::NotSet(_))));
-        for more in [
+        assert!(matches!(login(&[(handler, current_class)]), Err(LoginError::NotSet(_))));
+        for extra in [
             (handler, "com.example.Login"),
             ("sasl.oauthbearer.jwt.retriever.class", "com.example.Retriever"),
         ] {
-            let error = login(&[url, more]).unwrap_err().to_string();
-            assert_eq!(error, format!("{} is {}, which is not supported", more.0, more.1));
+            let error = login(&[url, extra]).unwrap_err().to_string();
+            assert_eq!(error, format!("{} is {}, which is not supported", extra.0, extra.1));
         }
     }
 }

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_land_where_javas_client_puts_them() {
+    fn partition_for_key_matches_the_java_client() {
         // Utils.toPositive(Utils.murmur2(key)) % 12 in kafka-clients 4.3.1; the hashes are from Kafka's UtilsTest.
         for (key, hash) in [("21", -973_932_308_i32), ("foobar", -790_332_482)] {
             let expected = to_positive(hash) % 12;

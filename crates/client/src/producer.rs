@@ -4,11 +4,11 @@
 //! Producers are idempotent by default: a batch that is retried after a lost response is written only once (KIP-98).
 
 mod batch;
-mod lane;
-mod link;
+mod broker_channel;
+mod partition_queue;
 mod sender;
 mod transaction;
-mod values;
+mod types;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -21,16 +21,16 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::client::{Client, Keeps, partitions_there_are};
+use crate::client::{Client, CoordinatorType, partition_range_message};
 use crate::coordinator::Coordinator;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::TopicMetadata;
 use crate::partitioner::partition_for_key;
-use crate::tries::{Passing, Tries};
-use batch::Waiter;
-use lane::{Lane, Ledger};
+use crate::retry::{Retrier, RetryPolicy};
+use batch::ResultSender;
+use partition_queue::{PartitionQueue, SendState};
 use transaction::Transaction;
-pub use values::{
+pub use types::{
     Acknowledged, Acks, Delivery, OutgoingRecord, ProducerOptions, ProducerStats, Receipt,
 };
 
@@ -38,11 +38,11 @@ pub use values::{
 #[derive(Debug)]
 pub struct Producer {
     shared: Arc<Shared>,
-    routes: Vec<Route>,
-    route_of: HashMap<Arc<str>, usize>,
+    routes: Vec<TopicRoute>,
+    route_by_topic: HashMap<Arc<str>, usize>,
     last_route: usize,
     /// Bytes appended since the caller's task last yielded to the sender.
-    unyielded: usize,
+    bytes_since_yield: usize,
     /// Whether the last record filled the buffer.
     is_full: bool,
     transaction: Transaction,
@@ -51,11 +51,11 @@ pub struct Producer {
 
 /// Maps a topic's partitions to their queues.
 #[derive(Debug)]
-struct Route {
+struct TopicRoute {
     name: Arc<str>,
-    known: Arc<TopicMetadata>,
+    metadata: Arc<TopicMetadata>,
     /// The queue index of each partition that has received a record.
-    lanes: Vec<Option<usize>>,
+    queues: Vec<Option<usize>>,
     /// Records without a key go to this partition until its batch is full or sent (KIP-480).
     sticky: usize,
 }
@@ -64,26 +64,26 @@ struct Shared {
     client: Client,
     options: Arc<ProducerOptions>,
     coordinator: Option<Coordinator>,
-    receipts: Box<dyn Fn(&Receipt) + Send + Sync>,
+    on_receipt: Box<dyn Fn(&Receipt) + Send + Sync>,
     state: Mutex<State>,
     /// Wakes the sender.
-    work: Notify,
+    wake_sender: Notify,
     /// Wakes the application's task when batches complete.
     progress: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    lanes: Vec<Lane>,
+    queues: Vec<PartitionQueue>,
     /// The indexes of the queues that contain batches.
     active: BTreeSet<usize>,
-    ledger: Ledger,
+    send_state: SendState,
     /// Set while the application waits for the buffer to drain to this many bytes; batches then do not linger.
-    awaited: Option<usize>,
+    drain_target: Option<usize>,
     /// Topics whose metadata must be refreshed.
-    outdated: Vec<Arc<str>>,
+    stale_topics: Vec<Arc<str>>,
     /// Whether the producer itself adds partitions to the transaction (AddPartitionsToTxn), as before KIP-890.
-    enlists: bool,
+    adds_partitions: bool,
 }
 
 impl Producer {
@@ -92,36 +92,38 @@ impl Producer {
         Self::with_receipts(client, options, |_| {})
     }
 
-    /// Like [`Self::new`], with a callback that receives the result of each batch. No batch is sent while `receipts`
+    /// Like [`Self::new`], with a callback that receives the result of each batch. No batch is sent while `on_receipt`
     /// runs.
     pub fn with_receipts(
         client: Client,
         mut options: ProducerOptions,
-        receipts: impl Fn(&Receipt) + Send + Sync + 'static,
+        on_receipt: impl Fn(&Receipt) + Send + Sync + 'static,
     ) -> Self {
         let id = options.transactional_id.as_deref();
-        let coordinator = id.map(|id| Coordinator::new(client.clone(), Keeps::Transactions, id));
+        let coordinator =
+            id.map(|id| Coordinator::new(client.clone(), CoordinatorType::Transaction, id));
         if coordinator.is_some() {
             (options.idempotent, options.acks) = (true, Acks::All);
         }
         options.idempotent &= options.acks == Acks::All;
-        let most = if options.idempotent { REMEMBERED_BATCHES } else { usize::MAX };
-        options.in_flight_max = options.in_flight_max.clamp(1, most);
+        let in_flight_limit =
+            if options.idempotent { MAX_IDEMPOTENT_IN_FLIGHT } else { usize::MAX };
+        options.in_flight_max = options.in_flight_max.clamp(1, in_flight_limit);
         let shared = Shared {
             client,
             options: Arc::new(options),
             coordinator,
-            receipts: Box::new(receipts),
+            on_receipt: Box::new(on_receipt),
             state: Mutex::default(),
-            work: Notify::new(),
+            wake_sender: Notify::new(),
             progress: Notify::new(),
         };
         Self {
             shared: Arc::new(shared),
             routes: Vec::new(),
-            route_of: HashMap::new(),
+            route_by_topic: HashMap::new(),
             last_route: 0,
-            unyielded: 0,
+            bytes_since_yield: 0,
             is_full: false,
             transaction: Transaction::default(),
             sender: JoinSet::new(),
@@ -139,7 +141,7 @@ impl Producer {
         record: OutgoingRecord,
     ) -> Result<Delivery, ClientError> {
         if !self.is_ready(topic) {
-            Box::pin(self.get_ready(topic)).await?;
+            Box::pin(self.wait_until_ready(topic)).await?;
         }
         let headers: Vec<_> =
             record.headers.iter().map(|(key, value)| (&**key, value.as_deref())).collect();
@@ -167,7 +169,7 @@ impl Producer {
         tag: u64,
     ) -> Result<(), ClientError> {
         if !self.is_ready(topic) {
-            Box::pin(self.get_ready(topic)).await?;
+            Box::pin(self.wait_until_ready(topic)).await?;
         }
         self.append(partition, record, tag, None)
     }
@@ -178,14 +180,14 @@ impl Producer {
     /// # Errors
     /// Fails if the topic does not exist or no broker assigns a producer id.
     pub async fn prepare(&mut self, topic: &str) -> Result<(), ClientError> {
-        self.choose_route(topic).await?;
-        let known = self.shared.client.shared_topic(topic, false).await?;
-        for leader in known.partitions.iter().filter_map(|one| one.leader).collect::<BTreeSet<_>>()
+        self.select_route(topic).await?;
+        let metadata = self.shared.client.shared_topic(topic, false).await?;
+        for leader in metadata.partitions.iter().filter_map(|it| it.leader).collect::<BTreeSet<_>>()
         {
             // Ignore an unreachable leader here; the sender retries once there are records for it.
             let _ = self.shared.client.node(leader).await;
         }
-        self.identify().await
+        self.init_producer_id().await
     }
 
     /// Sends the queued records immediately, and waits until all of them have completed.
@@ -200,29 +202,29 @@ impl Producer {
 
     /// Returns the producer's statistics.
     pub fn stats(&self) -> ProducerStats {
-        self.shared.state().ledger.stats
+        self.shared.state().send_state.stats
     }
 
     /// Whether a record can be appended without waiting.
     fn is_ready(&self, topic: &str) -> bool {
         !self.is_full
-            && self.unyielded < YIELD_BYTES
+            && self.bytes_since_yield < YIELD_BYTES
             && (self.shared.coordinator.is_none() || self.transaction.is_open())
             && self.routes.get(self.last_route).is_some_and(|route| *route.name == *topic)
     }
 
-    async fn get_ready(&mut self, topic: &str) -> Result<(), ClientError> {
-        if YIELD_BYTES <= self.unyielded {
+    async fn wait_until_ready(&mut self, topic: &str) -> Result<(), ClientError> {
+        if YIELD_BYTES <= self.bytes_since_yield {
             // Tokio schedules a woken task on the waker's thread, so the sender runs only if this task yields.
             tokio::task::yield_now().await;
-            self.unyielded = 0;
+            self.bytes_since_yield = 0;
         }
         if self.is_full {
             // Wait for 1/16 of the buffer: waking up for each batch would cost more than filling it.
             self.drain_to(self.shared.options.buffer_bytes / 16 * 15).await;
             self.is_full = false;
         }
-        self.choose_route(topic).await?;
+        self.select_route(topic).await?;
         self.open_transaction().await
     }
 
@@ -231,16 +233,17 @@ impl Producer {
         while !self.sender.is_empty() {
             {
                 let mut state = self.shared.state();
-                state.awaited = (bytes < state.ledger.stats.buffered_bytes).then_some(bytes);
-                if state.awaited.is_none() {
+                state.drain_target =
+                    (bytes < state.send_state.stats.buffered_bytes).then_some(bytes);
+                if state.drain_target.is_none() {
                     return;
                 }
             }
-            self.shared.work.notify_one();
+            self.shared.wake_sender.notify_one();
             tokio::select! {
                 () = self.shared.progress.notified() => {}
-                Some(Err(ended)) = self.sender.join_next() => {
-                    if let Ok(panic) = ended.try_into_panic() {
+                Some(Err(join_error)) = self.sender.join_next() => {
+                    if let Ok(panic) = join_error.try_into_panic() {
                         std::panic::resume_unwind(panic);
                     }
                 }
@@ -248,18 +251,18 @@ impl Producer {
         }
     }
 
-    async fn choose_route(&mut self, topic: &str) -> Result<(), ClientError> {
-        if let Some(known) = self.route_of.get(topic) {
-            self.last_route = *known;
+    async fn select_route(&mut self, topic: &str) -> Result<(), ClientError> {
+        if let Some(found) = self.route_by_topic.get(topic) {
+            self.last_route = *found;
             return Ok(());
         }
         let Shared { client, options, .. } = &*self.shared;
-        let passing = Passing { missing: false, outage: !self.routes.is_empty() };
-        let mut tries = Tries::new(client, &format!("waiting for topic {topic}"), passing);
-        let known = loop {
+        let policy = RetryPolicy { missing_topic: false, outage: !self.routes.is_empty() };
+        let mut retrier = Retrier::new(client, &format!("waiting for topic {topic}"), policy);
+        let found = loop {
             match client.shared_topic(topic, options.create_topics).await {
-                Ok(known) => break known,
-                Err(error) => tries.again(error).await?,
+                Ok(found) => break found,
+                Err(error) => retrier.back_off(error).await?,
             }
         };
         if self.routes.is_empty() {
@@ -267,9 +270,14 @@ impl Producer {
         }
         let name: Arc<str> = Arc::from(topic);
         self.last_route = self.routes.len();
-        self.route_of.insert(Arc::clone(&name), self.last_route);
+        self.route_by_topic.insert(Arc::clone(&name), self.last_route);
         let sticky = usize::from(u16::from_be_bytes(ottla_sys::random_bytes()));
-        self.routes.push(Route { name, lanes: vec![None; known.partitions.len()], known, sticky });
+        self.routes.push(TopicRoute {
+            name,
+            queues: vec![None; found.partitions.len()],
+            metadata: found,
+            sticky,
+        });
         Ok(())
     }
 
@@ -278,115 +286,129 @@ impl Producer {
         partition: Option<PartitionIndex>,
         record: &NewRecord<'_>,
         tag: u64,
-        waiter: Option<Waiter>,
+        waiter: Option<ResultSender>,
     ) -> Result<(), ClientError> {
         let shared = &*self.shared;
         let route = self.routes.get_mut(self.last_route).expect("a route was selected");
-        let bytes = record.encoded_len(0, 0) + DELTAS_MAX;
+        let bytes = record.encoded_len(0, 0) + RECORD_DELTA_BYTES;
         let mut state = shared.state();
-        let chosen = route.chosen(partition, record);
-        let last = route.lanes.get(chosen.unwrap_or(route.sticky)).copied().flatten();
-        let open = last.filter(|lane| state.lane(*lane).has_room(bytes));
-        let lane = match open {
-            Some(lane) => lane,
+        let fixed = route.fixed_partition(partition, record);
+        let last = route.queues.get(fixed.unwrap_or(route.sticky)).copied().flatten();
+        let open = last.filter(|queue| state.queue(*queue).has_room(bytes));
+        let queue = match open {
+            Some(queue) => queue,
             None => {
-                last.into_iter().for_each(|last| state.lane(last).close_batch());
+                last.into_iter().for_each(|last| state.queue(last).close_batch());
                 route.refresh(&shared.client, &mut state);
-                let place = route.chosen(partition, record).unwrap_or_else(|| route.move_on());
-                route.lane_with_room(place, bytes, &mut state, &shared.options)?
+                let index = route
+                    .fixed_partition(partition, record)
+                    .unwrap_or_else(|| route.advance_sticky());
+                route.queue_with_room(index, bytes, &mut state, &shared.options)?
             }
         };
-        state.ledger.stats.buffered_bytes += state.lane(lane).push(record, tag, waiter);
-        self.is_full = shared.options.buffer_bytes <= state.ledger.stats.buffered_bytes;
+        state.send_state.stats.buffered_bytes += state.queue(queue).push(record, tag, waiter);
+        self.is_full = shared.options.buffer_bytes <= state.send_state.stats.buffered_bytes;
         drop(state);
-        self.unyielded += bytes;
-        self.transaction.note_part();
+        self.bytes_since_yield += bytes;
+        self.transaction.mark_ongoing();
         if open.is_none() {
-            shared.work.notify_one();
+            shared.wake_sender.notify_one();
         }
         Ok(())
     }
 }
 
-impl Route {
+impl TopicRoute {
     /// The record's explicit partition, or the partition for its key.
-    fn chosen(&self, partition: Option<PartitionIndex>, record: &NewRecord<'_>) -> Option<usize> {
-        let count = u32::try_from(self.known.partitions.len()).unwrap_or(u32::MAX);
+    fn fixed_partition(
+        &self,
+        partition: Option<PartitionIndex>,
+        record: &NewRecord<'_>,
+    ) -> Option<usize> {
+        let count = u32::try_from(self.metadata.partitions.len()).unwrap_or(u32::MAX);
         let index = partition.or_else(|| record.key.map(|key| partition_for_key(key, count)));
         index.map(|index| index.0 as usize)
     }
 
     /// Updates the route from the client's cached metadata. Called once per batch; never waits.
     fn refresh(&mut self, client: &Client, state: &mut State) {
-        match client.known_topic(&self.name) {
-            Some((known, is_old)) => {
-                self.lanes.resize(self.lanes.len().max(known.partitions.len()), None);
-                self.known = known;
-                state.outdated.extend(is_old.then(|| Arc::clone(&self.name)));
+        match client.cached_topic(&self.name) {
+            Some((metadata, is_expired)) => {
+                self.queues.resize(self.queues.len().max(metadata.partitions.len()), None);
+                self.metadata = metadata;
+                state.stale_topics.extend(is_expired.then(|| Arc::clone(&self.name)));
             }
-            None => state.outdated.push(Arc::clone(&self.name)),
+            None => state.stale_topics.push(Arc::clone(&self.name)),
         }
     }
 
     /// Advances the sticky partition to the next partition that has a leader.
-    fn move_on(&mut self) -> usize {
-        let all = &self.known.partitions;
-        let mut places = (1..=all.len()).map(|step| (self.sticky + step) % all.len());
-        let led =
-            places.clone().find(|place| all.get(*place).is_some_and(|one| one.leader.is_some()));
-        self.sticky = led.or_else(|| places.next()).unwrap_or_default();
+    fn advance_sticky(&mut self) -> usize {
+        let all = &self.metadata.partitions;
+        let mut indexes = (1..=all.len()).map(|step| (self.sticky + step) % all.len());
+        let with_leader =
+            indexes.clone().find(|index| all.get(*index).is_some_and(|it| it.leader.is_some()));
+        self.sticky = with_leader.or_else(|| indexes.next()).unwrap_or_default();
         self.sticky
     }
 
-    fn lane_with_room(
+    fn queue_with_room(
         &mut self,
-        place: usize,
+        index: usize,
         bytes: usize,
         state: &mut State,
         options: &Arc<ProducerOptions>,
     ) -> Result<usize, Refusal> {
         let (Some(partition), Some(slot)) =
-            (self.known.partitions.get(place), self.lanes.get_mut(place))
+            (self.metadata.partitions.get(index), self.queues.get_mut(index))
         else {
             return Err(Refusal {
-                what: format!("{}-{place}", self.name),
+                what: format!("{}-{index}", self.name),
                 code: ErrorCode::UnknownTopicOrPartition,
-                message: Some(partitions_there_are(&self.name, self.known.partitions.len())),
+                message: Some(partition_range_message(&self.name, self.metadata.partitions.len())),
             });
         };
         let now = Instant::now();
-        let number = *slot.get_or_insert_with(|| {
-            let mut lane =
-                Lane::new(Arc::clone(&self.name), partition.index, Arc::clone(options), now);
-            lane.leader = partition.leader;
-            state.lanes.push(lane);
-            state.lanes.len() - 1
+        let queue_index = *slot.get_or_insert_with(|| {
+            let mut queue = PartitionQueue::new(
+                Arc::clone(&self.name),
+                partition.index,
+                Arc::clone(options),
+                now,
+            );
+            queue.leader = partition.leader;
+            state.queues.push(queue);
+            state.queues.len() - 1
         });
-        state.active.insert(number);
-        let lane = state.lane(number);
+        state.active.insert(queue_index);
+        let queue = state.queue(queue_index);
         if options.acks == Acks::None {
             // With acks=0, no response reports a leader change.
-            lane.leader = partition.leader;
+            queue.leader = partition.leader;
         }
-        if !lane.has_room(bytes) {
-            lane.open_batch(now);
+        if !queue.has_room(bytes) {
+            queue.open_batch(now);
         }
-        Ok(number)
+        Ok(queue_index)
     }
 }
 
 impl State {
-    fn lane(&mut self, number: usize) -> &mut Lane {
-        self.lanes.get_mut(number).expect("partition queues are never removed")
+    fn queue(&mut self, queue_index: usize) -> &mut PartitionQueue {
+        self.queues.get_mut(queue_index).expect("partition queues are never removed")
     }
 
     /// Visits the queues that contain batches.
-    fn each_active(&mut self, mut visit: impl FnMut(usize, &mut Lane, &mut Ledger)) {
-        self.active.retain(|number| {
-            let Some(lane) = self.lanes.get_mut(*number).filter(|lane| !lane.is_empty()) else {
+    fn for_each_active(
+        &mut self,
+        mut visit: impl FnMut(usize, &mut PartitionQueue, &mut SendState),
+    ) {
+        self.active.retain(|queue_index| {
+            let Some(queue) = self.queues.get_mut(*queue_index).filter(|queue| !queue.is_empty())
+            else {
                 return false;
             };
-            visit(*number, lane, &mut self.ledger);
+            visit(*queue_index, queue, &mut self.send_state);
             true
         });
     }
@@ -411,8 +433,8 @@ fn now() -> Timestamp {
 }
 
 /// The number of recent batches per producer that a leader keeps for duplicate detection.
-const REMEMBERED_BATCHES: usize = 5;
+const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
 /// The usual upper bound on the bytes that the offset and timestamp deltas add to a record in a batch.
-const DELTAS_MAX: usize = 4;
+const RECORD_DELTA_BYTES: usize = 4;
 /// A caller that never has to wait yields to other tasks after this many bytes.
 const YIELD_BYTES: usize = 128 << 10;

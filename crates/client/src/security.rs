@@ -51,16 +51,16 @@ impl Security {
         };
         reject_misspelt_crl_keys(properties.keys().map(String::as_str))?;
         let protocol = text("security.protocol").unwrap_or("PLAINTEXT").to_uppercase();
-        let (encrypted, logs_in) = match protocol.as_str() {
+        let (encrypted, uses_sasl) = match protocol.as_str() {
             "PLAINTEXT" => (false, false),
             "SSL" => (true, false),
             "SASL_PLAINTEXT" => (false, true),
             "SASL_SSL" => (true, true),
             _ => return Err(SecurityError::Protocol(protocol)),
         };
-        let login = logs_in.then(|| {
-            let need = |name| text(name).ok_or(SecurityError::Missing(name));
-            let (mechanism, jaas) = (need("sasl.mechanism")?, need("sasl.jaas.config")?);
+        let login = uses_sasl.then(|| {
+            let require = |name| text(name).ok_or(SecurityError::Missing(name));
+            let (mechanism, jaas) = (require("sasl.mechanism")?, require("sasl.jaas.config")?);
             Ok::<_, SecurityError>(Login::from_settings(mechanism, jaas, &text)?)
         });
         let tls = encrypted.then(|| client_tls(|name| properties.get(name).map(String::as_str)));

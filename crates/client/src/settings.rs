@@ -54,41 +54,41 @@ type Setter = fn(&mut Settings, &str) -> Result<(), &'static str>;
 #[rustfmt::skip]
 const KEYS: &[(&str, Setter)] = &[
     ("bootstrap.servers", |all, text| HostPort::parse_list(text).map(|it| all.client.bootstrap = it).or(Err("a list of host:port"))),
-    ("client.id", |all, text| parsed(text).map(|it| all.client.connection.client_id = it)),
-    ("client.rack", |all, text| parsed(text).map(|it| all.consumer.rack = Some(it))),
+    ("client.id", |all, text| parse_value(text).map(|it| all.client.connection.client_id = it)),
+    ("client.rack", |all, text| parse_value(text).map(|it| all.consumer.rack = Some(it))),
     ("request.timeout.ms", |all, text| millis(text).map(|it| all.client.connection.request_timeout = it)),
     ("default.api.timeout.ms", |all, text| millis(text).map(|it| all.client.api_timeout = it)),
     ("max.block.ms", |all, text| millis(text).map(|it| all.client.api_timeout = it)),
     ("metadata.max.age.ms", |all, text| millis(text).map(|it| all.client.metadata_max_age = it)),
-    ("acks", |all, text| acks(text).map(|it| all.producer.acks = it)),
-    ("compression.type", |all, text| codec(text).map(|it| all.producer.compression = it)),
-    ("batch.size", |all, text| parsed(text).map(|it| all.producer.batch_bytes = it)),
+    ("acks", |all, text| parse_acks(text).map(|it| all.producer.acks = it)),
+    ("compression.type", |all, text| parse_compression(text).map(|it| all.producer.compression = it)),
+    ("batch.size", |all, text| parse_value(text).map(|it| all.producer.batch_bytes = it)),
     ("linger.ms", |all, text| millis(text).map(|it| all.producer.linger = it)),
-    ("buffer.memory", |all, text| parsed(text).map(|it| all.producer.buffer_bytes = it)),
-    ("max.request.size", |all, text| parsed(text).map(|it| all.producer.request_bytes = it)),
-    ("max.in.flight.requests.per.connection", |all, text| parsed(text).map(|it| all.producer.in_flight_max = it)),
-    ("enable.idempotence", idempotence),
+    ("buffer.memory", |all, text| parse_value(text).map(|it| all.producer.buffer_bytes = it)),
+    ("max.request.size", |all, text| parse_value(text).map(|it| all.producer.request_bytes = it)),
+    ("max.in.flight.requests.per.connection", |all, text| parse_value(text).map(|it| all.producer.in_flight_max = it)),
+    ("enable.idempotence", set_idempotence),
     ("delivery.timeout.ms", |all, text| millis(text).map(|it| all.producer.delivery_timeout = it)),
-    ("transactional.id", |all, text| parsed(text).map(|it| all.producer.transactional_id = Some(it))),
+    ("transactional.id", |all, text| parse_value(text).map(|it| all.producer.transactional_id = Some(it))),
     ("transaction.timeout.ms", |all, text| millis(text).map(|it| all.producer.transaction_timeout = it)),
-    ("fetch.min.bytes", |all, text| parsed(text).map(|it| all.consumer.min_bytes = it)),
-    ("fetch.max.bytes", |all, text| parsed(text).map(|it| all.consumer.max_bytes = it).and_then(|()| parsed(text)).map(|it| all.share.max_bytes = it)),
+    ("fetch.min.bytes", |all, text| parse_value(text).map(|it| all.consumer.min_bytes = it)),
+    ("fetch.max.bytes", |all, text| parse_value(text).map(|it| all.consumer.max_bytes = it).and_then(|()| parse_value(text)).map(|it| all.share.max_bytes = it)),
     ("fetch.max.wait.ms", |all, text| millis(text).map(|it| (all.consumer.max_wait, all.share.max_wait) = (it, it))),
-    ("max.partition.fetch.bytes", |all, text| parsed(text).map(|it| all.consumer.partition_max_bytes = it)),
-    ("auto.offset.reset", |all, text| reset(text).map(|it| all.consumer.reset = it)),
-    ("isolation.level", |all, text| committed_only(text).map(|it| all.consumer.read_committed = it)),
+    ("max.partition.fetch.bytes", |all, text| parse_value(text).map(|it| all.consumer.partition_max_bytes = it)),
+    ("auto.offset.reset", |all, text| parse_offset_reset(text).map(|it| all.consumer.reset = it)),
+    ("isolation.level", |all, text| parse_isolation_level(text).map(|it| all.consumer.read_committed = it)),
     ("session.timeout.ms", |all, text| millis(text).map(|it| all.group.session_timeout = it)),
     ("heartbeat.interval.ms", |all, text| millis(text).map(|it| all.group.heartbeat_interval = it)),
     ("max.poll.interval.ms", |all, text| millis(text).map(|it| all.group.rebalance_timeout = it)),
     ("auto.commit.interval.ms", |all, text| millis(text).map(|it| all.group.commit_interval = Some(it))),
-    ("enable.auto.commit", |all, text| truth(text).map(|on| all.group.commit_interval = all.group.commit_interval.filter(|_| on))),
-    ("partition.assignment.strategy", |all, text| assignor(text).map(|it| all.group.protocol = it)),
-    ("group.protocol", |all, text| protocol(text, all.group.protocol).map(|it| all.group.protocol = it)),
-    ("max.poll.records", |all, text| parsed::<std::num::NonZeroU32>(text).map(|it| all.share.max_records = it.get())),
-    ("share.acquire.mode", |all, text| is_record_limit(text).map(|it| all.share.is_record_limit = it)),
+    ("enable.auto.commit", |all, text| parse_bool(text).map(|on| all.group.commit_interval = all.group.commit_interval.filter(|_| on))),
+    ("partition.assignment.strategy", |all, text| parse_assignor(text).map(|it| all.group.protocol = it)),
+    ("group.protocol", |all, text| parse_group_protocol(text, all.group.protocol).map(|it| all.group.protocol = it)),
+    ("max.poll.records", |all, text| parse_value::<std::num::NonZeroU32>(text).map(|it| all.share.max_records = it.get())),
+    ("share.acquire.mode", |all, text| parse_acquire_mode(text).map(|it| all.share.is_record_limit = it)),
 ];
 
-fn is_record_limit(text: &str) -> Result<bool, &'static str> {
+fn parse_acquire_mode(text: &str) -> Result<bool, &'static str> {
     match text.to_ascii_lowercase().as_str() {
         "record_limit" => Ok(true),
         "batch_optimized" => Ok(false),
@@ -112,7 +112,7 @@ impl Settings {
             may_reorder: true,
             ..ProducerOptions::default()
         };
-        let mut all = Self {
+        let mut settings = Self {
             client,
             producer,
             consumer: ConsumerOptions::default(),
@@ -121,16 +121,16 @@ impl Settings {
         };
         for (key, set) in KEYS {
             let Some(value) = properties.get(*key) else { continue };
-            set(&mut all, value.trim()).map_err(|takes| SettingError::Value {
+            set(&mut settings, value.trim()).map_err(|expected| SettingError::Value {
                 key,
                 value: value.clone(),
-                takes,
+                takes: expected,
             })?;
         }
         if properties.contains_key("security.protocol") {
-            Security::from_properties(properties)?.apply(&mut all.client.connection);
+            Security::from_properties(properties)?.apply(&mut settings.client.connection);
         }
-        Ok(all)
+        Ok(settings)
     }
 
     /// The supported keys, except `ssl.*` and `sasl.*`.
@@ -143,31 +143,36 @@ impl Settings {
         key.starts_with("ssl.")
             || key.starts_with("ottla.ssl.")
             || key.starts_with("sasl.")
-            || Self::keys().any(|known| known == key)
+            || Self::keys().any(|supported| supported == key)
     }
 }
 
-fn parsed<T: FromStr>(text: &str) -> Result<T, &'static str> {
+fn parse_value<T: FromStr>(text: &str) -> Result<T, &'static str> {
     text.parse().or(Err("a non-negative integer"))
 }
 
 /// Caps the value, because Java's `Long.MAX_VALUE` ("never") would overflow when added to an instant.
 fn millis(text: &str) -> Result<Duration, &'static str> {
-    parsed(text).map(|millis: u64| Duration::from_millis(millis.min(u32::MAX.into())))
+    parse_value(text).map(|millis: u64| Duration::from_millis(millis.min(u32::MAX.into())))
 }
 
-fn one_of<T: Copy>(text: &str, all: &[(&str, T)], takes: &'static str) -> Result<T, &'static str> {
-    all.iter()
+fn one_of<T: Copy>(
+    text: &str,
+    choices: &[(&str, T)],
+    expected: &'static str,
+) -> Result<T, &'static str> {
+    choices
+        .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case(text))
         .map(|(_, value)| *value)
-        .ok_or(takes)
+        .ok_or(expected)
 }
 
-fn truth(text: &str) -> Result<bool, &'static str> {
+fn parse_bool(text: &str) -> Result<bool, &'static str> {
     one_of(text, &[("true", true), ("false", false)], "true or false")
 }
 
-fn acks(text: &str) -> Result<Acks, &'static str> {
+fn parse_acks(text: &str) -> Result<Acks, &'static str> {
     one_of(
         text,
         &[("0", Acks::None), ("1", Acks::Leader), ("all", Acks::All), ("-1", Acks::All)],
@@ -175,29 +180,29 @@ fn acks(text: &str) -> Result<Acks, &'static str> {
     )
 }
 
-fn codec(text: &str) -> Result<Compression, &'static str> {
+fn parse_compression(text: &str) -> Result<Compression, &'static str> {
     Compression::from_name(&text.to_lowercase()).ok_or("none, gzip, snappy, lz4 or zstd")
 }
 
-fn idempotence(all: &mut Settings, text: &str) -> Result<(), &'static str> {
-    all.producer.idempotent = truth(text)?;
-    if all.producer.idempotent && all.producer.acks != Acks::All {
+fn set_idempotence(settings: &mut Settings, text: &str) -> Result<(), &'static str> {
+    settings.producer.idempotent = parse_bool(text)?;
+    if settings.producer.idempotent && settings.producer.acks != Acks::All {
         Err("false unless acks=all")
     } else {
         Ok(())
     }
 }
 
-fn reset(text: &str) -> Result<Option<OffsetSpec>, &'static str> {
-    let all = [
+fn parse_offset_reset(text: &str) -> Result<Option<OffsetSpec>, &'static str> {
+    let choices = [
         ("earliest", Some(OffsetSpec::Earliest)),
         ("latest", Some(OffsetSpec::Latest)),
         ("none", None),
     ];
-    one_of(text, &all, "earliest, latest or none")
+    one_of(text, &choices, "earliest, latest or none")
 }
 
-fn committed_only(text: &str) -> Result<bool, &'static str> {
+fn parse_isolation_level(text: &str) -> Result<bool, &'static str> {
     one_of(
         text,
         &[("read_committed", true), ("read_uncommitted", false)],
@@ -206,19 +211,19 @@ fn committed_only(text: &str) -> Result<bool, &'static str> {
 }
 
 /// Parses the first assignor in a list, given as a librdkafka name or a Java class.
-fn assignor(text: &str) -> Result<GroupProtocol, &'static str> {
+fn parse_assignor(text: &str) -> Result<GroupProtocol, &'static str> {
     let (eager, sticky) = (GroupProtocol::Eager, GroupProtocol::Cooperative);
-    let all = [
+    let choices = [
         ("range", eager),
         ("RangeAssignor", eager),
         ("cooperative-sticky", sticky),
         ("CooperativeStickyAssignor", sticky),
     ];
     let first = text.split(',').next().and_then(|class| class.trim().rsplit('.').next());
-    one_of(first.unwrap_or(text), &all, "range or cooperative-sticky")
+    one_of(first.unwrap_or(text), &choices, "range or cooperative-sticky")
 }
 
-fn protocol(text: &str, classic: GroupProtocol) -> Result<GroupProtocol, &'static str> {
+fn parse_group_protocol(text: &str, classic: GroupProtocol) -> Result<GroupProtocol, &'static str> {
     one_of(
         text,
         &[("classic", classic), ("consumer", GroupProtocol::Consumer)],
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_mean_what_they_mean_to_java() {
+    fn properties_are_interpreted_as_in_the_java_client() {
         let sticky = "partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
         let all = read(&format!(
             "{sticky} group.protocol=CLASSIC enable.auto.commit=false auto.commit.interval.ms=7"

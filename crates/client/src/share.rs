@@ -1,6 +1,6 @@
 //! A share group member (KIP-932): it acquires records and acknowledges each of them.
 //!
-//! A task sends the heartbeats. Each leader has a [`Session`] on a dedicated connection, with one request at a time.
+//! A task sends the heartbeats. Each leader has a [`ShareSession`] on a dedicated connection, with one request at a time.
 //! Dropping a session closes the connection, and the leader releases the records that are still acquired.
 
 mod heartbeat;
@@ -17,16 +17,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client::{Client, Keeps};
+use crate::client::{Client, CoordinatorType};
 use crate::consumer::ConsumedRecord;
 use crate::coordinator::Coordinator;
 use crate::error::{ClientError, Refusal};
 use crate::group::new_member_id;
 use heartbeat::Assignment;
-use session::{Acks, Outcome, Place, Session};
+use session::{Outcome, PendingAcks, ShareSession, TopicIdPartition};
 
 /// Backoff before retrying a leader after a failure.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Options of a share consumer.
 #[derive(Clone, Debug)]
@@ -75,7 +75,7 @@ pub struct SharedRecord {
     /// The delivery count, including this delivery.
     pub deliveries: u16,
     leader: NodeId,
-    place: Place,
+    partition_id: TopicIdPartition,
 }
 
 /// State shared by a member's tasks.
@@ -97,11 +97,11 @@ pub struct ShareConsumer {
     member: Arc<Member>,
     heartbeats: JoinSet<ClientError>,
     assignment: watch::Receiver<Assignment>,
-    idle: BTreeMap<NodeId, Session>,
+    idle: BTreeMap<NodeId, ShareSession>,
     /// The leaders with an in-flight request, and whether that request carries acknowledgements.
     busy: BTreeMap<NodeId, bool>,
-    requests: JoinSet<(Session, Outcome)>,
-    unsent: BTreeMap<NodeId, Acks>,
+    requests: JoinSet<(ShareSession, Outcome)>,
+    unsent: BTreeMap<NodeId, PendingAcks>,
     received: Vec<SharedRecord>,
     /// The error that left acknowledgements since the last commit unconfirmed.
     unconfirmed: Option<ClientError>,
@@ -112,7 +112,7 @@ pub struct ShareConsumer {
 impl ShareConsumer {
     /// Joins `group` in the background. Must be called inside a tokio runtime.
     pub fn new(client: Client, group: &str, topics: Vec<String>, options: ShareOptions) -> Self {
-        let coordinator = Coordinator::new(client, Keeps::Groups, group);
+        let coordinator = Coordinator::new(client, CoordinatorType::Group, group);
         let member = Arc::new(Member { coordinator, id: new_member_id(), topics, options });
         let (sender, assignment) = watch::channel(Vec::new());
         Self {
@@ -144,18 +144,18 @@ impl ShareConsumer {
             for node in self.unsent.keys() {
                 leaders.entry(*node).or_default();
             }
-            for (node, wanted) in leaders {
-                self.send(node, Some(wanted));
+            for (node, to_fetch) in leaders {
+                self.send(node, Some(to_fetch));
             }
             tokio::select! {
                 biased;
-                Some(Ok(done)) = self.requests.join_next() => self.take(done),
+                Some(Ok(finished)) = self.requests.join_next() => self.handle_outcome(finished),
                 Ok(()) = self.assignment.changed() => {}
                 ended = self.heartbeats.join_next() => {
-                    let again = || ClientError::Invalid("the member is no longer in its group because of an earlier error".to_owned());
-                    return Err(ended.and_then(Result::ok).unwrap_or_else(again));
+                    let already_failed = || ClientError::Invalid("the member is no longer in its group because of an earlier error".to_owned());
+                    return Err(ended.and_then(Result::ok).unwrap_or_else(already_failed));
                 }
-                () = sleep(PAUSE), if !are_all_known => {}
+                () = sleep(RETRY_BACKOFF), if !are_all_known => {}
                 () = sleep_until(deadline) => break,
             }
         }
@@ -163,9 +163,11 @@ impl ShareConsumer {
     }
 
     /// Queues an acknowledgement for a record. The next poll or commit sends it.
-    pub fn acknowledge(&mut self, record: &SharedRecord, answer: Acknowledgement) {
+    pub fn acknowledge(&mut self, record: &SharedRecord, acknowledgement: Acknowledgement) {
         let acks = self.unsent.entry(record.leader).or_default();
-        acks.entry(record.place).or_default().push((record.record.offset, answer as i8));
+        acks.entry(record.partition_id)
+            .or_default()
+            .push((record.record.offset, acknowledgement as i8));
     }
 
     /// Sends the pending acknowledgements, and waits until the leaders have stored them.
@@ -173,12 +175,12 @@ impl ShareConsumer {
     /// # Errors
     /// Fails if an acknowledgement since the last commit was not confirmed; its record may be redelivered.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        while !self.unsent.is_empty() || self.busy.values().any(|has_answers| *has_answers) {
+        while !self.unsent.is_empty() || self.busy.values().any(|has_acks| *has_acks) {
             for node in Vec::from_iter(self.unsent.keys().copied()) {
                 self.send(node, None);
             }
-            let Some(Ok(done)) = self.requests.join_next().await else { break };
-            self.take(done);
+            let Some(Ok(finished)) = self.requests.join_next().await else { break };
+            self.handle_outcome(finished);
         }
         self.unconfirmed.take().map_or(Ok(()), Err)
     }
@@ -200,12 +202,12 @@ impl ShareConsumer {
     /// The assigned partitions by leader, and whether all of them have a leader.
     async fn leaders(
         &mut self,
-    ) -> Result<(BTreeMap<NodeId, BTreeMap<Place, Arc<str>>>, bool), ClientError> {
+    ) -> Result<(BTreeMap<NodeId, BTreeMap<TopicIdPartition, Arc<str>>>, bool), ClientError> {
         let assigned = self.assignment.borrow_and_update().clone();
         let (mut leaders, mut are_all_known) = (BTreeMap::<_, BTreeMap<_, _>>::new(), true);
-        for (topic, place) in assigned {
-            match self.member.coordinator.client.leader_id(&topic, place.1).await {
-                Ok(leader) => drop(leaders.entry(leader).or_default().insert(place, topic)),
+        for (topic, partition_id) in assigned {
+            match self.member.coordinator.client.leader_id(&topic, partition_id.1).await {
+                Ok(leader) => drop(leaders.entry(leader).or_default().insert(partition_id, topic)),
                 Err(error) if error.is_retriable() || error.is_outage() => {
                     self.member.coordinator.client.forget_topic(&topic);
                     are_all_known = false;
@@ -218,21 +220,21 @@ impl ShareConsumer {
 
     /// Starts a request to a leader unless one is in flight. It carries the pending acknowledgements, and also fetches
     /// if `to_fetch` is given.
-    fn send(&mut self, node: NodeId, wanted: Option<BTreeMap<Place, Arc<str>>>) {
+    fn send(&mut self, node: NodeId, to_fetch: Option<BTreeMap<TopicIdPartition, Arc<str>>>) {
         if self.busy.contains_key(&node) {
             return;
         }
         let mut session =
-            self.idle.remove(&node).unwrap_or_else(|| Session::new(self.member.clone(), node));
+            self.idle.remove(&node).unwrap_or_else(|| ShareSession::new(self.member.clone(), node));
         let acks = self.unsent.remove(&node).unwrap_or_default();
         self.busy.insert(node, !acks.is_empty());
         self.requests.spawn(async move {
-            let outcome = session.exchange(acks, wanted).await;
+            let outcome = session.exchange(acks, to_fetch).await;
             (session, outcome)
         });
     }
 
-    fn take(&mut self, (session, outcome): (Session, Outcome)) {
+    fn handle_outcome(&mut self, (session, outcome): (ShareSession, Outcome)) {
         self.busy.remove(&session.node);
         self.idle.insert(session.node, session);
         self.received.extend(outcome.records);
@@ -252,10 +254,10 @@ impl Member {
 }
 
 /// Whether the member can continue after this error from a leader or the coordinator.
-fn passes(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     use ErrorCode as E;
-    let own = [E::FencedMemberEpoch, E::UnknownMemberId, E::BrokerNotAvailable];
+    let recoverable = [E::FencedMemberEpoch, E::UnknownMemberId, E::BrokerNotAvailable];
     error.is_retriable()
         || error.is_outage()
-        || error.code().is_some_and(|code| own.contains(&code))
+        || error.code().is_some_and(|code| recoverable.contains(&code))
 }

@@ -4,7 +4,7 @@
 //! Kafka also requires the provider's URL to be allowlisted in a system property, to guard against untrusted settings
 //! such as connector configs. Here the settings come from the operator's own file, so any URL is allowed.
 
-mod proof;
+mod credentials;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,30 +21,30 @@ use ottla_types::{Secret, WallTime};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use self::proof::Proof;
+use self::credentials::ProviderCredentials;
 use crate::login::LoginError;
 use crate::security::{CRL_FETCH_KEY, certificate_hint, fetches_crls, identity_provider_with_crls};
 
 /// A token source with its cached token. Clones share both.
 #[derive(Clone)]
-pub struct AccessTokens(Arc<Source>);
+pub struct AccessTokens(Arc<TokenSource>);
 
-struct Source {
+struct TokenSource {
     endpoint: Endpoint,
     /// `None` if the token is read from a file.
-    proof: Option<Proof>,
+    credentials: Option<ProviderCredentials>,
     extensions: BTreeMap<String, String>,
     renewal: TokenRenewal,
     retry: LoginRetry,
-    held: Mutex<Held>,
+    cached: Mutex<CachedToken>,
     /// Makes connections that open concurrently wait for a single token request.
-    turn: tokio::sync::Mutex<()>,
+    fetch_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct Held {
+struct CachedToken {
     token: Option<(Secret, TokenLife)>,
-    renews: Option<AbortHandle>,
+    refresh_task: Option<AbortHandle>,
 }
 
 /// An error in obtaining a token. Contains no secrets.
@@ -56,7 +56,7 @@ pub(crate) enum TokenError {
         "failed to get a token from {from}: the server responded with status {status}{}",
         .said.as_ref().map(|said| format!(" ({said})")).unwrap_or_default()
     )]
-    Refused { from: String, status: u16, said: Option<String> },
+    Rejected { from: String, status: u16, said: Option<String> },
     #[error("failed to get a token from {from}: {source}")]
     Unusable { from: String, source: OAuthError },
     #[error("failed to create an assertion for {from}: {reason}")]
@@ -78,60 +78,67 @@ impl PartialEq for AccessTokens {
 
 impl Eq for AccessTokens {}
 
-type Message<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, TokenError>> + Send + 'a>>;
+type MessageFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, TokenError>> + Send + 'a>>;
 
 /// Looks up a setting by its Kafka client property name.
-pub(crate) type Lookup<'f, 'a> = &'f (dyn Fn(&str) -> Option<&'a str> + 'f);
+pub(crate) type SettingLookup<'f, 'a> = &'f (dyn Fn(&str) -> Option<&'a str> + 'f);
 
 impl AccessTokens {
     /// Reads `sasl.oauthbearer.*` and `sasl.login.*`.
-    pub(crate) fn new(module: &JaasModule, setting: Lookup<'_, '_>) -> Result<Self, LoginError> {
+    pub(crate) fn new(
+        module: &JaasModule,
+        setting: SettingLookup<'_, '_>,
+    ) -> Result<Self, LoginError> {
         let url = setting("sasl.oauthbearer.token.endpoint.url")
             .ok_or(LoginError::NotSet("sasl.oauthbearer.token.endpoint.url"))?;
         let fetches = fetches_crls(setting(CRL_FETCH_KEY));
         let fetches = fetches.map_err(|error| LoginError::Provider(error.to_string()))?;
         let mut endpoint = identity_provider_with_crls(url, Some(module), fetches)?;
-        let millis = |name| number(setting, name).map(|ms| ms.map(Duration::from_millis));
-        let seconds = |name| number(setting, name).map(|time| time.map(Duration::from_secs));
+        let millis = |name| parse_number(setting, name).map(|ms| ms.map(Duration::from_millis));
+        let seconds = |name| parse_number(setting, name).map(|time| time.map(Duration::from_secs));
         // In Java, 0 means no timeout; use the default instead, so that authentication cannot hang.
-        let limit = |name, usual| {
+        let limit = |name, defaults| {
             let set = millis(name)?.filter(|time| !time.is_zero());
-            Ok::<_, LoginError>(set.unwrap_or(usual))
+            Ok::<_, LoginError>(set.unwrap_or(defaults))
         };
         endpoint.connect_timeout =
             limit("sasl.login.connect.timeout.ms", endpoint.connect_timeout)?;
         endpoint.answer_timeout = limit("sasl.login.read.timeout.ms", endpoint.answer_timeout)?;
-        let (usual, usual_retry) = (TokenRenewal::default(), LoginRetry::default());
+        let (defaults, default_retry) = (TokenRenewal::default(), LoginRetry::default());
         let (factor, jitter) =
             ("sasl.login.refresh.window.factor", "sasl.login.refresh.window.jitter");
         let renewal = TokenRenewal {
-            window_factor: number(setting, factor)?.unwrap_or(usual.window_factor),
-            window_jitter: number(setting, jitter)?.unwrap_or(usual.window_jitter),
+            window_factor: parse_number(setting, factor)?.unwrap_or(defaults.window_factor),
+            window_jitter: parse_number(setting, jitter)?.unwrap_or(defaults.window_jitter),
             min_period: seconds("sasl.login.refresh.min.period.seconds")?
-                .unwrap_or(usual.min_period),
-            buffer: seconds("sasl.login.refresh.buffer.seconds")?.unwrap_or(usual.buffer),
+                .unwrap_or(defaults.min_period),
+            buffer: seconds("sasl.login.refresh.buffer.seconds")?.unwrap_or(defaults.buffer),
         };
         let retry = LoginRetry {
-            first: millis("sasl.login.retry.backoff.ms")?.unwrap_or(usual_retry.first),
-            total: millis("sasl.login.retry.backoff.max.ms")?.unwrap_or(usual_retry.total),
+            first: millis("sasl.login.retry.backoff.ms")?.unwrap_or(default_retry.first),
+            total: millis("sasl.login.retry.backoff.max.ms")?.unwrap_or(default_retry.total),
         };
-        let proof = if endpoint.is_file() { None } else { Some(Proof::read(module, setting)?) };
+        let credentials = if endpoint.is_file() {
+            None
+        } else {
+            Some(ProviderCredentials::from_settings(module, setting)?)
+        };
         let extensions = module.options().filter_map(|(name, value)| {
             Some((name.strip_prefix("extension_")?.to_owned(), value.expose().to_owned()))
         });
-        Ok(Self(Arc::new(Source {
+        Ok(Self(Arc::new(TokenSource {
             endpoint,
-            proof,
+            credentials,
             extensions: extensions.collect(),
             renewal,
             retry,
-            held: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            cached: Mutex::default(),
+            fetch_lock: tokio::sync::Mutex::default(),
         })))
     }
 
     /// Builds the initial SASL message. Boxed because every future that opens a connection embeds this one.
-    pub(crate) fn message(&self) -> Message<'_> {
+    pub(crate) fn message(&self) -> MessageFuture<'_> {
         Box::pin(async {
             let token = self.token().await?;
             let message = OAuthMessage::new(token, self.0.extensions.clone());
@@ -142,90 +149,91 @@ impl AccessTokens {
     async fn token(&self) -> Result<Secret, TokenError> {
         let source = &self.0;
         // Another program writes the file, so it is read for each authentication.
-        if source.proof.is_none() {
+        if source.credentials.is_none() {
             return Ok(source.fetch().await?.0);
         }
-        if let Some(token) = source.valid() {
+        if let Some(token) = source.valid_token() {
             return Ok(token);
         }
-        let _turn = source.turn.lock().await;
-        if let Some(token) = source.valid() {
+        let _guard = source.fetch_lock.lock().await;
+        if let Some(token) = source.valid_token() {
             return Ok(token);
         }
-        let (token, life) = source.fetch().await?;
-        let wait = source.keep(token.clone(), life);
-        let renews = tokio::spawn(renew(Arc::downgrade(source), wait));
-        let before = source.held().renews.replace(renews.abort_handle());
-        before.iter().for_each(AbortHandle::abort);
+        let (token, lifetime) = source.fetch().await?;
+        let wait = source.store(token.clone(), lifetime);
+        let refresh_task = tokio::spawn(refresh_loop(Arc::downgrade(source), wait));
+        let previous = source.cached().refresh_task.replace(refresh_task.abort_handle());
+        previous.iter().for_each(AbortHandle::abort);
         Ok(token)
     }
 }
 
 /// Refreshes the token for as long as a client uses it.
-async fn renew(source: Weak<Source>, mut wait: Duration) {
+async fn refresh_loop(source: Weak<TokenSource>, mut wait: Duration) {
     loop {
         tokio::time::sleep(wait).await;
         let Some(source) = source.upgrade() else { return };
         wait = match source.fetch().await {
-            Ok((token, life)) => source.keep(token, life),
+            Ok((token, lifetime)) => source.store(token, lifetime),
             // Keep using the old token until it expires; a client that then needs a token gets the error.
             Err(_) => TokenRenewal::AFTER_FAILURE,
         };
     }
 }
 
-impl Source {
-    fn held(&self) -> std::sync::MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+impl TokenSource {
+    fn cached(&self) -> std::sync::MutexGuard<'_, CachedToken> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn valid(&self) -> Option<Secret> {
-        let held = self.held();
-        let (token, life) = held.token.as_ref()?;
-        (now() < life.expires).then(|| token.clone())
+    fn valid_token(&self) -> Option<Secret> {
+        let cached = self.cached();
+        let (token, lifetime) = cached.token.as_ref()?;
+        (now() < lifetime.expires).then(|| token.clone())
     }
 
     /// Caches a token. Returns the delay until the next refresh.
-    fn keep(&self, token: Secret, life: TokenLife) -> Duration {
-        self.held().token = Some((token, life));
-        let chance = f64::from(u32::from_be_bytes(ottla_sys::random_bytes()));
-        self.renewal.wait(life, now(), chance / f64::from(u32::MAX))
+    fn store(&self, token: Secret, lifetime: TokenLife) -> Duration {
+        self.cached().token = Some((token, lifetime));
+        let random = f64::from(u32::from_be_bytes(ottla_sys::random_bytes()));
+        self.renewal.wait(lifetime, now(), random / f64::from(u32::MAX))
     }
 
     async fn fetch(&self) -> Result<(Secret, TokenLife), TokenError> {
-        let (begun, mut failures) = (Instant::now(), 0);
+        let (start, mut failures) = (Instant::now(), 0);
         let token = loop {
-            let error = match self.ask().await {
+            let error = match self.request_token().await {
                 Ok(token) => break token,
                 Err(error) => error,
             };
             failures += 1;
-            let pause = self.retry.pause(failures, begun.elapsed());
-            match pause.filter(|_| !error.is_final()) {
+            let pause = self.retry.pause(failures, start.elapsed());
+            match pause.filter(|_| !error.is_permanent()) {
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => return Err(error),
             }
         };
-        let life = TokenLife::of(&token).map_err(|error| self.unusable(error))?;
-        Ok((token, life))
+        let lifetime = TokenLife::of(&token).map_err(|error| self.unusable(error))?;
+        Ok((token, lifetime))
     }
 
-    async fn ask(&self) -> Result<Secret, TokenError> {
+    async fn request_token(&self) -> Result<Secret, TokenError> {
         let failed = |source| TokenError::Fetch { from: self.endpoint.to_string(), source };
-        let Some(proof) = &self.proof else {
+        let Some(credentials) = &self.credentials else {
             let read = self.endpoint.get().await.map_err(failed)?;
             return Ok(String::from_utf8_lossy(&read).trim().into());
         };
-        let unproved = |reason| TokenError::Assertion { from: self.endpoint.to_string(), reason };
-        let (authorization, form) = proof.request().await.map_err(unproved)?;
+        let assertion_error =
+            |reason| TokenError::Assertion { from: self.endpoint.to_string(), reason };
+        let (authorization, form) = credentials.request().await.map_err(assertion_error)?;
         let authorization = authorization.as_ref().map(Secret::expose);
-        let answer = self.endpoint.submit(authorization, form.expose().to_owned()).await;
-        let answer = answer.map_err(failed)?;
-        if answer.status == 200 || answer.status == 201 {
-            return granted_token(&answer.body).map_err(|error| self.unusable(error));
+        let response = self.endpoint.submit(authorization, form.expose().to_owned()).await;
+        let response = response.map_err(failed)?;
+        if response.status == 200 || response.status == 201 {
+            return granted_token(&response.body).map_err(|error| self.unusable(error));
         }
-        let (from, said) = (self.endpoint.to_string(), grant_refusal(&answer.body));
-        Err(TokenError::Refused { from, status: answer.status, said })
+        let (from, said) = (self.endpoint.to_string(), grant_refusal(&response.body));
+        Err(TokenError::Rejected { from, status: response.status, said })
     }
 
     fn unusable(&self, source: OAuthError) -> TokenError {
@@ -233,18 +241,18 @@ impl Source {
     }
 }
 
-impl Drop for Source {
+impl Drop for TokenSource {
     fn drop(&mut self) {
-        self.held().renews.iter().for_each(AbortHandle::abort);
+        self.cached().refresh_task.iter().for_each(AbortHandle::abort);
     }
 }
 
 impl TokenError {
     /// Whether a retry would fail in the same way.
-    fn is_final(&self) -> bool {
+    fn is_permanent(&self) -> bool {
         match self {
             Self::Fetch { source, .. } => matches!(source, FetchError::File(_)),
-            Self::Refused { status, .. } => {
+            Self::Rejected { status, .. } => {
                 !matches!(status, 408 | 425 | 429 | 500 | 502..=504 | 506..)
             }
             Self::Unusable { .. } | Self::Assertion { .. } => true,
@@ -252,8 +260,8 @@ impl TokenError {
     }
 }
 
-fn number<T: std::str::FromStr>(
-    setting: Lookup<'_, '_>,
+fn parse_number<T: std::str::FromStr>(
+    setting: SettingLookup<'_, '_>,
     name: &'static str,
 ) -> Result<Option<T>, LoginError> {
     setting(name).map(|text| text.parse().map_err(|_| LoginError::Number(name))).transpose()
@@ -274,17 +282,18 @@ mod tests {
     const MODULE: &str = "OAuthBearerLoginModule required clientId=\"ada\" clientSecret=\"hush\";";
 
     /// Creates a token source with the provider's URL and additional settings.
-    fn tokens(url: &str, module: &str, more: &[(&str, &str)]) -> Result<AccessTokens, LoginError> {
+    fn tokens(url: &str, module: &str, extra: &[(&str, &str)]) -> Result<AccessTokens, LoginError> {
         let module = JaasModule::parse_all(module).unwrap().remove(0);
-        let all = [&[("sasl.oauthbearer.token.endpoint.url", url)], more].concat();
-        let setting = |name: &str| all.iter().find(|(known, _)| *known == name).map(|(_, to)| *to);
+        let all = [&[("sasl.oauthbearer.token.endpoint.url", url)], extra].concat();
+        let setting =
+            |name: &str| all.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
         AccessTokens::new(&module, &setting)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_token_serves_many_connections_and_is_renewed_by_itself() {
+    async fn token_is_shared_and_refreshed_in_the_background() {
         let provider = IdentityProvider::start(&[("ada", "hush")]).unwrap();
-        provider.set_life(Duration::from_secs(2));
+        provider.set_token_lifetime(Duration::from_secs(2));
         let tokens = tokens(&provider.token_url(), MODULE, &[]).unwrap();
         let (one, two) = tokio::join!(tokens.message(), tokens.message());
         assert_eq!(one.unwrap(), two.unwrap());
@@ -296,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_says_who_refuses_and_why() {
+    async fn token_error_names_the_provider_and_the_reason() {
         let provider = IdentityProvider::start(&[]).unwrap();
         let url = provider.token_url();
         let error = tokens(&url, MODULE, &[]).unwrap().message().await.unwrap_err().to_string();
@@ -306,16 +315,16 @@ mod tests {
         assert_eq!(error, expected);
         assert_eq!(provider.requests("/token"), 1, "a rejection is not retried");
         provider.set_down(true);
-        let brief = [("sasl.login.retry.backoff.max.ms", "500")];
-        let error = tokens(&url, MODULE, &brief).unwrap().message().await.unwrap_err();
+        let short_retry = [("sasl.login.retry.backoff.max.ms", "500")];
+        let error = tokens(&url, MODULE, &short_retry).unwrap().message().await.unwrap_err();
         assert!(error.to_string().contains("HTTP request failed"), "{error}");
         assert!(2 < provider.requests("/token"), "an outage is retried");
     }
 
     #[test]
-    fn settings_that_cannot_be_used_are_named() {
-        let error = |url: &str, module: &str, more: &[(&str, &str)]| {
-            tokens(url, module, more).unwrap_err().to_string()
+    fn error_names_the_invalid_setting() {
+        let error = |url: &str, module: &str, extra: &[(&str, &str)]| {
+            tokens(url, module, extra).unwrap_err().to_string()
         };
         let bare = "OAuthBearerLoginModule required;";
         let id = "sasl.oauthbearer.client.credentials.client.id";

@@ -35,67 +35,67 @@ impl fmt::Display for Waiting {
 /// Reports a client's slow operations; created by [`Client::waits`](crate::Client::waits).
 #[derive(Debug)]
 pub struct Waits {
-    board: Weak<Mutex<Entries>>,
-    told: BTreeSet<String>,
+    registry: Weak<Mutex<Entries>>,
+    reported: BTreeSet<String>,
 }
 
 impl Waits {
     /// Waits for an unreported operation that has taken longer than `threshold`; `None` if the client was dropped. The
     /// same message is repeated only after a period without slow operations. Cancel safe.
-    pub async fn next(&mut self, patience: Duration) -> Option<Waiting> {
+    pub async fn next(&mut self, threshold: Duration) -> Option<Waiting> {
         loop {
-            if let Some(waiting) = self.look(patience)? {
+            if let Some(waiting) = self.try_next(threshold)? {
                 return Some(waiting);
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Like [`Self::next`], without waiting; the outer `None` means that the client was dropped.
-    fn look(&mut self, patience: Duration) -> Option<Option<Waiting>> {
-        let board = Board(self.board.upgrade()?);
+    fn try_next(&mut self, threshold: Duration) -> Option<Option<Waiting>> {
+        let registry = WaitRegistry(self.registry.upgrade()?);
         let now = Instant::now();
-        let entries = board.entries();
-        let long = |one: &&Waiting| patience <= now.saturating_duration_since(one.since);
+        let entries = registry.entries();
+        let is_slow = |it: &&Waiting| threshold <= now.saturating_duration_since(it.since);
         // The latest entry is a step of the earlier ones, so it identifies the slow operation most precisely.
-        let Some(latest) = entries.open.values().rev().find(long) else {
-            self.told.clear();
+        let Some(latest) = entries.open.values().rev().find(is_slow) else {
+            self.reported.clear();
             return Some(None);
         };
-        Some(self.told.insert(latest.to_string()).then(|| latest.clone()))
+        Some(self.reported.insert(latest.to_string()).then(|| latest.clone()))
     }
 }
 
 /// The operations that one client is waiting for.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Board(Arc<Mutex<Entries>>);
+pub(crate) struct WaitRegistry(Arc<Mutex<Entries>>);
 
 #[derive(Debug, Default)]
 struct Entries {
-    begun: u64,
+    last_id: u64,
     open: BTreeMap<u64, Waiting>,
 }
 
 /// An entry in the registry, which is removed on drop.
 #[derive(Debug)]
-pub(crate) struct Wait {
-    board: Board,
+pub(crate) struct WaitGuard {
+    registry: WaitRegistry,
     id: u64,
 }
 
-impl Board {
+impl WaitRegistry {
     /// Registers an operation whose wait time is measured from `from`.
-    pub(crate) fn begin(&self, what: impl Into<String>, from: Instant) -> Wait {
+    pub(crate) fn register(&self, what: impl Into<String>, from: Instant) -> WaitGuard {
         let mut entries = self.entries();
-        entries.begun += 1;
-        let id = entries.begun;
+        entries.last_id += 1;
+        let id = entries.last_id;
         entries.open.insert(id, Waiting { what: what.into(), why: None, since: from });
         drop(entries);
-        Wait { board: self.clone(), id }
+        WaitGuard { registry: self.clone(), id }
     }
 
     pub(crate) fn waits(&self) -> Waits {
-        Waits { board: Arc::downgrade(&self.0), told: BTreeSet::new() }
+        Waits { registry: Arc::downgrade(&self.0), reported: BTreeSet::new() }
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {
@@ -104,72 +104,72 @@ impl Board {
     }
 }
 
-impl Wait {
+impl WaitGuard {
     /// Sets the last error.
-    pub(crate) fn because(&self, why: &dyn fmt::Display) {
-        if let Some(entry) = self.board.entries().open.get_mut(&self.id) {
-            entry.why = Some(why.to_string());
+    pub(crate) fn set_error(&self, error: &dyn fmt::Display) {
+        if let Some(entry) = self.registry.entries().open.get_mut(&self.id) {
+            entry.why = Some(error.to_string());
         }
     }
 
     /// Describes the latest operation that started after this one, which is its slow step.
-    pub(crate) fn part(&self) -> Option<String> {
-        let entries = self.board.entries();
+    pub(crate) fn innermost_operation(&self) -> Option<String> {
+        let entries = self.registry.entries();
         entries.open.range(self.id + 1..).next_back().map(|(_, part)| part.to_string())
     }
 
     /// Returns a copy of the entry.
     pub(crate) fn entry(&self) -> Option<Waiting> {
-        self.board.entries().open.get(&self.id).cloned()
+        self.registry.entries().open.get(&self.id).cloned()
     }
 }
 
-impl Drop for Wait {
+impl Drop for WaitGuard {
     fn drop(&mut self) {
-        self.board.entries().open.remove(&self.id);
+        self.registry.entries().open.remove(&self.id);
     }
 }
 
 /// How often the registry is polled.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const THRESHOLD: Duration = Duration::from_secs(2);
 
     #[tokio::test(start_paused = true)]
-    async fn what_lasts_is_told_once_and_again_after_a_rest() {
-        let board = Board::default();
-        let mut waits = board.waits();
+    async fn slow_operation_is_reported_once_until_the_client_is_idle() {
+        let registry = WaitRegistry::default();
+        let mut waits = registry.waits();
         let start = Instant::now();
-        let outer = board.begin("joining group g", start);
-        let quick = board.begin("asking a:1 for Metadata", start);
+        let outer = registry.register("joining group g", start);
+        let quick = registry.register("asking a:1 for Metadata", start);
         drop(quick);
-        outer.because(&"nothing there");
-        let told = waits.next(PATIENCE).await.unwrap();
-        assert_eq!(told.to_string(), "joining group g: nothing there");
-        assert_eq!((told.since, start.elapsed()), (start, PATIENCE));
+        outer.set_error(&"nothing there");
+        let reported = waits.next(THRESHOLD).await.unwrap();
+        assert_eq!(reported.to_string(), "joining group g: nothing there");
+        assert_eq!((reported.since, start.elapsed()), (start, THRESHOLD));
 
         // A slow step of an operation is reported too, and each only once.
-        let inner = board.begin("connecting to a:1", Instant::now());
-        assert_eq!(waits.next(PATIENCE).await.unwrap().to_string(), "connecting to a:1");
+        let inner = registry.register("connecting to a:1", Instant::now());
+        assert_eq!(waits.next(THRESHOLD).await.unwrap().to_string(), "connecting to a:1");
         drop(inner);
-        let more = tokio::time::timeout(PATIENCE * 5, waits.next(PATIENCE)).await;
+        let more = tokio::time::timeout(THRESHOLD * 5, waits.next(THRESHOLD)).await;
         assert!(more.is_err(), "{more:?}");
 
         drop(outer);
-        assert_eq!(waits.look(PATIENCE), Some(None));
-        let _again = board.begin("connecting to a:1", Instant::now());
-        assert_eq!(waits.next(PATIENCE).await.unwrap().to_string(), "connecting to a:1");
+        assert_eq!(waits.try_next(THRESHOLD), Some(None));
+        let _again = registry.register("connecting to a:1", Instant::now());
+        assert_eq!(waits.next(THRESHOLD).await.unwrap().to_string(), "connecting to a:1");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_ends_with_the_client() {
-        let board = Board::default();
-        let mut waits = board.waits();
-        drop(board);
-        assert_eq!(waits.next(PATIENCE).await, None);
+    async fn next_returns_none_after_the_client_is_dropped() {
+        let registry = WaitRegistry::default();
+        let mut waits = registry.waits();
+        drop(registry);
+        assert_eq!(waits.next(THRESHOLD).await, None);
     }
 }

@@ -43,7 +43,7 @@ pub fn encode_to_bytes<M: Message>(message: &M, version: i16) -> Result<Bytes, E
     Ok(writer.into_bytes())
 }
 
-/// Encodes a message after the `int16` prefix `lead`. Coordinators prefix record keys with the record type id, and
+/// Encodes a message after the `int16` prefix `prefix`. Coordinators prefix record keys with the record type id, and
 /// record values with their version.
 ///
 /// # Errors
@@ -51,9 +51,13 @@ pub fn encode_to_bytes<M: Message>(message: &M, version: i16) -> Result<Bytes, E
 ///
 /// # Panics
 /// See [`encode_to_bytes`].
-pub fn encode_led<M: Message>(lead: i16, message: &M, version: i16) -> Result<Bytes, EncodeError> {
+pub fn encode_led<M: Message>(
+    prefix: i16,
+    message: &M,
+    version: i16,
+) -> Result<Bytes, EncodeError> {
     let mut writer = Writer::with_capacity(2 + message.encoded_len(version)?);
-    writer.put_i16(lead);
+    writer.put_i16(prefix);
     message.encode(version, &mut writer)?;
     Ok(writer.into_bytes())
 }
@@ -77,6 +81,8 @@ pub fn decode_exact<M: Message>(bytes: Bytes, version: i16) -> Result<M, DecodeE
     let message = M::decode(&mut reader, version)?;
     match reader.remaining() {
         0 => Ok(message),
-        left => Err(DecodeError { field: M::NAME, kind: DecodeErrorKind::TrailingBytes(left) }),
+        trailing => {
+            Err(DecodeError { field: M::NAME, kind: DecodeErrorKind::TrailingBytes(trailing) })
+        }
     }
 }

@@ -69,7 +69,7 @@ impl Reader {
         self.frame.slice(self.position..)
     }
 
-    fn fixed<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
+    fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
         let rest = self.frame.get(self.position..).unwrap_or_default();
         match rest.first_chunk::<N>() {
             Some(chunk) => {
@@ -82,42 +82,42 @@ impl Reader {
 
     /// Reads an `int8`.
     pub fn i8(&mut self, field: &'static str) -> Result<i8, DecodeError> {
-        self.fixed(field).map(i8::from_be_bytes)
+        self.read_array(field).map(i8::from_be_bytes)
     }
 
     /// Reads an unsigned byte.
     pub fn u8(&mut self, field: &'static str) -> Result<u8, DecodeError> {
-        self.fixed(field).map(u8::from_be_bytes)
+        self.read_array(field).map(u8::from_be_bytes)
     }
 
     /// Reads an `int16`.
     pub fn i16(&mut self, field: &'static str) -> Result<i16, DecodeError> {
-        self.fixed(field).map(i16::from_be_bytes)
+        self.read_array(field).map(i16::from_be_bytes)
     }
 
     /// Reads a `uint16`.
     pub fn u16(&mut self, field: &'static str) -> Result<u16, DecodeError> {
-        self.fixed(field).map(u16::from_be_bytes)
+        self.read_array(field).map(u16::from_be_bytes)
     }
 
     /// Reads an `int32`.
     pub fn i32(&mut self, field: &'static str) -> Result<i32, DecodeError> {
-        self.fixed(field).map(i32::from_be_bytes)
+        self.read_array(field).map(i32::from_be_bytes)
     }
 
     /// Reads a `uint32`.
     pub fn u32(&mut self, field: &'static str) -> Result<u32, DecodeError> {
-        self.fixed(field).map(u32::from_be_bytes)
+        self.read_array(field).map(u32::from_be_bytes)
     }
 
     /// Reads an `int64`.
     pub fn i64(&mut self, field: &'static str) -> Result<i64, DecodeError> {
-        self.fixed(field).map(i64::from_be_bytes)
+        self.read_array(field).map(i64::from_be_bytes)
     }
 
     /// Reads a `float64`.
     pub fn f64(&mut self, field: &'static str) -> Result<f64, DecodeError> {
-        self.fixed(field).map(f64::from_be_bytes)
+        self.read_array(field).map(f64::from_be_bytes)
     }
 
     /// Reads a `bool`; any non-zero byte is true, as in Kafka.
@@ -127,7 +127,7 @@ impl Reader {
 
     /// Reads 16 bytes, such as a uuid.
     pub fn array16(&mut self, field: &'static str) -> Result<[u8; 16], DecodeError> {
-        self.fixed(field)
+        self.read_array(field)
     }
 
     /// Reads an unsigned variable-length integer of at most 32 bits.
@@ -192,7 +192,7 @@ impl Reader {
     /// Reads a string with an `int16` length, where -1 is null.
     pub fn nullable_string(&mut self, field: &'static str) -> Result<Option<Str>, DecodeError> {
         let len = signed_len(field, self.i16(field)?.into())?;
-        self.text(field, len)
+        self.read_string(field, len)
     }
 
     /// Reads a compact string, prefixed by its length plus one as an unsigned varint.
@@ -212,10 +212,10 @@ impl Reader {
             let kind = DecodeErrorKind::TooLong { len, limit: MAX_STRING_LEN };
             return Err(DecodeError { field, kind });
         }
-        self.text(field, len)
+        self.read_string(field, len)
     }
 
-    fn text(
+    fn read_string(
         &mut self,
         field: &'static str,
         len: Option<usize>,
@@ -223,12 +223,12 @@ impl Reader {
         let Some(len) = len else { return Ok(None) };
         let text = Str::from_utf8_lossy(self.bytes_exact(field, len)?);
         // Replacement characters can triple the length. The limit ensures that the string can be re-encoded.
-        let written = text.as_bytes().len();
-        if MAX_STRING_LEN < written {
-            let kind = DecodeErrorKind::TooLong { len: written, limit: MAX_STRING_LEN };
+        let encoded_len = text.as_bytes().len();
+        if MAX_STRING_LEN < encoded_len {
+            let kind = DecodeErrorKind::TooLong { len: encoded_len, limit: MAX_STRING_LEN };
             return Err(DecodeError { field, kind });
         }
-        self.charge(field, written.saturating_sub(len))?;
+        self.charge(field, encoded_len.saturating_sub(len))?;
         Ok(Some(text))
     }
 
@@ -324,12 +324,12 @@ impl Reader {
 
     /// Reads a section of tagged fields.
     ///
-    /// `known` is called with each tag and a reader limited to that field's bytes, and returns whether it decoded the
+    /// `read_field` is called with each tag and a reader limited to that field's bytes, and returns whether it decoded the
     /// field. Unknown fields are skipped.
     pub fn tags(
         &mut self,
         field: &'static str,
-        mut known: impl FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
+        mut read_field: impl FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
         let count = usize::try_from(self.uvarint(field)?).unwrap_or(usize::MAX);
         if count > MAX_TAGS {
@@ -346,9 +346,9 @@ impl Reader {
             let len = usize::try_from(self.uvarint(field)?).unwrap_or(usize::MAX);
             let bytes = self.bytes_exact(field, len)?;
             let mut inner = Self { frame: bytes, position: 0, budget: self.budget };
-            let read = known(tag, &mut inner)?;
+            let was_read = read_field(tag, &mut inner)?;
             self.budget = inner.budget;
-            if read && !inner.is_empty() {
+            if was_read && !inner.is_empty() {
                 let kind = DecodeErrorKind::TrailingBytes(inner.remaining());
                 return Err(DecodeError { field, kind });
             }

@@ -6,10 +6,10 @@ use smallvec::SmallVec;
 use crate::{EncodeError, Few, Part, Parts, RecordData};
 
 // Payloads below this size are copied into the current block: a separate part costs more than the copy.
-const SHARE_FROM: usize = 512;
+const MIN_SHARED_LEN: usize = 512;
 
 // Number of integers that are converted to bytes on the stack before they are appended.
-const I32S_AT_ONCE: usize = 64;
+const I32_CHUNK_LEN: usize = 64;
 
 /// A destination for big-endian encoded values.
 pub trait Sink {
@@ -62,12 +62,12 @@ pub trait Sink {
 
     /// Appends a slice of `int32` values. Faster than appending them individually.
     fn put_i32s(&mut self, values: &[i32]) {
-        let mut block = [0_u8; I32S_AT_ONCE * size_of::<i32>()];
-        for some in values.chunks(I32S_AT_ONCE) {
-            for (place, value) in block.chunks_exact_mut(size_of::<i32>()).zip(some) {
-                place.copy_from_slice(&value.to_be_bytes());
+        let mut block = [0_u8; I32_CHUNK_LEN * size_of::<i32>()];
+        for chunk in values.chunks(I32_CHUNK_LEN) {
+            for (slot, value) in block.chunks_exact_mut(size_of::<i32>()).zip(chunk) {
+                slot.copy_from_slice(&value.to_be_bytes());
             }
-            self.put(block.get(..size_of_val(some)).unwrap_or_default());
+            self.put(block.get(..size_of_val(chunk)).unwrap_or_default());
         }
     }
 
@@ -257,7 +257,7 @@ pub struct ErrorTally {
 }
 
 impl ErrorTally {
-    fn note(&mut self, code: i16) {
+    fn record(&mut self, code: i16) {
         let first = self.first.get_or_insert((code, 0));
         if first.0 == code {
             first.1 += 1;
@@ -290,11 +290,11 @@ impl Writer {
         let mut block = freeze(self.block);
         let mut parts =
             Parts::with_capacity(self.shared.len() * 2 + usize::from(!block.is_empty()));
-        let mut taken = 0;
-        for (before, part) in self.shared {
-            if taken < before {
-                parts.push(Part::Bytes(block.split_to(before - taken)));
-                taken = before;
+        let mut consumed = 0;
+        for (position, part) in self.shared {
+            if consumed < position {
+                parts.push(Part::Bytes(block.split_to(position - consumed)));
+                consumed = position;
             }
             parts.push(part);
         }
@@ -312,14 +312,14 @@ impl Writer {
         if self.shared.is_empty() {
             return freeze(self.block);
         }
-        let mut whole = Vec::with_capacity(self.len());
+        let mut buffer = Vec::with_capacity(self.len());
         for part in &self.into_parts() {
             match part {
-                Part::Bytes(bytes) => whole.extend_from_slice(bytes),
+                Part::Bytes(bytes) => buffer.extend_from_slice(bytes),
                 Part::File(_) => panic!("cannot convert a file range to in-memory bytes"),
             }
         }
-        whole.into()
+        buffer.into()
     }
 
     fn share(&mut self, part: Part) {
@@ -339,12 +339,12 @@ impl Sink for Writer {
     }
 
     fn put_error_code(&mut self, code: i16) {
-        self.errors.note(code);
+        self.errors.record(code);
         self.put_i16(code);
     }
 
     fn put_shared(&mut self, bytes: &Bytes) {
-        if bytes.len() < SHARE_FROM {
+        if bytes.len() < MIN_SHARED_LEN {
             self.put(bytes);
         } else {
             self.share(Part::Bytes(bytes.clone()));
@@ -372,22 +372,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_payloads_are_shared_and_small_ones_joined() {
-        let large = Bytes::from(vec![7; SHARE_FROM]);
+    fn large_payloads_are_shared_and_small_ones_copied() {
+        let large = Bytes::from(vec![7; MIN_SHARED_LEN]);
         let mut writer = Writer::default();
         writer.put_i32(1);
         writer.put_shared(&Bytes::from_static(b"small"));
         writer.put_records(&RecordData::Bytes(large.clone()));
         writer.put_i8(2);
-        assert_eq!(writer.len(), 4 + 5 + SHARE_FROM + 1);
+        assert_eq!(writer.len(), 4 + 5 + MIN_SHARED_LEN + 1);
         let parts = writer.into_parts();
-        assert_eq!(parts.iter().map(Part::len).collect::<Vec<_>>(), [9, SHARE_FROM, 1]);
+        assert_eq!(parts.iter().map(Part::len).collect::<Vec<_>>(), [9, MIN_SHARED_LEN, 1]);
         let Part::Bytes(shared) = &parts[1] else { panic!("expected in-memory bytes") };
         assert_eq!(shared.as_ptr(), large.as_ptr(), "the payload was copied");
     }
 
     #[test]
-    fn lengths_agree_with_what_is_written() {
+    fn varint_len_matches_encoded_size() {
         for value in [0, 1, 127, 128, 16383, 16384, u32::MAX >> 1, u32::MAX] {
             let mut writer = Writer::default();
             writer.put_uvarint(value);
@@ -401,20 +401,20 @@ mod tests {
     }
 
     #[test]
-    fn many_numbers_are_written_as_one_by_one() {
+    fn put_i32s_matches_individual_writes() {
         for count in [0, 1, 63, 64, 65, 200] {
             let values: Vec<i32> = (0..count).map(|n| n * -1_000_003).collect();
-            let (mut at_once, mut counter) = (Writer::default(), Counter::default());
-            at_once.put_i32s(&values);
+            let (mut writer, mut counter) = (Writer::default(), Counter::default());
+            writer.put_i32s(&values);
             counter.put_i32s(&values);
             let expected: Vec<u8> = values.iter().flat_map(|value| value.to_be_bytes()).collect();
             assert_eq!(counter.len(), expected.len(), "{count}");
-            assert_eq!(at_once.into_bytes(), expected, "{count}");
+            assert_eq!(writer.into_bytes(), expected, "{count}");
         }
     }
 
     #[test]
-    fn strings_that_do_not_fit_are_errors() {
+    fn overlong_strings_are_rejected() {
         let text = vec![b'x'; 0x8000];
         let mut counter = Counter::default();
         let error = EncodeError::TooLong { field: "f", len: 0x8000 };

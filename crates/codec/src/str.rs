@@ -30,7 +30,7 @@ impl Str {
     pub fn from_utf8_lossy(bytes: Bytes) -> Self {
         match std::str::from_utf8(&bytes) {
             Ok(_) => Self(bytes),
-            Err(_) => Self::from(replaced(&bytes)),
+            Err(_) => Self::from(decode_lossy(&bytes)),
         }
     }
 
@@ -57,20 +57,20 @@ impl Str {
 /// The result must match Kafka's Java brokers, since group ids are used as keys. It differs from
 /// `String::from_utf8_lossy` for surrogates, which old Java encoders and databases write as three bytes: Java replaces
 /// them with one character, Rust with three.
-fn replaced(mut rest: &[u8]) -> String {
+fn decode_lossy(mut rest: &[u8]) -> String {
     let mut text = String::with_capacity(rest.len() + char::REPLACEMENT_CHARACTER.len_utf8());
     while let Some(chunk) = rest.utf8_chunks().next() {
         text.push_str(chunk.valid());
         let (_, unread) = rest.split_at(chunk.valid().len());
-        let bad = match unread {
+        let invalid_len = match unread {
             [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => 3,
             [0xed, 0xa0..=0xbf, ..] => 2,
             _ => chunk.invalid().len(),
         };
-        if 0 < bad {
+        if 0 < invalid_len {
             text.push(char::REPLACEMENT_CHARACTER);
         }
-        (_, rest) = unread.split_at(bad);
+        (_, rest) = unread.split_at(invalid_len);
     }
     text
 }
@@ -152,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_utf8_is_not_copied() {
+    fn valid_utf8_is_not_copied() {
         let bytes = Bytes::from("Büro €");
         assert_eq!(Str::from_utf8_lossy(bytes.clone()).as_bytes().as_ptr(), bytes.as_ptr());
     }
 
     /// The expected values are Java 17's results for the same bytes.
     #[test]
-    fn other_bytes_are_read_as_java_reads_them() {
+    fn invalid_utf8_is_replaced_as_in_java() {
         assert_eq!(read(b"B\xfcro"), "B\u{fffd}ro");
         assert_eq!(read(b"\xfc\xdf"), "\u{fffd}\u{fffd}");
         assert_eq!(read(b"a\xe2\x82"), "a\u{fffd}", "the input ends in the middle of a character");

@@ -108,7 +108,7 @@ pub fn host_port(text: &str) -> Option<HostPort> {
 }
 
 /// Like [`host_port`], for a node to connect to: as in Kafka, `:port` means localhost.
-fn peer(text: &str) -> Option<HostPort> {
+fn peer_address(text: &str) -> Option<HostPort> {
     match text.trim().rsplit_once(':') {
         Some(("", port)) => host_port(&format!("localhost:{port}")),
         _ => host_port(text),
@@ -136,12 +136,12 @@ pub(crate) fn endpoint(text: &str) -> Option<(&str, Option<String>, u16)> {
 /// Parses `controller.quorum.voters`.
 pub(crate) fn voters(entries: &[String]) -> Result<Vec<Voter>, ConfigError> {
     let name = "controller.quorum.voters";
-    let form = "Each entry should be in the form `{id}@{host}:{port}`.";
+    let format_hint = "Each entry should be in the form `{id}@{host}:{port}`.";
     let mut voters: Vec<Voter> = Vec::with_capacity(entries.len());
     for entry in entries {
         let voter = entry.split_once('@').and_then(|(id, address)| {
             let id = NodeId::from_wire(id.parse().ok()?)?;
-            Some(Voter { id, address: peer(address)? })
+            Some(Voter { id, address: peer_address(address)? })
         });
         match voter {
             Some(voter) if voters.iter().any(|other| other.id == voter.id) => {
@@ -149,7 +149,7 @@ pub(crate) fn voters(entries: &[String]) -> Result<Vec<Voter>, ConfigError> {
                 return Err(ConfigError::value(name, entry, reason));
             }
             Some(voter) => voters.push(voter),
-            None => return Err(ConfigError::value(name, entry, form)),
+            None => return Err(ConfigError::value(name, entry, format_hint)),
         }
     }
     Ok(voters)
@@ -160,9 +160,11 @@ pub(crate) fn bootstrap_servers(
     name: &str,
     entries: &[String],
 ) -> Result<Vec<HostPort>, ConfigError> {
-    let form = "Each entry should be in the form \"{host}:{port}\"";
-    let read = |entry: &String| peer(entry).ok_or_else(|| ConfigError::value(name, entry, form));
-    entries.iter().map(read).collect()
+    let format_hint = "Each entry should be in the form \"{host}:{port}\"";
+    let parse_entry = |entry: &String| {
+        peer_address(entry).ok_or_else(|| ConfigError::value(name, entry, format_hint))
+    };
+    entries.iter().map(parse_entry).collect()
 }
 
 fn is_host_char(char: char) -> bool {
@@ -174,19 +176,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_kafka_reads_them() {
-        let got: Vec<String> =
+    fn addresses_are_parsed_as_in_kafka() {
+        let parsed: Vec<String> =
             ["localhost:9092", "[::1]:9092", "::1:9092", "a:b", ":1", "h:70000", "ho st:1", "h"]
                 .iter()
                 .map(|text| {
                     host_port(text).map_or_else(|| "-".to_owned(), |address| address.to_string())
                 })
                 .collect();
-        assert_eq!(got, ["localhost:9092", "[::1]:9092", "[::1]:9092", "-", "-", "-", "-", "-"]);
+        assert_eq!(parsed, ["localhost:9092", "[::1]:9092", "[::1]:9092", "-", "-", "-", "-", "-"]);
     }
 
     #[test]
-    fn endpoints_may_leave_the_host_out() {
+    fn endpoint_host_is_optional() {
         assert_eq!(endpoint("A://:1"), Some(("A", None, 1)));
         assert_eq!(endpoint("A://[::]:1"), Some(("A", Some("::".to_owned()), 1)));
         assert_eq!(endpoint("://h:1"), None);
@@ -194,13 +196,13 @@ mod tests {
     }
 
     #[test]
-    fn voters_have_an_id_a_host_and_a_port() {
+    fn voters_require_a_unique_id_and_an_address() {
         let entries = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
         assert_eq!(voters(&entries("1@a:1,2@b:2")).unwrap().len(), 2);
-        let own = voters(&entries("1@:9093")).unwrap();
-        assert_eq!(own[0].address.to_string(), "localhost:9093");
-        for wrong in ["1@a:1,1@b:1", "x@a:1", "1@a", "-1@a:1"] {
-            assert!(voters(&entries(wrong)).is_err(), "{wrong}");
+        let local = voters(&entries("1@:9093")).unwrap();
+        assert_eq!(local[0].address.to_string(), "localhost:9093");
+        for invalid in ["1@a:1,1@b:1", "x@a:1", "1@a", "-1@a:1"] {
+            assert!(voters(&entries(invalid)).is_err(), "{invalid}");
         }
     }
 }

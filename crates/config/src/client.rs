@@ -35,10 +35,10 @@ pub fn complete_client_settings(
     let mechanism = get("sasl.mechanism").unwrap_or("GSSAPI").to_owned();
     let mut modules = get("sasl.jaas.config").map(str::to_owned);
     if let (None, Some(path)) = (&modules, java.jaas_file()) {
-        let found = jaas_file::client_module(path, &java, lookup, &mechanism);
+        let module = jaas_file::client_module(path, &java, lookup, &mechanism);
         let error =
             |error| ConfigError::rule(format!("JAAS file {path} (set in KAFKA_OPTS): {error}"));
-        resolve(path, modules.insert(found.map_err(error)?))?;
+        resolve(path, modules.insert(module.map_err(error)?))?;
     }
     if let Some(modules) = modules {
         // GSSAPI is Kafka's default mechanism. For any other module, leave the key unset: the missing-key error is more
@@ -55,12 +55,12 @@ pub fn complete_client_settings(
 mod tests {
     use super::*;
 
-    struct Machine(&'static str);
+    struct FakeLookup(&'static str);
 
-    impl Lookup for Machine {
+    impl Lookup for FakeLookup {
         fn env(&self, name: &str) -> Option<String> {
-            let known = [("KAFKA_OPTS", self.0), ("WORD", "hush")];
-            known.iter().find(|(known, _)| *known == name).map(|(_, text)| (*text).to_owned())
+            let vars = [("KAFKA_OPTS", self.0), ("WORD", "hush")];
+            vars.iter().find(|(vars, _)| *vars == name).map(|(_, text)| (*text).to_owned())
         }
 
         fn file(&self, _: &str) -> Result<String, String> {
@@ -70,31 +70,41 @@ mod tests {
         }
     }
 
-    fn completed(options: &'static str, settings: &str, key: &str) -> String {
+    fn completed_value(options: &'static str, settings: &str, key: &str) -> String {
         let pairs = settings.split(',').filter_map(|pair| pair.split_once('='));
         let texts = pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
-        match complete_client_settings(texts, &Machine(options)) {
+        match complete_client_settings(texts, &FakeLookup(options)) {
             Ok(mut texts) => texts.remove(key).unwrap_or_default(),
             Err(error) => error.to_string(),
         }
     }
 
     #[test]
-    fn the_login_module_comes_from_the_settings_or_else_from_the_jaas_file() {
+    fn login_module_falls_back_to_the_jaas_file() {
         let file = "-Djava.security.auth.login.config=/j -Dword=hush";
         let (sasl, jaas) = ("security.protocol=SASL_PLAINTEXT", "sasl.jaas.config");
-        let with = |more: &str| completed(file, &format!("{sasl},{more}"), jaas);
-        assert_eq!(with("sasl.mechanism=PLAIN"), "a.PlainLoginModule required password=\"hush\";");
-        assert_eq!(with("sasl.jaas.config=own ${env:WORD}"), "own hush");
-        assert!(with("sasl.mechanism=SCRAM-SHA-256").contains("no login module for SCRAM-SHA-256"));
-        assert_eq!(completed(file, sasl, "sasl.mechanism"), "GSSAPI");
-        assert_eq!(completed(file, "", jaas), "");
+        let jaas_config_with =
+            |extra: &str| completed_value(file, &format!("{sasl},{extra}"), jaas);
+        assert_eq!(
+            jaas_config_with("sasl.mechanism=PLAIN"),
+            "a.PlainLoginModule required password=\"hush\";"
+        );
+        assert_eq!(jaas_config_with("sasl.jaas.config=own ${env:WORD}"), "own hush");
+        assert!(
+            jaas_config_with("sasl.mechanism=SCRAM-SHA-256")
+                .contains("no login module for SCRAM-SHA-256")
+        );
+        assert_eq!(completed_value(file, sasl, "sasl.mechanism"), "GSSAPI");
+        assert_eq!(completed_value(file, "", jaas), "");
     }
 
     #[test]
     fn revocation_checks_are_not_dropped_silently() {
         let option = "-Dcom.sun.net.ssl.checkRevocation=true";
-        assert_eq!(completed(option, "security.protocol=SSL", RevocationConfig::FETCH_KEY), "true");
-        assert_eq!(completed(option, "security.protocol=PLAINTEXT", ""), "");
+        assert_eq!(
+            completed_value(option, "security.protocol=SSL", RevocationConfig::FETCH_KEY),
+            "true"
+        );
+        assert_eq!(completed_value(option, "security.protocol=PLAINTEXT", ""), "");
     }
 }

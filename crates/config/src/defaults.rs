@@ -6,25 +6,25 @@
 use crate::{
     address::endpoint,
     error::ConfigError,
-    load::{Input, Loading, Notice, Problem},
+    load::{Input, Loader, Notice, Problem},
     settings::{Origin, Setting},
     value::split_list,
 };
 
-impl Loading {
+impl Loader {
     /// Applies the defaults for a combined node on loopback if there is no file and `process.roles` is not set.
-    pub(crate) fn built_in(&mut self, input: &Input) {
+    pub(crate) fn apply_built_in_defaults(&mut self, input: &Input) {
         if input.file.is_some() || self.settings.contains("process.roles") {
-            self.listen_where_advertised();
+            self.derive_listeners_from_advertised();
             return;
         }
-        self.refuse_several();
-        self.former_addresses();
-        self.listen_where_advertised();
-        for (key, text) in BUILT_IN {
-            let other_name = *key == "node.id" && self.settings.contains("broker.id");
-            let other_dirs = *key == "log.dirs" && self.settings.contains("log.dir");
-            if !self.settings.contains(key) && !other_name && !other_dirs {
+        self.reject_multi_broker_zookeeper_config();
+        self.convert_legacy_addresses();
+        self.derive_listeners_from_advertised();
+        for (key, text) in BUILT_IN_DEFAULTS {
+            let has_broker_id = *key == "node.id" && self.settings.contains("broker.id");
+            let has_log_dir = *key == "log.dirs" && self.settings.contains("log.dir");
+            if !self.settings.contains(key) && !has_broker_id && !has_log_dir {
                 self.settings.set(key, text, Origin::BuiltIn);
             }
         }
@@ -38,7 +38,7 @@ impl Loading {
         self.add_controller_protocol();
         let quorum = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
         if quorum.iter().all(|key| !self.settings.contains(key)) {
-            let server = self.own_controller();
+            let server = self.local_controller_address();
             self.settings.set("controller.quorum.bootstrap.servers", &server, Origin::BuiltIn);
         }
     }
@@ -49,12 +49,12 @@ impl Loading {
 
     /// Rejects the configuration of a broker from a multi-broker ZooKeeper cluster. A single broker starts as a new
     /// one-node cluster; if several did so, their topics would be split across separate clusters.
-    fn refuse_several(&mut self) {
+    fn reject_multi_broker_zookeeper_config(&mut self) {
         let Some(setting) = self.settings.get("zookeeper.connect") else { return };
         let number = |key| self.text(key).trim().parse::<i64>().unwrap_or_default();
         // The first broker has id 0 or 1, and ids above 1000 were auto-generated.
-        let another = (2..=1000).contains(&number("broker.id"));
-        if !another && REPLICAS.iter().all(|key| number(key) < 2) {
+        let is_additional_broker = (2..=1000).contains(&number("broker.id"));
+        if !is_additional_broker && REPLICATION_KEYS.iter().all(|key| number(key) < 2) {
             return;
         }
         let text = "zookeeper.connect: ZooKeeper mode was removed in Kafka 4.0, and this broker appears to be part of \
@@ -66,7 +66,7 @@ impl Loading {
     }
 
     /// Converts the legacy host and port keys, which Kafka 3.0 removed but Compose files still use.
-    fn former_addresses(&mut self) {
+    fn convert_legacy_addresses(&mut self) {
         // Without zookeeper.connect, variables such as KAFKA_PORT may be for clients.
         if !self.settings.contains("zookeeper.connect") {
             return;
@@ -94,7 +94,7 @@ impl Loading {
 
     /// Without `listeners`, a container listens on all interfaces at the advertised ports, as Apache's image does: the
     /// advertised addresses are rarely the container's own.
-    fn listen_where_advertised(&mut self) {
+    fn derive_listeners_from_advertised(&mut self) {
         let Some(Setting { text, origin, .. }) = self.settings.get("advertised.listeners") else {
             return;
         };
@@ -105,11 +105,11 @@ impl Loading {
         {
             return;
         }
-        let everywhere = |entry: &String| match endpoint(entry) {
+        let on_all_interfaces = |entry: &String| match endpoint(entry) {
             Some((name, _, port)) => format!("{name}://:{port}"),
             None => entry.clone(),
         };
-        let listeners: Vec<String> = split_list(text).iter().map(everywhere).collect();
+        let listeners: Vec<String> = split_list(text).iter().map(on_all_interfaces).collect();
         let origin = origin.clone();
         self.settings.set("listeners", &listeners.join(","), origin);
     }
@@ -125,14 +125,14 @@ impl Loading {
         let (Some(name), false) = (names.first(), listeners.iter().any(is_controller)) else {
             return;
         };
-        let taken = |port: &u16| {
+        let is_taken = |port: &u16| {
             listeners
                 .iter()
                 .any(|entry| endpoint(entry).is_some_and(|(_, _, other)| other == *port))
         };
-        let port = (9093..).find(|port| !taken(port)).unwrap_or(9093);
-        let all = format!("{},{name}://127.0.0.1:{port}", listeners.join(","));
-        self.settings.replace_text("listeners", all);
+        let port = (9093..).find(|port| !is_taken(port)).unwrap_or(9093);
+        let extended = format!("{},{name}://127.0.0.1:{port}", listeners.join(","));
+        self.settings.replace_text("listeners", extended);
     }
 
     /// Adds the controller listener to `listener.security.protocol.map`.
@@ -141,17 +141,17 @@ impl Loading {
         let map = self.text(key);
         let names = split_list(self.text("controller.listener.names"));
         let Some(name) = names.first().filter(|_| !map.trim().is_empty()) else { return };
-        let known = |entry: &String| {
+        let is_mapped = |entry: &String| {
             entry.split(':').next().is_some_and(|other| other.trim().eq_ignore_ascii_case(name))
         };
-        if !split_list(map).iter().any(known) {
+        if !split_list(map).iter().any(is_mapped) {
             let map = format!("{map},{name}:PLAINTEXT");
             self.settings.replace_text(key, map);
         }
     }
 
     /// Address of this node's controller listener, for `controller.quorum.bootstrap.servers`.
-    fn own_controller(&self) -> String {
+    fn local_controller_address(&self) -> String {
         let names = split_list(self.text("controller.listener.names"));
         for entry in split_list(self.text("listeners")) {
             let Some((name, host, port)) = endpoint(&entry) else { continue };
@@ -164,19 +164,19 @@ impl Loading {
     }
 
     /// Defaults to loopback listeners if the file defines none; Kafka would listen on all interfaces.
-    pub(crate) fn loopback(&mut self) {
+    pub(crate) fn default_to_loopback_listeners(&mut self) {
         if self.settings.contains("listeners") {
             return;
         }
         let roles = split_list(self.text("process.roles"));
-        let has = |role: &str| roles.iter().any(|other| other == role);
+        let has_role = |role: &str| roles.iter().any(|other| other == role);
         let mut listeners = Vec::new();
-        if has("broker") {
+        if has_role("broker") {
             let name = self.text("inter.broker.listener.name");
             let name = if name.is_empty() { "PLAINTEXT" } else { name };
             listeners.push(format!("{name}://127.0.0.1:9092"));
         }
-        if has("controller") {
+        if has_role("controller") {
             let name = split_list(self.text("controller.listener.names")).into_iter().next();
             listeners.push(format!("{}://127.0.0.1:9093", name.as_deref().unwrap_or("CONTROLLER")));
         }
@@ -190,7 +190,7 @@ impl Loading {
 }
 
 /// Settings of a node without a configuration.
-const BUILT_IN: &[(&str, &str)] = &[
+const BUILT_IN_DEFAULTS: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
@@ -204,7 +204,7 @@ const BUILT_IN: &[(&str, &str)] = &[
 ];
 
 /// Keys whose value exceeds 1 only in multi-broker clusters.
-const REPLICAS: [&str; 4] = [
+const REPLICATION_KEYS: [&str; 4] = [
     "default.replication.factor",
     "min.insync.replicas",
     "offsets.topic.replication.factor",

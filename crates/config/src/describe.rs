@@ -5,7 +5,7 @@
 //! default.
 
 use crate::{
-    broker::{effective_topic_texts, inherited},
+    broker::{effective_topic_texts, inherited_value},
     dynamic::Layers,
     key::{Key, Kind, Scope},
     settings::{Texts, is_sensitive},
@@ -77,7 +77,7 @@ impl Layers {
     /// Describes the configs of a topic with these overrides.
     pub fn describe_topic(&self, overrides: &Texts) -> Vec<Described> {
         let effective = effective_topic_texts(self.texts(), overrides);
-        let shown = |key: &&Key| !key.internal || overrides.contains_key(key.name);
+        let is_visible = |key: &&Key| !key.internal || overrides.contains_key(key.name);
         let describe = |key: &'static Key| {
             let value = effective.get(key.name).map(|text| canonical(key, text));
             let mut synonyms = Vec::new();
@@ -86,28 +86,28 @@ impl Layers {
                 synonyms.push(Provided { name, value, source: Source::Topic });
             }
             if let Some(first) = key.synonyms.first() {
-                synonyms.extend(self.provided(first.name));
+                synonyms.extend(self.synonym_values(first.name));
             }
             entry(key, value, false, synonyms)
         };
-        table::TOPIC.iter().filter(shown).map(describe).collect()
+        table::TOPIC.iter().filter(is_visible).map(describe).collect()
     }
 
     /// Describes the configs of a group with these overrides.
     pub fn describe_group(&self, configs: &Texts) -> Vec<Described> {
         let describe = |key: &'static Key| {
-            let own = configs.get(key.name).cloned();
-            let text = own.clone().or_else(|| inherited(key, self.texts()));
+            let group_value = configs.get(key.name).cloned();
+            let text = group_value.clone().or_else(|| inherited_value(key, self.texts()));
             let text = text.or_else(|| key.default_text().map(str::to_owned));
             let value = text.map(|text| canonical(key, &text));
             let name = key.name.to_owned();
             let mut synonyms = Vec::new();
-            if own.is_some() {
+            if group_value.is_some() {
                 let (name, value) = (name.clone(), value.clone());
                 synonyms.push(Provided { name, value, source: Source::Group });
             }
             match (key.synonyms.first(), key.default_text()) {
-                (Some(first), _) => synonyms.extend(self.provided(first.name)),
+                (Some(first), _) => synonyms.extend(self.synonym_values(first.name)),
                 (None, Some(text)) => {
                     let value = Some(text.to_owned());
                     synonyms.push(Provided { name, value, source: Source::Default });
@@ -121,22 +121,23 @@ impl Layers {
 
     /// Describes this broker's configs: all known keys, plus any unknown keys that are set.
     pub fn describe_broker(&self) -> Vec<Described> {
-        let known = table::broker_keys().chain(table::BROKER_DYNAMIC_ONLY);
+        let known_keys = table::broker_keys().chain(table::BROKER_DYNAMIC_ONLY);
         let is_set = |name: &str| self.texts().contains_key(name);
         let dynamic_only =
             |key: &Key| table::BROKER_DYNAMIC_ONLY.iter().any(|k| k.name == key.name);
-        let shown = |key: &&'static Key| is_set(key.name) || !(key.internal || dynamic_only(key));
-        let mut all: Vec<Described> = known
-            .filter(shown)
+        let is_visible =
+            |key: &&'static Key| is_set(key.name) || !(key.internal || dynamic_only(key));
+        let mut all: Vec<Described> = known_keys
+            .filter(is_visible)
             .map(|key| {
-                let text = self.effective(key);
+                let text = self.effective_text(key);
                 let value = text.map(|text| canonical(key, &text));
-                entry(key, value, key.scope == Scope::ReadOnly, self.provided(key.name))
+                entry(key, value, key.scope == Scope::ReadOnly, self.synonym_values(key.name))
             })
             .collect();
         for (name, text) in self.texts() {
             if table::broker_key(name).is_none() {
-                all.push(self.foreign(name, text));
+                all.push(self.describe_unlisted_key(name, text));
             }
         }
         all
@@ -148,11 +149,11 @@ impl Layers {
             let mut described = match table::broker_key(name) {
                 Some(key) => {
                     let value = Some(canonical(key, text));
-                    entry(key, value, key.scope == Scope::ReadOnly, self.provided(name))
+                    entry(key, value, key.scope == Scope::ReadOnly, self.synonym_values(name))
                 }
-                None => self.foreign(name, text),
+                None => self.describe_unlisted_key(name, text),
             };
-            described.synonyms.retain(|one| one.source == Source::DynamicDefaultBroker);
+            described.synonyms.retain(|item| item.source == Source::DynamicDefaultBroker);
             described.source = source(&described.synonyms);
             described
         };
@@ -160,15 +161,15 @@ impl Layers {
     }
 
     /// The effective raw value of a broker key.
-    fn effective(&self, key: &Key) -> Option<String> {
-        let set = self.texts().get(key.name);
-        set.cloned().or_else(|| key.default_text().map(str::to_owned))
+    fn effective_text(&self, key: &Key) -> Option<String> {
+        let configured = self.texts().get(key.name);
+        configured.cloned().or_else(|| key.default_text().map(str::to_owned))
     }
 
-    fn foreign(&self, name: &str, text: &str) -> Described {
+    fn describe_unlisted_key(&self, name: &str, text: &str) -> Described {
         let base = table::listener_base(name).and_then(table::broker_key);
         let sensitive = is_sensitive(name);
-        let synonyms = self.provided(name);
+        let synonyms = self.synonym_values(name);
         Described {
             name: name.to_owned(),
             value: (!sensitive).then(|| text.to_owned()),
@@ -182,12 +183,12 @@ impl Layers {
     }
 
     /// The values of a broker key and its synonyms in every layer, starting with the key's own name.
-    fn provided(&self, name: &str) -> Vec<Provided> {
+    fn synonym_values(&self, name: &str) -> Vec<Provided> {
         let names = table::broker_synonyms(name);
         let layers = [
             (&self.broker, Source::DynamicBroker),
             (&self.cluster, Source::DynamicDefaultBroker),
-            (&self.fixed, Source::StaticBroker),
+            (&self.static_config, Source::StaticBroker),
         ];
         let mut all = Vec::new();
         let mut push = |name: &str, text: &str, source| {
@@ -208,22 +209,22 @@ impl Layers {
                 push(name, text, Source::Default);
             }
         }
-        all.into_iter().skip_while(|one| one.name != name).collect()
+        all.into_iter().skip_while(|item| item.name != name).collect()
     }
 }
 
 /// Describes a client metrics subscription with these configs (KIP-714).
 pub fn describe_client_metrics(configs: &Texts) -> Vec<Described> {
     let describe = |key: &'static Key| {
-        let own = configs.get(key.name);
-        let text = own.map(String::as_str).or_else(|| key.default_text());
+        let configured = configs.get(key.name);
+        let text = configured.map(String::as_str).or_else(|| key.default_text());
         let value = text.map(|text| canonical(key, text));
         let synonym = |_| Provided {
             name: key.name.to_owned(),
             value: value.clone(),
             source: Source::ClientMetrics,
         };
-        let synonyms = own.map(synonym).into_iter().collect();
+        let synonyms = configured.map(synonym).into_iter().collect();
         entry(key, value, false, synonyms)
     };
     table::CLIENT_METRICS.iter().map(describe).collect()
@@ -264,45 +265,45 @@ fn canonical(key: &Key, text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn texts(script: &str) -> Texts {
+    fn texts(properties: &str) -> Texts {
         let pair = |part: &str| part.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
-        script.split(';').filter_map(pair).collect()
+        properties.split(';').filter_map(pair).collect()
     }
 
     fn layers() -> Layers {
-        let fixed = Layers::new(texts(
+        let static_layers = Layers::new(texts(
             "process.roles=broker,controller;node.id=1;controller.listener.names=CONTROLLER;\
              listeners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093;\
              controller.quorum.bootstrap.servers=127.0.0.1:9093;my.secret=hush;\
              log.cleanup.policy= compact, delete;log.segment.bytes=2097152",
         ));
         let cluster = texts("log.segment.bytes=3145728;max.connections=5");
-        let (layers, left_out) = fixed.with_dynamic(&cluster, &texts("log.retention.ms=7"));
-        assert!(left_out.is_empty());
+        let (layers, ignored) = static_layers.with_dynamic(&cluster, &texts("log.retention.ms=7"));
+        assert!(ignored.is_empty());
         layers
     }
 
     fn check(all: &[Described], name: &str) -> String {
-        let Some(one) = all.iter().find(|one| one.name == name) else {
+        let Some(item) = all.iter().find(|item| item.name == name) else {
             return "absent".to_owned();
         };
-        let shown = |value: &Option<String>| value.as_deref().unwrap_or("-").to_owned();
-        let mut out = format!("{} {:?}", shown(&one.value), one.source);
-        if one.sensitive {
+        let display = |value: &Option<String>| value.as_deref().unwrap_or("-").to_owned();
+        let mut out = format!("{} {:?}", display(&item.value), item.source);
+        if item.sensitive {
             out.push_str(" sensitive");
         }
-        if one.read_only {
+        if item.read_only {
             out.push_str(" read-only");
         }
-        for synonym in &one.synonyms {
-            let (name, value) = (&synonym.name, shown(&synonym.value));
+        for synonym in &item.synonyms {
+            let (name, value) = (&synonym.name, display(&synonym.value));
             out.push_str(&format!(" {name}={value}:{:?}", synonym.source));
         }
         out
     }
 
     #[test]
-    fn topics_show_where_a_value_comes_from() {
+    fn topic_configs_report_source_and_synonyms() {
         let all = layers().describe_topic(&texts("flush.messages=1"));
         assert_eq!(
             check(&all, "segment.bytes"),
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_show_every_key_and_hide_secrets() {
+    fn broker_configs_list_every_key_and_hide_secrets() {
         let all = layers().describe_broker();
         assert_eq!(
             check(&all, "my.secret"),
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_default_shows_what_is_set_there() {
+    fn cluster_default_lists_only_its_dynamic_configs() {
         let all = layers().describe_cluster_default();
         assert_eq!(all.len(), 2);
         assert_eq!(
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_and_client_metrics() {
+    fn group_and_client_metrics_configs_report_their_source() {
         let all = layers().describe_group(&texts("share.isolation.level=read_committed"));
         assert_eq!(
             check(&all, "share.isolation.level"),

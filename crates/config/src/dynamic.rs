@@ -12,9 +12,9 @@ use crate::{
     dynamic_listeners::{self, is_listener_config},
     error::ConfigError,
     key::{Scope, Status},
-    protection,
     provider::{Lookup, Providers},
     revocation::RevocationConfig,
+    security_checks,
     settings::{Texts, is_sensitive},
     table,
     value::split_list,
@@ -32,7 +32,7 @@ pub enum Target {
 /// Static settings and dynamic configs of one broker.
 #[derive(Clone)]
 pub struct Layers {
-    pub(crate) fixed: Arc<Texts>,
+    pub(crate) static_config: Arc<Texts>,
     pub(crate) cluster: Arc<Texts>,
     pub(crate) broker: Arc<Texts>,
     merged: Arc<Texts>,
@@ -44,7 +44,7 @@ impl std::fmt::Debug for Layers {
     /// Shows only names, since values may be secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Layers")
-            .field("fixed", &self.fixed.keys())
+            .field("fixed", &self.static_config.keys())
             .field("cluster", &self.cluster.keys())
             .field("broker", &self.broker.keys())
             .finish()
@@ -53,14 +53,14 @@ impl std::fmt::Debug for Layers {
 
 impl Layers {
     /// Creates layers with only the static settings.
-    pub fn new(fixed: Texts) -> Self {
-        let fixed = Arc::new(with_node_id(&fixed));
-        let none = Arc::new(Texts::new());
+    pub fn new(static_config: Texts) -> Self {
+        let static_config = Arc::new(with_node_id(&static_config));
+        let empty = Arc::new(Texts::new());
         Self {
-            merged: fixed.clone(),
-            fixed,
-            cluster: none.clone(),
-            broker: none,
+            merged: static_config.clone(),
+            static_config,
+            cluster: empty.clone(),
+            broker: empty,
             lost_security_config: None,
         }
     }
@@ -71,63 +71,68 @@ impl Layers {
     /// and their errors returned. If the combination violates a rule, the dynamic listeners are ignored or, failing
     /// that, an entire target, the cluster default first. If that drops a security config, [`Self::resolved`] fails.
     pub fn with_dynamic(&self, cluster: &Texts, broker: &Texts) -> (Self, Vec<ConfigError>) {
-        let mut left_out = Vec::new();
-        let cluster = usable(cluster, Target::ClusterDefault, &mut left_out);
-        let broker = usable(broker, Target::Broker, &mut left_out);
-        let (none, unlisted) =
-            (Texts::new(), dynamic_listeners::without_additions(&self.fixed, &broker));
-        let mut only_listeners = unlisted.clone();
+        let mut ignored = Vec::new();
+        let cluster = valid_configs(cluster, Target::ClusterDefault, &mut ignored);
+        let broker = valid_configs(broker, Target::Broker, &mut ignored);
+        let (empty, without_new_listeners) =
+            (Texts::new(), dynamic_listeners::without_additions(&self.static_config, &broker));
+        let mut only_listeners = without_new_listeners.clone();
         only_listeners.retain(|name, _| is_listener_config(name));
-        let mut choices = vec![
+        let mut candidates = vec![
             (&cluster, &broker),
-            (&cluster, &unlisted),
-            (&none, &broker),
+            (&cluster, &without_new_listeners),
+            (&empty, &broker),
             (&cluster, &only_listeners),
         ];
-        choices.dedup();
-        let mut valid = choices.into_iter().map(|(cluster, broker)| self.combined(cluster, broker));
-        let valid =
-            valid.find(|layers| layers.checked().map_err(|errors| left_out.extend(errors)).is_ok());
-        let mut layers = valid.unwrap_or_else(|| self.combined(&none, &only_listeners));
-        if dynamic_listeners::KEYS.iter().any(|key| layers.broker.get(*key) != broker.get(*key)) {
-            left_out.push(ConfigError::rule(
+        candidates.dedup();
+        let mut valid =
+            candidates.into_iter().map(|(cluster, broker)| self.with_layers(cluster, broker));
+        let valid = valid.find(|layers| {
+            layers.validated_config().map_err(|errors| ignored.extend(errors)).is_ok()
+        });
+        let mut layers = valid.unwrap_or_else(|| self.with_layers(&empty, &only_listeners));
+        if dynamic_listeners::LISTENER_KEYS
+            .iter()
+            .any(|key| layers.broker.get(*key) != broker.get(*key))
+        {
+            ignored.push(ConfigError::rule(
                 "a dynamic config conflicts with this node's static configuration, so the listeners that \
                  `listeners` and `listener.security.protocol.map` add, remove or replace stay closed: set these \
                  dynamic configs again, or delete them"
             ));
         }
-        let first_lost = |stored: &Texts, kept: &Texts| {
+        let first_lost = |stored: &Texts, applied: &Texts| {
             stored
                 .keys()
-                .find(|it| !kept.contains_key(*it) && protection::is_security_config(it))
+                .find(|it| !applied.contains_key(*it) && security_checks::is_security_config(it))
                 .cloned()
         };
         layers.lost_security_config =
             first_lost(&cluster, &layers.cluster).or_else(|| first_lost(&broker, &layers.broker));
-        (layers, left_out)
+        (layers, ignored)
     }
 
     /// Returns the effective configuration, and also checks that dynamic listeners do not change anything that must
     /// stay static.
-    fn checked(&self) -> Result<BrokerConfig, Vec<ConfigError>> {
+    fn validated_config(&self) -> Result<BrokerConfig, Vec<ConfigError>> {
         let config = self.config()?;
         if self.broker.keys().any(|name| is_listener_config(name)) {
-            let fixed = BrokerConfig::read(&self.fixed)?;
-            dynamic_listeners::check_against_static(&fixed, &config)
+            let static_config = BrokerConfig::read(&self.static_config)?;
+            dynamic_listeners::check_against_static(&static_config, &config)
                 .map_err(|error| vec![error])?;
         }
         Ok(config)
     }
 
-    fn combined(&self, cluster: &Texts, broker: &Texts) -> Self {
-        let mut merged = (*self.fixed).clone();
+    fn with_layers(&self, cluster: &Texts, broker: &Texts) -> Self {
+        let mut merged = (*self.static_config).clone();
         overlay(&mut merged, cluster);
         overlay(&mut merged, broker);
-        for name in CLAMPED {
+        for name in CLAMPED_KEYS {
             clamp(&mut merged, name);
         }
         Self {
-            fixed: self.fixed.clone(),
+            static_config: self.static_config.clone(),
             cluster: Arc::new(cluster.clone()),
             broker: Arc::new(broker.clone()),
             merged: Arc::new(merged),
@@ -168,12 +173,13 @@ impl Layers {
                 "{name} is not applied, because the dynamic configs stored with it are invalid for this node"
             )));
         }
-        let (providers, mut texts) = (Providers::declared(&self.fixed)?, (*self.merged).clone());
+        let (providers, mut texts) =
+            (Providers::declared(&self.static_config)?, (*self.merged).clone());
         let is_dynamic = |name| self.cluster.contains_key(name) || self.broker.contains_key(name);
         for (name, text) in self
             .merged
             .iter()
-            .filter(|(name, _)| is_dynamic(*name) && protection::is_security_config(name))
+            .filter(|(name, _)| is_dynamic(*name) && security_checks::is_security_config(name))
         {
             texts.extend(providers.resolve(name, text, lookup)?.map(|text| (name.clone(), text)));
             if let Some(provider) = providers.undeclared(text).filter(|_| is_sensitive(name)) {
@@ -189,12 +195,13 @@ impl Layers {
     /// The reason a security config has no effect on a node with this configuration, either at all or for some
     /// listeners or mechanisms.
     pub fn why_inert(&self, name: &str, config: &BrokerConfig) -> Option<String> {
-        if protection::is_idle(name, self.merged.get(name)?, &config.security) {
+        if security_checks::is_unused(name, self.merged.get(name)?, &config.security) {
             return Some("no listener of this node uses TLS or SASL".to_owned());
         }
-        protection::why_inert(name, &self.merged, &config.security).or_else(|| {
-            let other = protection::overriding(name, &self.merged);
-            other.map(|other| format!("{other} takes precedence where it applies"))
+        security_checks::why_inert(name, &self.merged, &config.security).or_else(|| {
+            let overriding_key = security_checks::overriding_key(name, &self.merged);
+            overriding_key
+                .map(|overriding_key| format!("{overriding_key} takes precedence where it applies"))
         })
     }
 
@@ -222,8 +229,8 @@ impl Layers {
     #[must_use]
     pub fn with_target(&self, target: Target, configs: &Texts) -> Self {
         match target {
-            Target::ClusterDefault => self.combined(configs, &self.broker),
-            Target::Broker => self.combined(&self.cluster, configs),
+            Target::ClusterDefault => self.with_layers(configs, &self.broker),
+            Target::Broker => self.with_layers(&self.cluster, configs),
         }
     }
 
@@ -231,7 +238,7 @@ impl Layers {
     pub fn starts_early(&self, listener: &str) -> bool {
         let is_named =
             |list: &String| split_list(list).iter().any(|it| it.eq_ignore_ascii_case(listener));
-        self.fixed.get("early.start.listeners").is_none_or(is_named)
+        self.static_config.get("early.start.listeners").is_none_or(is_named)
     }
 
     /// The effective configs of a topic with these overrides, and the errors of any ignored overrides.
@@ -247,38 +254,39 @@ impl Layers {
     pub fn validate_change(&self, target: Target, configs: &Texts) -> Result<(), ConfigError> {
         validate_names(target, configs)?;
         let layers = self.with_target(target, configs);
-        let config = layers.checked().map_err(|mut errors| errors.swap_remove(0))?;
+        let config = layers.validated_config().map_err(|mut errors| errors.swap_remove(0))?;
         if configs.keys().any(|name| is_listener_config(name))
             && let Ok(current) = self.config()
         {
             dynamic_listeners::check_unchanged(&current.listeners, &config.listeners, |_| true)?;
         }
-        self.thread_counts(&layers)
+        self.validate_thread_counts(&layers)
     }
 
     /// Checks that no thread count is more than doubled or halved in one update.
-    fn thread_counts(&self, new: &Self) -> Result<(), ConfigError> {
-        for name in THREAD_COUNTS {
+    fn validate_thread_counts(&self, new: &Self) -> Result<(), ConfigError> {
+        for name in THREAD_COUNT_KEYS {
             let (Some(before), Some(after)) = (self.number(name), new.number(name)) else {
                 continue;
             };
-            let what = format!("Dynamic thread count update validation failed for {name}={after}");
+            let prefix =
+                format!("Dynamic thread count update validation failed for {name}={after}");
             if after < before / 2 {
                 return Err(ConfigError::rule(format!(
-                    "{what}, value should be at least half the current value {before}"
+                    "{prefix}, value should be at least half the current value {before}"
                 )));
             }
             if before * 2 < after {
                 return Err(ConfigError::rule(format!(
-                    "{what}, value should not be greater than double the current value {before}"
+                    "{prefix}, value should not be greater than double the current value {before}"
                 )));
             }
         }
-        self.cleaner_threads(new)
+        self.validate_cleaner_threads(new)
     }
 
     /// Applies the same rule to cleaner threads, with Kafka's error messages.
-    fn cleaner_threads(&self, new: &Self) -> Result<(), ConfigError> {
+    fn validate_cleaner_threads(&self, new: &Self) -> Result<(), ConfigError> {
         let name = "log.cleaner.threads";
         let (Some(before), Some(after)) = (self.number(name), new.number(name)) else {
             return Ok(());
@@ -315,22 +323,22 @@ pub fn is_list(resource: i8, name: &str) -> bool {
 }
 
 fn validate_names(target: Target, configs: &Texts) -> Result<(), ConfigError> {
-    let select = |wanted: &dyn Fn(&str) -> bool| -> Vec<&str> {
-        configs.keys().map(String::as_str).filter(|name| wanted(name)).collect()
+    let select = |predicate: &dyn Fn(&str) -> bool| -> Vec<&str> {
+        configs.keys().map(String::as_str).filter(|name| predicate(name)).collect()
     };
-    let refuse = |text: &str, names: Vec<&str>| match names.as_slice() {
+    let reject = |text: &str, names: Vec<&str>| match names.as_slice() {
         [] => Ok(()),
         names => Err(ConfigError::rule(format!("{text}: [{}]", names.join(", ")))),
     };
     let scope = |name: &str| table::broker_key(name).map(|key| key.scope);
-    refuse(
+    reject(
         "Cannot update these configs dynamically",
         select(&|name| scope(name) == Some(Scope::ReadOnly)),
     )?;
-    refuse(
+    reject(
         "These security configs can be dynamically updated only per-listener using the listener \
          prefix",
-        select(&|name| STORES.contains(&name)),
+        select(&|name| SSL_STORE_KEYS.contains(&name)),
     )?;
     for (name, text) in configs {
         RevocationConfig::reject_misspelt(name)?;
@@ -340,7 +348,7 @@ fn validate_names(target: Target, configs: &Texts) -> Result<(), ConfigError> {
         }
     }
     if target == Target::ClusterDefault {
-        refuse(
+        reject(
             "Cannot update these configs at default cluster level, broker id must be specified",
             select(&|name| match table::listener_base(name) {
                 Some(base) => !CLUSTER_LEVEL_LISTENER_KEYS.contains(&base),
@@ -348,31 +356,31 @@ fn validate_names(target: Target, configs: &Texts) -> Result<(), ConfigError> {
             }),
         )?;
     }
-    refuse(
+    reject(
         "These configs require a Java class or a feature that Ottla does not support",
         select(&|name| {
             let text = configs.get(name).map_or("", String::as_str);
             // Keys that only affect secure listeners are checked later, by the cross-key rules.
-            protection::missing(name, text, false).is_some()
+            security_checks::unsupported_feature(name, text, false).is_some()
         }),
     )
 }
 
 /// Returns the stored configs that are valid for `target`.
-fn usable(configs: &Texts, target: Target, left_out: &mut Vec<ConfigError>) -> Texts {
-    let mut usable = Texts::new();
+fn valid_configs(configs: &Texts, target: Target, ignored: &mut Vec<ConfigError>) -> Texts {
+    let mut valid_configs = Texts::new();
     for (name, text) in configs {
-        let one = Texts::from([(name.clone(), text.clone())]);
-        match validate_names(target, &one) {
-            Ok(()) => usable.extend(one),
-            Err(error) => left_out.push(error),
+        let single = Texts::from([(name.clone(), text.clone())]);
+        match validate_names(target, &single) {
+            Ok(()) => valid_configs.extend(single),
+            Err(error) => ignored.push(error),
         }
     }
-    usable
+    valid_configs
 }
 
-fn overlay(texts: &mut Texts, over: &Texts) {
-    for (name, text) in over {
+fn overlay(texts: &mut Texts, overrides: &Texts) {
+    for (name, text) in overrides {
         for synonym in table::broker_synonyms(name) {
             if !name.starts_with("listener.name.") {
                 texts.remove(&synonym);
@@ -388,23 +396,25 @@ fn clamp(texts: &mut Texts, name: &str) {
         let text = texts.get(name).map(String::as_str);
         text.or_else(|| table::broker_key(name)?.default_text())?.trim().parse().ok()
     };
-    let bound = |which: &str| number(&name.replace(".assignment", &format!(".{which}.assignment")));
+    let bound = |bound_name: &str| {
+        number(&name.replace(".assignment", &format!(".{bound_name}.assignment")))
+    };
     let (Some(value), Some(min), Some(max)) = (number(name), bound("min"), bound("max")) else {
         return;
     };
-    let within = value.min(max).max(min);
-    if within != value && texts.contains_key(name) {
-        texts.insert(name.to_owned(), within.to_string());
+    let clamped = value.min(max).max(min);
+    if clamped != value && texts.contains_key(name) {
+        texts.insert(name.to_owned(), clamped.to_string());
     }
 }
 
-const CLAMPED: [&str; 3] = [
+const CLAMPED_KEYS: [&str; 3] = [
     "group.consumer.assignment.interval.ms",
     "group.share.assignment.interval.ms",
     "group.streams.assignment.interval.ms",
 ];
 
-const THREAD_COUNTS: [&str; 4] = [
+const THREAD_COUNT_KEYS: [&str; 4] = [
     "background.threads",
     "num.io.threads",
     "num.recovery.threads.per.data.dir",
@@ -415,7 +425,7 @@ const CLUSTER_LEVEL_LISTENER_KEYS: [&str; 3] =
     ["max.connections", "max.connection.creation.rate", "num.network.threads"];
 
 /// Key store and trust store configs, which can be updated dynamically only with a listener prefix.
-const STORES: [&str; 10] = [
+const SSL_STORE_KEYS: [&str; 10] = [
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",
@@ -432,9 +442,9 @@ const STORES: [&str; 10] = [
 mod tests {
     use super::*;
 
-    fn texts(script: &str) -> Texts {
+    fn texts(properties: &str) -> Texts {
         let pair = |part: &str| part.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
-        script.split(';').filter_map(pair).collect()
+        properties.split(';').filter_map(pair).collect()
     }
 
     fn node() -> Layers {
@@ -445,13 +455,13 @@ mod tests {
         ))
     }
 
-    fn check(target: Target, script: &str) -> String {
-        let outcome = node().validate_change(target, &texts(script));
+    fn check(target: Target, properties: &str) -> String {
+        let outcome = node().validate_change(target, &texts(properties));
         outcome.map_or_else(|error| error.to_string(), |()| "fine".to_owned())
     }
 
     #[test]
-    fn changes_are_checked_in_kafkas_order() {
+    fn changes_are_validated_in_the_same_order_as_kafka() {
         use Target::{Broker, ClusterDefault};
         assert_eq!(check(ClusterDefault, "log.retention.ms=9;my.own=1"), "fine");
         assert_eq!(check(Broker, "max.connections=10;num.io.threads=16"), "fine");
@@ -487,34 +497,42 @@ mod tests {
     }
 
     #[test]
-    fn listeners_can_be_added_and_the_static_ones_stay() {
-        let own = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
+    fn listeners_can_be_added_but_static_listeners_cannot_change() {
+        let static_listeners = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
         let map = "listener.security.protocol.map=CONTROLLER:PLAINTEXT,NEW:PLAINTEXT,PLAINTEXT";
         for (listeners, protocol, expected) in [
-            (&*format!("{own},NEW://127.0.0.1:1"), "PLAINTEXT", "fine"),
-            (&format!("{own},OTHER://127.0.0.1:1"), "PLAINTEXT", "No security protocol defined"),
-            (&own.replace("9092", "1"), "PLAINTEXT", "Address cannot be updated"),
-            (&own.replace("9093", "1"), "PLAINTEXT", "Controller listeners cannot be updated"),
-            (own, "SSL", "Security protocol cannot be updated"),
+            (&*format!("{static_listeners},NEW://127.0.0.1:1"), "PLAINTEXT", "fine"),
+            (
+                &format!("{static_listeners},OTHER://127.0.0.1:1"),
+                "PLAINTEXT",
+                "No security protocol defined",
+            ),
+            (&static_listeners.replace("9092", "1"), "PLAINTEXT", "Address cannot be updated"),
+            (
+                &static_listeners.replace("9093", "1"),
+                "PLAINTEXT",
+                "Controller listeners cannot be updated",
+            ),
+            (static_listeners, "SSL", "Security protocol cannot be updated"),
         ] {
-            let script = format!("listeners={listeners};{map}:{protocol}");
-            let outcome = check(Target::Broker, &script);
-            assert!(outcome.contains(expected), "{script}: {outcome}");
+            let properties = format!("listeners={listeners};{map}:{protocol}");
+            let outcome = check(Target::Broker, &properties);
+            assert!(outcome.contains(expected), "{properties}: {outcome}");
             // Invalid listeners that reach the metadata unvalidated cause only the listener configs to be ignored.
-            let stored = texts(&format!("{script};ssl.client.auth=required"));
-            let (layers, left_out) = node().with_dynamic(&Texts::new(), &stored);
-            assert_eq!(left_out.is_empty(), expected == "fine", "{script}");
-            assert_eq!(layers.texts()["listeners"] == own, expected != "fine");
+            let stored = texts(&format!("{properties};ssl.client.auth=required"));
+            let (layers, ignored) = node().with_dynamic(&Texts::new(), &stored);
+            assert_eq!(ignored.is_empty(), expected == "fine", "{properties}");
+            assert_eq!(layers.texts()["listeners"] == static_listeners, expected != "fine");
             assert!(layers.resolved(&crate::NoLookup).unwrap().1.contains_key("ssl.client.auth"));
         }
     }
 
     #[test]
-    fn a_removed_listener_stays_removed_when_the_file_gets_another() {
-        let own = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
-        let mut fixed = node().texts().clone();
-        fixed.extend(texts(&format!(
-            "listeners={own},OLD://127.0.0.1:1,NEW://127.0.0.1:2;advertised.listeners=PLAINTEXT://a:1,NEW://a:2;\
+    fn removed_listener_stays_removed_when_static_config_adds_another() {
+        let static_listeners = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
+        let mut static_config = node().texts().clone();
+        static_config.extend(texts(&format!(
+            "listeners={static_listeners},OLD://127.0.0.1:1,NEW://127.0.0.1:2;advertised.listeners=PLAINTEXT://a:1,NEW://a:2;\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OLD:PLAINTEXT,NEW:PLAINTEXT"
         )));
         let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OLD";
@@ -524,9 +542,9 @@ mod tests {
             (",OLD://127.0.0.1:1", "SSL", false),
             (",OLD://127.0.0.1:1", "PLAINTEXT", true),
         ] {
-            let stored = texts(&format!("listeners={own}{old};{map}:{protocol}"));
-            let (layers, left_out) =
-                Layers::new(fixed.clone()).with_dynamic(&Texts::new(), &stored);
+            let stored = texts(&format!("listeners={static_listeners}{old};{map}:{protocol}"));
+            let (layers, ignored) =
+                Layers::new(static_config.clone()).with_dynamic(&Texts::new(), &stored);
             let listeners = &layers.texts()["listeners"];
             assert_eq!(
                 (listeners.contains("OLD"), listeners.contains("NEW")),
@@ -534,7 +552,7 @@ mod tests {
                 "{old} {protocol}"
             );
             assert!(
-                left_out
+                ignored
                     .last()
                     .unwrap()
                     .to_string()
@@ -542,19 +560,19 @@ mod tests {
             );
         }
         let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
-        for stored in [format!("{map}:SSL"), format!("listeners={own};{invalid}")] {
+        for stored in [format!("{map}:SSL"), format!("listeners={static_listeners};{invalid}")] {
             let (layers, _) =
-                Layers::new(fixed.clone()).with_dynamic(&Texts::new(), &texts(&stored));
+                Layers::new(static_config.clone()).with_dynamic(&Texts::new(), &texts(&stored));
             assert!(!layers.texts()["listeners"].contains("OLD"), "{stored}");
         }
     }
 
     #[test]
-    fn a_security_config_that_is_left_out_does_not_fall_back_silently() {
+    fn ignored_security_config_does_not_fall_back_silently() {
         let invalid = "log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1";
-        let resolved = |more| {
+        let resolved = |extra| {
             let (layers, _) =
-                node().with_dynamic(&Texts::new(), &texts(&format!("{invalid};{more}")));
+                node().with_dynamic(&Texts::new(), &texts(&format!("{invalid};{extra}")));
             layers.resolved_config(&crate::NoLookup).map_err(|error| error.to_string())
         };
         assert!(resolved("log.retention.ms=7").is_ok());
@@ -565,8 +583,8 @@ mod tests {
     #[test]
     fn broker_wins_over_cluster_default_over_static() {
         let age = |cluster, broker| {
-            let (layers, left_out) = node().with_dynamic(&texts(cluster), &texts(broker));
-            assert!(left_out.is_empty(), "{left_out:?}");
+            let (layers, ignored) = node().with_dynamic(&texts(cluster), &texts(broker));
+            assert!(ignored.is_empty(), "{ignored:?}");
             let (topic, _) = layers.topic_config(&Texts::new());
             topic.retention_age.unwrap().as_millis()
         };
@@ -576,16 +594,16 @@ mod tests {
     }
 
     #[test]
-    fn stored_configs_that_cannot_be_used_are_left_out() {
+    fn invalid_stored_configs_are_ignored() {
         let cluster = texts("node.id=9;log.segment.bytes=x;log.retention.ms=6");
-        let (layers, left_out) = node().with_dynamic(&cluster, &Texts::new());
-        assert_eq!(left_out.len(), 2);
+        let (layers, ignored) = node().with_dynamic(&cluster, &Texts::new());
+        assert_eq!(ignored.len(), 2);
         assert_eq!(layers.texts().get("log.retention.ms").map(String::as_str), Some("6"));
         assert_eq!(layers.config().unwrap().node_id.0, 1);
         let broken =
             texts("log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=1");
-        let (layers, left_out) = node().with_dynamic(&broken, &texts("log.retention.ms=7"));
-        assert!(!left_out.is_empty());
+        let (layers, ignored) = node().with_dynamic(&broken, &texts("log.retention.ms=7"));
+        assert!(!ignored.is_empty());
         assert_eq!(layers.texts().get("log.retention.ms").map(String::as_str), Some("7"));
     }
 

@@ -7,57 +7,61 @@ use crate::settings::Texts;
 use crate::value::split_list;
 
 /// The dynamic configs that define listeners.
-pub(crate) const KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map"];
+pub(crate) const LISTENER_KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map"];
 
 /// Whether a config defines listeners. Only the broker itself can validate such a config, because validity depends on
 /// its static settings.
 pub fn is_listener_config(name: &str) -> bool {
-    KEYS.contains(&name)
+    LISTENER_KEYS.contains(&name)
 }
 
 /// The dynamic configs to fall back to when a broker's dynamic listeners are invalid. The broker then uses its static
 /// listeners, minus those that the dynamic configs removed or replaced and were allowed to.
-pub(crate) fn without_additions(fixed: &Texts, dynamic: &Texts) -> Texts {
-    let mut rest = dynamic.clone();
-    rest.retain(|name, _| !is_listener_config(name));
-    if rest.len() == dynamic.len() {
-        return rest;
+pub(crate) fn without_additions(static_config: &Texts, dynamic: &Texts) -> Texts {
+    let mut fallback = dynamic.clone();
+    fallback.retain(|name, _| !is_listener_config(name));
+    if fallback.len() == dynamic.len() {
+        return fallback;
     }
-    let (Some(listed), Ok(config)) = (fixed.get("listeners"), BrokerConfig::read(fixed)) else {
-        return rest;
+    let (Some(static_value), Ok(config)) =
+        (static_config.get("listeners"), BrokerConfig::read(static_config))
+    else {
+        return fallback;
     };
-    let stored = dynamic.get("listeners").unwrap_or(listed);
+    let stored = dynamic.get("listeners").unwrap_or(static_value);
     let name_of =
         |entry: &String| endpoint(entry).map(|(name, ..)| name.to_uppercase()).unwrap_or_default();
-    let (stored, own) = (split_list(stored), config.listeners);
+    let (stored, static_listeners) = (split_list(stored), config.listeners);
     let stored_map = dynamic.get("listener.security.protocol.map").map(|map| split_list(map));
-    let is_as_stored = |entry: &String, name: &String| {
+    let is_unchanged = |entry: &String, name: &String| {
         let has_protocol = |pair: &String| {
-            pair.rsplit_once(':').is_some_and(|(of, protocol)| {
-                of.trim().eq_ignore_ascii_case(name)
-                    && SecurityProtocol::parse(protocol.trim()).as_ref() == own.protocols.get(name)
+            pair.rsplit_once(':').is_some_and(|(listener, protocol)| {
+                listener.trim().eq_ignore_ascii_case(name)
+                    && SecurityProtocol::parse(protocol.trim()).as_ref()
+                        == static_listeners.protocols.get(name)
             })
         };
         stored.iter().any(|it| it.eq_ignore_ascii_case(entry))
             && stored_map.as_ref().is_none_or(|map| map.iter().any(has_protocol))
     };
-    let stays = |entry: &String| {
+    let is_retained = |entry: &String| {
         let name = name_of(entry);
-        is_as_stored(entry, &name)
-            || own.is_controller(&name)
-            || own.advertised.iter().any(|it| it.name == name)
+        is_unchanged(entry, &name)
+            || static_listeners.is_controller(&name)
+            || static_listeners.advertised.iter().any(|it| it.name == name)
     };
-    let (kept, removed): (Vec<_>, Vec<_>) = split_list(listed).into_iter().partition(stays);
-    rest.extend((!removed.is_empty()).then(|| ("listeners".to_owned(), kept.join(","))));
-    rest
+    let (retained, removed): (Vec<_>, Vec<_>) =
+        split_list(static_value).into_iter().partition(is_retained);
+    fallback.extend((!removed.is_empty()).then(|| ("listeners".to_owned(), retained.join(","))));
+    fallback
 }
 
 /// Checks that the listeners other nodes and clients rely on still match the static settings.
 pub(crate) fn check_against_static(
-    fixed: &BrokerConfig,
+    static_config: &BrokerConfig,
     new: &BrokerConfig,
 ) -> Result<(), ConfigError> {
-    let (old, new) = (&fixed.listeners, &new.listeners);
+    let (old, new) = (&static_config.listeners, &new.listeners);
     let fail = |text: String| Err(ConfigError::rule(text));
     if !old.controller().eq(new.controller()) {
         return fail("Controller listeners cannot be updated dynamically".to_owned());
@@ -68,8 +72,8 @@ pub(crate) fn check_against_static(
     {
         return fail(format!("Security protocol cannot be updated for existing listener {name}"));
     }
-    let is_kept = |name: &str| new.all.iter().any(|it| it.name == name);
-    if let Some(advertised) = old.advertised.iter().find(|it| !is_kept(&it.name)) {
+    let still_exists = |name: &str| new.all.iter().any(|it| it.name == name);
+    if let Some(advertised) = old.advertised.iter().find(|it| !still_exists(&it.name)) {
         return fail(format!(
             "Listener {} is advertised and cannot be removed dynamically: remove it from the broker's \
              configuration file and restart",
@@ -86,13 +90,13 @@ pub(crate) fn check_unchanged(
     is_selected: impl Fn(&str) -> bool,
 ) -> Result<(), ConfigError> {
     for before in old.all.iter().filter(|it| is_selected(&it.name)) {
-        let what = match new.all.iter().find(|it| it.name == before.name) {
+        let attribute = match new.all.iter().find(|it| it.name == before.name) {
             Some(after) if after.protocol != before.protocol => "Security protocol",
             Some(after) if after != before => "Address",
             _ => continue,
         };
         return Err(ConfigError::rule(format!(
-            "{what} cannot be updated for existing listener {}: add a listener with a different name",
+            "{attribute} cannot be updated for existing listener {}: add a listener with a different name",
             before.name
         )));
     }

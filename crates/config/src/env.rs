@@ -8,10 +8,10 @@ use crate::{key::Fallback, table};
 
 /// The config key that a variable maps to, if any.
 pub fn key_of(variable: &str) -> Option<String> {
-    if NOT_SETTINGS.contains(&variable) {
+    if IGNORED_VARIABLES.contains(&variable) {
         return None;
     }
-    let rest = variable.strip_prefix(BITNAMI).or_else(|| variable.strip_prefix("KAFKA_"))?;
+    let rest = variable.strip_prefix(BITNAMI_PREFIX).or_else(|| variable.strip_prefix("KAFKA_"))?;
     let dotted = rest.to_lowercase().replace('_', ".");
     Some(dotted.replace("...", "-").replace("..", "_"))
 }
@@ -24,35 +24,36 @@ pub(crate) fn variable_of(key: &str) -> String {
 
 /// The config key that a variable with this value sets. Empty variables, which Compose files use for unset values, are
 /// ignored unless the key has a default and accepts an empty value.
-pub(crate) fn setting(variable: &str, value: &str) -> Option<String> {
-    let key = key_of(variable).filter(|_| !is_link(variable, value))?;
-    let takes_nothing = || {
-        let known = table::broker_key(table::listener_base(&key).unwrap_or(&key));
-        known.is_some_and(|key| matches!(key.default, Fallback::Text(_)) && key.parse("").is_ok())
+pub(crate) fn key_for_setting(variable: &str, value: &str) -> Option<String> {
+    let key = key_of(variable).filter(|_| !is_service_link(variable, value))?;
+    let accepts_empty = || {
+        let definition = table::broker_key(table::listener_base(&key).unwrap_or(&key));
+        definition
+            .is_some_and(|key| matches!(key.default, Fallback::Text(_)) && key.parse("").is_ok())
     };
-    (!value.trim().is_empty() || takes_nothing()).then_some(key)
+    (!value.trim().is_empty() || accepts_empty()).then_some(key)
 }
 
 /// Whether a variable uses the prefix of Bitnami's image.
 pub(crate) fn is_bitnami(variable: &str) -> bool {
-    variable.starts_with(BITNAMI)
+    variable.starts_with(BITNAMI_PREFIX)
 }
 
 /// Whether the variable is a service link, such as `KAFKA_PORT=tcp://10.0.0.1:9092`.
-fn is_link(variable: &str, value: &str) -> bool {
-    let of_port = |rest: &str| {
+fn is_service_link(variable: &str, value: &str) -> bool {
+    let has_protocol_suffix = |rest: &str| {
         let rest = rest.trim_start_matches(|char: char| char.is_ascii_digit());
         rest.starts_with("_TCP") || rest.starts_with("_UDP")
     };
     variable.ends_with("_SERVICE_HOST")
         || variable.contains("_SERVICE_PORT")
-        || variable.split_once("_PORT_").is_some_and(|(_, rest)| of_port(rest))
+        || variable.split_once("_PORT_").is_some_and(|(_, rest)| has_protocol_suffix(rest))
         || variable.ends_with("_PORT") && value.contains("://")
 }
 
-const BITNAMI: &str = "KAFKA_CFG_";
+const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
-const NOT_SETTINGS: &[&str] = &[
+const IGNORED_VARIABLES: &[&str] = &[
     "KAFKA_BASE_DIR",
     "KAFKA_CLUSTER_ID",
     "KAFKA_CONF_DIR",
@@ -83,9 +84,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_follow_the_images() {
+    fn variables_map_to_keys_as_in_container_images() {
         let check = |variable: &str, value: &str, key: Option<&str>| {
-            assert_eq!(setting(variable, value).as_deref(), key, "{variable}={value}");
+            assert_eq!(key_for_setting(variable, value).as_deref(), key, "{variable}={value}");
         };
         check("KAFKA_NODE_ID", "1", Some("node.id"));
         check("KAFKA_CFG_NODE_ID", "1", Some("node.id"));

@@ -3,9 +3,10 @@
 use std::fmt::Write;
 
 use crate::{
-    env, former,
+    env,
     key::{Check, Fallback, Importance, Key, Scope, Status},
-    protection::AUTHORIZER_KEYS,
+    removed_keys,
+    security_checks::AUTHORIZER_KEYS,
     settings::{Setting, Settings},
     suggest, table,
 };
@@ -26,7 +27,7 @@ pub fn explain(name: &str, settings: Option<&Settings>) -> Result<String, String
     .filter_map(|(resource, key)| Some((resource, key?)))
     .collect();
     if found.is_empty() {
-        if let Some(text) = of_others(name, settings) {
+        if let Some(text) = explain_unlisted_key(name, settings) {
             return Ok(text);
         }
         let names = table::broker_keys().chain(table::TOPIC).chain(table::GROUP);
@@ -40,18 +41,21 @@ pub fn explain(name: &str, settings: Option<&Settings>) -> Result<String, String
             out.push('\n');
         }
         let settings = settings.filter(|_| *resource == "broker");
-        out.push_str(&explained(resource, key, settings));
+        out.push_str(&explain_key(resource, key, settings));
     }
     Ok(out)
 }
 
 /// Explains a listener-prefixed key, an authorizer key, or a key removed from Kafka.
-fn of_others(name: &str, settings: Option<&Settings>) -> Option<String> {
+fn explain_unlisted_key(name: &str, settings: Option<&Settings>) -> Option<String> {
     if let Some(key) = table::listener_base(name).and_then(table::broker_key) {
-        let text = explained("broker", key, None);
-        return Some(format!("{name}: per-listener override\n{}{text}", set_to(name, settings)));
+        let text = explain_key("broker", key, None);
+        return Some(format!(
+            "{name}: per-listener override\n{}{text}",
+            value_line(name, settings)
+        ));
     }
-    let reason = match former::what_became_of(name) {
+    let reason = match removed_keys::removal_reason(name) {
         Some(reason) => format!("no effect: {reason}"),
         None if AUTHORIZER_KEYS.contains(&name) => {
             let effect = match name {
@@ -64,28 +68,28 @@ fn of_others(name: &str, settings: Option<&Settings>) -> Option<String> {
         }
         None => return None,
     };
-    Some(format!("{name}\n{}  status      {reason}\n", set_to(name, settings)))
+    Some(format!("{name}\n{}  status      {reason}\n", value_line(name, settings)))
 }
 
 /// Formats the line with a key's value and origin; empty if the key is not set.
-fn set_to(name: &str, settings: Option<&Settings>) -> String {
+fn value_line(name: &str, settings: Option<&Settings>) -> String {
     let setting = settings.and_then(|settings| settings.get(name));
     let line =
         |setting: &Setting| format!("  set to      {} ({})\n", setting.shown(), setting.origin);
     setting.map(line).unwrap_or_default()
 }
 
-fn explained(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
+fn explain_key(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
     let mut lines = vec![
         format!("{} ({resource} config, {})", key.name, key.kind.name().to_lowercase()),
         format!("  {}", key.doc),
     ];
     // The value may come from a synonym in another unit.
     let names = table::broker_synonyms(key.name);
-    let set = |name: &String| Some((name.clone(), settings?.get(name)?));
-    if let Some((name, setting)) = names.iter().find_map(set) {
-        let by = if name == key.name { String::new() } else { format!("{name}, ") };
-        lines.push(format!("  set to      {} ({by}{})", setting.shown(), setting.origin));
+    let lookup_setting = |name: &String| Some((name.clone(), settings?.get(name)?));
+    if let Some((name, setting)) = names.iter().find_map(lookup_setting) {
+        let via_synonym = if name == key.name { String::new() } else { format!("{name}, ") };
+        lines.push(format!("  set to      {} ({via_synonym}{})", setting.shown(), setting.origin));
         if let Err(error) = key.parse(&setting.text)
             && name == key.name
             && !setting.sensitive
@@ -94,11 +98,11 @@ fn explained(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
         }
     }
     lines.push(format!("  default     {}", default_text(key)));
-    if let Some(allowed) = allowed(key.check) {
+    if let Some(allowed) = valid_values(key.check) {
         lines.push(format!("  allowed     {allowed}"));
     }
     if resource == "broker" {
-        lines.push(format!("  update mode {}", changed(key.scope)));
+        lines.push(format!("  update mode {}", update_mode(key.scope)));
         let variable = env::variable_of(key.name);
         if env::key_of(&variable).as_deref() == Some(key.name) {
             lines.push(format!("  environment {variable}"));
@@ -108,7 +112,7 @@ fn explained(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
     if !synonyms.is_empty() {
         lines.push(format!("  inherits    {}", synonyms.join(", then ")));
     }
-    lines.push(format!("  status      {}", status(key)));
+    lines.push(format!("  status      {}", status_text(key)));
     lines.push(String::new());
     lines.join("\n")
 }
@@ -117,28 +121,29 @@ fn explained(resource: &str, key: &Key, settings: Option<&Settings>) -> String {
 pub fn page() -> String {
     let mut out = String::from(PREFACE);
     for area in table::BROKER {
-        section(&mut out, area.title, area.keys, true);
+        write_section(&mut out, area.title, area.keys, true);
     }
-    section(&mut out, "Dynamic-only broker configs", table::BROKER_DYNAMIC_ONLY, true);
-    section(&mut out, "Topic configs", table::TOPIC, false);
-    section(&mut out, "Group configs", table::GROUP, false);
-    section(&mut out, "Client metrics subscriptions", table::CLIENT_METRICS, false);
+    write_section(&mut out, "Dynamic-only broker configs", table::BROKER_DYNAMIC_ONLY, true);
+    write_section(&mut out, "Topic configs", table::TOPIC, false);
+    write_section(&mut out, "Group configs", table::GROUP, false);
+    write_section(&mut out, "Client metrics subscriptions", table::CLIENT_METRICS, false);
     out
 }
 
-fn section(out: &mut String, title: &str, keys: &[Key], broker: bool) {
-    let last = if broker { "Changed" } else { "Inherits" };
+fn write_section(out: &mut String, title: &str, keys: &[Key], is_broker: bool) {
+    let fifth_column = if is_broker { "Changed" } else { "Inherits" };
     // Writing to a String cannot fail.
     let _ = write!(
         out,
-        "\n## {title}\n\n| Key | Type | Default | Valid values | {last} | Description \
+        "\n## {title}\n\n| Key | Type | Default | Valid values | {fifth_column} | Description \
          |\n|---|---|---|---|---|---|\n"
     );
     for key in keys {
-        let last = if broker { key.scope.name().to_owned() } else { inherits(key) };
+        let fifth_column =
+            if is_broker { key.scope.name().to_owned() } else { inherited_keys(key) };
         let mut doc = key.doc.to_owned();
         if key.status != Status::Used {
-            let _ = write!(doc, " *{}.*", capitalized(&status(key)));
+            let _ = write!(doc, " *{}.*", capitalized(&status_text(key)));
         }
         if key.importance == Importance::High {
             doc.push_str(" (important)");
@@ -147,8 +152,8 @@ fn section(out: &mut String, title: &str, keys: &[Key], broker: bool) {
             format!("`{}`", key.name),
             key.kind.name().to_lowercase(),
             default_text(key),
-            allowed(key.check).unwrap_or_default(),
-            last,
+            valid_values(key.check).unwrap_or_default(),
+            fifth_column,
             doc,
         ];
         let cells: Vec<String> = cells.iter().map(|cell| cell.replace('|', "\\|")).collect();
@@ -156,7 +161,7 @@ fn section(out: &mut String, title: &str, keys: &[Key], broker: bool) {
     }
 }
 
-fn inherits(key: &Key) -> String {
+fn inherited_keys(key: &Key) -> String {
     let names: Vec<String> =
         key.synonyms.iter().map(|synonym| format!("`{}`", synonym.name)).collect();
     names.join(", ")
@@ -174,21 +179,25 @@ fn default_text(key: &Key) -> String {
     }
 }
 
-fn allowed(check: Check) -> Option<String> {
+fn valid_values(check: Check) -> Option<String> {
     match check {
         Check::Any => None,
         Check::AtLeast(min) => Some(format!("at least {min}")),
         Check::Between(min, max) => Some(format!("{min} to {max}")),
         Check::BetweenF(min, max) => Some(format!("{min} to {max}")),
-        Check::OneOf(words) => Some(words.join(", ")),
-        Check::OneOfAnyCase(words) => Some(format!("{} (case-insensitive)", words.join(", "))),
+        Check::OneOf(values) => Some(values.join(", ")),
+        Check::OneOfAnyCase(values) => Some(format!("{} (case-insensitive)", values.join(", "))),
         Check::NonEmpty => Some("non-empty".to_owned()),
         Check::List { of: [], empty: true } => Some("any list; duplicates are ignored".to_owned()),
         Check::List { of: [], empty: false } => {
             Some("non-empty list; duplicates are ignored".to_owned())
         }
-        Check::List { of, empty: true } => Some(format!("zero or more of {}", of.join(", "))),
-        Check::List { of, empty: false } => Some(format!("one or more of {}", of.join(", "))),
+        Check::List { of: entries, empty: true } => {
+            Some(format!("zero or more of {}", entries.join(", ")))
+        }
+        Check::List { of: entries, empty: false } => {
+            Some(format!("one or more of {}", entries.join(", ")))
+        }
         Check::GzipLevel => Some("1 to 9, or -1".to_owned()),
         Check::ThrottledReplicas => Some("*, or partition:broker entries".to_owned()),
         Check::Voters => Some("id@host:port entries".to_owned()),
@@ -199,7 +208,7 @@ fn allowed(check: Check) -> Option<String> {
     }
 }
 
-fn changed(scope: Scope) -> &'static str {
+fn update_mode(scope: Scope) -> &'static str {
     match scope {
         Scope::ReadOnly => "read-only (requires a restart)",
         Scope::PerBroker => "per-broker (dynamic)",
@@ -207,7 +216,7 @@ fn changed(scope: Scope) -> &'static str {
     }
 }
 
-fn status(key: &Key) -> String {
+fn status_text(key: &Key) -> String {
     match key.status {
         Status::Refused(feature) if key.is_of_secure_listeners() => {
             format!(
@@ -268,7 +277,7 @@ mod tests {
     };
 
     #[test]
-    fn a_key_is_explained_with_its_value() {
+    fn explanation_includes_value_and_origin() {
         let text = "process.roles=broker\nnode.id=1\nssl.client.auth=none\n\
                     controller.listener.names=C\ncontroller.quorum.bootstrap.servers=h:1\n\
                     compression.type=zstd\n";
@@ -302,7 +311,7 @@ compression.type (topic config, string)
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the page is checked into the repository")]
-    fn the_page_is_current() {
+    fn configuration_page_is_up_to_date() {
         // Set UPDATE_EXPECT=1 to regenerate the page.
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
         let current = page();

@@ -11,11 +11,11 @@ use std::str::Chars;
 
 use crate::{java_options::SystemProperties, provider::Lookup, settings::Texts};
 
-const CLIENT: &str = "KafkaClient";
-const SERVER: &str = "KafkaServer";
+const CLIENT_SECTION: &str = "KafkaClient";
+const SERVER_SECTION: &str = "KafkaServer";
 
 /// A key, its value, and the line number where its section starts.
-pub(crate) type Setting = (String, String, usize);
+pub(crate) type JaasSetting = (String, String, usize);
 
 /// Returns the first module in the `KafkaClient` section that supports `mechanism`.
 pub(crate) fn client_module(
@@ -25,11 +25,12 @@ pub(crate) fn client_module(
     mechanism: &str,
 ) -> Result<String, String> {
     let sections = sections(&lookup.file(path)?, java)?;
-    let mut modules = sections.into_iter().filter(|it| it.name == CLIENT).flat_map(|it| it.modules);
+    let mut modules =
+        sections.into_iter().filter(|it| it.name == CLIENT_SECTION).flat_map(|it| it.modules);
     let found =
         modules.find(|it| mechanisms(it).iter().any(|it| it.eq_ignore_ascii_case(mechanism)));
     found.ok_or_else(|| {
-        format!("the section {CLIENT} is missing, or has no login module for {mechanism}")
+        format!("the section {CLIENT_SECTION} is missing, or has no login module for {mechanism}")
     })
 }
 
@@ -42,17 +43,23 @@ pub(crate) fn settings(
     java: &SystemProperties,
     lookup: &dyn Lookup,
     texts: &Texts,
-) -> Result<Vec<Setting>, String> {
+) -> Result<Vec<JaasSetting>, String> {
     let sections = sections(&lookup.file(path)?, java)?;
     let get = |key: &str| texts.get(key).map(String::as_str).unwrap_or_default();
-    let own = get("listeners").split(',').filter_map(|one| Some(one.split_once("://")?.0));
-    let others = get("controller.listener.names").split(',');
-    let (mut found, mut seen): (Vec<Setting>, _) = (Vec::new(), BTreeSet::new());
-    let all = own.chain(others).chain([get("inter.broker.listener.name")]);
+    let local_listeners =
+        get("listeners").split(',').filter_map(|entry| Some(entry.split_once("://")?.0));
+    let controller_listeners = get("controller.listener.names").split(',');
+    let (mut found, mut seen): (Vec<JaasSetting>, _) = (Vec::new(), BTreeSet::new());
+    let all =
+        local_listeners.chain(controller_listeners).chain([get("inter.broker.listener.name")]);
     for listener in all.map(|it| it.trim().to_lowercase()).filter(|it| seen.insert(it.clone())) {
-        let special = format!("{listener}.{SERVER}");
-        let named = |name: &str| sections.iter().find(|section| section.name == name);
-        let Some(section) = named(&special).or_else(|| named(SERVER)) else { continue };
+        let listener_section = format!("{listener}.{SERVER_SECTION}");
+        let find_section = |name: &str| sections.iter().find(|section| section.name == name);
+        let Some(section) =
+            find_section(&listener_section).or_else(|| find_section(SERVER_SECTION))
+        else {
+            continue;
+        };
         for module in section.modules.iter().filter(|_| !listener.is_empty()) {
             for mechanism in mechanisms(module) {
                 let keys = [
@@ -99,53 +106,54 @@ struct Section {
 /// line numbers but no names: if a quote is missing, a name may be part of a password.
 fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String> {
     let mut sections = Vec::new();
-    let (mut open, mut word, mut line): (Option<Section>, String, usize) = (None, String::new(), 1);
+    let (mut current, mut pending, mut line): (Option<Section>, String, usize) =
+        (None, String::new(), 1);
     let mut rest = text.trim_start_matches('\u{feff}').chars().peekable();
     while let Some(char) = rest.next() {
         line += usize::from(char == '\n');
-        match (char, &mut open) {
+        match (char, &mut current) {
             ('/', _) if rest.peek() == Some(&'*') => {
-                let mut before = ' ';
+                let mut previous = ' ';
                 for next in rest.by_ref() {
                     line += usize::from(next == '\n');
-                    if (before, next) == ('*', '/') {
+                    if (previous, next) == ('*', '/') {
                         break;
                     }
-                    before = next;
+                    previous = next;
                 }
-                word.push(' ');
+                pending.push(' ');
             }
             // In Java, a single slash starts a line comment.
             ('/', _) => while rest.next_if(|&next| next != '\n').is_some() {},
             ('"' | '\'', _) => {
-                let mut inside = quoted(&mut rest, char, &mut line);
-                if word.trim_end().ends_with('=') {
-                    inside = java.expand(&inside).ok_or_else(|| {
+                let mut contents = read_quoted(&mut rest, char, &mut line);
+                if pending.trim_end().ends_with('=') {
+                    contents = java.expand(&contents).ok_or_else(|| {
                         format!("line {line} refers to a system property that is empty or not set: add -DNAME=VALUE to KAFKA_OPTS")
                     })?;
                 }
-                word.extend([char].into_iter().chain(inside.chars()).chain([char]));
+                pending.extend([char].into_iter().chain(contents.chars()).chain([char]));
             }
             ('{', None) => {
-                let name = std::mem::take(&mut word).trim().trim_matches('"').to_owned();
-                open = Some(Section { name, line, modules: Vec::new() });
+                let name = std::mem::take(&mut pending).trim().trim_matches('"').to_owned();
+                current = Some(Section { name, line, modules: Vec::new() });
             }
             (';', Some(section)) => {
-                section.modules.push(format!("{};", std::mem::take(&mut word).trim()));
+                section.modules.push(format!("{};", std::mem::take(&mut pending).trim()));
             }
-            ('}', Some(_)) if !word.trim().is_empty() => {
+            ('}', Some(_)) if !pending.trim().is_empty() => {
                 return Err(format!("line {line}: a login module does not end with a semicolon"));
             }
             ('}', Some(_)) => {
-                sections.extend(open.take());
-                word.clear();
+                sections.extend(current.take());
+                pending.clear();
             }
             // The semicolon after a section.
-            (';', None) => word.clear(),
-            _ => word.push(if char.is_whitespace() { ' ' } else { char }),
+            (';', None) => pending.clear(),
+            _ => pending.push(if char.is_whitespace() { ' ' } else { char }),
         }
     }
-    match open {
+    match current {
         Some(section) => {
             Err(format!("the section starting at line {} has no closing brace", section.line))
         }
@@ -154,29 +162,29 @@ fn sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String>
 }
 
 /// Reads a quoted string up to the closing quote or, as in Java, the end of the line. Preserves escapes.
-fn quoted(rest: &mut Peekable<Chars<'_>>, quote: char, line: &mut usize) -> String {
-    let mut inside = String::new();
+fn read_quoted(rest: &mut Peekable<Chars<'_>>, quote: char, line: &mut usize) -> String {
+    let mut contents = String::new();
     while let Some(next) = rest.next_if(|next| !['\n', '\r'].contains(next)) {
         if next == quote {
             break;
         }
         let escaped = rest.next_if(|_| next == '\\');
         // Java expands properties in a value after removing the backslashes.
-        inside.extend((!matches!(escaped, Some('$' | '{' | '}'))).then_some(next));
-        inside.extend(escaped);
+        contents.extend((!matches!(escaped, Some('$' | '{' | '}'))).then_some(next));
+        contents.extend(escaped);
         *line += usize::from(escaped == Some('\n'));
     }
-    inside
+    contents
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_testkit::{Memory, Random, Replay, cases, seed};
+    use ottla_testkit::{CountingAllocator, Random, ReplayHint, cases, seed};
 
     use super::*;
 
     #[global_allocator]
-    static MEMORY: Memory = Memory;
+    static MEMORY: CountingAllocator = CountingAllocator;
 
     const FILE: &str = "// Written by hand\r\nKafkaServer {\r\n  \
         org.apache.kafka.common.security.plain.PlainLoginModule required\r\n    username=\"admin\" /* no { here; */\r\n    \
@@ -185,9 +193,9 @@ mod tests {
         inner.KafkaServer { com.sun.security.auth.module.Krb5LoginModule required keyTab=\"/k\"; };\r\n\
         KafkaClient { x.PlainLoginModule required username=\"c\"; };";
 
-    struct One<'a>(&'a str);
+    struct SingleFileLookup<'a>(&'a str);
 
-    impl Lookup for One<'_> {
+    impl Lookup for SingleFileLookup<'_> {
         fn env(&self, _: &str) -> Option<String> {
             None
         }
@@ -198,16 +206,19 @@ mod tests {
         }
     }
 
-    fn found(file: &'static str, texts: &[(&str, &str)]) -> Result<Vec<Setting>, String> {
+    fn read_settings(
+        file: &'static str,
+        texts: &[(&str, &str)],
+    ) -> Result<Vec<JaasSetting>, String> {
         let texts = texts.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned()));
-        settings("/j.conf", &java(), &One(file), &texts.collect())
+        settings("/j.conf", &java(), &SingleFileLookup(file), &texts.collect())
     }
 
     #[test]
     fn each_listener_gets_the_modules_of_its_section() {
         let listeners = ("listeners", "OUT://:1, INNER://:2");
-        let got = found(FILE, &[listeners]).unwrap();
-        let keys: Vec<&str> = got.iter().map(|(key, ..)| key.as_str()).collect();
+        let parsed = read_settings(FILE, &[listeners]).unwrap();
+        let keys: Vec<&str> = parsed.iter().map(|(key, ..)| key.as_str()).collect();
         assert_eq!(
             keys,
             [
@@ -217,17 +228,20 @@ mod tests {
                 "listener.name.inner.gssapi.sasl.jaas.config",
             ]
         );
-        let plain = &got[0];
+        let plain = &parsed[0];
         assert!(plain.1.contains("password=\"a;}//b\" ") && plain.1.ends_with(';'), "{plain:?}");
-        assert_eq!((plain.2, got[3].2), (2, 9));
+        assert_eq!((plain.2, parsed[3].2), (2, 9));
         let set = ("listener.name.out.plain.sasl.jaas.config", "own");
-        assert_eq!(found(FILE, &[listeners, set]).unwrap().len(), 3);
-        assert_eq!(found(FILE, &[listeners, ("sasl.jaas.config", "own")]).unwrap().len(), 0);
+        assert_eq!(read_settings(FILE, &[listeners, set]).unwrap().len(), 3);
+        assert_eq!(
+            read_settings(FILE, &[listeners, ("sasl.jaas.config", "own")]).unwrap().len(),
+            0
+        );
     }
 
     #[test]
-    fn a_damaged_file_is_named_by_its_line() {
-        let error = |file| found(file, &[("listeners", "A://:1")]).unwrap_err();
+    fn syntax_errors_report_the_line_number() {
+        let error = |file| read_settings(file, &[("listeners", "A://:1")]).unwrap_err();
         assert_eq!(
             error("\nKafkaServer { a required;"),
             "the section starting at line 2 has no closing brace"
@@ -236,7 +250,7 @@ mod tests {
             error("KafkaServer { a required p=\"secret\" };"),
             "line 1: a login module does not end with a semicolon"
         );
-        assert!(found("", &[]).unwrap().is_empty());
+        assert!(read_settings("", &[]).unwrap().is_empty());
     }
 
     /// The modules of the only section.
@@ -256,7 +270,7 @@ mod tests {
     fn with_random(test: &str, check: impl Fn(&mut Random)) {
         let seed = seed(7);
         let command = format!("OTTLA_SEED={seed} cargo test -p ottla-config --lib {test}");
-        let _replay = Replay::with(command);
+        let _replay = ReplayHint::new(command);
         let mut random = Random::new(seed);
         for _ in 0..cases(3_000) {
             check(&mut random);
@@ -265,19 +279,19 @@ mod tests {
 
     #[test]
     fn modules_keep_any_value() {
-        const LETTERS: [char; 16] =
+        const CHARS: [char; 16] =
             ['a', ' ', '"', '\'', '\\', ',', '=', ';', '/', '*', '{', '}', '#', '\n', '\t', 'ü'];
-        const BETWEEN: [&str; 5] = [" ", "\n", "\t", "/* \" ; } */", "// ' ; }\n"];
+        const SEPARATORS: [&str; 5] = [" ", "\n", "\t", "/* \" ; } */", "// ' ; }\n"];
         with_random("modules_keep", |random| {
             let (mut text, mut expected) = (String::new(), Vec::new());
             for _ in 0..random.below(4) {
                 let mut module = "a.PlainLoginModule required".to_owned();
                 text.push_str(&module);
                 for _ in 0..random.below(4) {
-                    let value = (0..random.below(20)).map(|_| *random.choose(&LETTERS));
+                    let value = (0..random.below(20)).map(|_| *random.choose(&CHARS));
                     let value = value.collect::<String>().replace('\\', r"\\").replace('"', "\\\"");
                     let option = format!("b=\"{}\"", value.replace('\n', r"\n"));
-                    text.push_str(&format!("{}{option}", random.choose(&BETWEEN)));
+                    text.push_str(&format!("{}{option}", random.choose(&SEPARATORS)));
                     module.push_str(&format!(" {option}"));
                 }
                 text.push(';');
@@ -288,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_shows_no_password() {
+    fn corrupt_file_never_leaks_password() {
         let text = FILE.replace("a;}//b", "hunter2;}hunter2{//b").replace("\"x\"", "\"hunter2\"");
         let listeners = ("listeners".to_owned(), "OUT://:1, INNER://:2".to_owned());
         let texts = [listeners].into_iter().collect();
@@ -304,7 +318,7 @@ mod tests {
                 }
             }
             let file = String::from_utf8_lossy(&bytes).into_owned();
-            match settings("/j.conf", &java(), &One(&file), &texts) {
+            match settings("/j.conf", &java(), &SingleFileLookup(&file), &texts) {
                 Ok(found) => {
                     assert!(found.iter().all(|(key, ..)| key.ends_with(".sasl.jaas.config")));
                 }
@@ -314,30 +328,32 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_in_proportion_to_the_file() {
+    fn memory_use_is_linear_in_file_size() {
         let texts = [("listeners".to_owned(), "A://:1,B://:2".to_owned())].into_iter().collect();
         for piece in ["a;", "x.PlainLoginModule a=\"b\\\"\";", "}; KafkaServer {", "/**/", "\"\n"] {
             let file = format!("KafkaServer {{ {} ;}};", piece.repeat(10_000));
-            let (found, taken) =
-                Memory::measure(|| settings("/j.conf", &java(), &One(&file), &texts));
+            let (found, usage) = CountingAllocator::measure(|| {
+                settings("/j.conf", &java(), &SingleFileLookup(&file), &texts)
+            });
             assert!(found.is_ok_and(|found| found.len() <= 2), "{piece}");
-            assert!(taken.peak < 40 * file.len(), "{piece}: {taken:?} for {} bytes", file.len());
+            assert!(usage.peak < 40 * file.len(), "{piece}: {usage:?} for {} bytes", file.len());
         }
     }
 
     #[test]
-    fn all_modules_of_a_mechanism_count() {
+    fn modules_for_the_same_mechanism_are_combined() {
         let file = "KafkaServer { a.PlainLoginModule required user_a=x; a.PlainLoginModule required user_b=y; };";
-        let got =
-            found(file, &[("listeners", "A://:1"), ("inter.broker.listener.name", "A")]).unwrap();
+        let parsed =
+            read_settings(file, &[("listeners", "A://:1"), ("inter.broker.listener.name", "A")])
+                .unwrap();
         assert_eq!(
-            got[0].1,
+            parsed[0].1,
             "a.PlainLoginModule required user_a=x; a.PlainLoginModule required user_b=y;"
         );
     }
 
     #[test]
-    fn a_reference_never_becomes_the_password() {
+    fn unresolved_property_reference_is_an_error() {
         for value in [r#""${word}""#, r"'\${word}'"] {
             let error =
                 sections(&format!("\nA {{ a required p = {value}; }};"), &java()).err().unwrap();

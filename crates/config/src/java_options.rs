@@ -41,14 +41,16 @@ pub(crate) struct SystemProperties(BTreeMap<String, String>);
 impl SystemProperties {
     /// Parses the value of `KAFKA_OPTS`.
     pub(crate) fn read(options: &str, lookup: &dyn Lookup) -> Self {
-        let fixed = [("/", "/"), ("file.separator", "/"), ("java.io.tmpdir", "/tmp")];
-        let mut all: BTreeMap<_, _> = fixed.map(|(name, text)| (name.into(), text.into())).into();
+        let defaults = [("/", "/"), ("file.separator", "/"), ("java.io.tmpdir", "/tmp")];
+        let mut all: BTreeMap<_, _> =
+            defaults.map(|(name, text)| (name.into(), text.into())).into();
         for (name, variable) in [("user.home", "HOME"), ("user.name", "USER"), ("user.dir", "PWD")]
         {
             all.extend(lookup.env(variable).map(|value| (name.to_owned(), value)));
         }
-        let set = options.split_whitespace().filter_map(|word| unquoted(word).strip_prefix("-D"));
-        for property in set {
+        let definitions =
+            options.split_whitespace().filter_map(|option| unquoted(option).strip_prefix("-D"));
+        for property in definitions {
             let (name, value) = property.split_once('=').unwrap_or((property, ""));
             all.insert(name.to_owned(), value.to_owned());
         }
@@ -113,9 +115,9 @@ impl SystemProperties {
     }
 }
 
-fn unquoted(word: &str) -> &str {
-    let inside = |quote| word.strip_prefix(quote)?.strip_suffix(quote);
-    inside('"').or_else(|| inside('\'')).unwrap_or(word)
+fn unquoted(text: &str) -> &str {
+    let strip_quotes = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
+    strip_quotes('"').or_else(|| strip_quotes('\'')).unwrap_or(text)
 }
 
 #[cfg(test)]
@@ -124,7 +126,7 @@ mod tests {
     use crate::NoLookup;
 
     #[test]
-    fn the_jaas_file_is_named_among_other_options() {
+    fn jaas_file_is_found_among_other_options() {
         for (options, expected) in [
             ("-Xmx1g -Djava.security.auth.login.config=/j.conf -Da=b", Some("/j.conf")),
             ("\"-Djava.security.auth.login.config==file:/j.conf\"", Some("/j.conf")),
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_are_expanded_as_by_java() {
+    fn properties_are_expanded_as_in_java() {
         let properties = SystemProperties::read(r#"-Da=1 -Da=${b} -Dq=x"\ -Dempty"#, &NoLookup);
         for (text, expected) in [
             ("", Some("")),

@@ -239,10 +239,11 @@ impl Key {
 
     /// Whether the key only affects listeners that use TLS or SASL.
     pub fn is_of_secure_listeners(&self) -> bool {
-        let others =
+        let other_keys =
             ["connections.max.reauth.ms", "delegation.token.secret.key", "security.providers"];
         let prefixes = ["ssl.", "sasl.", "ottla.ssl."];
-        prefixes.iter().any(|prefix| self.name.starts_with(prefix)) || others.contains(&self.name)
+        prefixes.iter().any(|prefix| self.name.starts_with(prefix))
+            || other_keys.contains(&self.name)
     }
 
     /// The default as a string, if there is one.
@@ -285,12 +286,12 @@ impl Key {
         self.check(Check::BetweenF(min, max))
     }
 
-    pub(crate) const fn one_of(self, words: &'static [&'static str]) -> Self {
-        self.check(Check::OneOf(words))
+    pub(crate) const fn one_of(self, values: &'static [&'static str]) -> Self {
+        self.check(Check::OneOf(values))
     }
 
-    pub(crate) const fn one_of_any_case(self, words: &'static [&'static str]) -> Self {
-        self.check(Check::OneOfAnyCase(words))
+    pub(crate) const fn one_of_any_case(self, values: &'static [&'static str]) -> Self {
+        self.check(Check::OneOfAnyCase(values))
     }
 
     pub(crate) const fn list(self, of: &'static [&'static str], empty: bool) -> Self {
@@ -322,7 +323,7 @@ impl Key {
         self
     }
 
-    pub(crate) const fn meaningless(mut self, reason: &'static str) -> Self {
+    pub(crate) const fn no_effect(mut self, reason: &'static str) -> Self {
         self.status = Status::Meaningless(reason);
         self
     }
@@ -332,7 +333,7 @@ impl Key {
         self
     }
 
-    pub(crate) const fn refused(mut self, feature: &'static str) -> Self {
+    pub(crate) const fn unsupported(mut self, feature: &'static str) -> Self {
         self.status = Status::Refused(feature);
         self
     }

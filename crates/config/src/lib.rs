@@ -24,17 +24,17 @@ mod encoding;
 mod env;
 mod error;
 mod explain;
-mod former;
 mod jaas_file;
 mod java_options;
 mod key;
 mod load;
 pub mod properties;
-mod protection;
 mod provider;
 mod reader;
+mod removed_keys;
 mod revocation;
 mod rules;
+mod security_checks;
 mod settings;
 mod suggest;
 pub mod table;
@@ -65,9 +65,9 @@ pub use load::{
     Input, Loaded, Notice, Problem, Rejected, is_loopback, load, parse_override, settings_of,
 };
 pub use ottla_types::HostPort;
-pub use protection::is_security_config;
 pub use provider::{Lookup, NoLookup};
 pub use revocation::RevocationConfig;
+pub use security_checks::is_security_config;
 pub use settings::{Origin, Setting, Settings, Texts, is_sensitive};
 pub use suggest::nearest;
 pub use topic::{

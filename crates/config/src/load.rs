@@ -10,13 +10,14 @@ use crate::{
     broker::BrokerConfig,
     env,
     error::ConfigError,
-    former, jaas_file,
+    jaas_file,
     java_options::SystemProperties,
     key::{Kind, Status},
     properties,
-    protection::{self, AUTHORIZER_KEYS},
     provider::{Lookup, Providers},
+    removed_keys,
     revocation::RevocationConfig,
+    security_checks::{self, AUTHORIZER_KEYS},
     settings::{Origin, Setting, Settings},
     suggest, table,
 };
@@ -158,24 +159,24 @@ impl fmt::Display for Notice {
 /// # Errors
 /// Returns all errors found in the configuration.
 pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
-    let mut loading = Loading::sources(input, lookup);
-    loading.names(input.strict);
-    loading.quoted();
-    loading.commented();
-    loading.loopback();
-    let texts = loading.settings.texts();
+    let mut loader = Loader::from_sources(input, lookup);
+    loader.check_key_names(input.strict);
+    loader.check_quoted_values();
+    loader.check_inline_comments();
+    loader.default_to_loopback_listeners();
+    let texts = loader.settings.texts();
     let config = BrokerConfig::read(&texts);
     match config {
-        Ok(config) if loading.problems.is_empty() => {
-            loading.doubts(&config);
-            let Loading { settings, notices, .. } = loading;
+        Ok(config) if loader.problems.is_empty() => {
+            loader.warn_about_suspicious_settings(&config);
+            let Loader { settings, notices, .. } = loader;
             Ok(Loaded { settings, config, notices })
         }
         outcome => {
             for error in outcome.err().unwrap_or_default() {
-                loading.problem(error);
+                loader.add_problem(error);
             }
-            Err(Rejected { problems: loading.problems, notices: loading.notices })
+            Err(Rejected { problems: loader.problems, notices: loader.notices })
         }
     }
 }
@@ -187,34 +188,34 @@ fn system_properties(input: &Input, lookup: &dyn Lookup) -> SystemProperties {
 
 /// The settings with their origins, even if the configuration is invalid.
 pub fn settings_of(input: &Input, lookup: &dyn Lookup) -> Settings {
-    Loading::sources(input, lookup).settings
+    Loader::from_sources(input, lookup).settings
 }
 
 #[derive(Default)]
-pub(crate) struct Loading {
+pub(crate) struct Loader {
     pub(crate) settings: Settings,
     pub(crate) notices: Vec<Notice>,
     pub(crate) problems: Vec<Problem>,
     /// Whether there is no file, so that keys are set through environment variables.
-    contained: bool,
+    is_env_only: bool,
 }
 
-impl Loading {
-    fn sources(input: &Input, lookup: &dyn Lookup) -> Self {
-        let mut loading = Self { contained: input.file.is_none(), ..Self::default() };
-        loading.file(input);
-        loading.environment(input);
-        loading.command_line(input);
-        loading.built_in(input);
-        loading.login_modules(input, lookup);
-        loading.java_options(input, lookup);
-        loading.references(lookup);
-        loading
+impl Loader {
+    fn from_sources(input: &Input, lookup: &dyn Lookup) -> Self {
+        let mut loader = Self { is_env_only: input.file.is_none(), ..Self::default() };
+        loader.read_file(input);
+        loader.read_environment(input);
+        loader.read_overrides(input);
+        loader.apply_built_in_defaults(input);
+        loader.read_jaas_file(input, lookup);
+        loader.read_java_options(input, lookup);
+        loader.resolve_references(lookup);
+        loader
     }
 
-    fn problem(&mut self, error: ConfigError) {
+    fn add_problem(&mut self, error: ConfigError) {
         let origin = match &error {
-            ConfigError::Missing { name } if self.contained => {
+            ConfigError::Missing { name } if self.is_env_only => {
                 Some(Origin::Env { variable: env::variable_of(name) })
             }
             _ => self.origin_of(&error).cloned(),
@@ -226,23 +227,24 @@ impl Loading {
     /// defaults, which the user did not set.
     fn origin_of(&self, error: &ConfigError) -> Option<&Origin> {
         let text = error.to_string();
-        let own = match error {
+        let key_name = match error {
             ConfigError::Value { name, .. } | ConfigError::List { name, .. } => name,
             _ => "",
         };
         let mentioned =
             text.split(|char: char| !(char.is_ascii_alphanumeric() || "._-".contains(char)));
-        let names = std::iter::once(own).chain(mentioned.map(|word| word.trim_end_matches('.')));
+        let names =
+            std::iter::once(key_name).chain(mentioned.map(|word| word.trim_end_matches('.')));
         let mut origins =
             names.filter_map(|name| self.settings.get(name)).map(|setting| &setting.origin);
         origins.find(|origin| **origin != Origin::BuiltIn)
     }
 
-    fn file(&mut self, input: &Input) {
+    fn read_file(&mut self, input: &Input) {
         let Some((path, text)) = &input.file else { return };
         let path: Arc<str> = path.as_str().into();
         let origin = |line| Origin::File { path: path.clone(), line };
-        for entry in properties::each(text) {
+        for entry in properties::parse_entries(text) {
             let entry = match entry {
                 Ok(entry) => entry,
                 Err(error) => {
@@ -261,12 +263,12 @@ impl Loading {
         }
     }
 
-    fn environment(&mut self, input: &Input) {
+    fn read_environment(&mut self, input: &Input) {
         // If both an Apache-style and a Bitnami-style variable set a key, the Apache one takes precedence.
         let (bitnami, apache): (Vec<_>, Vec<_>) =
             input.env.iter().partition(|(variable, _)| env::is_bitnami(variable));
         for (variable, text) in bitnami.into_iter().chain(apache) {
-            let Some(key) = env::setting(variable, text) else { continue };
+            let Some(key) = env::key_for_setting(variable, text) else { continue };
             if let Some(Setting { text: other, origin: Origin::Env { variable: first }, .. }) =
                 self.settings.get(&key)
                 && other != text
@@ -280,14 +282,14 @@ impl Loading {
         }
     }
 
-    fn command_line(&mut self, input: &Input) {
+    fn read_overrides(&mut self, input: &Input) {
         for (key, text) in &input.overrides {
             self.settings.set(key, text, Origin::Override);
         }
     }
 
     /// Imports the login modules from the JAAS file named in `KAFKA_OPTS`.
-    fn login_modules(&mut self, input: &Input, lookup: &dyn Lookup) {
+    fn read_jaas_file(&mut self, input: &Input, lookup: &dyn Lookup) {
         let java = system_properties(input, lookup);
         let Some(path) = java.jaas_file() else { return };
         match jaas_file::settings(path, &java, lookup, &self.settings.texts()) {
@@ -304,7 +306,7 @@ impl Loading {
         }
     }
 
-    fn java_options(&mut self, input: &Input, lookup: &dyn Lookup) {
+    fn read_java_options(&mut self, input: &Input, lookup: &dyn Lookup) {
         let java = system_properties(input, lookup);
         let origin = || Origin::Env { variable: "KAFKA_OPTS".to_owned() };
         // The Java option overrides the key, so that no setting can disable a check that Kafka would perform.
@@ -318,23 +320,23 @@ impl Loading {
         }));
     }
 
-    fn references(&mut self, lookup: &dyn Lookup) {
+    fn resolve_references(&mut self, lookup: &dyn Lookup) {
         let texts = self.settings.texts();
         let providers = match Providers::read(&texts) {
             Ok(providers) => providers,
-            Err(error) => return self.problem(error),
+            Err(error) => return self.add_problem(error),
         };
         for (name, text) in &texts {
             match providers.resolve(name, text, lookup) {
                 Ok(Some(text)) => self.settings.replace_text(name, text),
                 Ok(None) => {}
-                Err(error) => self.problem(error),
+                Err(error) => self.add_problem(error),
             }
         }
     }
 
     /// Reports keys that are unknown or have no effect.
-    fn names(&mut self, strict: bool) {
+    fn check_key_names(&mut self, strict: bool) {
         let settings = self.settings.clone();
         for (name, setting) in settings.iter() {
             if setting.origin == Origin::BuiltIn {
@@ -344,26 +346,29 @@ impl Loading {
             match table::broker_keys().find(|key| key.name == base) {
                 // Their effect depends on the listeners, so `warn_about_suspicious_settings` checks them.
                 Some(key) if key.is_of_secure_listeners() => {}
-                Some(key) => self.inert(name, &setting.origin, key.status),
-                None if is_private(name) => {}
-                None => self.unknown(name, setting, strict),
+                Some(key) => self.report_inert_key(name, &setting.origin, key.status),
+                None if is_component_key(name) => {}
+                None => self.report_unknown_key(name, setting, strict),
             }
         }
     }
 
     /// Reports quoted values. In a properties file, quotes are part of the value, so a directory with quotes in its
     /// name would be created silently.
-    fn quoted(&mut self) {
+    fn check_quoted_values(&mut self) {
         let settings = self.settings.clone();
         for (name, setting) in settings.iter() {
             let text = setting.text.trim();
-            let quote = |char| 1 < text.len() && text.starts_with(char) && text.ends_with(char);
-            let Some(key) = table::broker_key(name).filter(|_| quote('"') || quote('\'')) else {
+            let is_quoted_with =
+                |char| 1 < text.len() && text.starts_with(char) && text.ends_with(char);
+            let Some(key) =
+                table::broker_key(name).filter(|_| is_quoted_with('"') || is_quoted_with('\''))
+            else {
                 continue;
             };
             let reason = "remove the quotes: they would be part of the value";
-            if DECISIVE.iter().any(|family| family.contains(&name)) {
-                self.problem(ConfigError::value(name, text, reason));
+            if CRITICAL_KEYS.iter().any(|family| family.contains(&name)) {
+                self.add_problem(ConfigError::value(name, text, reason));
             } else if key.kind == Kind::String && key.parse(text).is_ok() {
                 let text = format!("{}: {name}: {reason}", setting.origin);
                 self.notices.push(Notice::Doubtful(text));
@@ -372,7 +377,7 @@ impl Loading {
     }
 
     /// Reports values that contain ` #`: in a properties file, a comment must be on its own line.
-    fn commented(&mut self) {
+    fn check_inline_comments(&mut self) {
         for (name, setting) in self.settings.iter() {
             let is_text = table::broker_key(name)
                 .is_some_and(|key| matches!(key.kind, Kind::String | Kind::List));
@@ -388,7 +393,7 @@ impl Loading {
         }
     }
 
-    fn inert(&mut self, name: &str, origin: &Origin, status: Status) {
+    fn report_inert_key(&mut self, name: &str, origin: &Origin, status: Status) {
         let reason = match status {
             Status::Meaningless(reason) => reason.to_owned(),
             Status::NotYet(feature) => {
@@ -399,12 +404,12 @@ impl Loading {
         self.notices.push(Notice::Inert { name: name.to_owned(), origin: origin.clone(), reason });
     }
 
-    fn unknown(&mut self, name: &str, setting: &Setting, strict: bool) {
+    fn report_unknown_key(&mut self, name: &str, setting: &Setting, strict: bool) {
         let origin = setting.origin.clone();
         if let Err(error) = RevocationConfig::reject_misspelt(name) {
             return self.problems.push(Problem { origin: Some(origin), error });
         }
-        if let Some(reason) = former::what_became_of(name) {
+        if let Some(reason) = removed_keys::removal_reason(name) {
             let (name, reason) = (name.to_owned(), reason.to_owned());
             return self.notices.push(Notice::Inert { name, origin, reason });
         }
@@ -413,8 +418,10 @@ impl Loading {
         let pasted =
             || env::key_of(name).and_then(|key| table::broker_key(&key)).map(|key| key.name);
         let nearest = nearest.or_else(pasted);
-        let wanted = strict && !matches!(origin, Origin::Env { .. });
-        if wanted || nearest.is_some_and(|meant| self.is_missed(meant, setting)) {
+        let is_strict_error = strict && !matches!(origin, Origin::Env { .. });
+        if is_strict_error
+            || nearest.is_some_and(|intended| self.is_fatal_misspelling(intended, setting))
+        {
             let hint = nearest.map(|key| format!("; did you mean {key}?")).unwrap_or_default();
             let error = ConfigError::rule(format!("unknown key {name}{hint}"));
             return self.problems.push(Problem { origin: Some(origin), error });
@@ -424,38 +431,37 @@ impl Loading {
 
     /// Whether a misspelled key is fatal: without `intended`, the node would listen on the wrong address, run
     /// unsecured, or store its data in the wrong place.
-    fn is_missed(&self, meant: &str, setting: &Setting) -> bool {
+    fn is_fatal_misspelling(&self, intended: &str, setting: &Setting) -> bool {
         let is_set = |name: &&str| {
             self.settings.get(name).is_some_and(|setting| setting.origin != Origin::BuiltIn)
         };
-        let Some(family) = DECISIVE.iter().find(|family| family.contains(&meant)) else {
+        let Some(family) = CRITICAL_KEYS.iter().find(|family| family.contains(&intended)) else {
             return false;
         };
         // An environment variable may belong to another program, so it is fatal only if its value looks like a listener
         // or a path.
         let text = &setting.text;
-        let is_meant = !matches!(setting.origin, Origin::Env { .. })
+        let looks_intended = !matches!(setting.origin, Origin::Env { .. })
             || text.contains("://")
             || text.starts_with('/');
-        is_meant && !text.trim().is_empty() && !family.iter().any(is_set)
+        looks_intended && !text.trim().is_empty() && !family.iter().any(is_set)
     }
 
-    fn doubts(&mut self, config: &BrokerConfig) {
-        let idle = self
-            .settings
-            .iter()
-            .filter(|(name, setting)| protection::is_idle(name, &setting.text, &config.security));
-        let idle: Vec<&str> = idle.map(|(name, _)| name).collect();
-        if !idle.is_empty() {
+    fn warn_about_suspicious_settings(&mut self, config: &BrokerConfig) {
+        let unused = self.settings.iter().filter(|(name, setting)| {
+            security_checks::is_unused(name, &setting.text, &config.security)
+        });
+        let unused: Vec<&str> = unused.map(|(name, _)| name).collect();
+        if !unused.is_empty() {
             let text = format!(
                 "no effect while listeners are PLAINTEXT and there is no authorizer: {}",
-                idle.join(", ")
+                unused.join(", ")
             );
             self.notices.push(Notice::Doubtful(text));
         }
         let texts = self.settings.texts();
         for (name, setting) in self.settings.iter() {
-            if let Some(reason) = protection::why_inert(name, &texts, &config.security) {
+            if let Some(reason) = security_checks::why_inert(name, &texts, &config.security) {
                 let (name, origin) = (name.to_owned(), setting.origin.clone());
                 self.notices.push(Notice::Inert { name, origin, reason });
             }
@@ -469,26 +475,27 @@ impl Loading {
         }
         let selector =
             self.settings.get("replica.selector.class").map(|setting| setting.text.as_str());
-        let known =
-            |class: &&str| protection::kafkas_own(class).is_some() || class.trim().is_empty();
-        if let Some(class) = selector.filter(|class| !known(class)) {
+        let is_built_in = |class: &&str| {
+            security_checks::kafka_class_name(class).is_some() || class.trim().is_empty()
+        };
+        if let Some(class) = selector.filter(|class| !is_built_in(class)) {
             let text = format!(
                 "replica.selector.class has no effect: Java class {class} cannot be loaded"
             );
             self.notices.push(Notice::Doubtful(text));
         }
-        let life = &config.lifecycle;
-        let (beat, session) = (life.heartbeat_interval, life.session_timeout);
-        if session < beat * 2 {
+        let lifecycle = &config.lifecycle;
+        let (heartbeat, session) = (lifecycle.heartbeat_interval, lifecycle.session_timeout);
+        if session < heartbeat * 2 {
             self.notices.push(Notice::Doubtful(format!(
                 "broker.heartbeat.interval.ms ({} ms) is more than half of \
                  broker.session.timeout.ms ({} ms): one lost heartbeat may fence the broker",
-                beat.as_millis(),
+                heartbeat.as_millis(),
                 session.as_millis()
             )));
         }
-        let open = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
-        if let Some(address) = open.filter(|_| !config.http.has_login()) {
+        let exposed = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
+        if let Some(address) = exposed.filter(|_| !config.http.has_login()) {
             self.notices.push(Notice::Doubtful(format!(
                 "ottla.http.listener {address} exposes topic and client names to other machines without \
                  authentication: set ottla.http.token.file or ottla.http.password.file, or listen on 127.0.0.1"
@@ -507,7 +514,7 @@ impl Loading {
 }
 
 /// Whether a key belongs to a component that defines its own keys: a config provider, a plug-in or the authorizer.
-fn is_private(name: &str) -> bool {
+fn is_component_key(name: &str) -> bool {
     let prefixes = ["config.providers.", "rsm.config.", "rlmm.config."];
     AUTHORIZER_KEYS.contains(&name) || prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
@@ -536,7 +543,7 @@ pub fn is_loopback(address: &str) -> bool {
 
 /// Keys that determine a node's listeners, their security, and its data location. Setting one key from each group is
 /// sufficient.
-const DECISIVE: &[&[&str]] = &[
+const CRITICAL_KEYS: &[&[&str]] = &[
     &["process.roles"],
     &["node.id", "broker.id"],
     &["listeners"],

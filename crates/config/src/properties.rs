@@ -7,7 +7,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use crate::encoding::MARK;
+use crate::encoding::BYTE_ORDER_MARK;
 
 pub use crate::encoding::decode;
 
@@ -43,11 +43,11 @@ pub fn read(bytes: &[u8]) -> Result<Vec<Property>, SyntaxError> {
 /// # Errors
 /// Fails at the first malformed line.
 pub fn parse(text: &str) -> Result<Vec<Property>, SyntaxError> {
-    each(text).collect()
+    parse_entries(text).collect()
 }
 
 /// Iterates over the entries, yielding an error for each malformed one.
-pub(crate) fn each(text: &str) -> impl Iterator<Item = Result<Property, SyntaxError>> {
+pub(crate) fn parse_entries(text: &str) -> impl Iterator<Item = Result<Property, SyntaxError>> {
     logical_lines(text).into_iter().map(|(line, logical)| {
         let (key, value) = split(&logical);
         let unescape = |part: &str| unescape(part).ok_or(SyntaxError { line });
@@ -62,29 +62,29 @@ pub fn format_entry(key: &str, value: &str) -> String {
 
 /// Lines with their continuations joined, without comments and blank lines.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
-    let mut done = Vec::new();
-    let mut open: Option<(usize, String)> = None;
+    let mut lines = Vec::new();
+    let mut continued: Option<(usize, String)> = None;
     for (at, raw) in physical_lines(text).into_iter().enumerate() {
-        let content = raw.trim_start_matches(MARK).trim_start_matches(BLANK);
-        let (number, mut joined) = match open.take() {
-            Some(begun) => begun,
+        let content = raw.trim_start_matches(BYTE_ORDER_MARK).trim_start_matches(WHITESPACE);
+        let (number, mut joined) = match continued.take() {
+            Some(pending) => pending,
             None if content.is_empty() || content.starts_with(['#', '!']) => continue,
             None => (at + 1, String::new()),
         };
         match without_continuation(content) {
             Some(part) => {
                 joined.push_str(part);
-                open = Some((number, joined));
+                continued = Some((number, joined));
             }
             None => {
                 joined.push_str(content);
-                done.push((number, joined));
+                lines.push((number, joined));
             }
         }
     }
-    done.extend(open);
-    done.retain(|(_, line)| !line.is_empty());
-    done
+    lines.extend(continued);
+    lines.retain(|(_, line)| !line.is_empty());
+    lines
 }
 
 fn physical_lines(text: &str) -> Vec<&str> {
@@ -113,11 +113,11 @@ fn split(line: &str) -> (&str, &str) {
             escaped = false;
         } else if char == '\\' {
             escaped = true;
-        } else if char == '=' || char == ':' || BLANK.contains(&char) {
+        } else if char == '=' || char == ':' || WHITESPACE.contains(&char) {
             let (key, rest) = line.split_at(at);
-            let rest = rest.trim_start_matches(BLANK);
+            let rest = rest.trim_start_matches(WHITESPACE);
             let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-            return (key, rest.trim_start_matches(BLANK));
+            return (key, rest.trim_start_matches(WHITESPACE));
         }
     }
     (line, "")
@@ -136,7 +136,7 @@ fn unescape(raw: &str) -> Option<String> {
             Some('n') => out.push('\n'),
             Some('r') => out.push('\r'),
             Some('f') => out.push('\u{c}'),
-            Some('u') => out.push(unicode(&mut chars)?),
+            Some('u') => out.push(read_unicode_escape(&mut chars)?),
             Some(other) => out.push(other),
             None => {}
         }
@@ -145,7 +145,7 @@ fn unescape(raw: &str) -> Option<String> {
 }
 
 /// Decodes a `\uXXXX` escape, or two that form a surrogate pair.
-fn unicode(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
+fn read_unicode_escape(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
     let first = hex4(chars)?;
     if !(0xD800..0xDC00).contains(&first) {
         return char::from_u32(first);
@@ -162,7 +162,7 @@ fn hex4(chars: &mut Peekable<Chars<'_>>) -> Option<u32> {
     (0..4).try_fold(0, |number, _| Some(number * 16 + chars.next()?.to_digit(16)?))
 }
 
-fn escape(text: &str, key: bool) -> String {
+fn escape(text: &str, is_key: bool) -> String {
     let mut out = String::with_capacity(text.len());
     for (at, char) in text.chars().enumerate() {
         match char {
@@ -172,13 +172,13 @@ fn escape(text: &str, key: bool) -> String {
             '\r' => out.push_str("\\r"),
             '\u{c}' => out.push_str("\\f"),
             // Escape it, or the parser would strip it as a byte-order mark.
-            MARK => out.push_str("\\ufeff"),
-            ' ' if key || at == 0 => out.push_str("\\ "),
-            '=' | ':' if key || at == 0 => {
+            BYTE_ORDER_MARK => out.push_str("\\ufeff"),
+            ' ' if is_key || at == 0 => out.push_str("\\ "),
+            '=' | ':' if is_key || at == 0 => {
                 out.push('\\');
                 out.push(char);
             }
-            '#' | '!' if key && at == 0 => {
+            '#' | '!' if is_key && at == 0 => {
                 out.push('\\');
                 out.push(char);
             }
@@ -188,7 +188,7 @@ fn escape(text: &str, key: bool) -> String {
     out
 }
 
-const BLANK: [char; 3] = [' ', '\t', '\u{c}'];
+const WHITESPACE: [char; 3] = [' ', '\t', '\u{c}'];
 
 #[cfg(test)]
 mod tests {
@@ -207,8 +207,8 @@ mod tests {
     }
 
     #[test]
-    fn separators_comments_and_continuations() {
-        let got = check(
+    fn separators_comments_and_continuations_are_parsed() {
+        let parsed = check(
             "\
 # comment
   ! comment \\
@@ -226,7 +226,7 @@ key\\ with\\ blanks\\=1 = v \r\n\
 \u{c}last=end\\",
         );
         assert_eq!(
-            got,
+            parsed,
             r#"3: "a" = "1"
 4: "b" = "2"
 5: "c" = "3"
@@ -241,13 +241,13 @@ key\\ with\\ blanks\\=1 = v \r\n\
     }
 
     #[test]
-    fn escapes_are_read() {
+    fn escapes_are_decoded() {
         assert_eq!(
             check(r"a=\t\n\r\f\q\u00e9\ud83d\ude00"),
             "1: \"a\" = \"\\t\\n\\r\\u{c}qé😀\"\n"
         );
-        for wrong in [r"a=\u12", r"a=\u12g4", r"a=\ud83d", r"a=\ud83d\u0041", r"a=\udc00"] {
-            assert!(check(wrong).starts_with("! line 1:"), "{wrong}");
+        for invalid in [r"a=\u12", r"a=\u12g4", r"a=\ud83d", r"a=\ud83d\u0041", r"a=\udc00"] {
+            assert!(check(invalid).starts_with("! line 1:"), "{invalid}");
         }
     }
 
@@ -259,13 +259,13 @@ key\\ with\\ blanks\\=1 = v \r\n\
                 text.push_str(&format_entry(key, value));
                 text.push('\n');
             }
-            let read = parse(&text).unwrap();
-            let read: Vec<_> = read.into_iter().map(|entry| (entry.key, entry.value)).collect();
-            prop_assert_eq!(read, entries);
+            let parsed = parse(&text).unwrap();
+            let parsed: Vec<_> = parsed.into_iter().map(|entry| (entry.key, entry.value)).collect();
+            prop_assert_eq!(parsed, entries);
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in "[ab\\\\u0-9=: \t\r\n#!]{0,64}") {
+        fn any_text_is_read_or_rejected(text in "[ab\\\\u0-9=: \t\r\n#!]{0,64}") {
             if let Ok(entries) = parse(&text) {
                 prop_assert!(entries.len() <= text.len());
                 prop_assert!(entries.is_sorted_by_key(|entry| entry.line));

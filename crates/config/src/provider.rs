@@ -36,7 +36,7 @@ impl Lookup for NoLookup {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum ProviderKind {
     Env,
     File,
     Directory,
@@ -46,11 +46,11 @@ enum Kind {
 
 #[derive(Clone, Debug)]
 struct Provider {
-    kind: Kind,
+    kind: ProviderKind,
     /// The paths that may be read; empty allows all.
-    allowed: Vec<String>,
+    allowed_paths: Vec<String>,
     /// The pattern of environment variable names that may be read; `None` allows all.
-    variables: Option<Regex>,
+    allowed_variables: Option<Regex>,
 }
 
 /// The declared providers of one configuration.
@@ -62,10 +62,11 @@ pub(crate) struct Providers {
 impl Providers {
     /// Reads `config.providers` and its related keys.
     pub(crate) fn read(texts: &Texts) -> Result<Self, ConfigError> {
-        let plain = |kind| Provider { kind, allowed: Vec::new(), variables: None };
+        let unrestricted =
+            |kind| Provider { kind, allowed_paths: Vec::new(), allowed_variables: None };
         let mut all = Self::declared(texts)?;
-        for (name, kind) in [("env", Kind::Env), ("file", Kind::File)] {
-            all.by_name.entry(name.to_owned()).or_insert_with(|| plain(kind));
+        for (name, kind) in [("env", ProviderKind::Env), ("file", ProviderKind::File)] {
+            all.by_name.entry(name.to_owned()).or_insert_with(|| unrestricted(kind));
         }
         Ok(all)
     }
@@ -76,7 +77,7 @@ impl Providers {
         let declared = texts.get("config.providers").map_or("", String::as_str);
         for name in split_list(declared) {
             let kind = kind_of(&name, texts)?;
-            let provider = with_limits(&name, kind, texts)?;
+            let provider = read_provider_params(&name, kind, texts)?;
             by_name.insert(name, provider);
         }
         Ok(Self { by_name })
@@ -107,8 +108,8 @@ impl Providers {
             let (name, inner) = reference.split_once(':').unwrap_or((reference, ""));
             match self.by_name.get(name) {
                 Some(provider) => {
-                    let value = provider.look_up(inner, lookup).map_err(|why| {
-                        ConfigError::rule(format!("{key}: ${{{reference}}}: {why}"))
+                    let value = provider.look_up(inner, lookup).map_err(|reason| {
+                        ConfigError::rule(format!("{key}: ${{{reference}}}: {reason}"))
                     })?;
                     out.push_str(&value);
                     replaced = true;
@@ -124,40 +125,43 @@ impl Providers {
 
 impl Provider {
     fn look_up(&self, inner: &str, lookup: &dyn Lookup) -> Result<String, String> {
-        if self.kind == Kind::Kubernetes {
+        if self.kind == ProviderKind::Kubernetes {
             return Err("Ottla cannot read the Kubernetes API: mount the secret, and refer to its file through a \
                         DirectoryConfigProvider"
                 .to_owned());
         }
-        if self.kind == Kind::Env {
-            if self.variables.as_ref().is_some_and(|pattern| !pattern.is_match(inner)) {
+        if self.kind == ProviderKind::Env {
+            if self.allowed_variables.as_ref().is_some_and(|pattern| !pattern.is_match(inner)) {
                 return Err(format!("{inner} does not match allowlist.pattern"));
             }
             let missing = || format!("environment variable {inner} is not set");
             return lookup.env(inner).ok_or_else(missing);
         }
         let (path, name) = inner.rsplit_once(':').ok_or("expected path:key")?;
-        if !self.allowed.is_empty() && !self.allowed.iter().any(|root| is_below(path, root)) {
+        if !self.allowed_paths.is_empty()
+            && !self.allowed_paths.iter().any(|root| is_within(path, root))
+        {
             return Err(format!("{path} is not in allowed.paths"));
         }
-        if self.kind == Kind::Directory {
+        if self.kind == ProviderKind::Directory {
             return lookup.file(&format!("{path}/{name}"));
         }
-        let entries = properties::parse(&lookup.file(path)?).map_err(|why| why.to_string())?;
+        let entries =
+            properties::parse(&lookup.file(path)?).map_err(|reason| reason.to_string())?;
         let found = entries.into_iter().rev().find(|entry| entry.key == name);
         found.map(|entry| entry.value).ok_or_else(|| format!("{path} has no key {name}"))
     }
 }
 
-fn kind_of(name: &str, texts: &Texts) -> Result<Kind, ConfigError> {
+fn kind_of(name: &str, texts: &Texts) -> Result<ProviderKind, ConfigError> {
     let key = format!("config.providers.{name}.class");
     let class = texts.get(&key).ok_or_else(|| ConfigError::Missing { name: key.clone() })?;
     match class.rsplit('.').next() {
-        Some("EnvVarConfigProvider") => Ok(Kind::Env),
-        Some("FileConfigProvider") => Ok(Kind::File),
-        Some("DirectoryConfigProvider") => Ok(Kind::Directory),
+        Some("EnvVarConfigProvider") => Ok(ProviderKind::Env),
+        Some("FileConfigProvider") => Ok(ProviderKind::File),
+        Some("DirectoryConfigProvider") => Ok(ProviderKind::Directory),
         Some("KubernetesSecretConfigProvider" | "KubernetesConfigMapConfigProvider") => {
-            Ok(Kind::Kubernetes)
+            Ok(ProviderKind::Kubernetes)
         }
         _ => {
             let reason = "Java classes cannot be loaded; only Kafka's EnvVarConfigProvider, FileConfigProvider and \
@@ -167,15 +171,21 @@ fn kind_of(name: &str, texts: &Texts) -> Result<Kind, ConfigError> {
     }
 }
 
-fn with_limits(name: &str, kind: Kind, texts: &Texts) -> Result<Provider, ConfigError> {
+fn read_provider_params(
+    name: &str,
+    kind: ProviderKind,
+    texts: &Texts,
+) -> Result<Provider, ConfigError> {
     let prefix = format!("config.providers.{name}.param.");
-    let mut provider = Provider { kind, allowed: Vec::new(), variables: None };
+    let mut provider = Provider { kind, allowed_paths: Vec::new(), allowed_variables: None };
     for (key, text) in texts.range(prefix.clone()..) {
         match key.strip_prefix(&prefix) {
-            Some("allowed.paths") if kind != Kind::Env => provider.allowed = split_list(text),
-            Some("allowlist.pattern") if kind == Kind::Env => {
+            Some("allowed.paths") if kind != ProviderKind::Env => {
+                provider.allowed_paths = split_list(text)
+            }
+            Some("allowlist.pattern") if kind == ProviderKind::Env => {
                 let pattern = Regex::new(&format!("^(?:{text})$"));
-                provider.variables = Some(pattern.map_err(|_| {
+                provider.allowed_variables = Some(pattern.map_err(|_| {
                     ConfigError::value(key, text, "invalid or unsupported regular expression")
                 })?);
             }
@@ -189,7 +199,7 @@ fn with_limits(name: &str, kind: Kind, texts: &Texts) -> Result<Provider, Config
     Ok(provider)
 }
 
-fn is_below(path: &str, root: &str) -> bool {
+fn is_within(path: &str, root: &str) -> bool {
     let inside = match path.strip_prefix(root.trim_end_matches('/')) {
         Some(rest) => rest.is_empty() || rest.starts_with('/'),
         None => false,
@@ -217,9 +227,9 @@ fn next_reference(text: &str) -> Option<(&str, &str, &str)> {
 mod tests {
     use super::*;
 
-    struct World;
+    struct FakeLookup;
 
-    impl Lookup for World {
+    impl Lookup for FakeLookup {
         fn env(&self, name: &str) -> Option<String> {
             (name == "RACK").then(|| "r1".to_owned())
         }
@@ -235,7 +245,7 @@ mod tests {
 
     fn check(declared: &[(&str, &str)], text: &str) -> String {
         let texts = declared.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        let resolved = Providers::read(&texts).and_then(|all| all.resolve("k", text, &World));
+        let resolved = Providers::read(&texts).and_then(|all| all.resolve("k", text, &FakeLookup));
         match resolved {
             Ok(Some(text)) => text,
             Ok(None) => "unchanged".to_owned(),
@@ -259,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_resolved_is_an_error() {
+    fn unresolvable_reference_is_an_error() {
         assert_eq!(
             check(&[], "${env:NOPE}"),
             "! k: ${env:NOPE}: environment variable NOPE is not set"
@@ -278,19 +288,19 @@ mod tests {
     }
 
     #[test]
-    fn allowed_paths_bound_what_is_read() {
-        let bounded = [
+    fn allowed_paths_restrict_file_access() {
+        let restricted = [
             ("config.providers", "file"),
             ("config.providers.file.class", "FileConfigProvider"),
             ("config.providers.file.param.allowed.paths", "/etc"),
         ];
-        assert_eq!(check(&bounded, "${file:/etc/s.properties:pass}"), "c");
-        assert!(check(&bounded, "${file:/etc2/s.properties:pass}").contains("allowed.paths"));
-        assert!(check(&bounded, "${file:/etc/../x:pass}").contains("allowed.paths"));
+        assert_eq!(check(&restricted, "${file:/etc/s.properties:pass}"), "c");
+        assert!(check(&restricted, "${file:/etc2/s.properties:pass}").contains("allowed.paths"));
+        assert!(check(&restricted, "${file:/etc/../x:pass}").contains("allowed.paths"));
     }
 
     #[test]
-    fn a_pattern_bounds_which_variables_are_read() {
+    fn allowlist_pattern_restricts_variable_access() {
         let declared = |pattern| {
             [
                 ("config.providers", "strimzienv"),
@@ -305,8 +315,11 @@ mod tests {
             assert_eq!(check(&declared(pattern), "${strimzienv:RACK}"), "r1", "{pattern}");
         }
         for pattern in ["RAC", "KAFKA_.*", ""] {
-            let got = check(&declared(pattern), "${strimzienv:RACK}");
-            assert!(got.ends_with("RACK does not match allowlist.pattern"), "{pattern}: {got}");
+            let result = check(&declared(pattern), "${strimzienv:RACK}");
+            assert!(
+                result.ends_with("RACK does not match allowlist.pattern"),
+                "{pattern}: {result}"
+            );
         }
         assert!(check(&declared("("), "x").contains("regular expression"));
     }

@@ -40,9 +40,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Records an error if a cross-key rule does not hold.
-    pub(crate) fn require(&mut self, holds: bool, text: impl FnOnce() -> String) {
+    pub(crate) fn require(&mut self, holds: bool, message: impl FnOnce() -> String) {
         if !holds {
-            self.problems.push(ConfigError::Rule(text()));
+            self.problems.push(ConfigError::Rule(message()));
         }
     }
 
@@ -50,8 +50,8 @@ impl<'a> Reader<'a> {
         let Some(key) = table::broker_key(name) else {
             unreachable!("{name} is not in the table");
         };
-        let set = self.texts.get(name).and_then(|text| key.parse(text).ok());
-        set.unwrap_or_else(|| key.default_value())
+        let parsed = self.texts.get(name).and_then(|text| key.parse(text).ok());
+        parsed.unwrap_or_else(|| key.default_value())
     }
 
     pub(crate) fn number(&self, name: &str) -> i64 {

@@ -5,31 +5,31 @@
 
 use crate::{
     broker::{BrokerConfig, IssuerConfig},
-    protection,
     reader::Reader,
+    security_checks,
 };
 
 /// Records all rule violations in the reader.
 pub(crate) fn check(config: &BrokerConfig, r: &mut Reader<'_>) {
-    identity(r);
-    logs(r);
-    replication(r);
+    check_node_id(r);
+    check_logs(r);
+    check_replication(r);
     if config.roles.broker || config.roles.controller {
         quorum(config, r);
     }
     if config.roles.broker {
-        advertised(config, r);
+        check_advertised_listeners(config, r);
     }
-    no_wildcards(config, r);
-    network(r);
+    check_no_wildcard_advertised(config, r);
+    check_network(r);
     for (kind, keys) in GROUP_BOUNDS {
-        group_bounds(kind, keys, r);
+        check_group_bounds(kind, keys, r);
     }
-    groups(r);
-    security(config, r);
+    check_groups(r);
+    check_security(config, r);
 }
 
-fn identity(r: &mut Reader<'_>) {
+fn check_node_id(r: &mut Reader<'_>) {
     let same = r.number("node.id") == r.number("broker.id");
     // A missing node.id has been reported already.
     r.require(same || !r.is_set("node.id"), || {
@@ -37,7 +37,7 @@ fn identity(r: &mut Reader<'_>) {
     });
 }
 
-fn logs(r: &mut Reader<'_>) {
+fn check_logs(r: &mut Reader<'_>) {
     let hour = 3_600_000;
     let roll = r.number_or_null("log.roll.ms").unwrap_or_else(|| r.number("log.roll.hours") * hour);
     r.require(1 <= roll, || "log.roll.ms must be greater than or equal to 1".to_owned());
@@ -51,8 +51,8 @@ fn logs(r: &mut Reader<'_>) {
         "log.retention.ms must be unlimited (-1) or, greater than or equal to 1".to_owned()
     });
     let threads = r.number("log.cleaner.threads").max(1);
-    let enough = (1 << 20) < r.number("log.cleaner.dedupe.buffer.size") / threads;
-    r.require(enough, || {
+    let is_large_enough = (1 << 20) < r.number("log.cleaner.dedupe.buffer.size") / threads;
+    r.require(is_large_enough, || {
         "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.".to_owned()
     });
     let lag_min = r.number("log.cleaner.min.compaction.lag.ms");
@@ -65,7 +65,7 @@ fn logs(r: &mut Reader<'_>) {
     });
 }
 
-fn replication(r: &mut Reader<'_>) {
+fn check_replication(r: &mut Reader<'_>) {
     let wait = r.number("replica.fetch.wait.max.ms");
     r.require(wait <= r.number("replica.socket.timeout.ms"), || {
         "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms to \
@@ -88,18 +88,18 @@ fn quorum(config: &BrokerConfig, r: &mut Reader<'_>) {
             .to_owned()
     });
     let id = config.node_id;
-    let listed = quorum.voters.iter().any(|voter| voter.id == id);
+    let is_voter = quorum.voters.iter().any(|voter| voter.id == id);
     let voters = r.list("controller.quorum.voters").join(",");
     if config.roles.controller {
-        r.require(quorum.voters.is_empty() || listed, || {
+        r.require(quorum.voters.is_empty() || is_voter, || {
             format!(
                 "If process.roles contains the 'controller' role, the node id {id} must be \
                  included in the set of voters controller.quorum.voters={voters}"
             )
         });
-        controller_listeners(config, r);
+        check_controller_listeners(config, r);
     } else {
-        r.require(!listed, || {
+        r.require(!is_voter, || {
             format!(
                 "If process.roles contains just the 'broker' role, the node id {id} must not be \
                  included in the set of voters controller.quorum.voters={voters}"
@@ -110,22 +110,22 @@ fn quorum(config: &BrokerConfig, r: &mut Reader<'_>) {
              the 'controller' role."
                 .to_owned()
         });
-        broker_only_listeners(config, r);
+        check_broker_only_listeners(config, r);
     }
 }
 
-fn controller_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
+fn check_controller_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
     let listeners = &config.listeners;
     r.require(!listeners.advertised_controller.is_empty(), || {
         "controller.listener.names must contain at least one value appearing in the 'listeners' \
          configuration when running the KRaft controller role"
             .to_owned()
     });
-    let all_there = listeners
+    let all_defined = listeners
         .controller_names
         .iter()
         .all(|name| listeners.all.iter().any(|listener| listener.name == *name));
-    r.require(all_there, || {
+    r.require(all_defined, || {
         "controller.listener.names must only contain values appearing in the 'listeners' \
          configuration when running the KRaft controller role"
             .to_owned()
@@ -139,15 +139,15 @@ fn controller_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
             .to_owned()
     });
     let explicit = r.text("inter.broker.listener.name").map(|name| name.to_uppercase());
-    let clash = explicit.is_some_and(|name| listeners.is_controller(&name));
-    r.require(!clash, || {
+    let has_conflict = explicit.is_some_and(|name| listeners.is_controller(&name));
+    r.require(!has_conflict, || {
         "controller.listener.names must not contain an explicitly set \
          inter.broker.listener.name configuration value when process.roles=controller"
             .to_owned()
     });
 }
 
-fn broker_only_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
+fn check_broker_only_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
     let listeners = &config.listeners;
     r.require(listeners.controller().next().is_none(), || {
         "controller.listener.names must not contain a value appearing in the 'listeners' \
@@ -166,7 +166,7 @@ fn broker_only_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
     }
 }
 
-fn advertised(config: &BrokerConfig, r: &mut Reader<'_>) {
+fn check_advertised_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
     let listeners = &config.listeners;
     let names: Vec<&str> = listeners.advertised.iter().map(|l| l.name.as_str()).collect();
     r.require(!names.is_empty(), || {
@@ -194,10 +194,11 @@ fn advertised(config: &BrokerConfig, r: &mut Reader<'_>) {
     });
 }
 
-fn no_wildcards(config: &BrokerConfig, r: &mut Reader<'_>) {
+fn check_no_wildcard_advertised(config: &BrokerConfig, r: &mut Reader<'_>) {
     let listeners = &config.listeners;
-    let given = listeners.advertised.iter().chain(&listeners.advertised_controller);
-    let wildcard = given.clone().any(|listener| listener.host.as_deref() == Some("0.0.0.0"));
+    let all_advertised = listeners.advertised.iter().chain(&listeners.advertised_controller);
+    let wildcard =
+        all_advertised.clone().any(|listener| listener.host.as_deref() == Some("0.0.0.0"));
     r.require(!wildcard, || {
         "advertised.listeners cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP \
          address."
@@ -205,7 +206,7 @@ fn no_wildcards(config: &BrokerConfig, r: &mut Reader<'_>) {
     });
 }
 
-fn network(r: &mut Reader<'_>) {
+fn check_network(r: &mut Reader<'_>) {
     let queued = r.number("queued.max.request.bytes");
     r.require(queued <= 0 || r.number("socket.request.max.bytes") <= queued, || {
         "queued.max.request.bytes must be larger or equal to socket.request.max.bytes".to_owned()
@@ -235,7 +236,7 @@ const GROUP_BOUNDS: &[(&str, &[&str])] = &[
     ("share", &["record.lock.duration.ms", "delivery.count.limit", "partition.max.record.locks"]),
 ];
 
-fn group_bounds(kind: &str, keys: &[&str], r: &mut Reader<'_>) {
+fn check_group_bounds(kind: &str, keys: &[&str], r: &mut Reader<'_>) {
     for key in keys {
         let name = format!("group.{kind}.{key}");
         let min = format!("group.{kind}.min.{key}");
@@ -247,7 +248,7 @@ fn group_bounds(kind: &str, keys: &[&str], r: &mut Reader<'_>) {
     }
 }
 
-fn groups(r: &mut Reader<'_>) {
+fn check_groups(r: &mut Reader<'_>) {
     for kind in ["consumer", "share", "streams"] {
         let heartbeat = format!("group.{kind}.heartbeat.interval.ms");
         let session = format!("group.{kind}.session.timeout.ms");
@@ -271,11 +272,12 @@ fn groups(r: &mut Reader<'_>) {
 }
 
 /// Rejects settings that require an unsupported security feature, so that a node never runs unprotected.
-fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
+fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
     let class = r.text("authorizer.class.name").unwrap_or_default();
-    let ours = ["StandardAuthorizer", "AclAuthorizer"];
-    let is_ours = protection::kafkas_own(&class).is_some_and(|name| ours.contains(&name));
-    r.require(is_ours || class.trim().is_empty(), || {
+    let built_in = ["StandardAuthorizer", "AclAuthorizer"];
+    let is_built_in =
+        security_checks::kafka_class_name(&class).is_some_and(|name| built_in.contains(&name));
+    r.require(is_built_in || class.trim().is_empty(), || {
         format!(
             "authorizer.class.name {class} is a Java class, which cannot be loaded; refusing to start without \
              it. Only Kafka's org.apache.kafka.metadata.authorizer.StandardAuthorizer is built in"
@@ -292,29 +294,30 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
             )
         });
     }
-    let protected = &config.security.listeners;
+    let secured = &config.security.listeners;
     // Check only this node's listeners; other nodes configure their own mechanisms.
-    let own = config.listeners.all.iter().filter_map(|own| protected.get_key_value(&own.name));
-    for (name, listener) in own {
-        let offers_some = !listener.sasl.mechanisms.is_empty() || !listener.protocol.has_sasl();
-        r.require(offers_some, || {
+    let local = config.listeners.all.iter().filter_map(|local| secured.get_key_value(&local.name));
+    for (name, listener) in local {
+        let has_mechanism = !listener.sasl.mechanisms.is_empty() || !listener.protocol.has_sasl();
+        r.require(has_mechanism, || {
             format!("listener {name} has no SASL mechanism enabled (sasl.enabled.mechanisms)")
         });
         if let Some(issuer) = listener.sasl.issuer.as_ref().filter(|_| listener.protocol.has_sasl())
         {
-            signed_tokens(name, issuer, r);
+            check_jwks_settings(name, issuer, r);
         }
-        let offered = listener.sasl.mechanisms.iter().filter(|_| listener.protocol.has_sasl());
-        for mechanism in offered {
-            r.require(protection::MECHANISMS.contains(&mechanism.as_str()), || {
+        let enabled = listener.sasl.mechanisms.iter().filter(|_| listener.protocol.has_sasl());
+        for mechanism in enabled {
+            r.require(security_checks::MECHANISMS.contains(&mechanism.as_str()), || {
                 format!(
                     "listener {name} enables {mechanism}, which Ottla does not support; refusing to start \
                      (sasl.enabled.mechanisms may contain {})",
-                    protection::MECHANISMS.join(", ")
+                    security_checks::MECHANISMS.join(", ")
                 )
             });
-            let has_keys = mechanism != "GSSAPI" || listener.sasl.jaas.contains_key(mechanism);
-            r.require(has_keys, || {
+            let has_jaas_config =
+                mechanism != "GSSAPI" || listener.sasl.jaas.contains_key(mechanism);
+            r.require(has_jaas_config, || {
                 let lower = name.to_lowercase();
                 format!(
                     "listener {name} enables GSSAPI, the default of sasl.enabled.mechanisms, but has no JAAS \
@@ -325,7 +328,8 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
         }
     }
     for (name, text) in r.texts() {
-        if let Some(feature) = protection::missing(name, text, !protected.is_empty()) {
+        if let Some(feature) = security_checks::unsupported_feature(name, text, !secured.is_empty())
+        {
             r.require(false, || {
                 format!(
                     "{name} requires {feature}, which Ottla does not support; refusing to start"
@@ -336,7 +340,7 @@ fn security(config: &BrokerConfig, r: &mut Reader<'_>) {
 }
 
 /// Validates the JWKS settings. Without keys, Kafka would accept tokens without verifying their signature.
-fn signed_tokens(listener: &str, issuer: &IssuerConfig, r: &mut Reader<'_>) {
+fn check_jwks_settings(listener: &str, issuer: &IssuerConfig, r: &mut Reader<'_>) {
     r.require(!issuer.keys_url.is_empty(), || {
         format!(
             "listener {listener} requires signed tokens but has no keys to verify them: set \

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use crate::{protection::AUTHORIZER_KEYS, table, value::HIDDEN};
+use crate::{security_checks::AUTHORIZER_KEYS, table, value::HIDDEN};
 
 /// Raw config values by key name, as stored in files, dynamic configs and topic configs.
 pub type Texts = BTreeMap<String, String>;

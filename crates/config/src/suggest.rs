@@ -4,34 +4,34 @@
 ///
 /// The distance counts inserted, deleted, substituted and transposed characters. It may be up to a third of the length,
 /// and at most four.
-pub fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let limit = (wrong.len() / 3).min(4);
-    let close = |name: &'a str| {
-        let distance = distance(wrong, name);
+pub fn nearest<'a>(misspelled: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let limit = (misspelled.len() / 3).min(4);
+    let within_limit = |name: &'a str| {
+        let distance = distance(misspelled, name);
         (distance <= limit).then_some((distance, name))
     };
-    names.filter_map(close).min().map(|(_, name)| name)
+    names.filter_map(within_limit).min().map(|(_, name)| name)
 }
 
 /// Optimal string alignment distance. Works on bytes: the names are ASCII.
 fn distance(left: &str, right: &str) -> usize {
     let (left, right) = (left.as_bytes(), right.as_bytes());
-    let mut before: Vec<usize> = Vec::new();
-    let mut above: Vec<usize> = (0..=right.len()).collect();
+    let mut second_previous_row: Vec<usize> = Vec::new();
+    let mut previous_row: Vec<usize> = (0..=right.len()).collect();
     for (row, a) in left.iter().enumerate() {
-        let mut line = vec![row + 1];
+        let mut current_row = vec![row + 1];
         for (column, b) in right.iter().enumerate() {
-            let replaced = above[column] + usize::from(a != b);
-            let mut best = replaced.min(above[column + 1] + 1).min(line[column] + 1);
+            let replaced = previous_row[column] + usize::from(a != b);
+            let mut best = replaced.min(previous_row[column + 1] + 1).min(current_row[column] + 1);
             let swapped = 0 < row && 0 < column && left[row - 1] == *b && right[column - 1] == *a;
             if swapped {
-                best = best.min(before[column - 1] + 1);
+                best = best.min(second_previous_row[column - 1] + 1);
             }
-            line.push(best);
+            current_row.push(best);
         }
-        before = std::mem::replace(&mut above, line);
+        second_previous_row = std::mem::replace(&mut previous_row, current_row);
     }
-    above[right.len()]
+    previous_row[right.len()]
 }
 
 #[cfg(test)]
@@ -40,8 +40,8 @@ mod tests {
     use crate::table;
 
     #[test]
-    fn misspelt_names_find_their_key() {
-        let nearest = |wrong| nearest(wrong, table::broker_keys().map(|key| key.name));
+    fn misspelled_names_suggest_the_intended_key() {
+        let nearest = |misspelled| nearest(misspelled, table::broker_keys().map(|key| key.name));
         assert_eq!(nearest("log.retension.hours"), Some("log.retention.hours"));
         assert_eq!(nearest("num.partiitons"), Some("num.partitions"));
         assert_eq!(nearest("advertised.listener"), Some("advertised.listeners"));

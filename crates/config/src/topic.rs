@@ -13,7 +13,7 @@ use crate::{
 /// # Errors
 /// Fails if the name is unknown or the value is invalid.
 pub fn validate_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
-    known(table::topic_key(name), "topic", name)?.parse(value).map(drop)
+    require_known(table::topic_key(name), "topic", name)?.parse(value).map(drop)
 }
 
 /// Validates a topic's overrides together with the values it inherits from the broker.
@@ -22,7 +22,7 @@ pub fn validate_topic_config(name: &str, value: &str) -> Result<(), ConfigError>
 /// Fails if a name is unknown, a value is invalid, or values conflict.
 pub fn validate_topic_configs(overrides: &Texts, broker: &Texts) -> Result<(), ConfigError> {
     for name in overrides.keys() {
-        known(table::topic_key(name), "topic", name)?;
+        require_known(table::topic_key(name), "topic", name)?;
     }
     for (name, value) in overrides {
         validate_topic_config(name, value)?;
@@ -54,10 +54,10 @@ pub fn validate_topic_configs(overrides: &Texts, broker: &Texts) -> Result<(), C
 /// Fails if a name is unknown, a value is invalid or outside the broker's bounds, or values conflict.
 pub fn validate_group_configs(configs: &Texts, broker: &Texts) -> Result<(), ConfigError> {
     for name in configs.keys() {
-        known(table::group_key(name), "group", name)?;
+        require_known(table::group_key(name), "group", name)?;
     }
     for (name, value) in configs {
-        known(table::group_key(name), "group", name)?.parse(value)?;
+        require_known(table::group_key(name), "group", name)?.parse(value)?;
     }
     let number = |name: &str| group_number(name, configs, broker);
     for key in table::GROUP {
@@ -116,8 +116,10 @@ pub fn validate_client_metrics_configs(configs: &Texts) -> Result<(), ConfigErro
                 )));
             }
             Value::List(patterns) if name == "match" => {
-                if let Some(wrong) = patterns.iter().find(|pattern| !is_match(pattern)) {
-                    let text = format!("Illegal client matching pattern: {wrong}");
+                if let Some(invalid) =
+                    patterns.iter().find(|pattern| !is_valid_match_pattern(pattern))
+                {
+                    let text = format!("Illegal client matching pattern: {invalid}");
                     return Err(ConfigError::rule(text));
                 }
             }
@@ -127,7 +129,7 @@ pub fn validate_client_metrics_configs(configs: &Texts) -> Result<(), ConfigErro
     Ok(())
 }
 
-fn known(
+fn require_known(
     key: Option<&'static Key>,
     resource: &'static str,
     name: &str,
@@ -138,7 +140,7 @@ fn known(
 fn group_number(name: &str, configs: &Texts, broker: &Texts) -> Option<i64> {
     let key = table::group_key(name)?;
     let text = configs.get(name).cloned();
-    let text = text.or_else(|| crate::broker::inherited(key, broker));
+    let text = text.or_else(|| crate::broker::inherited_value(key, broker));
     match text.and_then(|text| key.parse(&text).ok()).unwrap_or_else(|| key.default_value()) {
         Value::Number(number) => Some(number),
         _ => None,
@@ -147,14 +149,14 @@ fn group_number(name: &str, configs: &Texts, broker: &Texts) -> Option<i64> {
 
 fn broker_number(name: &str, broker: &Texts) -> Option<i64> {
     let key = table::broker_key(name)?;
-    let set = broker.get(name).and_then(|text| key.parse(text).ok());
-    match set.unwrap_or_else(|| key.default_value()) {
+    let parsed = broker.get(name).and_then(|text| key.parse(text).ok());
+    match parsed.unwrap_or_else(|| key.default_value()) {
         Value::Number(number) => Some(number),
         _ => None,
     }
 }
 
-fn is_match(pattern: &str) -> bool {
+fn is_valid_match_pattern(pattern: &str) -> bool {
     let params = [
         "client_instance_id",
         "client_id",
@@ -174,9 +176,9 @@ fn is_match(pattern: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn texts(script: &str) -> Texts {
+    fn texts(properties: &str) -> Texts {
         let pair = |part: &str| part.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
-        script.split(';').filter_map(pair).collect()
+        properties.split(';').filter_map(pair).collect()
     }
 
     fn check(result: Result<(), ConfigError>) -> String {
@@ -184,8 +186,9 @@ mod tests {
     }
 
     #[test]
-    fn topic_configs() {
-        let topic = |script, broker| check(validate_topic_configs(&texts(script), &texts(broker)));
+    fn topic_configs_are_validated() {
+        let topic =
+            |properties, broker| check(validate_topic_configs(&texts(properties), &texts(broker)));
         assert_eq!(topic("retention.ms=1;ottla.durability=os", ""), "fine");
         assert_eq!(topic("no.such=1", ""), "Unknown topic config name: no.such");
         assert_eq!(
@@ -200,8 +203,9 @@ mod tests {
     }
 
     #[test]
-    fn group_configs() {
-        let group = |script, broker| check(validate_group_configs(&texts(script), &texts(broker)));
+    fn group_configs_are_validated() {
+        let group =
+            |properties, broker| check(validate_group_configs(&texts(properties), &texts(broker)));
         assert_eq!(group("consumer.session.timeout.ms=50000", ""), "fine");
         assert_eq!(
             group("consumer.session.timeout.ms=50", ""),
@@ -213,17 +217,17 @@ mod tests {
             "streams.num.standby.replicas must be less than or equal to \
              group.streams.max.standby.replicas"
         );
-        let wide = "group.consumer.max.heartbeat.interval.ms=90000";
+        let raised_max = "group.consumer.max.heartbeat.interval.ms=90000";
         assert_eq!(
-            group("consumer.heartbeat.interval.ms=45000", wide),
+            group("consumer.heartbeat.interval.ms=45000", raised_max),
             "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms"
         );
         assert_eq!(group("x=1", ""), "Unknown group config name: x");
     }
 
     #[test]
-    fn client_metrics_configs() {
-        let metrics = |script| check(validate_client_metrics_configs(&texts(script)));
+    fn client_metrics_configs_are_validated() {
+        let metrics = |properties| check(validate_client_metrics_configs(&texts(properties)));
         assert_eq!(metrics("interval.ms=100;metrics=*;match=client_id=a.*"), "fine");
         assert!(metrics("interval.ms=99").contains("interval must be between"));
         assert_eq!(metrics("match=client_id=a=,client_software_name=b"), "fine");

@@ -103,39 +103,39 @@ pub fn split_list(text: &str) -> Vec<String> {
     text.split(',').map(|entry| entry.trim().to_owned()).collect()
 }
 
-fn parse_kind(key: &Key, text: &str, given: &str) -> Result<Value, ConfigError> {
+fn parse_kind(key: &Key, text: &str, raw: &str) -> Result<Value, ConfigError> {
     let number = |min: i64, max: i64| match text.parse::<i64>() {
         Ok(number) if (min..=max).contains(&number) => Ok(Value::Number(number)),
-        _ => Err(ConfigError::value(key.name, given, not_a_number(key.kind))),
+        _ => Err(ConfigError::value(key.name, raw, not_a_number(key.kind))),
     };
     match key.kind {
         Kind::Boolean if text.eq_ignore_ascii_case("true") => Ok(Value::Bool(true)),
         Kind::Boolean if text.eq_ignore_ascii_case("false") => Ok(Value::Bool(false)),
         Kind::Boolean => {
             let reason = "Expected value to be either true or false";
-            Err(ConfigError::value(key.name, given, reason))
+            Err(ConfigError::value(key.name, raw, reason))
         }
         Kind::Short => number(i64::from(i16::MIN), i64::from(i16::MAX)),
         Kind::Int => number(i64::from(i32::MIN), i64::from(i32::MAX)),
         Kind::Long => number(i64::MIN, i64::MAX),
         Kind::Double => match text.parse::<f64>() {
             Ok(number) => Ok(Value::Double(number)),
-            Err(_) => Err(ConfigError::value(key.name, given, not_a_number(key.kind))),
+            Err(_) => Err(ConfigError::value(key.name, raw, not_a_number(key.kind))),
         },
         Kind::String | Kind::Class => Ok(Value::Text(text.to_owned())),
-        Kind::List => Ok(Value::List(entries(key, text))),
+        Kind::List => Ok(Value::List(list_entries(key, text))),
         Kind::Password => Ok(Value::Secret(Secret::new(text))),
     }
 }
 
 /// Splits a list value, removing duplicates for keys that Kafka treats as sets.
-fn entries(key: &Key, text: &str) -> Vec<String> {
-    let mut entries = split_list(text);
+fn list_entries(key: &Key, text: &str) -> Vec<String> {
+    let mut list_entries = split_list(text);
     if matches!(key.check, Check::List { .. }) {
         let mut seen = BTreeSet::new();
-        entries.retain(|entry| seen.insert(entry.clone()));
+        list_entries.retain(|entry| seen.insert(entry.clone()));
     }
-    entries
+    list_entries
 }
 
 fn not_a_number(kind: Kind) -> String {
@@ -143,41 +143,45 @@ fn not_a_number(kind: Kind) -> String {
 }
 
 fn check(key: &Key, value: &Value) -> Result<(), ConfigError> {
-    let refuse = |reason: String| Err(ConfigError::value(key.name, &value.to_string(), reason));
+    let reject = |reason: String| Err(ConfigError::value(key.name, &value.to_string(), reason));
     match (key.check, value) {
         (Check::AtLeast(min), Value::Number(number)) if *number < min => {
-            refuse(format!("Value must be at least {min}"))
+            reject(format!("Value must be at least {min}"))
         }
         (Check::Between(min, _), Value::Number(number)) if *number < min => {
-            refuse(format!("Value must be at least {min}"))
+            reject(format!("Value must be at least {min}"))
         }
         (Check::Between(_, max), Value::Number(number)) if max < *number => {
-            refuse(format!("Value must be no more than {max}"))
+            reject(format!("Value must be no more than {max}"))
         }
         (Check::BetweenF(min, _), Value::Double(number)) if *number < min => {
-            refuse(format!("Value must be at least {min}"))
+            reject(format!("Value must be at least {min}"))
         }
         (Check::BetweenF(min, max), Value::Double(number)) if !(min..=max).contains(number) => {
-            refuse(format!("Value must be no more than {max}"))
+            reject(format!("Value must be no more than {max}"))
         }
         (Check::GzipLevel, Value::Number(number)) if *number != -1 && !(1..=9).contains(number) => {
-            refuse("Value must be between 1 and 9 or equal to -1".to_owned())
+            reject("Value must be between 1 and 9 or equal to -1".to_owned())
         }
-        (Check::OneOf(words), Value::Text(text)) if !words.contains(&text.as_str()) => {
-            refuse(format!("String must be one of: {}", words.join(", ")))
+        (Check::OneOf(values), Value::Text(text)) if !values.contains(&text.as_str()) => {
+            reject(format!("String must be one of: {}", values.join(", ")))
         }
-        (Check::OneOfAnyCase(words), Value::Text(text))
-            if !words.iter().any(|word| word.eq_ignore_ascii_case(text)) =>
+        (Check::OneOfAnyCase(values), Value::Text(text))
+            if !values.iter().any(|word| word.eq_ignore_ascii_case(text)) =>
         {
-            refuse(format!("String must be one of (case insensitive): {}", words.join(", ")))
+            reject(format!("String must be one of (case insensitive): {}", values.join(", ")))
         }
         (Check::NonEmpty, Value::Text(text)) if text.is_empty() => {
-            refuse("String must be non-empty".to_owned())
+            reject("String must be non-empty".to_owned())
         }
-        (Check::List { of, empty }, Value::List(entries)) => check_list(key, of, empty, entries),
-        (Check::ThrottledReplicas, Value::List(entries)) if !throttled_replicas(entries) => {
+        (Check::List { of: allowed, empty: allows_empty }, Value::List(entries)) => {
+            check_list(key, allowed, allows_empty, entries)
+        }
+        (Check::ThrottledReplicas, Value::List(entries))
+            if !is_valid_throttled_replicas(entries) =>
+        {
             let reason = "must be the literal '*' or a list of entries [partition]:[broker]";
-            refuse(reason.to_owned())
+            reject(reason.to_owned())
         }
         (Check::Voters, Value::List(entries)) => address::voters(entries).map(drop),
         (Check::HostPorts, Value::List(entries)) => {
@@ -186,7 +190,7 @@ fn check(key: &Key, value: &Value) -> Result<(), ConfigError> {
         (Check::ShareOffsetReset, Value::Text(text))
             if crate::ShareStart::parse(text).is_none() =>
         {
-            refuse(
+            reject(
                 "must be earliest, latest, or by_duration: followed by an ISO 8601 duration"
                     .to_owned(),
             )
@@ -194,22 +198,27 @@ fn check(key: &Key, value: &Value) -> Result<(), ConfigError> {
         (Check::HttpListener, Value::Text(text))
             if text != "none" && address::host_port(text).is_none() =>
         {
-            refuse("must be none or host:port".to_owned())
+            reject("must be none or host:port".to_owned())
         }
         (Check::OtlpEndpoint, Value::Text(text))
             if !text.is_empty() && address::otlp_endpoint(text).is_none() =>
         {
-            refuse("must be http://host:port; TLS is not supported, use a proxy for it".to_owned())
+            reject("must be http://host:port; TLS is not supported, use a proxy for it".to_owned())
         }
         _ => Ok(()),
     }
 }
 
-fn check_list(key: &Key, of: &[&str], empty: bool, entries: &[String]) -> Result<(), ConfigError> {
-    if entries.is_empty() && !empty {
-        let valid = match of {
+fn check_list(
+    key: &Key,
+    allowed: &[&str],
+    allows_empty: bool,
+    entries: &[String],
+) -> Result<(), ConfigError> {
+    if entries.is_empty() && !allows_empty {
+        let valid = match allowed {
             [] => "any non-empty value".to_owned(),
-            words => format!("[{}]", words.join(", ")),
+            values => format!("[{}]", values.join(", ")),
         };
         let reason = format!("must not be empty. Valid values include: {valid}");
         return Err(ConfigError::list(key.name, reason));
@@ -218,18 +227,18 @@ fn check_list(key: &Key, of: &[&str], empty: bool, entries: &[String]) -> Result
         if entry.is_empty() {
             return Err(ConfigError::list(key.name, "values must not be empty."));
         }
-        if !of.is_empty() && !of.contains(&entry.as_str()) {
-            let reason = format!("String must be one of: {}", of.join(", "));
+        if !allowed.is_empty() && !allowed.contains(&entry.as_str()) {
+            let reason = format!("String must be one of: {}", allowed.join(", "));
             return Err(ConfigError::value(key.name, entry, reason));
         }
     }
     Ok(())
 }
 
-fn throttled_replicas(entries: &[String]) -> bool {
+fn is_valid_throttled_replicas(entries: &[String]) -> bool {
     let number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     match entries {
-        [one] if one == "*" => true,
+        [only] if only == "*" => true,
         entries => entries.iter().all(|entry| {
             entry.split_once(':').is_some_and(|(left, right)| number(left) && number(right))
         }),
@@ -238,13 +247,13 @@ fn throttled_replicas(entries: &[String]) -> bool {
 
 /// Formats a number as Java's `Double.toString` does.
 fn java_double(number: f64) -> String {
-    let size = number.abs();
-    if number == 0.0 || (1e-3..1e7).contains(&size) || !number.is_finite() {
+    let magnitude = number.abs();
+    if number == 0.0 || (1e-3..1e7).contains(&magnitude) || !number.is_finite() {
         return format!("{number:?}");
     }
     let text = format!("{number:E}");
     match text.split_once('E') {
-        Some((digits, power)) if !digits.contains('.') => format!("{digits}.0E{power}"),
+        Some((digits, exponent)) if !digits.contains('.') => format!("{digits}.0E{exponent}"),
         _ => text,
     }
 }
@@ -260,17 +269,17 @@ mod tests {
         for line in script.lines() {
             let (name, text) = line.split_once('=').unwrap();
             let key = keys.iter().find(|key| key.name == name).unwrap();
-            let got = match key.parse(text) {
+            let output = match key.parse(text) {
                 Ok(value) => format!("{value}"),
                 Err(error) => format!("! {error}"),
             };
-            out.push_str(&format!("{line} -> {got}\n"));
+            out.push_str(&format!("{line} -> {output}\n"));
         }
         out
     }
 
     #[test]
-    fn every_default_is_readable_and_allowed() {
+    fn every_default_is_valid() {
         for key in table::broker_keys()
             .chain(table::BROKER_DYNAMIC_ONLY)
             .chain(table::TOPIC)
@@ -285,8 +294,8 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_and_refused_in_kafkas_words() {
-        let got = check(
+    fn values_are_parsed_or_rejected_with_kafka_messages() {
+        let output = check(
             &mut table::TOPIC.iter(),
             "\
 retention.ms= -1 
@@ -311,7 +320,7 @@ leader.replication.throttled.replicas=0:1, 1:2
 leader.replication.throttled.replicas=0-1",
         );
         assert_eq!(
-            got,
+            output,
             "\
 retention.ms= -1  -> -1
 retention.ms=-2 -> ! Invalid value -2 for configuration retention.ms: Value must be at least -1
@@ -338,8 +347,8 @@ leader.replication.throttled.replicas=0-1 -> ! Invalid value 0-1 for configurati
     }
 
     #[test]
-    fn share_offset_reset_takes_iso_durations() {
-        let got = check(
+    fn share_offset_reset_accepts_iso_durations() {
+        let output = check(
             &mut table::GROUP.iter(),
             "\
 share.auto.offset.reset=earliest
@@ -347,8 +356,8 @@ share.auto.offset.reset=by_duration:PT1H30M
 share.auto.offset.reset=by_duration:P1DT0.5S
 share.auto.offset.reset=by_duration:PT",
         );
-        assert_eq!(got.matches("-> !").count(), 1, "{got}");
-        assert!(got.ends_with("followed by an ISO 8601 duration\n"), "{got}");
+        assert_eq!(output.matches("-> !").count(), 1, "{output}");
+        assert!(output.ends_with("followed by an ISO 8601 duration\n"), "{output}");
     }
 
     #[test]

@@ -56,7 +56,7 @@ controller.listener.names=CONTROLLER
 controller.quorum.voters=1@localhost:9093
 ";
 
-const STOCK: &str = "\
+const KAFKA_DEFAULT_FILE: &str = "\
 process.roles=broker,controller
 node.id=1
 controller.quorum.bootstrap.servers=localhost:9093
@@ -84,18 +84,22 @@ log.retention.check.interval.ms=300000
 ";
 
 #[test]
-fn the_table_knows_every_key_of_kafka_4_3() {
-    let of_4_4 = ["deadletterqueue", "warmup.replicas", "recovery.lag", "task.offset"];
-    let own = |name: &str| name.starts_with("ottla.") || of_4_4.iter().any(|it| name.contains(it));
-    let keys: Vec<_> = table::broker_keys().filter(|key| !own(key.name)).collect();
+fn table_contains_every_kafka_4_3_key() {
+    let added_in_4_4 = ["deadletterqueue", "warmup.replicas", "recovery.lag", "task.offset"];
+    let is_not_in_4_3 =
+        |name: &str| name.starts_with("ottla.") || added_in_4_4.iter().any(|it| name.contains(it));
+    let keys: Vec<_> = table::broker_keys().filter(|key| !is_not_in_4_3(key.name)).collect();
     assert_eq!(keys.iter().filter(|key| !key.internal).count(), 340);
     assert_eq!(keys.iter().filter(|key| key.internal).count(), 20);
     let mut names: Vec<_> = table::broker_keys().map(|key| key.name).collect();
     names.sort_unstable();
     names.dedup();
     assert_eq!(names.len(), 387);
-    assert_eq!(table::TOPIC.iter().filter(|key| !own(key.name) && !key.internal).count(), 33);
-    assert_eq!(table::GROUP.iter().filter(|key| !own(key.name)).count(), 17);
+    assert_eq!(
+        table::TOPIC.iter().filter(|key| !is_not_in_4_3(key.name) && !key.internal).count(),
+        33
+    );
+    assert_eq!(table::GROUP.iter().filter(|key| !is_not_in_4_3(key.name)).count(), 17);
     for keys in [table::TOPIC, table::GROUP, table::CLIENT_METRICS] {
         assert!(keys.is_sorted_by_key(|key| key.name));
     }
@@ -114,7 +118,7 @@ fn the_table_knows_every_key_of_kafka_4_3() {
 }
 
 #[test]
-fn without_anything_it_is_a_combined_node_on_loopback() {
+fn empty_config_yields_combined_node_on_loopback() {
     assert_eq!(
         check(""),
         "\
@@ -134,7 +138,7 @@ note no configuration file: running as a combined broker and controller on loopb
 }
 
 #[test]
-fn the_command_line_changes_the_built_in_node() {
+fn overrides_replace_built_in_defaults() {
     let script = "---\noverride listeners=PLAINTEXT://:1,CONTROLLER://:2\noverride log.dir=x\n";
     let config = load(&input(script), &NoLookup).unwrap().config;
     assert_eq!(config.quorum.bootstrap_servers[0].to_string(), "127.0.0.1:2");
@@ -149,8 +153,8 @@ fn the_command_line_changes_the_built_in_node() {
 }
 
 #[test]
-fn a_container_is_configured_by_its_environment_alone() {
-    let got = check(
+fn container_is_configured_by_environment_only() {
+    let output = check(
         "---
 env KAFKA_PROCESS_ROLES=broker,controller
 env KAFKA_NODE_ID=1
@@ -164,7 +168,7 @@ env KAFKA_HEAP_OPTS=-Xmx1g
 ",
     );
     assert_eq!(
-        got,
+        output,
         "\
 listen PLAINTEXT://:9092
 listen BROKER://:9093
@@ -177,22 +181,22 @@ advertise CONTROLLER://abc:9094
 }
 
 #[test]
-fn controllers_and_brokers_apart_are_configured_as_for_apaches_image() {
-    let both = "env KAFKA_CONTROLLER_QUORUM_VOTERS=1@controller-1:9093,2@controller-2:9093
+fn apache_image_variables_configure_separate_controllers_and_brokers() {
+    let common = "env KAFKA_CONTROLLER_QUORUM_VOTERS=1@controller-1:9093,2@controller-2:9093
 env KAFKA_INTER_BROKER_LISTENER_NAME=PLAINTEXT
 env KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER
 env KAFKA_LOG_DIRS=/tmp/kraft-combined-logs
 env CLUSTER_ID=4L6g3nShT-eMCtK--X86sw
 ";
     let controller = format!(
-        "---\n{both}env KAFKA_NODE_ID=1\nenv KAFKA_PROCESS_ROLES=controller\nenv KAFKA_LISTENERS=CONTROLLER://:9093\n"
+        "---\n{common}env KAFKA_NODE_ID=1\nenv KAFKA_PROCESS_ROLES=controller\nenv KAFKA_LISTENERS=CONTROLLER://:9093\n"
     );
     assert_eq!(
         check(&controller),
         "listen CONTROLLER://:9093\nadvertise CONTROLLER://controller-1:9093\n"
     );
     let broker = format!(
-        "---\n{both}env KAFKA_NODE_ID=4\nenv KAFKA_PROCESS_ROLES=broker
+        "---\n{common}env KAFKA_NODE_ID=4\nenv KAFKA_PROCESS_ROLES=broker
 env KAFKA_LISTENERS=PLAINTEXT://:19092,PLAINTEXT_HOST://:9092
 env KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT
 env KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka-1:19092,PLAINTEXT_HOST://localhost:29092
@@ -204,7 +208,7 @@ env KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka-1:19092,PLAINTEXT_HOST://localh
 }
 
 #[test]
-fn variables_for_other_images_and_of_former_releases_work() {
+fn bitnami_and_zookeeper_era_variables_are_accepted() {
     let bitnami = "---
 env KAFKA_CFG_PROCESS_ROLES=controller,broker
 env KAFKA_CFG_NODE_ID=0
@@ -216,9 +220,9 @@ env KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER
 env KAFKA_KRAFT_CLUSTER_ID=abcdefghijklmnopqrstuv
 env KAFKA_ENABLE_KRAFT=yes
 ";
-    let everywhere =
+    let all_interfaces =
         "listen PLAINTEXT://:9092\nlisten CONTROLLER://:9093\nadvertise PLAINTEXT://:9092\n";
-    assert!(check(bitnami).starts_with(everywhere), "{}", check(bitnami));
+    assert!(check(bitnami).starts_with(all_interfaces), "{}", check(bitnami));
     assert!(!check(bitnami).contains("unknown"), "{}", check(bitnami));
     assert_eq!(
         check(&bitnami.replace("CONTROLLER://:9093", "CONTROLLER://:x")).lines().next(),
@@ -250,41 +254,48 @@ env KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://broker:9093,PLAINTEXT_HOST://localhos
 env KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1
 env KAFKA_LISTENERS=
 ";
-    let got = check(zookeeper);
-    let at = "listen PLAINTEXT://:9093\nlisten PLAINTEXT_HOST://:9092\nlisten CONTROLLER://127.0.0.1:9094\n\
+    let output = check(zookeeper);
+    let expected = "listen PLAINTEXT://:9093\nlisten PLAINTEXT_HOST://:9092\nlisten CONTROLLER://127.0.0.1:9094\n\
               advertise PLAINTEXT://broker:9093\nadvertise PLAINTEXT_HOST://localhost:9092\n";
-    assert!(got.starts_with(at) && !got.contains("on loopback"), "{got}");
-    for one_of_several in ["env KAFKA_BROKER_ID=2", "env KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3"]
+    assert!(output.starts_with(expected) && !output.contains("on loopback"), "{output}");
+    for multi_broker_setting in
+        ["env KAFKA_BROKER_ID=2", "env KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3"]
     {
-        let got = check(&format!("{zookeeper}{one_of_several}\n"));
-        assert!(got.starts_with("! environment variable KAFKA_ZOOKEEPER_CONNECT: "), "{got}");
+        let output = check(&format!("{zookeeper}{multi_broker_setting}\n"));
+        assert!(output.starts_with("! environment variable KAFKA_ZOOKEEPER_CONNECT: "), "{output}");
     }
     let older = "---\nenv KAFKA_ZOOKEEPER_CONNECT=z\nenv KAFKA_ADVERTISED_HOST_NAME=kafka\nenv KAFKA_PORT=tcp://10.0.0.1:9092\n";
-    let at = "listen PLAINTEXT://:9092\nlisten CONTROLLER://127.0.0.1:9093\nadvertise PLAINTEXT://kafka:9092\n";
-    assert!(check(older).starts_with(at), "{}", check(older));
+    let expected = "listen PLAINTEXT://:9092\nlisten CONTROLLER://127.0.0.1:9093\nadvertise PLAINTEXT://kafka:9092\n";
+    assert!(check(older).starts_with(expected), "{}", check(older));
 }
 
 #[test]
-fn a_misspelt_key_that_decides_where_a_node_is_refuses_the_start() {
-    let says = |line: &str, key: &str| {
-        let got = check(&format!("{COMBINED}{line}\n"));
+fn misspelled_critical_key_prevents_startup() {
+    let assert_suggests = |line: &str, key: &str| {
+        let output = check(&format!("{COMBINED}{line}\n"));
         let name = line.split('=').next().unwrap();
         assert!(
-            got.contains(&format!("! f:5: unknown key {name}; did you mean {key}?")),
-            "{line}: {got}"
+            output.contains(&format!("! f:5: unknown key {name}; did you mean {key}?")),
+            "{line}: {output}"
         );
     };
-    says("listener=PLAINTEXT://:9192", "listeners");
-    says("Listners=PLAINTEXT://:9192", "listeners");
-    says("KAFKA_LISTENERS=PLAINTEXT://:9192", "listeners");
-    says("advertised.listener=PLAINTEXT://:9192", "advertised.listeners");
-    says("log.dris=/data", "log.dirs");
-    says("listener.security.protocols.map=PLAINTEXT:SSL", "listener.security.protocol.map");
+    assert_suggests("listener=PLAINTEXT://:9192", "listeners");
+    assert_suggests("Listners=PLAINTEXT://:9192", "listeners");
+    assert_suggests("KAFKA_LISTENERS=PLAINTEXT://:9192", "listeners");
+    assert_suggests("advertised.listener=PLAINTEXT://:9192", "advertised.listeners");
+    assert_suggests("log.dris=/data", "log.dirs");
+    assert_suggests(
+        "listener.security.protocols.map=PLAINTEXT:SSL",
+        "listener.security.protocol.map",
+    );
     // If the correct key is also set, the misspelling is only a notice. A variable may belong to another program.
-    let beside = "listeners=PLAINTEXT://a:1,CONTROLLER://a:2\nlistener=x\nport=1\n---\nenv KAFKA_LISTENERR=x\n";
-    let got = check(&format!("{COMBINED}{beside}"));
-    assert!(got.contains("note f:6: unknown key listener; did you mean listeners?"), "{got}");
-    assert!(got.contains("note f:7: port has no effect: it was removed in Kafka 3.0"), "{got}");
+    let with_correct_key = "listeners=PLAINTEXT://a:1,CONTROLLER://a:2\nlistener=x\nport=1\n---\nenv KAFKA_LISTENERR=x\n";
+    let output = check(&format!("{COMBINED}{with_correct_key}"));
+    assert!(output.contains("note f:6: unknown key listener; did you mean listeners?"), "{output}");
+    assert!(
+        output.contains("note f:7: port has no effect: it was removed in Kafka 3.0"),
+        "{output}"
+    );
     let quoted = check(&format!("{COMBINED}log.dirs=\"/data\"\n"));
     assert!(quoted.contains("! f:5:") && quoted.contains("remove the quotes"), "{quoted}");
     let listeners = "\"PLAINTEXT://:9092,CONTROLLER://:9093\"";
@@ -296,20 +307,20 @@ fn a_misspelt_key_that_decides_where_a_node_is_refuses_the_start() {
 }
 
 #[test]
-fn keys_of_former_releases_are_notices_in_strict_mode_too() {
+fn removed_keys_are_notices_even_in_strict_mode() {
     for key in [
         "controlled.shutdown.max.retries",
         "zookeeper.set.acl",
         "password.encoder.secret",
         "reserved.broker.max.id",
     ] {
-        let got = check(&format!("{COMBINED}{key}=1\n---\nstrict\n"));
-        assert!(got.contains(&format!("note f:5: {key} has no effect: ")), "{got}");
+        let output = check(&format!("{COMBINED}{key}=1\n---\nstrict\n"));
+        assert!(output.contains(&format!("note f:5: {key} has no effect: ")), "{output}");
     }
 }
 
 #[test]
-fn what_is_set_can_be_asked_beside_wrong_lines() {
+fn settings_can_be_explained_despite_invalid_lines() {
     let script = format!("{COMBINED}num.partitions=613\nlog.retention.ms=7d\nbroker.rack=\\u12\n");
     let settings = settings_of(&input(&script), &NoLookup);
     let text = |key| explain(key, Some(&settings)).unwrap();
@@ -318,12 +329,17 @@ fn what_is_set_can_be_asked_beside_wrong_lines() {
 }
 
 #[test]
-fn kafkas_own_file_is_accepted() {
-    let got = check(STOCK);
-    assert!(got.starts_with("listen PLAINTEXT://:9092\nlisten CONTROLLER://:9093\n"), "{got}");
-    assert!(got.contains("note f:9: num.network.threads has no effect: each connection is a task"));
-    assert_eq!(got.matches("has no effect").count(), 2, "{got}");
-    assert!(!got.contains("unknown"), "{got}");
+fn kafka_default_server_properties_is_accepted() {
+    let output = check(KAFKA_DEFAULT_FILE);
+    assert!(
+        output.starts_with("listen PLAINTEXT://:9092\nlisten CONTROLLER://:9093\n"),
+        "{output}"
+    );
+    assert!(
+        output.contains("note f:9: num.network.threads has no effect: each connection is a task")
+    );
+    assert_eq!(output.matches("has no effect").count(), 2, "{output}");
+    assert!(!output.contains("unknown"), "{output}");
 }
 
 #[test]
@@ -341,7 +357,7 @@ note listeners is not set: listening on PLAINTEXT://127.0.0.1:9092,CONTROLLER://
 }
 
 #[test]
-fn later_sources_win() {
+fn later_sources_take_precedence() {
     let script = format!(
         "{COMBINED}num.partitions=2\nnum.partitions=3\n---\nenv KAFKA_NUM_PARTITIONS=4\n\
          override num.partitions=5\n"
@@ -359,16 +375,19 @@ fn later_sources_win() {
 }
 
 #[test]
-fn unknown_and_former_keys() {
+fn unknown_and_removed_keys_are_reported() {
     let script = format!(
         "{COMBINED}listeners=PLAINTEXT://a:1,CONTROLLER://a:2\nnum.partitons=1\nzookeeper.connect=x\n"
     );
-    let got = check(&script);
+    let output = check(&script);
     assert!(
-        got.contains("note f:6: unknown key num.partitons; did you mean num.partitions?"),
-        "{got}"
+        output.contains("note f:6: unknown key num.partitons; did you mean num.partitions?"),
+        "{output}"
     );
-    assert!(got.contains("note f:7: zookeeper.connect has no effect: ZooKeeper mode"), "{got}");
+    assert!(
+        output.contains("note f:7: zookeeper.connect has no effect: ZooKeeper mode"),
+        "{output}"
+    );
     assert_eq!(
         check(&format!("{script}---\nstrict\n")),
         "! f:6: unknown key num.partitons; did you mean num.partitions?\n"
@@ -376,8 +395,8 @@ fn unknown_and_former_keys() {
 }
 
 #[test]
-fn a_protection_that_does_not_exist_refuses_the_start() {
-    for (line, what) in [
+fn unsupported_security_feature_prevents_startup() {
+    for (line, expected) in [
         ("authorizer.clas.name=com.acme.Authorizer", "did you mean authorizer.class.name?"),
         ("principal.builder.class=com.acme.Builder", "Java classes"),
         ("listener.name.plaintext.principal.builder.class=com.acme.Builder", "Java classes"),
@@ -385,42 +404,45 @@ fn a_protection_that_does_not_exist_refuses_the_start() {
         ("authorizer.class.name=com.acme.Authorizer", "Java class"),
         ("remote.log.storage.system.enable=true", "tiered storage"),
     ] {
-        let got = check(&format!("{COMBINED}{line}\n"));
-        assert!(got.contains("! f:5:") && got.contains(what), "{line}: {got}");
-        assert!(!got.contains("secret;") && !got.contains("=secret"), "{got}");
+        let output = check(&format!("{COMBINED}{line}\n"));
+        assert!(output.contains("! f:5:") && output.contains(expected), "{line}: {output}");
+        assert!(!output.contains("secret;") && !output.contains("=secret"), "{output}");
     }
     let map = "listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT";
     let secured = format!(
         "{COMBINED}listeners=SASL_SSL://:1,CONTROLLER://:2\n{map}\ninter.broker.listener.name=SASL_SSL\n"
     );
-    let got = check(&secured);
-    assert!(got.contains("listener SASL_SSL enables GSSAPI, the default of"), "{got}");
-    let own = check(&format!("{secured}sasl.enabled.mechanisms=MINE\n"));
-    assert!(own.contains("listener SASL_SSL enables MINE, which Ottla does not support"), "{own}");
-    let offered = format!("{secured}sasl.enabled.mechanisms=PLAIN\n");
-    assert!(!check(&offered).contains('!'), "{}", check(&offered));
-    let java = check(&format!("{offered}ssl.engine.factory.class=com.acme.Engine\n"));
+    let output = check(&secured);
+    assert!(output.contains("listener SASL_SSL enables GSSAPI, the default of"), "{output}");
+    let custom = check(&format!("{secured}sasl.enabled.mechanisms=MINE\n"));
+    assert!(
+        custom.contains("listener SASL_SSL enables MINE, which Ottla does not support"),
+        "{custom}"
+    );
+    let with_plain = format!("{secured}sasl.enabled.mechanisms=PLAIN\n");
+    assert!(!check(&with_plain).contains('!'), "{}", check(&with_plain));
+    let java = check(&format!("{with_plain}ssl.engine.factory.class=com.acme.Engine\n"));
     assert!(java.contains("ssl.engine.factory.class requires loading Java classes"), "{java}");
 }
 
 #[test]
-fn an_open_http_listener_needs_a_login_or_gets_a_warning() {
-    let got = |lines: &str| check(&format!("{COMBINED}{lines}"));
+fn exposed_http_listener_without_authentication_is_reported() {
+    let load_with = |lines: &str| check(&format!("{COMBINED}{lines}"));
     let open = "ottla.http.listener=0.0.0.0:9404\n";
-    assert!(got(open).contains("set ottla.http.token.file"), "{}", got(open));
+    assert!(load_with(open).contains("set ottla.http.token.file"), "{}", load_with(open));
     for quiet in ["", "ottla.http.listener=[::1]:9404\n", "ottla.http.listener=none\n"] {
-        assert!(!got(quiet).contains("ottla.http"), "{quiet}: {}", got(quiet));
+        assert!(!load_with(quiet).contains("ottla.http"), "{quiet}: {}", load_with(quiet));
     }
-    let with_login = format!("{open}ottla.http.token=hush\n");
-    assert!(!got(&with_login).contains("ottla.http"), "{}", got(&with_login));
-    let twice = got(&format!("{with_login}ottla.http.token.file=/t\n"));
-    assert!(twice.contains("mutually exclusive") && !twice.contains("hush"), "{twice}");
-    let alone = got("ottla.http.ssl.keystore.password=hush\n");
-    assert!(alone.contains("require ottla.http.ssl.keystore.location"), "{alone}");
+    let with_auth = format!("{open}ottla.http.token=hush\n");
+    assert!(!load_with(&with_auth).contains("ottla.http"), "{}", load_with(&with_auth));
+    let both_set = load_with(&format!("{with_auth}ottla.http.token.file=/t\n"));
+    assert!(both_set.contains("mutually exclusive") && !both_set.contains("hush"), "{both_set}");
+    let password_only = load_with("ottla.http.ssl.keystore.password=hush\n");
+    assert!(password_only.contains("require ottla.http.ssl.keystore.location"), "{password_only}");
 }
 
 #[test]
-fn keys_that_protect_nothing_are_accepted_and_named_once() {
+fn unused_security_keys_are_accepted_and_reported_once() {
     let silent = [
         "authorizer.class.name=",
         "ssl.client.auth=none",
@@ -430,7 +452,7 @@ fn keys_that_protect_nothing_are_accepted_and_named_once() {
         "principal.builder.class=org.apache.kafka.common.security.auth.DefaultPrincipalBuilder",
         "group.consumer.assignors=org.apache.kafka.coordinator.group.assignor.RangeAssignor,uniform",
     ];
-    let named = [
+    let reported = [
         ("super.users", "User:admin"),
         ("allow.everyone.if.no.acl.found", "true"),
         ("ssl.endpoint.identification.algorithm", "HTTPS2"),
@@ -443,15 +465,15 @@ fn keys_that_protect_nothing_are_accepted_and_named_once() {
         ("listener.name.plaintext.ssl.client.auth", "required"),
     ];
     for line in silent {
-        let got = check(&format!("{COMBINED}{line}\n"));
-        assert!(!got.contains('!') && !got.contains("no effect"), "{line}: {got}");
+        let output = check(&format!("{COMBINED}{line}\n"));
+        assert!(!output.contains('!') && !output.contains("no effect"), "{line}: {output}");
     }
-    for (key, value) in named {
-        let got = check(&format!("{COMBINED}{key}={value}\n"));
-        let says = format!(
+    for (key, value) in reported {
+        let output = check(&format!("{COMBINED}{key}={value}\n"));
+        let notice = format!(
             "note no effect while listeners are PLAINTEXT and there is no authorizer: {key}\n"
         );
-        assert!(got.contains(&says) && !got.contains("hush"), "{key}: {got}");
+        assert!(output.contains(&notice) && !output.contains("hush"), "{key}: {output}");
     }
     let classes = "group.consumer.assignors=org.apache.kafka.coordinator.group.assignor.RangeAssignor,uniform,range";
     let config = load(&input(&format!("{COMBINED}{classes}\n")), &NoLookup).unwrap().config;
@@ -459,7 +481,7 @@ fn keys_that_protect_nothing_are_accepted_and_named_once() {
 }
 
 #[test]
-fn rules_between_keys() {
+fn cross_key_violations_are_rejected() {
     let base = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\n";
     for (lines, expected) in [
         ("", "either controller.quorum.bootstrap.servers must contain"),
@@ -499,13 +521,13 @@ fn rules_between_keys() {
         ("broker.rack=${env:NOPE}", "environment variable NOPE is not set"),
         ("broker.rack=\\u12", "! f:4: line 4: a \\u escape"),
     ] {
-        let got = check(&format!("{base}{lines}\n"));
-        assert!(got.contains(expected) && got.starts_with('!'), "{lines}: {got}");
+        let output = check(&format!("{base}{lines}\n"));
+        assert!(output.contains(expected) && output.starts_with('!'), "{lines}: {output}");
     }
 }
 
 #[test]
-fn roles_apart() {
+fn single_role_nodes_are_validated() {
     let broker = "process.roles=broker\nnode.id=2\ncontroller.listener.names=C\n\
                   controller.quorum.voters=1@h:1\nlisteners=PLAINTEXT://b:1\n";
     assert_eq!(check(broker), "listen PLAINTEXT://b:1\nadvertise PLAINTEXT://b:1\n");
@@ -528,14 +550,14 @@ fn roles_apart() {
 }
 
 #[test]
-fn every_problem_is_told_at_once() {
-    let got =
+fn all_problems_are_reported_together() {
+    let output =
         check(&format!("{COMBINED}num.partitions=0\nlog.segment.bytes=x\nlog.retention.ms=0\n"));
-    assert_eq!(got.lines().filter(|line| line.starts_with('!')).count(), 3, "{got}");
+    assert_eq!(output.lines().filter(|line| line.starts_with('!')).count(), 3, "{output}");
 }
 
 #[test]
-fn without_a_file_the_controller_needs_no_listener_of_its_own() {
+fn controller_listener_is_added_only_without_a_file() {
     for (listeners, servers) in [
         ("PLAINTEXT://:9092", "127.0.0.1:9093"),
         (
@@ -550,8 +572,11 @@ fn without_a_file_the_controller_needs_no_listener_of_its_own() {
         assert_eq!(config.listeners.controller().count(), 1, "{script}");
     }
     // With a file, no controller listener is added automatically.
-    let got = check(
+    let output = check(
         "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092\ncontroller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@h:1\n",
     );
-    assert!(got.contains("must contain at least one value appearing in the 'listeners'"), "{got}");
+    assert!(
+        output.contains("must contain at least one value appearing in the 'listeners'"),
+        "{output}"
+    );
 }

@@ -11,21 +11,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Fields that are deliberately not read through the typed configuration.
-const LATER: [&str; 1] = [
+const UNREAD_FIELDS: [&str; 1] = [
     // The controller looks up this key directly for each topic.
     "unclean_leader_election",
 ];
 
-fn crates() -> PathBuf {
+fn crates_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// Appends the contents of all Rust files under a directory to `all`.
-fn sources(folder: &Path, all: &mut String) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+fn append_sources(dir: &Path, all: &mut String) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            sources(&path, all);
+            append_sources(&path, all);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             all.push_str(&fs::read_to_string(path).unwrap_or_default());
         }
@@ -33,7 +33,7 @@ fn sources(folder: &Path, all: &mut String) {
 }
 
 /// The names of all public struct fields in `text`.
-fn fields(text: &str) -> Vec<&str> {
+fn public_fields(text: &str) -> Vec<&str> {
     text.lines()
         .filter_map(|line| line.strip_prefix("    pub ")?.split_once(':'))
         .map(|(name, _)| name)
@@ -43,20 +43,20 @@ fn fields(text: &str) -> Vec<&str> {
 
 #[test]
 fn every_field_is_read() {
-    let (mut typed, mut readers) = (String::new(), String::new());
-    sources(&crates().join("config/src/broker"), &mut typed);
-    let parts = ["links", "partitions", "coordinators", "controller", "telemetry"];
-    for reader in parts.into_iter().chain(["broker", "server", "cli"]) {
-        sources(&crates().join(reader).join("src"), &mut readers);
+    let (mut config_sources, mut consumer_sources) = (String::new(), String::new());
+    append_sources(&crates_dir().join("config/src/broker"), &mut config_sources);
+    let broker_crates = ["links", "partitions", "coordinators", "controller", "telemetry"];
+    for crate_name in broker_crates.into_iter().chain(["broker", "server", "cli"]) {
+        append_sources(&crates_dir().join(crate_name).join("src"), &mut consumer_sources);
     }
     let is_read = |name: &str| {
-        let ends =
+        let is_word_boundary =
             |rest: &str| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');
-        readers.split(&format!(".{name}")).skip(1).any(ends)
+        consumer_sources.split(&format!(".{name}")).skip(1).any(is_word_boundary)
     };
-    let all = fields(&typed);
+    let all = public_fields(&config_sources);
     assert!(all.len() > 100, "only {} fields were found", all.len());
     let mut unread: Vec<&str> = all.into_iter().filter(|name| !is_read(name)).collect();
     unread.sort_unstable();
-    assert_eq!(unread, LATER, "fields that are never read");
+    assert_eq!(unread, UNREAD_FIELDS, "fields that are never read");
 }

@@ -10,15 +10,15 @@ const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.liste
     listener.security.protocol.map=A:SASL_SSL,C:PLAINTEXT\nsasl.enabled.mechanisms=OAUTHBEARER\n\
     sasl.oauthbearer.jwks.endpoint.url=https://localhost/keys\ndelegation.token.secret.key=secret\n";
 
-fn loaded(more: &str) -> Result<Loaded, Rejected> {
+fn load_with(extra: &str) -> Result<Loaded, Rejected> {
     load(
-        &Input { file: Some(("f".to_owned(), format!("{NODE}{more}"))), ..Input::default() },
+        &Input { file: Some(("f".to_owned(), format!("{NODE}{extra}"))), ..Input::default() },
         &NoLookup,
     )
 }
 
 /// A valid value other than the default.
-fn other_value(key: &Key) -> String {
+fn non_default_value(key: &Key) -> String {
     let candidates = match (key.check, key.kind) {
         (Check::OneOf(words) | Check::OneOfAnyCase(words), _) => words,
         (_, Kind::Boolean) => &["true", "false"][..],
@@ -37,10 +37,10 @@ fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
     let effect = |it: &Loaded| {
         (it.config.security.clone(), RevocationConfig::of_listener(&it.settings.texts(), "A"))
     };
-    let before = effect(&loaded("").unwrap());
-    let is_of_security =
+    let before = effect(&load_with("").unwrap());
+    let is_security_key =
         |key: &&Key| key.is_of_secure_listeners() || key.name.starts_with("delegation.");
-    let keys = Vec::from_iter(table::broker_keys().filter(is_of_security));
+    let keys = Vec::from_iter(table::broker_keys().filter(is_security_key));
     assert!(70 < keys.len());
     let mut ignored = Vec::new();
     for key in keys {
@@ -55,13 +55,13 @@ fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
             false => &[""],
         };
         for name in prefixes.iter().map(|prefix| format!("{prefix}{}", key.name)) {
-            let value = other_value(key);
+            let value = non_default_value(key);
             let is_reported = |it: &Loaded| {
                 it.notices
                     .iter()
                     .any(|it| it.to_string().contains(&format!("{name} has no effect")))
             };
-            if loaded(&format!("{name}={value}"))
+            if load_with(&format!("{name}={value}"))
                 .is_ok_and(|it| effect(&it) == before && !is_reported(&it))
             {
                 ignored.push(name);
@@ -73,10 +73,10 @@ fn every_security_key_changes_the_config_or_is_rejected_or_reported() {
 
 #[test]
 fn a_misspelt_crl_key_is_an_error_in_files_and_dynamic_configs() {
-    let layers = Layers::new(loaded("").unwrap().settings.texts());
+    let layers = Layers::new(load_with("").unwrap().settings.texts());
     for name in ["ottla.ssl.crl.locaton", "listener.name.a.ottla.ssl.crl", "ssl.crl.location"] {
         let texts = Texts::from([(name.to_owned(), "a.crl".to_owned())]);
-        assert!(loaded(&format!("{name}=a.crl")).is_err(), "{name}");
+        assert!(load_with(&format!("{name}=a.crl")).is_err(), "{name}");
         assert!(layers.validate_change(Target::Broker, &texts).is_err(), "{name}");
     }
 }
@@ -86,7 +86,7 @@ fn super_users_with_commas_are_reported() {
     let authorizer =
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     for (users, is_reported) in [("User:a, User:b", true), ("User:CN=a,O=b;User:c", false)] {
-        let notices = loaded(&format!("{authorizer}\nsuper.users={users}")).unwrap().notices;
+        let notices = load_with(&format!("{authorizer}\nsuper.users={users}")).unwrap().notices;
         assert_eq!(notices.iter().any(|it| it.to_string().contains("one principal")), is_reported);
     }
 }

@@ -20,7 +20,7 @@ pub enum Bug {
 }
 
 #[derive(Debug)]
-pub(crate) struct Bugged {
+pub(crate) struct BugInjector {
     bug: Bug,
     /// The number of requests left until the bug triggers.
     countdown: i64,
@@ -29,7 +29,7 @@ pub(crate) struct Bugged {
     expected: ProduceResponse,
 }
 
-impl Bugged {
+impl BugInjector {
     pub(crate) fn new(bug: Bug, after: u32) -> Self {
         Self {
             bug,
@@ -54,7 +54,7 @@ impl Bugged {
         ensure!(request.topic_data[0].partition_data.len() == 1, "more than one partition");
         let batch =
             request.topic_data[0].partition_data[0].records.as_ref().and_then(RecordData::as_bytes);
-        let records = BatchHeader::parse(batch.context("no batch")?)?.record_count;
+        let record_count = BatchHeader::parse(batch.context("no batch")?)?.record_count;
         let mut client = RawClient::connect(broker)?;
         let mut write = |request: &ProduceRequest| {
             client.call::<_, ProduceResponse>(ApiKey::Produce, version, request)
@@ -74,7 +74,7 @@ impl Bugged {
             ApiKey::Produce.response_header_version(version),
         )?;
         let body = encode_to_bytes(&self.expected, version)?;
-        self.expected.responses[0].partition_responses[0].base_offset += i64::from(records);
+        self.expected.responses[0].partition_responses[0].base_offset += i64::from(record_count);
         Ok([&i32::try_from(header.len() + body.len())?.to_be_bytes(), &header[..], &body].concat())
     }
 }

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use ottla_codec::Reader;
 use ottla_schema::{Field, Message, Struct, Type};
-use ottla_testkit::wire::{Shape, Value};
+use ottla_testkit::wire::{MessageVersion, Value};
 use ottla_types::Uuid;
 use serde_json::{Map, Value as Json};
 
@@ -13,21 +13,21 @@ use serde_json::{Map, Value as Json};
 const LATIN_1: &str = "latin1:";
 
 /// The schema table of all requests and responses.
-pub const TABLE: &str = include_str!("../../protocol/schemas/rpc.schema");
+pub const SCHEMA_TABLE: &str = include_str!("../../protocol/schemas/rpc.schema");
 
 /// Encodes a request from partial JSON; omitted fields get their defaults. Fields that this version lacks are ignored,
 /// so the same JSON works for many versions.
 pub fn encode(message: &Message, version: i16, json: &Json) -> Result<Vec<u8>> {
-    let shape = Shape { message, version };
-    let value = struct_of(shape, shape.named(&message.name), json)?;
+    let shape = MessageVersion { message, version };
+    let value = struct_from_json(shape, shape.struct_named(&message.name), json)?;
     Ok(shape.bytes(&value))
 }
 
 /// Decodes a response and fails on trailing bytes.
 pub fn decode(message: &Message, version: i16, bytes: Bytes) -> Result<Json> {
     let mut reader = Reader::new(bytes);
-    let shape = Shape { message, version };
-    let json = read_struct(shape, shape.named(&message.name), &mut reader)?;
+    let shape = MessageVersion { message, version };
+    let json = read_struct(shape, shape.struct_named(&message.name), &mut reader)?;
     ensure!(
         reader.is_empty(),
         "{} version {version}: {} trailing bytes",
@@ -38,44 +38,44 @@ pub fn decode(message: &Message, version: i16, bytes: Bytes) -> Result<Json> {
 }
 
 /// Returns Kafka's JSON name for a field.
-fn camel(name: &str) -> String {
-    let mut letters = name.chars();
-    letters.next().map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
+fn camel_case(name: &str) -> String {
+    let mut chars = name.chars();
+    chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
 }
 
-fn struct_of(shape: Shape<'_>, inner: &Struct, json: &Json) -> Result<Value> {
-    let given =
+fn struct_from_json(shape: MessageVersion<'_>, inner: &Struct, json: &Json) -> Result<Value> {
+    let object =
         json.as_object().with_context(|| format!("{}: {json} is not an object", inner.name))?;
-    for name in given.keys() {
+    for name in object.keys() {
         ensure!(
-            inner.fields.iter().any(|f| camel(&f.name) == *name),
+            inner.fields.iter().any(|f| camel_case(&f.name) == *name),
             "{} has no field {name}",
             inner.name
         );
     }
-    let values = inner.fields.iter().map(|field| match given.get(&camel(&field.name)) {
-        Some(json) if shape.has(field) => {
-            value_of(shape, &field.ty, json).with_context(|| field.name.clone())
+    let values = inner.fields.iter().map(|field| match object.get(&camel_case(&field.name)) {
+        Some(json) if shape.has_field(field) => {
+            value_from_json(shape, &field.ty, json).with_context(|| field.name.clone())
         }
         _ => Ok(shape.default_of(field)),
     });
     Ok(Value::Struct(values.collect::<Result<_>>()?))
 }
 
-fn value_of(shape: Shape<'_>, ty: &Type, json: &Json) -> Result<Value> {
+fn value_from_json(shape: MessageVersion<'_>, ty: &Type, json: &Json) -> Result<Value> {
     Ok(match (ty, json) {
         (_, Json::Null) => Value::Null,
-        (Type::Struct(name), _) => struct_of(shape, shape.named(name), json)?,
-        (Type::Array(element), Json::Array(items)) => {
-            Value::Array(items.iter().map(|i| value_of(shape, element, i)).collect::<Result<_>>()?)
-        }
+        (Type::Struct(name), _) => struct_from_json(shape, shape.struct_named(name), json)?,
+        (Type::Array(element), Json::Array(items)) => Value::Array(
+            items.iter().map(|i| value_from_json(shape, element, i)).collect::<Result<_>>()?,
+        ),
         (Type::Plain("bool"), Json::Bool(value)) => Value::Bool(*value),
         (Type::Plain("float64"), Json::Number(value)) => {
             Value::Float(value.as_f64().context("float")?)
         }
         (Type::Plain("string"), Json::String(text)) => match text.strip_prefix(LATIN_1) {
             Some(text) => {
-                let bytes = text.chars().map(|letter| u8::try_from(u32::from(letter)));
+                let bytes = text.chars().map(|ch| u8::try_from(u32::from(ch)));
                 Value::Bytes(bytes.collect::<Result<_, _>>().with_context(|| text.to_owned())?)
             }
             None => Value::Text(text.clone()),
@@ -93,28 +93,28 @@ fn value_of(shape: Shape<'_>, ty: &Type, json: &Json) -> Result<Value> {
     })
 }
 
-fn read_struct(shape: Shape<'_>, inner: &Struct, reader: &mut Reader) -> Result<Json> {
+fn read_struct(shape: MessageVersion<'_>, inner: &Struct, reader: &mut Reader) -> Result<Json> {
     let mut fields = Map::new();
-    for field in inner.fields.iter().filter(|f| shape.has(f) && shape.tag(f).is_none()) {
+    for field in inner.fields.iter().filter(|f| shape.has_field(f) && shape.tag(f).is_none()) {
         let json = read_field(shape, field, reader)
             .with_context(|| format!("{}.{}", inner.name, field.name))?;
-        fields.insert(camel(&field.name), json);
+        fields.insert(camel_case(&field.name), json);
     }
-    if shape.flexible() {
+    if shape.is_flexible() {
         for _ in 0..reader.uvarint("tags")? {
             let tag = reader.uvarint("tag")?;
             let len = usize::try_from(reader.uvarint("tag length")?)?;
             let mut body = Reader::new(reader.bytes_exact("tag", len)?);
             let field = inner.fields.iter().find(|f| shape.tag(f) == Some(tag));
             let field = field.with_context(|| format!("{} has no tag {tag}", inner.name))?;
-            fields.insert(camel(&field.name), read_field(shape, field, &mut body)?);
+            fields.insert(camel_case(&field.name), read_field(shape, field, &mut body)?);
         }
     }
     Ok(Json::Object(fields))
 }
 
-fn read_field(shape: Shape<'_>, field: &Field, reader: &mut Reader) -> Result<Json> {
-    let compact = shape.flexible() && !field.classic;
+fn read_field(shape: MessageVersion<'_>, field: &Field, reader: &mut Reader) -> Result<Json> {
+    let compact = shape.is_flexible() && !field.classic;
     if let Type::Struct(_) = field.ty
         && field.nullable.contains(shape.version)
         && reader.i8("presence")? < 0
@@ -124,9 +124,9 @@ fn read_field(shape: Shape<'_>, field: &Field, reader: &mut Reader) -> Result<Js
     read(shape, &field.ty, compact, reader)
 }
 
-fn read(shape: Shape<'_>, ty: &Type, compact: bool, reader: &mut Reader) -> Result<Json> {
+fn read(shape: MessageVersion<'_>, ty: &Type, compact: bool, reader: &mut Reader) -> Result<Json> {
     Ok(match ty {
-        Type::Struct(name) => read_struct(shape, shape.named(name), reader)?,
+        Type::Struct(name) => read_struct(shape, shape.struct_named(name), reader)?,
         Type::Array(element) => {
             let len = match compact {
                 true => reader.compact_nullable_array_len("array", 1)?,
@@ -171,21 +171,21 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn one_text_serves_all_versions() {
-        let messages = parse(TABLE).unwrap();
+    fn same_json_encodes_in_all_versions() {
+        let messages = parse(SCHEMA_TABLE).unwrap();
         let message = messages.iter().find(|m| m.name == "MetadataRequest").unwrap();
         let json = json!({"topics": [{"name": "t"}], "allowAutoTopicCreation": false});
         for version in 1..=13 {
             let bytes = encode(message, version, &json).unwrap();
-            let back = decode(message, version, bytes.into()).unwrap();
-            assert_eq!(back["topics"][0]["name"], json!("t"), "version {version}");
-            assert_eq!(back.get("allowAutoTopicCreation").is_some(), version >= 4);
+            let decoded = decode(message, version, bytes.into()).unwrap();
+            assert_eq!(decoded["topics"][0]["name"], json!("t"), "version {version}");
+            assert_eq!(decoded.get("allowAutoTopicCreation").is_some(), version >= 4);
         }
     }
 
     #[test]
-    fn a_misspelt_field_is_an_error() {
-        let messages = parse(TABLE).unwrap();
+    fn unknown_field_is_an_error() {
+        let messages = parse(SCHEMA_TABLE).unwrap();
         let message = messages.iter().find(|m| m.name == "MetadataRequest").unwrap();
         assert!(encode(message, 1, &json!({"topic": []})).is_err());
     }

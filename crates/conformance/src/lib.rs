@@ -6,11 +6,10 @@
 #![allow(clippy::indexing_slicing, reason = "a missing response field should fail the test")]
 
 mod bug;
-mod dialogue;
 mod driver;
 pub mod dynamic;
-mod honest;
 mod http;
+mod json_process;
 pub mod load;
 mod members;
 mod proxy;
@@ -19,16 +18,17 @@ pub mod script;
 mod setup;
 pub mod stuck;
 mod tools;
+mod well_behaved;
 
 pub use bug::Bug;
-pub use dialogue::Dialogue;
-pub use driver::{Driver, Refused};
-pub use honest::Honest;
-pub use http::http;
-pub use proxy::{Held, Proxy};
+pub use driver::{ClientError, Driver};
+pub use http::http_request;
+pub use json_process::JsonProcess;
+pub use proxy::{HeldRequest, Proxy};
 pub use raw::{RawClient, frame};
-pub use setup::{Setup, repeat, run_tool, tool_class};
-pub use tools::Tools;
+pub use setup::{Setup, repetitions, run_tool, tool_class};
+pub use tools::ToolRunner;
+pub use well_behaved::WellBehavedClient;
 
 /// Skips the test with a message if Java or Kafka's jars are missing. In CI the test fails instead.
 #[macro_export]
@@ -36,7 +36,7 @@ macro_rules! ensure_java {
     () => {
         if let Err(why) = ::ottla_testkit::Java::find() {
             let test = ::std::thread::current().name().unwrap_or("?").to_string();
-            ::ottla_testkit::note_skip(&test, "java", &why.to_string());
+            ::ottla_testkit::report_skip(&test, "java", &why.to_string());
             return Ok(());
         }
     };

@@ -8,16 +8,16 @@ use ottla_record::{BatchBuilder, Compression};
 use ottla_types::Timestamp;
 
 /// The Produce version to use. It identifies topics by name, and every broker since Kafka 2.7 supports it.
-pub const PRODUCE: i16 = 9;
+pub const PRODUCE_VERSION: i16 = 9;
 
 /// Builds a request with one batch of identical records. `acks` is the wire value.
 pub fn produce(
-    place: (&str, i32),
+    topic_partition: (&str, i32),
     acks: i16,
     value: &[u8],
     records: usize,
 ) -> Result<ProduceRequest> {
-    Ok(produce_batch(place, acks, batch(value, records)?))
+    Ok(produce_batch(topic_partition, acks, batch(value, records)?))
 }
 
 /// Builds a request that contains `batch`.

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use crate::Setup;
 
 /// The timeout for a group to stabilize.
-const SETTLE: Duration = Duration::from_secs(60);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Setup {
     /// Returns the partitions assigned to a member. Panics if the member has failed.
-    pub fn assigned(&mut self, member: &str) -> Vec<String> {
+    pub fn assignment(&mut self, member: &str) -> Vec<String> {
         let state =
             self.driver.call(&json!({"do": "member.state", "member": member})).unwrap_or_default();
         assert_eq!(state["error"], Value::Null, "{member}");
@@ -24,25 +24,27 @@ impl Setup {
     /// Waits until `partitions` partitions are distributed across these members and each member has at least one.
     pub fn wait_for_balance(&mut self, members: &[&str], partitions: usize) -> Result<()> {
         let mut last = Vec::new();
-        let balanced = wait_until("a balanced group", SETTLE, || {
-            last = members.iter().map(|member| self.assigned(member)).collect();
+        let balanced = wait_until("a balanced group", REBALANCE_TIMEOUT, || {
+            last = members.iter().map(|member| self.assignment(member)).collect();
             let mut all: Vec<&String> = last.iter().flatten().collect();
             all.sort();
             let total = all.len();
             all.dedup();
-            last.iter().all(|own| !own.is_empty()) && all.len() == partitions && total == partitions
+            last.iter().all(|owned| !owned.is_empty())
+                && all.len() == partitions
+                && total == partitions
         });
         balanced.map_err(|e| e.context(format!("{last:?}\n{}", self.node.tail())))
     }
 
     /// Waits until a member fails with an error that starts with `error`.
-    pub fn wait_for_refusal(&mut self, member: &str, error: &str) -> Result<()> {
+    pub fn wait_for_member_error(&mut self, member: &str, error: &str) -> Result<()> {
         let mut last = Value::Null;
-        let refused = wait_until("the member to fail", SETTLE, || {
+        let result = wait_until("the member to fail", REBALANCE_TIMEOUT, || {
             let state = self.driver.call(&json!({"do": "member.state", "member": member}));
             last = state.unwrap_or_default();
             last["error"].as_str().is_some_and(|e| e.starts_with(error))
         });
-        refused.map_err(|e| e.context(format!("{error}: {last}\n{}", self.node.tail())))
+        result.map_err(|e| e.context(format!("{error}: {last}\n{}", self.node.tail())))
     }
 }

@@ -18,10 +18,10 @@ use ottla_protocol::{
     ProduceResponse,
 };
 
-use crate::bug::{Bug, Bugged};
+use crate::bug::{Bug, BugInjector};
 
 /// The timeout for the response to a held request after it is released.
-const LIMIT: Duration = Duration::from_secs(40);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The proxy. It listens until the process exits.
 #[derive(Debug)]
@@ -34,20 +34,20 @@ pub struct Proxy {
 struct Shared {
     /// Maps each broker port to its proxy port.
     ports: BTreeMap<i32, i32>,
-    traps: Mutex<Vec<(ApiKey, Sender<Held>)>>,
+    holds: Mutex<Vec<(ApiKey, Sender<HeldRequest>)>>,
     /// The APIs for which every n-th response is dropped: n, and the number of responses so far.
-    lost: Mutex<BTreeMap<ApiKey, (u32, u32)>>,
-    bug: Mutex<Option<Bugged>>,
-    cut: Mutex<bool>,
-    healed: Condvar,
+    dropped_responses: Mutex<BTreeMap<ApiKey, (u32, u32)>>,
+    bug: Mutex<Option<BugInjector>>,
+    blocked: Mutex<bool>,
+    unblocked: Condvar,
 }
 
 /// The API and version of each in-flight request by correlation id, needed to decode the responses.
-type Asked = Arc<Mutex<BTreeMap<i32, (ApiKey, i16)>>>;
+type InFlight = Arc<Mutex<BTreeMap<i32, (ApiKey, i16)>>>;
 
 /// A request that the proxy holds back.
 #[derive(Debug)]
-pub struct Held {
+pub struct HeldRequest {
     broker: String,
     frame: Vec<u8>,
 }
@@ -55,24 +55,24 @@ pub struct Held {
 impl Proxy {
     /// Starts the proxy in front of `brokers`, a comma-separated list of `host:port`.
     pub fn start(brokers: &str) -> Result<Self> {
-        let mut doors = Vec::new();
+        let mut listeners = Vec::new();
         let mut shared = Shared::default();
         for broker in brokers.split(',') {
-            let door = TcpListener::bind("127.0.0.1:0")?;
+            let listener = TcpListener::bind("127.0.0.1:0")?;
             let port = broker.rsplit(':').next().unwrap_or_default().parse()?;
-            shared.ports.insert(port, i32::from(door.local_addr()?.port()));
-            doors.push((door, broker.to_owned()));
+            shared.ports.insert(port, i32::from(listener.local_addr()?.port()));
+            listeners.push((listener, broker.to_owned()));
         }
         let shared = Arc::new(shared);
         let mut bootstrap = Vec::new();
-        for (door, broker) in doors {
-            bootstrap.push(door.local_addr()?.to_string());
+        for (listener, broker) in listeners {
+            bootstrap.push(listener.local_addr()?.to_string());
             let shared = shared.clone();
             std::thread::spawn(move || {
-                for near in door.incoming().map_while(Result::ok) {
+                for downstream in listener.incoming().map_while(Result::ok) {
                     // If the broker is down, the client's connection is closed, as without a proxy.
-                    if let Ok(far) = TcpStream::connect(&broker) {
-                        carry(&shared, &broker, near, far).ok();
+                    if let Ok(upstream) = TcpStream::connect(&broker) {
+                        forward_connection(&shared, &broker, downstream, upstream).ok();
                     }
                 }
             });
@@ -87,44 +87,44 @@ impl Proxy {
 
     /// Holds the next request of this API. Its connection receives no more responses; a retry on another connection is
     /// forwarded.
-    pub fn hold(&self, api: ApiKey) -> Receiver<Held> {
+    pub fn hold(&self, api: ApiKey) -> Receiver<HeldRequest> {
         let (sender, held) = channel();
-        lock(&self.shared.traps).push((api, sender));
+        lock(&self.shared.holds).push((api, sender));
         held
     }
 
     /// Drops one in `one_in` responses of this API and closes the connection each time.
-    pub fn lose_answers(&self, api: ApiKey, one_in: u32) {
-        lock(&self.shared.lost).insert(api, (one_in, 0));
+    pub fn drop_responses(&self, api: ApiKey, one_in: u32) {
+        lock(&self.shared.dropped_responses).insert(api, (one_in, 0));
     }
 
     /// Injects a broker bug that triggers once, after `after` Produce requests.
-    pub fn plant(&self, bug: Bug, after: u32) {
-        *lock(&self.shared.bug) = Some(Bugged::new(bug, after));
+    pub fn inject_bug(&self, bug: Bug, after: u32) {
+        *lock(&self.shared.bug) = Some(BugInjector::new(bug, after));
     }
 
     /// Blocks all traffic in both directions without closing connections.
-    pub fn cut(&self) {
-        *lock(&self.shared.cut) = true;
+    pub fn block(&self) {
+        *lock(&self.shared.blocked) = true;
     }
 
     /// Delivers everything that [`Proxy::cut`] held back and resumes forwarding.
-    pub fn heal(&self) {
-        *lock(&self.shared.cut) = false;
-        self.shared.healed.notify_all();
+    pub fn unblock(&self) {
+        *lock(&self.shared.blocked) = false;
+        self.shared.unblocked.notify_all();
     }
 }
 
-impl Held {
+impl HeldRequest {
     /// Delivers the request to the broker and returns the response.
     pub fn release<A: Message>(self) -> Result<A> {
         let mut stream = TcpStream::connect(&self.broker)?;
-        stream.set_read_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.write_all(&self.frame)?;
-        let answer = read_frame(&mut stream)?.context("no response")?;
-        let (api, version, _) = header(&self.frame)?;
-        let skipped = 4 + head_len(api, version);
-        decode_exact(Bytes::from(answer).slice(skipped..), version).context(A::NAME)
+        let response = read_frame(&mut stream)?.context("no response")?;
+        let (api, version, _) = parse_request_header(&self.frame)?;
+        let body_start = 4 + response_header_len(api, version);
+        decode_exact(Bytes::from(response).slice(body_start..), version).context(A::NAME)
     }
 }
 
@@ -133,94 +133,111 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
-    fn pass(&self) {
-        let cut = lock(&self.cut);
-        drop(self.healed.wait_while(cut, |cut| *cut).unwrap_or_else(PoisonError::into_inner));
+    fn wait_while_blocked(&self) {
+        let blocked = lock(&self.blocked);
+        drop(
+            self.unblocked
+                .wait_while(blocked, |blocked| *blocked)
+                .unwrap_or_else(PoisonError::into_inner),
+        );
     }
 
-    fn is_lost(&self, api: ApiKey) -> bool {
-        let mut lost = lock(&self.lost);
-        let Some((one_in, seen)) = lost.get_mut(&api) else { return false };
+    fn should_drop_response(&self, api: ApiKey) -> bool {
+        let mut dropped = lock(&self.dropped_responses);
+        let Some((one_in, seen)) = dropped.get_mut(&api) else { return false };
         *seen += 1;
         seen.is_multiple_of(*one_in)
     }
 
-    fn is_trapped(&self, api: ApiKey, broker: &str, frame: &[u8]) -> bool {
-        let mut traps = lock(&self.traps);
-        let Some(at) = traps.iter().position(|(kind, _)| *kind == api) else { return false };
-        let (_, sender) = traps.remove(at);
+    fn try_hold(&self, api: ApiKey, broker: &str, frame: &[u8]) -> bool {
+        let mut holds = lock(&self.holds);
+        let Some(at) = holds.iter().position(|(kind, _)| *kind == api) else { return false };
+        let (_, sender) = holds.remove(at);
         // If the receiver was dropped, the request is forwarded instead of held.
-        sender.send(Held { broker: broker.to_owned(), frame: frame.to_vec() }).is_ok()
+        sender.send(HeldRequest { broker: broker.to_owned(), frame: frame.to_vec() }).is_ok()
     }
 }
 
 /// Forwards traffic on a connection until either side closes it.
-fn carry(shared: &Arc<Shared>, broker: &str, near: TcpStream, far: TcpStream) -> Result<()> {
-    near.set_nodelay(true)?;
-    far.set_nodelay(true)?;
-    let asked = Asked::default();
-    let ways = (near.try_clone()?, far.try_clone()?);
-    let (there, known, broker) = (shared.clone(), asked.clone(), broker.to_owned());
+fn forward_connection(
+    shared: &Arc<Shared>,
+    broker: &str,
+    downstream: TcpStream,
+    upstream: TcpStream,
+) -> Result<()> {
+    downstream.set_nodelay(true)?;
+    upstream.set_nodelay(true)?;
+    let in_flight = InFlight::default();
+    let streams = (downstream.try_clone()?, upstream.try_clone()?);
+    let (thread_shared, thread_in_flight, broker) =
+        (shared.clone(), in_flight.clone(), broker.to_owned());
     std::thread::spawn(move || {
-        let (mut near, mut far) = ways;
-        requests(&there, &broker, &known, &mut near, &mut far).ok();
-        near.shutdown(std::net::Shutdown::Both).ok();
-        far.shutdown(std::net::Shutdown::Both).ok();
+        let (mut downstream, mut upstream) = streams;
+        forward_requests(
+            &thread_shared,
+            &broker,
+            &thread_in_flight,
+            &mut downstream,
+            &mut upstream,
+        )
+        .ok();
+        downstream.shutdown(std::net::Shutdown::Both).ok();
+        upstream.shutdown(std::net::Shutdown::Both).ok();
     });
     let shared = shared.clone();
     std::thread::spawn(move || {
-        let (mut near, mut far) = (near, far);
-        answers(&shared, &asked, &mut far, &mut near).ok();
-        near.shutdown(std::net::Shutdown::Both).ok();
-        far.shutdown(std::net::Shutdown::Both).ok();
+        let (mut downstream, mut upstream) = (downstream, upstream);
+        forward_responses(&shared, &in_flight, &mut upstream, &mut downstream).ok();
+        downstream.shutdown(std::net::Shutdown::Both).ok();
+        upstream.shutdown(std::net::Shutdown::Both).ok();
     });
     Ok(())
 }
 
-fn requests(
+fn forward_requests(
     shared: &Shared,
     broker: &str,
-    asked: &Asked,
-    near: &mut TcpStream,
-    far: &mut TcpStream,
+    in_flight: &InFlight,
+    downstream: &mut TcpStream,
+    upstream: &mut TcpStream,
 ) -> Result<()> {
-    while let Some(frame) = read_frame(near)? {
-        let (api, version, correlation) = header(&frame)?;
-        if shared.is_trapped(api, broker, &frame) {
+    while let Some(frame) = read_frame(downstream)? {
+        let (api, version, correlation_id) = parse_request_header(&frame)?;
+        if shared.try_hold(api, broker, &frame) {
             // The client waits for a response until it closes the connection.
-            std::io::copy(near, &mut std::io::sink())?;
+            std::io::copy(downstream, &mut std::io::sink())?;
             return Ok(());
         }
-        if let Some(bugged) = lock(&shared.bug).as_mut().filter(|_| api == ApiKey::Produce) {
-            let answer = bugged.produce(broker, frame, version)?;
-            near.write_all(&answer)?;
+        if let Some(injector) = lock(&shared.bug).as_mut().filter(|_| api == ApiKey::Produce) {
+            let response = injector.produce(broker, frame, version)?;
+            downstream.write_all(&response)?;
             continue;
         }
-        lock(asked).insert(correlation, (api, version));
-        shared.pass();
-        far.write_all(&frame)?;
+        lock(in_flight).insert(correlation_id, (api, version));
+        shared.wait_while_blocked();
+        upstream.write_all(&frame)?;
     }
     Ok(())
 }
 
-fn answers(
+fn forward_responses(
     shared: &Shared,
-    asked: &Asked,
-    far: &mut TcpStream,
-    near: &mut TcpStream,
+    in_flight: &InFlight,
+    upstream: &mut TcpStream,
+    downstream: &mut TcpStream,
 ) -> Result<()> {
-    while let Some(frame) = read_frame(far)? {
-        let correlation = i32::from_be_bytes(
+    while let Some(frame) = read_frame(upstream)? {
+        let correlation_id = i32::from_be_bytes(
             *frame[4..].first_chunk().context("the response has no correlation id")?,
         );
-        let question = lock(asked).remove(&correlation);
-        let frame = match question {
-            Some((api, _)) if shared.is_lost(api) => return Ok(()),
-            Some((api, version)) => with_own_addresses(shared, api, version, frame)?,
+        let request = lock(in_flight).remove(&correlation_id);
+        let frame = match request {
+            Some((api, _)) if shared.should_drop_response(api) => return Ok(()),
+            Some((api, version)) => rewrite_addresses(shared, api, version, frame)?,
             None => frame,
         };
-        shared.pass();
-        near.write_all(&frame)?;
+        shared.wait_while_blocked();
+        downstream.write_all(&frame)?;
     }
     Ok(())
 }
@@ -238,70 +255,70 @@ fn read_frame(stream: &mut TcpStream) -> Result<Option<Vec<u8>>> {
 }
 
 /// Returns the API key, version and correlation id of a request.
-fn header(frame: &[u8]) -> Result<(ApiKey, i16, i32)> {
+fn parse_request_header(frame: &[u8]) -> Result<(ApiKey, i16, i32)> {
     ensure!(frame.len() >= 12, "the request has only {} bytes", frame.len());
-    let short = |at: usize| i16::from_be_bytes([frame[at], frame[at + 1]]);
-    let api = ApiKey::from_key(short(4)).context("unknown API key")?;
+    let read_i16 = |at: usize| i16::from_be_bytes([frame[at], frame[at + 1]]);
+    let api = ApiKey::from_key(read_i16(4)).context("unknown API key")?;
     Ok((
         api,
-        short(6),
+        read_i16(6),
         i32::from_be_bytes(*frame[8..].first_chunk().context("the request has no correlation id")?),
     ))
 }
 
-fn head_len(api: ApiKey, version: i16) -> usize {
+fn response_header_len(api: ApiKey, version: i16) -> usize {
     if api.response_header_version(version) == 0 { 4 } else { 5 }
 }
 
 /// Replaces the broker addresses in a response with the proxy's addresses.
-fn with_own_addresses(
+fn rewrite_addresses(
     shared: &Shared,
     api: ApiKey,
     version: i16,
     frame: Vec<u8>,
 ) -> Result<Vec<u8>> {
-    let own = |host: &mut Str, port: &mut i32| {
-        if let Some(door) = shared.ports.get(port) {
-            (*host, *port) = (Str::from_static("127.0.0.1"), *door);
+    let rewrite = |host: &mut Str, port: &mut i32| {
+        if let Some(proxy_port) = shared.ports.get(port) {
+            (*host, *port) = (Str::from_static("127.0.0.1"), *proxy_port);
         }
     };
     macro_rules! replace {
         ($answer:ty, |$it:ident| $change:expr) => {
-            changed::<$answer>(api, version, frame, |$it| $change)
+            modified_response::<$answer>(api, version, frame, |$it| $change)
         };
     }
     match api {
         ApiKey::Metadata => replace!(MetadataResponse, |it| {
-            it.brokers.iter_mut().for_each(|node| own(&mut node.host, &mut node.port));
+            it.brokers.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));
         }),
         ApiKey::DescribeCluster => replace!(DescribeClusterResponse, |it| {
-            it.brokers.iter_mut().for_each(|node| own(&mut node.host, &mut node.port));
+            it.brokers.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));
         }),
         ApiKey::FindCoordinator => replace!(FindCoordinatorResponse, |it| {
-            own(&mut it.host, &mut it.port);
-            it.coordinators.iter_mut().for_each(|node| own(&mut node.host, &mut node.port));
+            rewrite(&mut it.host, &mut it.port);
+            it.coordinators.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));
         }),
         ApiKey::Produce if 10 <= version => replace!(ProduceResponse, |it| {
-            it.node_endpoints.iter_mut().for_each(|node| own(&mut node.host, &mut node.port));
+            it.node_endpoints.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));
         }),
         ApiKey::Fetch if 16 <= version => replace!(FetchResponse, |it| {
-            it.node_endpoints.iter_mut().for_each(|node| own(&mut node.host, &mut node.port));
+            it.node_endpoints.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));
         }),
         _ => Ok(frame),
     }
 }
 
-fn changed<A: Message>(
+fn modified_response<A: Message>(
     api: ApiKey,
     version: i16,
     frame: Vec<u8>,
     change: impl FnOnce(&mut A),
 ) -> Result<Vec<u8>> {
     let frame = Bytes::from(frame);
-    let body = 4 + head_len(api, version);
-    let mut answer: A = decode_exact(frame.slice(body..), version).context(A::NAME)?;
-    change(&mut answer);
-    let changed = encode_to_bytes(&answer, version)?;
-    let length = i32::try_from(body - 4 + changed.len())?;
-    Ok([&length.to_be_bytes(), &frame[4..body], &changed].concat())
+    let body = 4 + response_header_len(api, version);
+    let mut response: A = decode_exact(frame.slice(body..), version).context(A::NAME)?;
+    change(&mut response);
+    let modified_response = encode_to_bytes(&response, version)?;
+    let length = i32::try_from(body - 4 + modified_response.len())?;
+    Ok([&length.to_be_bytes(), &frame[4..body], &modified_response].concat())
 }

@@ -14,7 +14,7 @@ use ottla_protocol::{
 };
 
 /// The read and write timeout.
-const LIMIT: Duration = Duration::from_secs(40);
+const IO_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A single connection to a broker.
 #[derive(Debug)]
@@ -28,20 +28,21 @@ impl RawClient {
     pub fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).with_context(|| address.to_string())?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(LIMIT))?;
-        stream.set_write_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
         Ok(Self { stream, correlation_id: 0 })
     }
 
     /// Authenticates with SASL/PLAIN.
-    pub fn log_in(&mut self, user: &str, password: &str) -> Result<()> {
+    pub fn authenticate(&mut self, user: &str, password: &str) -> Result<()> {
         let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
-        let shaken: SaslHandshakeResponse = self.call(ApiKey::SaslHandshake, 1, &request)?;
-        ensure!(shaken.error_code == 0, "the PLAIN mechanism is not enabled: {shaken:?}");
+        let handshake: SaslHandshakeResponse = self.call(ApiKey::SaslHandshake, 1, &request)?;
+        ensure!(handshake.error_code == 0, "the PLAIN mechanism is not enabled: {handshake:?}");
         let request =
             SaslAuthenticateRequest { auth_bytes: format!("\0{user}\0{password}").into() };
-        let known: SaslAuthenticateResponse = self.call(ApiKey::SaslAuthenticate, 2, &request)?;
-        ensure!(known.error_code == 0, "{user} failed authentication: {known:?}");
+        let response: SaslAuthenticateResponse =
+            self.call(ApiKey::SaslAuthenticate, 2, &request)?;
+        ensure!(response.error_code == 0, "{user} failed authentication: {response:?}");
         Ok(())
     }
 
@@ -58,8 +59,8 @@ impl RawClient {
         request: &Q,
     ) -> Result<A> {
         let body = encode_to_bytes(request, version)?;
-        let answer = self.exchange(api, version, &body)?;
-        decode_exact(answer, version).with_context(|| format!("{} version {version}", A::NAME))
+        let response = self.exchange(api, version, &body)?;
+        decode_exact(response, version).with_context(|| format!("{} version {version}", A::NAME))
     }
 
     /// Sends a request body and returns the response body.
@@ -71,37 +72,37 @@ impl RawClient {
             .read_exact(&mut length)
             .with_context(|| format!("no response to {api} version {version}"))?;
         let length = usize::try_from(i32::from_be_bytes(length))?;
-        let mut answer = vec![0; length];
-        self.stream.read_exact(&mut answer)?;
+        let mut response = vec![0; length];
+        self.stream.read_exact(&mut response)?;
         let header_version = api.response_header_version(version);
         let header_length = if header_version == 0 { 4 } else { 5 };
-        let answer = Bytes::from(answer);
-        ensure!(answer.len() >= header_length, "the response has only {length} bytes");
-        let header: ResponseHeader = decode_exact(answer.slice(..header_length), header_version)?;
+        let response = Bytes::from(response);
+        ensure!(response.len() >= header_length, "the response has only {length} bytes");
+        let header: ResponseHeader = decode_exact(response.slice(..header_length), header_version)?;
         ensure!(
             header.correlation_id == self.correlation_id,
             "the response has the wrong correlation id"
         );
-        Ok(answer.slice(header_length..))
+        Ok(response.slice(header_length..))
     }
 
     /// Sends arbitrary bytes, shuts down the write half, and reads responses until the broker closes the connection or
-    /// `limit` elapses. Returns the number of complete responses.
-    pub fn blurt(mut self, bytes: &[u8], limit: Duration) -> u32 {
-        self.stream.set_read_timeout(Some(limit)).ok();
+    /// `timeout` elapses. Returns the number of complete responses.
+    pub fn send_bytes(mut self, bytes: &[u8], timeout: Duration) -> u32 {
+        self.stream.set_read_timeout(Some(timeout)).ok();
         if self.stream.write_all(bytes).is_err() || self.stream.shutdown(Shutdown::Write).is_err() {
             return 0;
         }
-        let mut answers = 0;
+        let mut responses = 0;
         let mut length = [0; 4];
         while self.stream.read_exact(&mut length).is_ok() {
             let body = u64::from(u32::from_be_bytes(length));
             match std::io::copy(&mut (&self.stream).take(body), &mut std::io::sink()) {
-                Ok(read) if read == body => answers += 1,
+                Ok(read) if read == body => responses += 1,
                 _ => break,
             }
         }
-        answers
+        responses
     }
 }
 

@@ -21,10 +21,10 @@ use serde_json::Value as Json;
 use crate::dynamic;
 use crate::raw::RawClient;
 
-pub use batch::repacked;
+pub use batch::with_compressed_records;
 
 /// How long `until` keeps repeating a request.
-const UNTIL_LIMIT: Duration = Duration::from_secs(30);
+const UNTIL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One request of a script, with its directives.
 #[derive(Debug)]
@@ -57,13 +57,13 @@ pub fn parse(text: &str) -> Result<Vec<Step>> {
             continue;
         };
         let step = steps.last_mut().with_context(context)?;
-        let (word, rest) = rest.trim().split_once(' ').with_context(context)?;
-        if word == "differs" {
+        let (directive, rest) = rest.trim().split_once(' ').with_context(context)?;
+        if directive == "differs" {
             step.differs = Some(rest.to_string());
             continue;
         }
         let (left, right) = rest.split_once(" = ").with_context(context)?;
-        match word {
+        match directive {
             "keep" => step.keep.push((left.to_string(), right.to_string())),
             "until" => {
                 step.until =
@@ -77,18 +77,18 @@ pub fn parse(text: &str) -> Result<Vec<Step>> {
 
 fn parse_request(line: usize, text: &str) -> Result<Step> {
     let (text, at_controller) = text.strip_prefix('@').map_or((text, false), |text| (text, true));
-    let mut words = text.splitn(3, ' ');
-    let (name, versions) = (words.next().context("API")?, words.next().context("versions")?);
+    let mut parts = text.splitn(3, ' ');
+    let (name, versions) = (parts.next().context("API")?, parts.next().context("versions")?);
     let api =
         ApiKey::all().find(|a| a.name() == name).with_context(|| format!("unknown API {name}"))?;
-    let all = api.versions();
+    let supported = api.versions();
     let versions = match versions.split_once('-') {
-        _ if versions == "*" => all,
-        Some((low, "")) => low.parse()?..=*all.end(),
+        _ if versions == "*" => supported,
+        Some((low, "")) => low.parse()?..=*supported.end(),
         Some((low, high)) => low.parse()?..=high.parse()?,
         None => versions.parse()?..=versions.parse()?,
     };
-    let text = words.next().unwrap_or("{}").to_string();
+    let text = parts.next().unwrap_or("{}").to_string();
     Ok(Step {
         line,
         api,
@@ -103,23 +103,23 @@ fn parse_request(line: usize, text: &str) -> Result<Step> {
 
 /// A listener address and the credentials to use there.
 #[derive(Clone, Debug)]
-pub struct Entrance {
+pub struct Endpoint {
     /// Address of a listener.
     pub address: String,
     /// The user name and password, if the listener requires authentication.
-    pub login: Option<(String, String)>,
+    pub credentials: Option<(String, String)>,
 }
 
-impl Entrance {
+impl Endpoint {
     /// Creates an endpoint without authentication.
-    pub fn open(address: &str) -> Self {
-        Self { address: address.to_owned(), login: None }
+    pub fn unauthenticated(address: &str) -> Self {
+        Self { address: address.to_owned(), credentials: None }
     }
 
     fn connect(&self) -> Result<RawClient> {
         let mut client = RawClient::connect(&self.address)?;
-        if let Some((user, password)) = &self.login {
-            client.log_in(user, password)?;
+        if let Some((user, password)) = &self.credentials {
+            client.authenticate(user, password)?;
         }
         Ok(client)
     }
@@ -127,127 +127,131 @@ impl Entrance {
 
 #[derive(Debug)]
 struct Connection {
-    entrance: Entrance,
+    endpoint: Endpoint,
     client: RawClient,
 }
 
 impl Connection {
-    fn new(entrance: Entrance) -> Result<Self> {
-        Ok(Self { client: entrance.connect()?, entrance })
+    fn new(endpoint: Endpoint) -> Result<Self> {
+        Ok(Self { client: endpoint.connect()?, endpoint })
     }
 }
 
 /// Runs script steps against one node.
 #[derive(Debug)]
-pub struct Side {
+pub struct ScriptRunner {
     broker: Connection,
     controller: Connection,
-    names: BTreeMap<String, String>,
+    variables: BTreeMap<String, String>,
     /// Node-specific values, and the placeholders that replace them in responses.
-    own: Vec<(String, &'static str)>,
+    placeholders: Vec<(String, &'static str)>,
     messages: Vec<Message>,
 }
 
-impl Side {
+impl ScriptRunner {
     /// Connects to the node's broker and controller listeners without authentication.
     pub fn connect(node: &Node) -> Result<Self> {
-        let entrances = [node.bootstrap(), node.controller()].map(Entrance::open);
-        Self::enter(node, entrances)
+        let endpoints = [node.bootstrap(), node.controller()].map(Endpoint::unauthenticated);
+        Self::connect_to(node, endpoints)
     }
 
     /// Connects to one endpoint for broker requests and another for controller requests.
-    pub fn enter(node: &Node, [broker, controller]: [Entrance; 2]) -> Result<Self> {
+    pub fn connect_to(node: &Node, [broker, controller]: [Endpoint; 2]) -> Result<Self> {
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_string();
-        let own = vec![
-            (node.folder().display().to_string(), "<folder>"),
+        let placeholders = vec![
+            (node.dir().display().to_string(), "<folder>"),
             (port(node.bootstrap()), "<port>"),
             (port(node.controller()), "<controller port>"),
         ];
         Ok(Self {
             broker: Connection::new(broker)?,
             controller: Connection::new(controller)?,
-            names: BTreeMap::new(),
-            own,
-            messages: ottla_schema::parse(dynamic::TABLE)?,
+            variables: BTreeMap::new(),
+            placeholders,
+            messages: ottla_schema::parse(dynamic::SCHEMA_TABLE)?,
         })
     }
 
     /// Replaces the broker or controller connection, so that later requests come from a different client.
-    pub fn change_client(&mut self, to: Entrance, at_controller: bool) -> Result<()> {
+    pub fn switch_client(&mut self, endpoint: Endpoint, at_controller: bool) -> Result<()> {
         let connection = if at_controller { &mut self.controller } else { &mut self.broker };
-        *connection = Connection::new(to)?;
+        *connection = Connection::new(endpoint)?;
         Ok(())
     }
 
     /// Executes one version of a step, repeats it until its `until` condition holds, and stores its `keep` values.
     pub fn execute(&mut self, step: &Step, version: i16) -> Result<Json> {
-        let answer = match &step.until {
-            None => self.ask(step, version)?,
-            Some((path, wanted)) => {
+        let response = match &step.until {
+            None => self.send(step, version)?,
+            Some((path, expected)) => {
                 let mut last = Json::Null;
-                let waited = wait_for("the expected response", UNTIL_LIMIT, || {
-                    last = self.ask(step, version).unwrap_or_else(|e| format!("{e:#}").into());
-                    (find(&last, path) == Some(wanted)).then_some(())
+                let waited = wait_for("the expected response", UNTIL_TIMEOUT, || {
+                    last = self.send(step, version).unwrap_or_else(|e| format!("{e:#}").into());
+                    (value_at(&last, path) == Some(expected)).then_some(())
                 });
                 waited.with_context(|| format!("line {} version {version}: {last}", step.line))?;
                 last
             }
         };
         for (name, path) in &step.keep {
-            let value = find(&answer, path)
-                .with_context(|| format!("line {}: no {path} in {answer}", step.line))?;
+            let value = value_at(&response, path)
+                .with_context(|| format!("line {}: no {path} in {response}", step.line))?;
             let text = value.as_str().map_or_else(|| value.to_string(), String::from);
-            self.names.insert(name.clone(), text);
+            self.variables.insert(name.clone(), text);
         }
-        Ok(self.named(answer))
+        Ok(self.normalize(response))
     }
 
-    fn ask(&mut self, step: &Step, version: i16) -> Result<Json> {
+    fn send(&mut self, step: &Step, version: i16) -> Result<Json> {
         let mut text = step.text.replace("{v}", &version.to_string());
-        for (name, value) in &self.names {
+        for (name, value) in &self.variables {
             text = text.replace(&format!("{{{name}}}"), value);
         }
         let mut json: Json =
             serde_json::from_str(&text).with_context(|| format!("line {}: {text}", step.line))?;
-        batch::fill_in(&mut json)?;
+        batch::expand_specs(&mut json)?;
         let name = step.api.name();
-        let body = dynamic::encode(message(&self.messages, name, "Request")?, version, &json)
+        let body = dynamic::encode(find_message(&self.messages, name, "Request")?, version, &json)
             .with_context(|| format!("line {}", step.line))?;
-        let to = if step.at_controller { &mut self.controller } else { &mut self.broker };
-        match to.client.exchange(step.api, version, &body) {
-            Ok(answer) => {
-                dynamic::decode(message(&self.messages, name, "Response")?, version, answer)
+        let connection = if step.at_controller { &mut self.controller } else { &mut self.broker };
+        match connection.client.exchange(step.api, version, &body) {
+            Ok(response) => {
+                dynamic::decode(find_message(&self.messages, name, "Response")?, version, response)
             }
             Err(_) => {
-                to.client = to.entrance.connect()?;
+                connection.client = connection.endpoint.connect()?;
                 Ok("the connection was closed".into())
             }
         }
     }
 
     /// Replaces node-specific and stored values with their placeholders.
-    fn named(&self, json: Json) -> Json {
+    fn normalize(&self, json: Json) -> Json {
         match json {
-            Json::Array(items) => items.into_iter().map(|i| self.named(i)).collect(),
+            Json::Array(items) => items.into_iter().map(|i| self.normalize(i)).collect(),
             // The digits of a port may also occur in hex-encoded records.
-            Json::Object(fields) => fields
-                .into_iter()
-                .map(
-                    |(k, v)| {
-                        if k == "records" && v.is_string() { (k, v) } else { (k, self.named(v)) }
-                    },
-                )
-                .collect(),
+            Json::Object(fields) => {
+                fields
+                    .into_iter()
+                    .map(|(k, v)| {
+                        if k == "records" && v.is_string() {
+                            (k, v)
+                        } else {
+                            (k, self.normalize(v))
+                        }
+                    })
+                    .collect()
+            }
             Json::Number(number) => {
-                let name = self.own.iter().find(|(value, _)| number.to_string() == *value);
+                let name = self.placeholders.iter().find(|(value, _)| number.to_string() == *value);
                 name.map_or(Json::Number(number), |(_, name)| (*name).into())
             }
             Json::String(text) => {
-                let own = self.own.iter();
-                let mut text =
-                    own.fold(text, |text, (value, name)| text.replace(value.as_str(), name));
+                let placeholders = self.placeholders.iter();
+                let mut text = placeholders
+                    .fold(text, |text, (value, name)| text.replace(value.as_str(), name));
                 // Short values are ordinary words and numbers, which must match without replacement.
-                for (name, value) in self.names.iter().filter(|(_, v)| v.len() >= 16) {
+                for (name, value) in self.variables.iter().filter(|(_, v)| v.len() >= 16) {
                     text = text.replace(value.as_str(), &format!("<{name}>"));
                 }
                 text.into()
@@ -257,22 +261,22 @@ impl Side {
     }
 }
 
-fn message<'a>(messages: &'a [Message], api: &str, kind: &str) -> Result<&'a Message> {
+fn find_message<'a>(messages: &'a [Message], api: &str, kind: &str) -> Result<&'a Message> {
     let name = format!("{api}{kind}");
     messages.iter().find(|m| m.name == name).with_context(|| format!("unknown message {name}"))
 }
 
 /// Returns the value at a path such as `topics[0].partitions[1].errorCode`.
-fn find<'a>(json: &'a Json, path: &str) -> Option<&'a Json> {
-    let mut here = json;
+fn value_at<'a>(json: &'a Json, path: &str) -> Option<&'a Json> {
+    let mut current = json;
     for part in path.split('.') {
         let (name, indexes) = part.split_once('[').unwrap_or((part, ""));
-        here = here.get(name)?;
+        current = current.get(name)?;
         for index in indexes.split(['[', ']']).filter(|i| !i.is_empty()) {
-            here = here.get(index.parse::<usize>().ok()?)?;
+            current = current.get(index.parse::<usize>().ok()?)?;
         }
     }
-    Some(here)
+    Some(current)
 }
 
 /// Returns the paths at which two responses differ, with both values.
@@ -286,41 +290,41 @@ pub fn differences(left: &Json, right: &Json) -> Vec<(String, String, String)> {
     let value = |side: &BTreeMap<String, String>, path: &String| {
         side.get(path).cloned().unwrap_or_else(|| "absent".into())
     };
-    let mut different: Vec<(String, String, String)> = Vec::new();
+    let mut diffs: Vec<(String, String, String)> = Vec::new();
     for path in paths {
         if value(&left, path) == value(&right, path) {
             continue;
         }
         // An element that only one side has is one difference, not one for each of its fields.
-        let whole = missing_element(&left, path).or_else(|| missing_element(&right, path));
-        let Some(whole) = whole else {
-            different.push((path.clone(), value(&left, path), value(&right, path)));
+        let element = missing_element(&left, path).or_else(|| missing_element(&right, path));
+        let Some(element) = element else {
+            diffs.push((path.clone(), value(&left, path), value(&right, path)));
             continue;
         };
-        if different.last().is_none_or(|(last, _, _)| *last != whole) {
-            let seen = |side| match missing_element(side, path) {
+        if diffs.last().is_none_or(|(last, _, _)| *last != element) {
+            let describe = |side| match missing_element(side, path) {
                 Some(_) => "absent".to_string(),
-                None => summary(side, &whole),
+                None => summarize(side, &element),
             };
-            different.push((whole.clone(), seen(&left), seen(&right)));
+            diffs.push((element.clone(), describe(&left), describe(&right)));
         }
     }
-    different
+    diffs
 }
 
 /// Returns the outermost array element `name[label]` in `path` that this side lacks.
 fn missing_element(side: &BTreeMap<String, String>, path: &str) -> Option<String> {
     let ends = path.match_indices("].").map(|(at, _)| at + 1);
     let mut elements = ends.map(|end| &path[..end]);
-    let has = |element: &&str| {
+    let is_present = |element: &&str| {
         let from = side.range((*element).to_string()..).next();
         from.is_some_and(|(path, _)| path.starts_with(*element))
     };
-    elements.find(|element| !has(element)).map(String::from)
+    elements.find(|element| !is_present(element)).map(String::from)
 }
 
 /// Formats the fields of an element on one line.
-fn summary(side: &BTreeMap<String, String>, element: &str) -> String {
+fn summarize(side: &BTreeMap<String, String>, element: &str) -> String {
     let fields =
         side.range(element.to_string()..).take_while(|(path, _)| path.starts_with(element));
     let fields: Vec<String> =
@@ -344,7 +348,7 @@ fn flatten_into(json: &Json, path: String, flat: &mut BTreeMap<String, String>) 
         }
         Json::Array(items) => {
             flat.insert(format!("{path}.len"), items.len().to_string());
-            let key = identity(items);
+            let key = identity_key(items);
             let mut items: Vec<&Json> = items.iter().collect();
             if key.is_none() {
                 // Arrays whose elements have no identifying field may be in any order.
@@ -364,7 +368,7 @@ fn flatten_into(json: &Json, path: String, flat: &mut BTreeMap<String, String>) 
 }
 
 /// Returns the field that identifies the elements of an array, so that their order does not matter.
-fn identity(items: &[Json]) -> Option<&'static str> {
+fn identity_key(items: &[Json]) -> Option<&'static str> {
     const KEYS: [&str; 17] = [
         "apiKey",
         "name",
@@ -397,7 +401,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_script_names_api_versions_and_what_to_keep() {
+    fn parses_api_versions_and_directives() {
         let steps = parse("# note\nMetadata 1-3 {\"topics\": []}\n  keep id = topics[0].topicId\n  until a.b = 0\n").unwrap();
         assert_eq!((steps[0].api, steps[0].versions.clone()), (ApiKey::Metadata, 1..=3));
         assert_eq!(steps[0].keep, [("id".to_string(), "topics[0].topicId".to_string())]);
@@ -412,11 +416,11 @@ mod tests {
             json!({"topics": [{"name": "b", "errorCode": 3}, {"name": "a", "errorCode": 7}]});
         let expected = vec![("topics[a].errorCode".to_string(), "0".to_string(), "7".to_string())];
         assert_eq!(differences(&left, &right), expected);
-        assert_eq!(find(&left, "topics[1].name"), Some(&json!("b")));
+        assert_eq!(value_at(&left, "topics[1].name"), Some(&json!("b")));
     }
 
     #[test]
-    fn an_element_that_is_missing_is_one_difference() {
+    fn missing_element_is_one_difference() {
         let left = json!({"topics": [{"name": "a", "errorCode": 0}]});
         let right = json!({"topics": []});
         let expected = [

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Java, Node, NodeOptions, Ran};
+use ottla_testkit::{Java, Node, NodeOptions, ProgramOutput};
 use serde_json::{Value, json};
 
 use crate::driver::Driver;
 
 /// The timeout for one tool run.
-const TOOL_LIMIT: Duration = Duration::from_secs(90);
+const TOOL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Kafka's scripts and their main classes.
 const TOOLS: &[(&str, &str)] = &[
@@ -68,48 +68,53 @@ impl Setup {
     }
 
     /// Creates a topic with the default replication factor of the cluster under test.
-    pub fn topic(&mut self, name: &str, partitions: u32) -> Result<()> {
+    pub fn create_topic(&mut self, name: &str, partitions: u32) -> Result<()> {
         self.driver
             .call(&json!({"do": "createTopics", "topic": name, "partitions": partitions}))?;
         Ok(())
     }
 
     /// Runs a Kafka tool by script name and returns its output and exit code.
-    pub fn tool(&self, name: &str, arguments: &[&str], stdin: &str) -> Result<Ran> {
+    pub fn tool(&self, name: &str, arguments: &[&str], stdin: &str) -> Result<ProgramOutput> {
         run_tool(name, arguments, stdin)
     }
 
     /// Runs a tool with `--bootstrap-server` and returns its stdout. Fails unless it exits with code 0.
-    pub fn online(&self, name: &str, arguments: &[&str]) -> Result<String> {
-        self.online_with(name, arguments, "")
+    pub fn tool_stdout(&self, name: &str, arguments: &[&str]) -> Result<String> {
+        self.tool_stdout_with_input(name, arguments, "")
     }
 
-    /// Like [`Setup::online`], with input on stdin.
-    pub fn online_with(&self, name: &str, arguments: &[&str], stdin: &str) -> Result<String> {
+    /// Like [`Setup::tool_stdout`], with input on stdin.
+    pub fn tool_stdout_with_input(
+        &self,
+        name: &str,
+        arguments: &[&str],
+        stdin: &str,
+    ) -> Result<String> {
         let mut all = vec!["--bootstrap-server", self.node.bootstrap()];
         all.extend(arguments);
-        let ran = run_tool(name, &all, stdin)?;
+        let output = run_tool(name, &all, stdin)?;
         ensure!(
-            ran.code == Some(0),
+            output.code == Some(0),
             "{name} {arguments:?} exited with {:?}\n{}{}\n{}",
-            ran.code,
-            ran.stdout,
-            ran.stderr,
+            output.code,
+            output.stdout,
+            output.stderr,
             self.node.tail()
         );
-        Ok(ran.stdout)
+        Ok(output.stdout)
     }
 
     /// Executes a driver command. On failure, the error includes the tail of the node's log.
     pub fn call(&mut self, command: Value) -> Result<Value> {
-        let called = self.driver.call(&command);
-        called.with_context(|| self.node.tail())
+        let result = self.driver.call(&command);
+        result.with_context(|| self.node.tail())
     }
 }
 
 /// Runs a Kafka tool by script name, without a node.
-pub fn run_tool(name: &str, arguments: &[&str], stdin: &str) -> Result<Ran> {
-    Java::find()?.run(tool_class(name)?, arguments, stdin, TOOL_LIMIT)
+pub fn run_tool(name: &str, arguments: &[&str], stdin: &str) -> Result<ProgramOutput> {
+    Java::find()?.run(tool_class(name)?, arguments, stdin, TOOL_TIMEOUT)
 }
 
 /// Returns the main class of a Kafka script.
@@ -120,6 +125,6 @@ pub fn tool_class(name: &str) -> Result<&'static str> {
 
 /// Returns the number of repetitions: the environment variable `variable`, which long xtask runs set, or else
 /// `default`.
-pub fn repeat(variable: &str, own: u32) -> u32 {
-    std::env::var(variable).ok().and_then(|v| v.parse().ok()).unwrap_or(own)
+pub fn repetitions(variable: &str, default: u32) -> u32 {
+    std::env::var(variable).ok().and_then(|v| v.parse().ok()).unwrap_or(default)
 }

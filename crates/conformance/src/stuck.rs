@@ -10,13 +10,13 @@ use ottla_protocol::{ApiKey, FetchRequest, fetch_request};
 use crate::frame;
 
 /// A Fetch version that identifies topics by name. Every broker since Kafka 2.7 supports it.
-const FETCH: i16 = 12;
+const FETCH_VERSION: i16 = 12;
 
 /// Opens consumer connections that fetch all of partition 0 ten times and never read a response.
 ///
 /// # Errors
 /// Fails if the broker rejects a connection.
-pub fn stalled(bootstrap: &str, topic: &str, number: u32) -> Result<Vec<TcpStream>> {
+pub fn connect_stalled(bootstrap: &str, topic: &str, count: u32) -> Result<Vec<TcpStream>> {
     let partition = fetch_request::FetchPartition {
         partition: 0,
         current_leader_epoch: -1,
@@ -35,14 +35,14 @@ pub fn stalled(bootstrap: &str, topic: &str, number: u32) -> Result<Vec<TcpStrea
         topics: [topic].into(),
         ..Default::default()
     };
-    let body = encode_to_bytes(&request, FETCH)?;
-    let bytes = frame(ApiKey::Fetch, FETCH, 1, &body)?.repeat(10);
-    let stalled = |_| {
+    let body = encode_to_bytes(&request, FETCH_VERSION)?;
+    let bytes = frame(ApiKey::Fetch, FETCH_VERSION, 1, &body)?.repeat(10);
+    let connect_stalled = |_| {
         let mut stream = TcpStream::connect(bootstrap)?;
         stream.write_all(&bytes)?;
         Ok(stream)
     };
-    (0..number).map(stalled).collect()
+    (0..count).map(connect_stalled).collect()
 }
 
 /// Opens half-open connections. A quarter each send nothing, send half a length prefix, send part of a large request,
@@ -50,11 +50,11 @@ pub fn stalled(bootstrap: &str, topic: &str, number: u32) -> Result<Vec<TcpStrea
 ///
 /// # Errors
 /// Fails if the broker rejects a connection.
-pub fn half_open(bootstrap: &str, number: u32) -> Result<Vec<TcpStream>> {
+pub fn connect_half_open(bootstrap: &str, count: u32) -> Result<Vec<TcpStream>> {
     let request = frame(ApiKey::Produce, 9, 1, &[0; 1 << 20])?;
-    let half_open = |turn| {
+    let connect_half_open = |index| {
         let mut stream = TcpStream::connect(bootstrap)?;
-        match turn % 4 {
+        match index % 4 {
             0 => {}
             1 => stream.write_all(request.get(..2).unwrap_or_default())?,
             2 => stream.write_all(request.get(..70_000).unwrap_or_default())?,
@@ -62,5 +62,5 @@ pub fn half_open(bootstrap: &str, number: u32) -> Result<Vec<TcpStream>> {
         }
         Ok(stream)
     };
-    (0..number).map(half_open).collect()
+    (0..count).map(connect_half_open).collect()
 }

@@ -20,7 +20,7 @@ pub struct Record {
 
 impl Record {
     /// Upper bound on the record's size in a batch, in bytes.
-    pub(crate) fn size_max(&self) -> usize {
+    pub(crate) fn max_size(&self) -> usize {
         // Length, attributes, two deltas and two lengths are varints of at most 10 bytes each.
         const OVERHEAD: usize = 60;
         OVERHEAD + self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
@@ -136,27 +136,27 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1_000);
 
-    fn built(writer: Writer, records: &[Record]) -> Batch {
+    fn build_batch(writer: Writer, records: &[Record]) -> Batch {
         let bytes = writer.batch(records, Compression::None, NOW).unwrap();
         Batches::new(bytes).next().unwrap().unwrap()
     }
 
     #[test]
-    fn each_writer_has_its_kind_of_batch() {
+    fn batch_type_matches_writer() {
         let records = [Record { key: "k".into(), value: None }];
         let producer = TransactionProducer { id: ProducerId(7), epoch: ProducerEpoch(1) };
-        let own = built(Writer::Coordinator, &records);
-        assert_eq!((own.header().producer_id, marker_in(&own)), (None, Ok(None)));
-        let inside = built(Writer::Transaction(producer), &records);
-        assert!(inside.header().attributes.is_transactional());
+        let plain = build_batch(Writer::Coordinator, &records);
+        assert_eq!((plain.header().producer_id, marker_in(&plain)), (None, Ok(None)));
+        let transactional = build_batch(Writer::Transaction(producer), &records);
+        assert!(transactional.header().attributes.is_transactional());
         assert_eq!(
-            (inside.header().producer_id, marker_in(&inside)),
+            (transactional.header().producer_id, marker_in(&transactional)),
             (Some(producer.id), Ok(None))
         );
         for committed in [true, false] {
             let end =
                 EndTransaction { producer, committed, coordinator_epoch: 3, bumps_epochs: true };
-            assert_eq!(marker_in(&built(Writer::Marker(end), &[])), Ok(Some(committed)));
+            assert_eq!(marker_in(&build_batch(Writer::Marker(end), &[])), Ok(Some(committed)));
         }
     }
 }

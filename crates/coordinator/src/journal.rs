@@ -12,35 +12,35 @@ use crate::batch::{Record, Writer};
 
 /// How many changes and waiting requests belong to an append.
 #[derive(Clone, Copy, Debug, Default)]
-struct Count {
+struct ItemCount {
     changes: usize,
     waiting: usize,
 }
 
-impl Sum for Count {
+impl Sum for ItemCount {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |sum, more| Self {
-            changes: sum.changes + more.changes,
-            waiting: sum.waiting + more.waiting,
+        all.fold(Self::default(), |sum, next| Self {
+            changes: sum.changes + next.changes,
+            waiting: sum.waiting + next.waiting,
         })
     }
 }
 
 #[derive(Debug)]
-struct Queued {
+struct QueuedAppend {
     id: AppendId,
     writer: Writer,
     records: Vec<Record>,
     bytes: usize,
-    count: Count,
+    count: ItemCount,
 }
 
 #[derive(Debug)]
-struct Appended {
+struct WrittenAppend {
     end: Offset,
     since: MonoTime,
-    give_up_at: MonoTime,
-    count: Count,
+    deadline: MonoTime,
+    count: ItemCount,
 }
 
 /// All uncommitted appends, with their changes `C` and the requests `W` waiting for them.
@@ -49,11 +49,11 @@ struct Appended {
 /// order.
 #[derive(Debug)]
 pub struct Journal<C, W> {
-    queued: VecDeque<Queued>,
-    outstanding: Option<(AppendId, Count)>,
-    appended: VecDeque<Appended>,
+    queued: VecDeque<QueuedAppend>,
+    outstanding: Option<(AppendId, ItemCount)>,
+    appended: VecDeque<WrittenAppend>,
     /// Items of a committed append that have not been returned yet.
-    committed: Count,
+    committed: ItemCount,
     changes: VecDeque<C>,
     waiting: VecDeque<W>,
     last_id: u64,
@@ -86,7 +86,7 @@ impl<C, W> Default for Journal<C, W> {
             queued: VecDeque::new(),
             outstanding: None,
             appended: VecDeque::new(),
-            committed: Count::default(),
+            committed: ItemCount::default(),
             changes: VecDeque::new(),
             waiting: VecDeque::new(),
             last_id: 0,
@@ -115,11 +115,11 @@ impl<C, W> Journal<C, W> {
         let before = (self.changes.len(), self.waiting.len());
         self.changes.extend(changes);
         self.waiting.extend(waiting);
-        let count = Count {
+        let count = ItemCount {
             changes: self.changes.len() - before.0,
             waiting: self.waiting.len() - before.1,
         };
-        let bytes = records.iter().map(Record::size_max).sum::<usize>();
+        let bytes = records.iter().map(Record::max_size).sum::<usize>();
         match self.queued.back_mut() {
             Some(last)
                 if last.bytes + bytes <= target
@@ -132,7 +132,7 @@ impl<C, W> Journal<C, W> {
             _ => {
                 self.last_id += 1;
                 let id = AppendId(self.last_id);
-                self.queued.push_back(Queued { id, writer, records, bytes, count });
+                self.queued.push_back(QueuedAppend { id, writer, records, bytes, count });
             }
         }
     }
@@ -162,7 +162,7 @@ impl<C, W> Journal<C, W> {
             self.outstanding.is_none(),
             "the outstanding append must be completed before the next one"
         );
-        let Queued { id, writer, records, count, .. } = self.queued.pop_front()?;
+        let QueuedAppend { id, writer, records, count, .. } = self.queued.pop_front()?;
         self.outstanding = Some((id, count));
         Some((id, writer, records))
     }
@@ -176,8 +176,8 @@ impl<C, W> Journal<C, W> {
         if let Some(last) = self.appended.back() {
             assert!(last.end < end, "end offsets must increase");
         }
-        let give_up_at = since.after(timeout);
-        self.appended.push_back(Appended { end, since, give_up_at, count });
+        let deadline = since.after(timeout);
+        self.appended.push_back(WrittenAppend { end, since, deadline, count });
     }
 
     /// Removes the outstanding append after it failed.
@@ -186,7 +186,7 @@ impl<C, W> Journal<C, W> {
     /// If `id` is not the outstanding append.
     pub fn failed(&mut self, id: AppendId) -> Failed<C, W> {
         let failed = self.take_outstanding(id);
-        let later: Count = self.queued.iter().map(|queued| queued.count).sum();
+        let later: ItemCount = self.queued.iter().map(|queued| queued.count).sum();
         self.remove(1, failed, later)
     }
 
@@ -199,16 +199,16 @@ impl<C, W> Journal<C, W> {
         let appends = 1 + self.queued.len();
         let queued = self.queued.drain(..).map(|queued| queued.count);
         let failed = queued.chain([outstanding]).sum();
-        self.remove(appends, failed, Count::default())
+        self.remove(appends, failed, ItemCount::default())
     }
 
-    fn take_outstanding(&mut self, id: AppendId) -> Count {
+    fn take_outstanding(&mut self, id: AppendId) -> ItemCount {
         let (expected, count) = self.outstanding.take().expect("an append is outstanding");
         assert!(expected == id, "appends must complete in order");
         count
     }
 
-    fn remove(&mut self, appends: usize, failed: Count, later: Count) -> Failed<C, W> {
+    fn remove(&mut self, appends: usize, failed: ItemCount, later: ItemCount) -> Failed<C, W> {
         let changes = self.changes.len() - later.changes;
         let waiting = self.waiting.len() - later.waiting;
         Failed {
@@ -236,8 +236,8 @@ impl<C, W> Journal<C, W> {
 
     /// Removes the requests that have timed out; their changes remain.
     pub fn give_up(&mut self, now: MonoTime) -> Vec<W> {
-        let late = self.appended.iter_mut().take_while(|appended| appended.give_up_at <= now);
-        let count: usize = late.map(|late| std::mem::take(&mut late.count.waiting)).sum();
+        let expired = self.appended.iter_mut().take_while(|appended| appended.deadline <= now);
+        let count: usize = expired.map(|expired| std::mem::take(&mut expired.count.waiting)).sum();
         let first = self.committed.waiting;
         self.waiting.drain(first..first + count).collect()
     }
@@ -245,12 +245,12 @@ impl<C, W> Journal<C, W> {
     /// When the oldest waiting request times out.
     pub fn give_up_at(&self) -> Option<MonoTime> {
         let awaited = self.appended.iter().find(|appended| 0 < appended.count.waiting)?;
-        Some(awaited.give_up_at)
+        Some(awaited.deadline)
     }
 
-    /// Whether the oldest append has been uncommitted for at least `patience`.
-    pub fn waits_for(&self, now: MonoTime, patience: Duration) -> bool {
-        self.appended.front().is_some_and(|oldest| oldest.since.after(patience) <= now)
+    /// Whether the oldest append has been uncommitted for at least `timeout`.
+    pub fn waits_for(&self, now: MonoTime, timeout: Duration) -> bool {
+        self.appended.front().is_some_and(|oldest| oldest.since.after(timeout) <= now)
     }
 
     /// Clears the journal because nothing more will be committed on this broker; returns the waiting requests.
@@ -278,22 +278,22 @@ impl<C, W> Journal<C, W> {
 mod tests {
     use super::*;
 
-    type Letters = Journal<char, u8>;
+    type TestJournal = Journal<char, u8>;
 
-    fn push(journal: &mut Letters, change: char, waiting: u8, target: usize) {
+    fn push(journal: &mut TestJournal, change: char, waiting: u8, target: usize) {
         let record = Record { key: "key".into(), value: None };
         journal.push(Writer::Coordinator, vec![record], [change], [waiting], target);
     }
 
     /// Appends the oldest queued batch, ending at `end`.
-    fn append(journal: &mut Letters, end: u64, second: u64) -> usize {
+    fn append(journal: &mut TestJournal, end: u64, second: u64) -> usize {
         let (id, _, records) = journal.next_append().unwrap();
         let since = MonoTime::from_millis(second * 1000);
         journal.appended(id, Offset(end), since, Duration::from_secs(5));
         records.len()
     }
 
-    fn committed(journal: &mut Letters, high_watermark: u64) -> String {
+    fn committed(journal: &mut TestJournal, high_watermark: u64) -> String {
         let parts = std::iter::from_fn(|| journal.next_committed(Offset(high_watermark)));
         let text = parts.map(|part| match part {
             Committed::Change(change) => change.to_string(),
@@ -304,7 +304,7 @@ mod tests {
 
     #[test]
     fn changes_are_committed_with_their_append() {
-        let mut journal = Letters::default();
+        let mut journal = TestJournal::default();
         push(&mut journal, 'a', 1, 200);
         push(&mut journal, 'b', 2, 200);
         push(&mut journal, 'c', 3, 0);
@@ -319,8 +319,8 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_append_leaves_the_others_or_takes_the_later_ones_along() {
-        let mut journal = Letters::default();
+    fn failed_append_is_removed_alone_or_with_later_appends() {
+        let mut journal = TestJournal::default();
         for (change, waiting) in [('a', 1), ('b', 2), ('c', 3), ('d', 4)] {
             push(&mut journal, change, waiting, 0);
         }
@@ -335,8 +335,8 @@ mod tests {
     }
 
     #[test]
-    fn requests_do_not_wait_for_ever() {
-        let mut journal = Letters::default();
+    fn waiting_requests_time_out() {
+        let mut journal = TestJournal::default();
         for (change, waiting) in [('a', 1), ('b', 2), ('c', 3)] {
             push(&mut journal, change, waiting, 0);
         }

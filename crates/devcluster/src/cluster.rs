@@ -12,26 +12,26 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-use crate::failed;
+use crate::control_command::{ControlCommand, NodeAction};
+use crate::failure;
 use crate::network::{Network, Route};
-use crate::order::{Action, Order};
-use crate::plan::{self, Ports, Size};
+use crate::plan::{self, ClusterSize, PortAllocator};
 use crate::ports::FreePorts;
-use crate::process::Running;
+use crate::process::NodeProcess;
 
 /// Interval between readiness checks during startup.
-const PAUSE: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Timeout for all nodes to shut down.
-const PATIENCE: Duration = Duration::from_secs(40);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The nodes, and the network between them.
 pub(crate) struct Cluster {
     id: String,
-    nodes: Vec<Running>,
+    nodes: Vec<NodeProcess>,
     network: Network,
     /// SIGCHLD, which signals that a child process may have exited.
-    children: Signal,
+    child_exits: Signal,
     /// Keeps the ports of stopped nodes reserved against other clusters.
     _ports: FreePorts,
 }
@@ -39,13 +39,13 @@ pub(crate) struct Cluster {
 /// Allocates free ports, and opens the proxy ports used for network fault injection.
 pub(crate) struct LocalPorts<'a>(pub(crate) FreePorts, pub(crate) &'a Network);
 
-impl Ports for LocalPorts<'_> {
-    fn free(&mut self) -> io::Result<u16> {
+impl PortAllocator for LocalPorts<'_> {
+    fn free_port(&mut self) -> io::Result<u16> {
         self.0.take()
     }
 
-    fn proxy(&mut self, node: NodeId, own: u16) -> io::Result<u16> {
-        self.1.open_proxy(node, own)
+    fn proxy(&mut self, node: NodeId, target: u16) -> io::Result<u16> {
+        self.1.open_proxy(node, target)
     }
 }
 
@@ -56,14 +56,14 @@ impl Cluster {
         data: &Path,
         format: impl Fn(&Path, Option<&str>) -> Result<String, Failure>,
     ) -> Result<Self, Failure> {
-        let children = signal(SignalKind::child())
-            .map_err(|error| failed("failed to install the SIGCHLD handler", &error))?;
+        let child_exits = signal(SignalKind::child())
+            .map_err(|error| failure("failed to install the SIGCHLD handler", &error))?;
         let network = Network::default();
-        let size = Size { brokers: args.nodes, controllers: args.controllers };
+        let size = ClusterSize { brokers: args.nodes, controllers: args.controllers };
         let port = (args.port != 0).then_some(args.port);
         let mut ports = LocalPorts(FreePorts::default(), &network);
-        let members = plan::lay_out(size, port, data, &mut ports)
-            .map_err(|error| failed("failed to allocate ports", &error))?;
+        let specs = plan::plan_nodes(size, port, data, &mut ports)
+            .map_err(|error| failure("failed to allocate ports", &error))?;
         let overrides = args.overrides.iter().map(|text| {
             let (key, value) = text.split_once('=').ok_or_else(|| {
                 Failure::usage(format!("invalid override {text:?}: expected KEY=VALUE"))
@@ -72,43 +72,45 @@ impl Cluster {
         });
         let overrides = overrides.collect::<Result<Vec<_>, Failure>>()?;
         let mut id: Option<String> = None;
-        for member in &members {
-            let text = plan::properties(member, &members, &overrides).map_err(Failure::usage)?;
-            std::fs::create_dir_all(&member.folder)
-                .and_then(|()| std::fs::write(member.properties_file(), text))
-                .map_err(|error| failed(&member.folder.display().to_string(), &error))?;
-            id = Some(format(&member.properties_file(), id.as_deref())?);
+        for spec in &specs {
+            let text = plan::properties(spec, &specs, &overrides).map_err(Failure::usage)?;
+            std::fs::create_dir_all(&spec.dir)
+                .and_then(|()| std::fs::write(spec.properties_file(), text))
+                .map_err(|error| failure(&spec.dir.display().to_string(), &error))?;
+            id = Some(format(&spec.properties_file(), id.as_deref())?);
         }
-        let nodes = members.into_iter().map(Running::new).collect();
+        let nodes = specs.into_iter().map(NodeProcess::new).collect();
         let LocalPorts(ports, _) = ports;
-        Ok(Self { id: id.unwrap_or_default(), nodes, network, children, _ports: ports })
+        Ok(Self { id: id.unwrap_or_default(), nodes, network, child_exits, _ports: ports })
     }
 
     /// Starts all nodes.
     pub(crate) fn start_all(&mut self) -> Result<(), Failure> {
         let mut all = 0..self.nodes.len();
         all.try_for_each(|at| self.start(at))
-            .map_err(|error| failed("failed to start a node", &error))
+            .map_err(|error| failure("failed to start a node", &error))
     }
 
     fn start(&mut self, at: usize) -> io::Result<()> {
         let Some(node) = self.nodes.get_mut(at) else { return Err(io::ErrorKind::NotFound.into()) };
-        self.network.start_node(node.member.id, || node.start())
+        self.network.start_node(node.spec.id, || node.start())
     }
 
     /// Waits until all nodes report that they are ready.
-    pub(crate) async fn ready(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         for at in 0..self.nodes.len() {
             loop {
                 for node in &mut self.nodes {
-                    if let Some(status) = node.ended() {
-                        let (id, tail) = (node.member.id, node.tail());
+                    if let Some(status) = node.take_exit_status() {
+                        let (id, tail) = (node.spec.id, node.log_tail());
                         let text = format!("node {id} exited with {status}:\n{tail}");
                         return Err(Failure::new(Exit::Failed, text));
                     }
                 }
                 match self.nodes.get(at) {
-                    Some(node) if !node.is_ready().await => tokio::time::sleep(PAUSE).await,
+                    Some(node) if !node.is_ready().await => {
+                        tokio::time::sleep(READY_POLL_INTERVAL).await
+                    }
                     _ => break,
                 }
             }
@@ -117,70 +119,76 @@ impl Cluster {
     }
 
     /// Waits until a child process may have exited.
-    pub(crate) async fn child_ended(&mut self) {
-        self.children.recv().await;
+    pub(crate) async fn wait_for_child_exit(&mut self) {
+        self.child_exits.recv().await;
     }
 
     /// Reaps and reports nodes that have exited.
     pub(crate) fn reap(&mut self) {
         for node in &mut self.nodes {
-            if let Some(status) = node.ended() {
-                let (id, log) = (node.member.id, node.member.log_file());
+            if let Some(status) = node.take_exit_status() {
+                let (id, log) = (node.spec.id, node.spec.log_file());
                 eprintln!("node {id} exited with {status}; see {}", log.display());
             }
         }
     }
 
     /// Executes a control command, or returns why it was rejected.
-    pub(crate) fn carry_out(&mut self, order: Order) -> Result<(), String> {
-        match order {
-            Order::Show => Ok(()),
-            Order::Routes(between, change) => {
-                let nodes: Vec<NodeId> = self.nodes.iter().map(|node| node.member.id).collect();
-                let pairs = between.pairs(&nodes);
+    pub(crate) fn execute(&mut self, command: ControlCommand) -> Result<(), String> {
+        match command {
+            ControlCommand::Show => Ok(()),
+            ControlCommand::Routes(selector, change) => {
+                let nodes: Vec<NodeId> = self.nodes.iter().map(|node| node.spec.id).collect();
+                let pairs = selector.pairs(&nodes);
                 if pairs.is_empty() {
                     return Err("no matching nodes".to_owned());
                 }
                 self.network.change(&pairs, |route| change.apply(route));
                 Ok(())
             }
-            Order::Node(id, action) => {
-                let at = self.nodes.iter().position(|node| node.member.id == id);
+            ControlCommand::Node(id, action) => {
+                let at = self.nodes.iter().position(|node| node.spec.id == id);
                 let at = at.ok_or_else(|| format!("unknown node {id}"))?;
-                self.act_on(at, action).map_err(|error| format!("node {id}: {error}"))
+                self.apply_action(at, action).map_err(|error| format!("node {id}: {error}"))
             }
         }
     }
 
-    fn act_on(&mut self, at: usize, action: Action) -> io::Result<()> {
+    fn apply_action(&mut self, at: usize, action: NodeAction) -> io::Result<()> {
         let Some(node) = self.nodes.get_mut(at) else { return Err(io::ErrorKind::NotFound.into()) };
         match action {
-            Action::Start => self.start(at),
-            Action::Kill => node.kill(),
-            Action::Stop => node.notify(Notice::Terminate),
-            Action::Pause => node.notify(Notice::Pause),
-            Action::Continue => node.notify(Notice::Continue),
-            Action::Slow(delay) => node.slow(delay),
+            NodeAction::Start => self.start(at),
+            NodeAction::Kill => node.kill(),
+            NodeAction::Stop => node.send_signal(Notice::Terminate),
+            NodeAction::Pause => node.send_signal(Notice::Pause),
+            NodeAction::Continue => node.send_signal(Notice::Continue),
+            NodeAction::Slow(delay) => node.set_sync_delay(delay),
         }
     }
 
     /// Stops all nodes concurrently, so that each can still reach the others during its controlled shutdown. Another
     /// message on `stops` cancels the wait.
     pub(crate) async fn stop(mut self, mut stops: mpsc::Receiver<()>) -> Exit {
-        let changed: Vec<_> = self.network.changed().into_keys().collect();
-        self.network.change(&changed, |route| *route = Route::default());
+        let faulty: Vec<_> = self.network.faulty_routes().into_keys().collect();
+        self.network.change(&faulty, |route| *route = Route::default());
         for node in &mut self.nodes {
             // Fails for nodes that are not running, which need no signal.
-            let _ = node.notify(Notice::Continue).and_then(|()| node.notify(Notice::Terminate));
+            let _ = node
+                .send_signal(Notice::Continue)
+                .and_then(|()| node.send_signal(Notice::Terminate));
         }
-        let all = async {
-            while self.nodes.iter_mut().any(|node| node.ended().is_none() && node.pid().is_some()) {
-                self.children.recv().await;
+        let all_exited = async {
+            while self
+                .nodes
+                .iter_mut()
+                .any(|node| node.take_exit_status().is_none() && node.pid().is_some())
+            {
+                self.child_exits.recv().await;
             }
         };
         tokio::select! {
-            () = all => return Exit::Ok,
-            () = tokio::time::sleep(PATIENCE) => {
+            () = all_exited => return Exit::Ok,
+            () = tokio::time::sleep(SHUTDOWN_TIMEOUT) => {
                 eprintln!("warning: some nodes did not shut down in time; killing them");
             }
             Some(()) = stops.recv() => {}
@@ -189,25 +197,25 @@ impl Cluster {
     }
 
     fn bootstrap(&self) -> String {
-        let ports = self.nodes.iter().filter_map(|node| node.member.clients);
+        let ports = self.nodes.iter().filter_map(|node| node.spec.client_port);
         ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
     }
 
     /// The cluster's state as JSON.
     pub(crate) fn describe(&self) -> Value {
         let at = |port: Option<u16>| port.map(|port| format!("127.0.0.1:{port}"));
-        let node = |node: &Running| {
-            let member = &node.member;
+        let node = |node: &NodeProcess| {
+            let spec = &node.spec;
             json!({
-                "id": member.id.0,
-                "roles": member.roles,
+                "id": spec.id.0,
+                "roles": spec.roles,
                 "state": node.state(),
                 "sync_delay_ms": u64::try_from(node.sync_delay.as_millis()).unwrap_or(u64::MAX),
-                "bootstrap": at(member.clients),
-                "controller": at(member.controller.map(|listener| listener.own)),
-                "http": at(Some(member.http)),
+                "bootstrap": at(spec.client_port),
+                "controller": at(spec.controller.map(|listener| listener.port)),
+                "http": at(Some(spec.http_port)),
                 "pid": node.pid(),
-                "folder": member.folder.display().to_string(),
+                "folder": spec.dir.display().to_string(),
             })
         };
         let route = |((from, to), route): (&(NodeId, NodeId), &Route)| {
@@ -219,7 +227,7 @@ impl Cluster {
             "bootstrap": self.bootstrap(),
             "cluster_id": self.id,
             "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(),
-            "network": self.network.changed().iter().map(route).collect::<Vec<_>>(),
+            "network": self.network.faulty_routes().iter().map(route).collect::<Vec<_>>(),
         })
     }
 
@@ -241,10 +249,10 @@ impl Cluster {
                 port.map_or_else(|| "-".to_owned(), |port| format!("127.0.0.1:{port}"))
             };
             table.row([
-                node.member.id.to_string(),
-                node.member.roles.to_owned(),
-                port(node.member.clients),
-                format!("http://127.0.0.1:{}/metrics", node.member.http),
+                node.spec.id.to_string(),
+                node.spec.roles.to_owned(),
+                port(node.spec.client_port),
+                format!("http://127.0.0.1:{}/metrics", node.spec.http_port),
                 node.pid().map_or_else(|| "-".to_owned(), |pid| pid.to_string()),
             ]);
         }

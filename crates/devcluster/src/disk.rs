@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_reads_what_its_parent_writes() {
+    fn sync_delays_round_trip_and_invalid_lines_are_skipped() {
         let (delays, mut sent) = ([50, 0].map(Duration::from_millis), Vec::new());
         for delay in delays {
             write_sync_delay(&mut sent, delay).unwrap();

@@ -13,10 +13,10 @@ use ottla_types::NodeId;
 use tokio::runtime::Runtime;
 
 use crate::cluster::LocalPorts;
-use crate::network::{Network, State};
-use crate::plan::{self, Size};
+use crate::network::{Network, RouteState};
+use crate::plan::{self, ClusterSize};
 use crate::ports::FreePorts;
-use crate::process::Running;
+use crate::process::NodeProcess;
 
 /// State of the network from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum LinkState {
 #[derive(Debug)]
 pub struct EmbeddedCluster {
     program: PathBuf,
-    nodes: Vec<Running>,
+    nodes: Vec<NodeProcess>,
     network: Network,
     /// Runs the proxies between the nodes.
     runtime: Runtime,
@@ -59,33 +59,33 @@ impl EmbeddedCluster {
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let network = Network::default();
         let mut ports = LocalPorts(FreePorts::default(), &network);
-        let members = {
+        let specs = {
             let _entered = runtime.enter();
-            plan::lay_out(Size { brokers, controllers }, None, data, &mut ports)?
+            plan::plan_nodes(ClusterSize { brokers, controllers }, None, data, &mut ports)?
         };
-        for member in &members {
-            let text = plan::properties(member, &members, &[]).map_err(io::Error::other)?;
-            std::fs::create_dir_all(&member.folder)?;
-            std::fs::write(member.properties_file(), text)?;
+        for spec in &specs {
+            let text = plan::properties(spec, &specs, &[]).map_err(io::Error::other)?;
+            std::fs::create_dir_all(&spec.dir)?;
+            std::fs::write(spec.properties_file(), text)?;
         }
-        let nodes = members.into_iter().map(Running::new).collect();
+        let nodes = specs.into_iter().map(NodeProcess::new).collect();
         let LocalPorts(ports, _) = ports;
         Ok(Self { program: program.to_owned(), nodes, network, runtime, _ports: ports })
     }
 
     /// Path of a node's `server.properties`.
     pub fn properties_file(&self, node: NodeId) -> PathBuf {
-        self.node(node).member.properties_file()
+        self.node(node).spec.properties_file()
     }
 
     /// Path of the file that collects a node's output across restarts.
     pub fn log_file(&self, node: NodeId) -> PathBuf {
-        self.node(node).member.log_file()
+        self.node(node).spec.log_file()
     }
 
     /// Loopback port of a node's client listener; `None` for a dedicated controller.
     pub fn client_port(&self, node: NodeId) -> Option<u16> {
-        self.node(node).member.clients
+        self.node(node).spec.client_port
     }
 
     /// Process ID of a node that has been started and not yet reaped.
@@ -125,7 +125,7 @@ impl EmbeddedCluster {
 
     /// Reaps a node that has exited and returns its exit status, only once.
     pub fn take_exit_status(&mut self, node: NodeId) -> Option<ExitStatus> {
-        self.node_mut(node).ended()
+        self.node_mut(node).take_exit_status()
     }
 
     /// Adds a delay to each of a node's fsyncs. The setting persists across restarts.
@@ -133,30 +133,30 @@ impl EmbeddedCluster {
     /// # Errors
     /// Fails if the node has just exited.
     pub fn set_sync_delay(&mut self, node: NodeId, delay: Duration) -> io::Result<()> {
-        self.node_mut(node).slow(delay)
+        self.node_mut(node).set_sync_delay(delay)
     }
 
     /// Sets the state of the network in one direction. Clients are not affected.
     pub fn set_link(&self, from: NodeId, to: NodeId, state: LinkState) {
         let state = match state {
-            LinkState::Open => State::Open,
-            LinkState::Held => State::Held,
-            LinkState::Reset => State::Broken,
+            LinkState::Open => RouteState::Open,
+            LinkState::Held => RouteState::Held,
+            LinkState::Reset => RouteState::Broken,
         };
         self.network.change(&[(from, to)], |route| route.state = state);
     }
 
-    fn node(&self, id: NodeId) -> &Running {
+    fn node(&self, id: NodeId) -> &NodeProcess {
         self.nodes
             .iter()
-            .find(|node| node.member.id == id)
+            .find(|node| node.spec.id == id)
             .expect("node ID must belong to this cluster")
     }
 
-    fn node_mut(&mut self, id: NodeId) -> &mut Running {
+    fn node_mut(&mut self, id: NodeId) -> &mut NodeProcess {
         self.nodes
             .iter_mut()
-            .find(|node| node.member.id == id)
+            .find(|node| node.spec.id == id)
             .expect("node ID must belong to this cluster")
     }
 }

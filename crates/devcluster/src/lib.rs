@@ -11,11 +11,11 @@
 )]
 
 mod cluster;
+mod control_command;
 mod disk;
 mod embedded;
 mod http;
 mod network;
-mod order;
 mod plan;
 mod ports;
 mod process;
@@ -48,27 +48,27 @@ pub async fn run(
     tokio::select! {
         biased;
         Some(()) = stops.recv() => return Ok(cluster.stop(stops).await),
-        ready = cluster.ready() => ready?,
+        ready = cluster.wait_until_ready() => ready?,
     }
-    let (orders, mut ordered) = mpsc::channel(1);
-    let faults = http::listen(orders).await;
+    let (command_tx, mut command_rx) = mpsc::channel(1);
+    let faults = http::listen(command_tx).await;
     let faults =
-        faults.map_err(|error| failed("failed to open the fault injection port", &error))?;
+        faults.map_err(|error| failure("failed to open the fault injection port", &error))?;
     cluster.announce(args.format, data, &faults);
     loop {
         tokio::select! {
             biased;
             Some(()) = stops.recv() => return Ok(cluster.stop(stops).await),
-            () = cluster.child_ended() => cluster.reap(),
-            Some((order, answer)) = ordered.recv() => {
-                let done = cluster.carry_out(order).map(|()| cluster.describe());
+            () = cluster.wait_for_child_exit() => cluster.reap(),
+            Some((command, reply)) = command_rx.recv() => {
+                let result = cluster.execute(command).map(|()| cluster.describe());
                 // The client may have disconnected.
-                let _ = answer.send(done);
+                let _ = reply.send(result);
             }
         }
     }
 }
 
-fn failed(what: &str, error: &dyn std::fmt::Display) -> Failure {
-    Failure::new(Exit::Failed, format!("{what}: {error}"))
+fn failure(context: &str, error: &dyn std::fmt::Display) -> Failure {
+    Failure::new(Exit::Failed, format!("{context}: {error}"))
 }

@@ -20,26 +20,26 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 /// Maximum size of a forwarded chunk, and maximum number of chunks in flight per direction.
-const PIECE: usize = 64 * 1024;
-const PIECES: usize = 64;
+const CHUNK_BYTES: usize = 64 * 1024;
+const MAX_CHUNKS_IN_FLIGHT: usize = 64;
 
 /// Number of attempts to find a connection's owner before assuming that it has closed, and the pause between attempts.
-const LOOKS: u32 = 100;
-const LOOK_PAUSE: Duration = Duration::from_millis(5);
+const LOOKUP_ATTEMPTS: u32 = 100;
+const LOOKUP_BACKOFF: Duration = Duration::from_millis(5);
 
 /// Backoff after a failed `accept`.
-const BACKOFF: Duration = Duration::from_millis(20);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The state of the network from one node to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Route {
-    pub(crate) state: State,
+    pub(crate) state: RouteState,
     /// Added latency.
     pub(crate) delay: Duration,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum RouteState {
     #[default]
     Open,
     /// Data silently stops arriving, as with an unplugged cable.
@@ -61,12 +61,12 @@ pub(crate) struct Network {
 
 impl Network {
     /// Opens a proxy for a node's port, and returns the proxy's port. Must be called inside a tokio runtime.
-    pub(crate) fn open_proxy(&self, node: NodeId, inside: u16) -> io::Result<u16> {
+    pub(crate) fn open_proxy(&self, node: NodeId, target: u16) -> io::Result<u16> {
         let proxy = std::net::TcpListener::bind(("127.0.0.1", 0))?;
         proxy.set_nonblocking(true)?;
         let proxy = TcpListener::from_std(proxy)?;
         let port = proxy.local_addr()?.port();
-        tokio::spawn(self.clone().accept_all(proxy, node, inside));
+        tokio::spawn(self.clone().accept_all(proxy, node, target));
         Ok(port)
     }
 
@@ -79,7 +79,7 @@ impl Network {
     ) -> io::Result<()> {
         let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
         let pid = start()?;
-        processes.retain(|_, known| *known != node);
+        processes.retain(|_, existing| *existing != node);
         processes.insert(pid, node);
         Ok(())
     }
@@ -95,45 +95,50 @@ impl Network {
     }
 
     /// The routes that have a fault.
-    pub(crate) fn changed(&self) -> Routes {
+    pub(crate) fn faulty_routes(&self) -> Routes {
         self.routes.borrow().clone()
     }
 
-    async fn accept_all(self, proxy: TcpListener, to: NodeId, inside: u16) {
+    async fn accept_all(self, proxy: TcpListener, to: NodeId, target: u16) {
         loop {
             match proxy.accept().await {
-                Ok((near, peer)) => {
-                    tokio::spawn(self.clone().carry(near, peer, to, inside));
+                Ok((inbound, peer)) => {
+                    tokio::spawn(self.clone().forward(inbound, peer, to, target));
                 }
                 // The client disconnected, or file descriptors are temporarily exhausted.
-                Err(_) => tokio::time::sleep(BACKOFF).await,
+                Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
             }
         }
     }
 
     /// Forwards one connection. Each side sees it close on its own socket.
-    async fn carry(self, near: TcpStream, peer: SocketAddr, to: NodeId, inside: u16) {
+    async fn forward(self, inbound: TcpStream, peer: SocketAddr, to: NodeId, target: u16) {
         let processes = self.processes.clone();
-        let proxy = near.local_addr();
+        let proxy = inbound.local_addr();
         let origin =
             tokio::task::spawn_blocking(move || origin(&processes, peer, proxy.ok()?)).await;
         let from = origin.ok().flatten();
-        let there = Link { pair: from.map(|from| (from, to)), routes: self.routes.subscribe() };
-        let back = Link { pair: from.map(|from| (to, from)), routes: self.routes.subscribe() };
-        let mut watched = there.clone();
-        let carried = async {
-            there.clone().pass(Instant::now()).await?;
-            let far = TcpStream::connect(("127.0.0.1", inside)).await?;
-            near.set_nodelay(true)?;
-            far.set_nodelay(true)?;
-            let (near_read, near_write) = near.into_split();
-            let (far_read, far_write) = far.into_split();
-            tokio::try_join!(pump(near_read, far_write, there), pump(far_read, near_write, back))
+        let request_link =
+            Link { pair: from.map(|from| (from, to)), routes: self.routes.subscribe() };
+        let response_link =
+            Link { pair: from.map(|from| (to, from)), routes: self.routes.subscribe() };
+        let mut watched = request_link.clone();
+        let forwarding = async {
+            request_link.clone().wait_for_delivery(Instant::now()).await?;
+            let outbound = TcpStream::connect(("127.0.0.1", target)).await?;
+            inbound.set_nodelay(true)?;
+            outbound.set_nodelay(true)?;
+            let (inbound_read, inbound_write) = inbound.into_split();
+            let (outbound_read, outbound_write) = outbound.into_split();
+            tokio::try_join!(
+                pump(inbound_read, outbound_write, request_link),
+                pump(outbound_read, inbound_write, response_link)
+            )
         };
         // Ignore the result: an error on one side closes the other, which is all that the nodes need to see.
         tokio::select! {
-            _ = carried => {}
-            () = watched.broken() => {}
+            _ = forwarding => {}
+            () = watched.wait_until_broken() => {}
         }
     }
 }
@@ -145,13 +150,13 @@ fn origin(
     proxy: SocketAddr,
 ) -> Option<NodeId> {
     let (SocketAddr::V4(peer), SocketAddr::V4(proxy)) = (peer, proxy) else { return None };
-    let known = processes.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let pids: Vec<u32> = known.keys().copied().collect();
-    for _ in 0..LOOKS {
+    let nodes = processes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let pids: Vec<u32> = nodes.keys().copied().collect();
+    for _ in 0..LOOKUP_ATTEMPTS {
         match ottla_sys::connected_process(peer, proxy, &pids).ok()? {
-            NearEnd::Of(pid) => return known.get(&pid).copied(),
+            NearEnd::Of(pid) => return nodes.get(&pid).copied(),
             NearEnd::Foreign => return None,
-            NearEnd::Unlisted => std::thread::sleep(LOOK_PAUSE),
+            NearEnd::Unlisted => std::thread::sleep(LOOKUP_BACKOFF),
         }
     }
     None
@@ -166,12 +171,12 @@ struct Link {
 
 impl Link {
     /// Waits until data sent at `sent_at` may be delivered.
-    async fn pass(&mut self, sent_at: Instant) -> io::Result<()> {
+    async fn wait_for_delivery(&mut self, sent_at: Instant) -> io::Result<()> {
         let Some(pair) = self.pair else { return Ok(()) };
-        let settled = self.routes.wait_for(|routes| state(routes, pair) != State::Held).await;
+        let settled = self.routes.wait_for(|routes| state(routes, pair) != RouteState::Held).await;
         let route = settled.map(|routes| routes.get(&pair).copied().unwrap_or_default());
         match route {
-            Ok(Route { state: State::Open, delay }) => {
+            Ok(Route { state: RouteState::Open, delay }) => {
                 if !delay.is_zero() {
                     tokio::time::sleep_until(sent_at + delay).await;
                 }
@@ -182,37 +187,38 @@ impl Link {
     }
 
     /// Waits until the connection must be reset.
-    async fn broken(&mut self) {
+    async fn wait_until_broken(&mut self) {
         let Some((from, to)) = self.pair else { return std::future::pending().await };
         let is_broken = |routes: &Routes| {
-            state(routes, (from, to)) == State::Broken || state(routes, (to, from)) == State::Broken
+            state(routes, (from, to)) == RouteState::Broken
+                || state(routes, (to, from)) == RouteState::Broken
         };
         // An error means that the network was dropped, which also closes the connection.
         let _ = self.routes.wait_for(is_broken).await;
     }
 }
 
-fn state(routes: &Routes, pair: (NodeId, NodeId)) -> State {
+fn state(routes: &Routes, pair: (NodeId, NodeId)) -> RouteState {
     routes.get(&pair).copied().unwrap_or_default().state
 }
 
 async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut link: Link) -> io::Result<()> {
-    let (queue, mut waiting) = mpsc::channel(PIECES);
+    let (queue, mut queued) = mpsc::channel(MAX_CHUNKS_IN_FLIGHT);
     let read = async move {
         loop {
-            let mut piece = BytesMut::with_capacity(PIECE);
-            let end = from.read_buf(&mut piece).await? == 0;
-            if end || queue.send((Instant::now(), piece)).await.is_err() {
+            let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+            let is_eof = from.read_buf(&mut chunk).await? == 0;
+            if is_eof || queue.send((Instant::now(), chunk)).await.is_err() {
                 return Ok(());
             }
         }
     };
     let write = async move {
-        while let Some((sent_at, piece)) = waiting.recv().await {
-            link.pass(sent_at).await?;
-            to.write_all(&piece).await?;
+        while let Some((sent_at, chunk)) = queued.recv().await {
+            link.wait_for_delivery(sent_at).await?;
+            to.write_all(&chunk).await?;
         }
-        link.pass(Instant::now()).await?;
+        link.wait_for_delivery(Instant::now()).await?;
         to.shutdown().await
     };
     tokio::try_join!(read, write).map(|_| ())
@@ -224,64 +230,64 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Connects through a proxy to a new local listener, and returns the stream and the listener.
     async fn connect(network: &Network, to: u32) -> (TcpStream, TcpListener) {
-        let inside = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = inside.local_addr().unwrap().port();
+        let target = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = target.local_addr().unwrap().port();
         let proxy = network.open_proxy(NodeId(to), port).unwrap();
-        (TcpStream::connect(("127.0.0.1", proxy)).await.unwrap(), inside)
+        (TcpStream::connect(("127.0.0.1", proxy)).await.unwrap(), target)
     }
 
-    async fn heard(stream: &mut TcpStream) -> u8 {
-        tokio::time::timeout(LIMIT, stream.read_u8()).await.unwrap().unwrap()
+    async fn read_byte(stream: &mut TcpStream) -> u8 {
+        tokio::time::timeout(TIMEOUT, stream.read_u8()).await.unwrap().unwrap()
     }
 
     #[tokio::test]
-    async fn what_is_held_arrives_after_the_route_is_open() {
+    async fn held_data_arrives_after_route_reopens() {
         let network = Network::default();
         network.start_node(NodeId(1), || Ok(std::process::id())).unwrap();
-        let (mut near, inside) = connect(&network, 2).await;
-        near.write_u8(1).await.unwrap();
-        let (mut far, _) = inside.accept().await.unwrap();
-        assert_eq!(heard(&mut far).await, 1);
-        network.change(&[(NodeId(1), NodeId(2))], |route| route.state = State::Held);
-        near.write_u8(2).await.unwrap();
+        let (mut source, target) = connect(&network, 2).await;
+        source.write_u8(1).await.unwrap();
+        let (mut destination, _) = target.accept().await.unwrap();
+        assert_eq!(read_byte(&mut destination).await, 1);
+        network.change(&[(NodeId(1), NodeId(2))], |route| route.state = RouteState::Held);
+        source.write_u8(2).await.unwrap();
         // The opposite direction is open: its byte arrives, but the held one does not.
-        far.write_u8(3).await.unwrap();
-        assert_eq!(heard(&mut near).await, 3);
-        assert!(far.try_read(&mut [0]).is_err());
+        destination.write_u8(3).await.unwrap();
+        assert_eq!(read_byte(&mut source).await, 3);
+        assert!(destination.try_read(&mut [0]).is_err());
         network.change(&[(NodeId(1), NodeId(2))], |route| *route = Route::default());
-        assert!(network.changed().is_empty());
-        assert_eq!(heard(&mut far).await, 2);
+        assert!(network.faulty_routes().is_empty());
+        assert_eq!(read_byte(&mut destination).await, 2);
     }
 
     #[tokio::test]
-    async fn a_broken_route_ends_connections_and_clients_pass() {
+    async fn broken_route_resets_node_connections_but_not_clients() {
         let network = Network::default();
         let pair = [(NodeId(2), NodeId(1))];
-        network.change(&pair, |route| route.state = State::Broken);
-        let (mut client, inside) = connect(&network, 2).await;
+        network.change(&pair, |route| route.state = RouteState::Broken);
+        let (mut client, target) = connect(&network, 2).await;
         client.write_u8(1).await.unwrap();
-        assert_eq!(heard(&mut inside.accept().await.unwrap().0).await, 1);
+        assert_eq!(read_byte(&mut target.accept().await.unwrap().0).await, 1);
         network.start_node(NodeId(1), || Ok(std::process::id())).unwrap();
-        let (mut near, _inside) = connect(&network, 2).await;
-        let end = tokio::time::timeout(LIMIT, near.read_u8()).await.unwrap();
+        let (mut source, _target) = connect(&network, 2).await;
+        let end = tokio::time::timeout(TIMEOUT, source.read_u8()).await.unwrap();
         assert!(end.is_err());
     }
 
     #[tokio::test]
-    async fn a_delay_counts_from_when_it_was_said() {
+    async fn delay_applies_from_send_time() {
         let network = Network::default();
         network.start_node(NodeId(1), || Ok(std::process::id())).unwrap();
         let delay = Duration::from_millis(60);
         network.change(&[(NodeId(1), NodeId(2))], |route| route.delay = delay);
-        let (mut near, inside) = connect(&network, 2).await;
-        let begun = Instant::now();
-        near.write_u8(1).await.unwrap();
-        let (mut far, _) = inside.accept().await.unwrap();
-        assert_eq!(heard(&mut far).await, 1);
-        assert!(delay <= begun.elapsed());
+        let (mut source, target) = connect(&network, 2).await;
+        let started = Instant::now();
+        source.write_u8(1).await.unwrap();
+        let (mut destination, _) = target.accept().await.unwrap();
+        assert_eq!(read_byte(&mut destination).await, 1);
+        assert!(delay <= started.elapsed());
     }
 }

@@ -8,18 +8,18 @@ use std::io;
 use std::net::TcpListener;
 
 /// The lowest port allocated, and the start of Linux's ephemeral range (`ip_local_port_range`).
-const LOWEST: u16 = 10_240;
-const HIGHEST: u16 = 32_768;
+const FIRST_PORT: u16 = 10_240;
+const EPHEMERAL_START: u16 = 32_768;
 
 /// Ports per block, including the one that reserves the block.
-const BLOCK: u16 = 64;
+const BLOCK_SIZE: u16 = 64;
 
 /// A port allocator that returns each port only once.
 #[derive(Debug, Default)]
 pub(crate) struct FreePorts {
-    held: Vec<TcpListener>,
+    reservations: Vec<TcpListener>,
     /// The unused ports of the current block.
-    left: std::ops::Range<u16>,
+    remaining: std::ops::Range<u16>,
     /// Number of blocks tried so far.
     tried: u16,
 }
@@ -31,8 +31,8 @@ impl FreePorts {
     /// Fails if there is no free port.
     pub(crate) fn take(&mut self) -> io::Result<u16> {
         loop {
-            let Some(port) = self.left.next() else {
-                self.take_block()?;
+            let Some(port) = self.remaining.next() else {
+                self.reserve_block()?;
                 continue;
             };
             if TcpListener::bind(("127.0.0.1", port)).is_ok() {
@@ -41,20 +41,20 @@ impl FreePorts {
         }
     }
 
-    fn take_block(&mut self) -> io::Result<()> {
-        const BLOCKS: u16 = (HIGHEST - LOWEST) / BLOCK;
+    fn reserve_block(&mut self) -> io::Result<()> {
+        const BLOCKS: u16 = (EPHEMERAL_START - FIRST_PORT) / BLOCK_SIZE;
         // Spread processes with consecutive PIDs across different blocks.
         let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).unwrap_or_default();
         while self.tried < BLOCKS {
-            let first = LOWEST + (start * 7 + self.tried) % BLOCKS * BLOCK;
+            let first = FIRST_PORT + (start * 7 + self.tried) % BLOCKS * BLOCK_SIZE;
             self.tried += 1;
             if let Ok(listener) = TcpListener::bind(("127.0.0.1", first)) {
-                self.held.push(listener);
-                self.left = first + 1..first + BLOCK;
+                self.reservations.push(listener);
+                self.remaining = first + 1..first + BLOCK_SIZE;
                 return Ok(());
             }
         }
-        Err(io::Error::other(format!("no free port between {LOWEST} and {HIGHEST}")))
+        Err(io::Error::other(format!("no free port between {FIRST_PORT} and {EPHEMERAL_START}")))
     }
 }
 
@@ -65,12 +65,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_given_out_once() {
+    fn allocators_never_return_the_same_port() {
         let (mut one, mut other) = (FreePorts::default(), FreePorts::default());
         let ports: BTreeSet<u16> = (0..200)
             .map(|at| if at % 2 == 0 { &mut one } else { &mut other }.take().unwrap())
             .collect();
         assert_eq!(ports.len(), 200);
-        assert!(ports.iter().all(|port| (LOWEST..HIGHEST).contains(port)));
+        assert!(ports.iter().all(|port| (FIRST_PORT..EPHEMERAL_START).contains(port)));
     }
 }

@@ -14,35 +14,39 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::disk::write_sync_delay;
-use crate::plan::Member;
+use crate::plan::NodeSpec;
 
 /// Timeout of one readiness check.
-const LOOK: Duration = Duration::from_secs(2);
+const READY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many bytes from the end of the log to include in an error message.
-const TAIL: usize = 2000;
+const LOG_TAIL_BYTES: usize = 2000;
 
 /// A node and its process.
 #[derive(Debug)]
-pub(crate) struct Running {
-    pub(crate) member: Member,
+pub(crate) struct NodeProcess {
+    pub(crate) spec: NodeSpec,
     /// Extra delay added to each fsync.
     pub(crate) sync_delay: Duration,
     child: Option<Child>,
     paused: bool,
 }
 
-impl Running {
+impl NodeProcess {
     /// Creates a node without starting it.
-    pub(crate) fn new(member: Member) -> Self {
-        Self { member, sync_delay: Duration::ZERO, child: None, paused: false }
+    pub(crate) fn new(spec: NodeSpec) -> Self {
+        Self { spec, sync_delay: Duration::ZERO, child: None, paused: false }
     }
 
     /// Starts the process and returns its ID. Must be called on the main thread.
     pub(crate) fn start(&mut self) -> io::Result<u32> {
         // This path refers to the running program even after a build has replaced its file.
-        let own = Path::new("/proc/self/exe");
-        self.start_program(&if own.exists() { own.to_owned() } else { std::env::current_exe()? })
+        let self_exe = Path::new("/proc/self/exe");
+        self.start_program(&if self_exe.exists() {
+            self_exe.to_owned()
+        } else {
+            std::env::current_exe()?
+        })
     }
 
     /// Like [`Self::start`], but with the given `ottla` binary.
@@ -50,10 +54,10 @@ impl Running {
         if self.child.is_some() {
             return Err(io::Error::other("already running"));
         }
-        let log = File::options().create(true).append(true).open(self.member.log_file())?;
+        let log = File::options().create(true).append(true).open(self.spec.log_file())?;
         let mut command = Command::new(program);
         std::os::unix::process::CommandExt::arg0(&mut command, "ottla");
-        command.arg("server").arg(self.member.properties_file());
+        command.arg("server").arg(self.spec.properties_file());
         command.args(["--parent", &std::process::id().to_string()]);
         // Each node is configured by its properties file, which these variables would override.
         for (name, _) in std::env::vars_os() {
@@ -68,13 +72,13 @@ impl Running {
         let pid = child.id();
         self.child = Some(child);
         if !self.sync_delay.is_zero() {
-            self.slow(self.sync_delay)?;
+            self.set_sync_delay(self.sync_delay)?;
         }
         Ok(pid)
     }
 
     /// Adds a delay to each fsync. The setting persists across restarts.
-    pub(crate) fn slow(&mut self, delay: Duration) -> io::Result<()> {
+    pub(crate) fn set_sync_delay(&mut self, delay: Duration) -> io::Result<()> {
         self.sync_delay = delay;
         let input = self.child.as_mut().and_then(|child| child.stdin.as_mut());
         // A stopped node receives the delay when it starts.
@@ -82,7 +86,7 @@ impl Running {
     }
 
     /// Sends a signal.
-    pub(crate) fn notify(&mut self, notice: Notice) -> io::Result<()> {
+    pub(crate) fn send_signal(&mut self, notice: Notice) -> io::Result<()> {
         let pid = self.pid().ok_or_else(|| io::Error::other("not running"))?;
         notify(pid, notice)?;
         match notice {
@@ -102,7 +106,7 @@ impl Running {
     }
 
     /// Reaps the process if it has exited and returns its exit status, only once.
-    pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
+    pub(crate) fn take_exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         self.paused = false;
@@ -125,27 +129,27 @@ impl Running {
 
     /// Whether the node's readiness check succeeds.
     pub(crate) async fn is_ready(&self) -> bool {
-        let look = async {
-            let mut stream = TcpStream::connect(("127.0.0.1", self.member.http)).await?;
+        let probe = async {
+            let mut stream = TcpStream::connect(("127.0.0.1", self.spec.http_port)).await?;
             stream
                 .write_all(b"GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n")
                 .await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            Ok::<_, io::Error>(answer.split(' ').nth(1) == Some("200"))
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await?;
+            Ok::<_, io::Error>(response.split(' ').nth(1) == Some("200"))
         };
-        matches!(tokio::time::timeout(LOOK, look).await, Ok(Ok(true)))
+        matches!(tokio::time::timeout(READY_CHECK_TIMEOUT, probe).await, Ok(Ok(true)))
     }
 
     /// The last part of the node's output.
-    pub(crate) fn tail(&self) -> String {
-        let log = std::fs::read(self.member.log_file()).unwrap_or_default();
-        let from = log.len().saturating_sub(TAIL);
+    pub(crate) fn log_tail(&self) -> String {
+        let log = std::fs::read(self.spec.log_file()).unwrap_or_default();
+        let from = log.len().saturating_sub(LOG_TAIL_BYTES);
         String::from_utf8_lossy(log.get(from..).unwrap_or_default()).trim_end().to_owned()
     }
 }
 
-impl Drop for Running {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         // Fails if the process has already exited, which is fine.
         let _ = self.kill();

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_types::{Generation, WallTime};
 
-pub(crate) use join::own_protocols;
+pub(crate) use join::detach_protocols;
 pub(crate) use replace::StaticReplacement;
 
 use crate::api::{GroupError, JoinGroupResponse, JoinedMember, Response, SyncGroupResponse};
@@ -50,7 +50,7 @@ impl Member {
     }
 
     /// Creates a member from the fields of a record.
-    pub(crate) fn loaded(
+    pub(crate) fn from_record(
         id: MemberId,
         instance: Option<InstanceId>,
         (client_id, client_host): (String, String),
@@ -75,7 +75,7 @@ impl Member {
 
     /// Whether the member survives a session timeout. It does while it has a parked request, unless it is new: the long
     /// initial session timeout is the only way to detect that a new member is dead.
-    fn may_be_silent(&self) -> bool {
+    fn survives_session_timeout(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
@@ -99,22 +99,22 @@ pub(crate) struct ClassicGroup {
     /// Members that have not yet fetched their assignment for this generation.
     pending_sync: BTreeSet<MemberId>,
     /// The number of members that support each protocol. Counts are never zero.
-    supported: BTreeMap<ProtocolName, usize>,
+    supported_protocols: BTreeMap<ProtocolName, usize>,
     /// The number of members with a parked JoinGroup request.
     awaiting_join: usize,
     /// The topics that the members subscribe to; `None` if the members are not consumers or their subscriptions cannot
     /// be parsed.
-    subscribed: Option<BTreeSet<Topic>>,
+    subscribed_topics: Option<BTreeSet<Topic>>,
 }
 
 impl ClassicGroup {
     /// Creates an empty group.
     pub(crate) fn new(id: GroupId, now: WallTime) -> Self {
-        Self::loaded(id, Some(now))
+        Self::from_record(id, Some(now))
     }
 
     /// Creates an empty group from the fields of a record; the caller adds the members.
-    pub(crate) fn loaded(id: GroupId, state_since: Option<WallTime>) -> Self {
+    pub(crate) fn from_record(id: GroupId, state_since: Option<WallTime>) -> Self {
         Self {
             id,
             state: State::Empty,
@@ -127,14 +127,14 @@ impl ClassicGroup {
             static_members: BTreeMap::new(),
             pending_join: BTreeSet::new(),
             pending_sync: BTreeSet::new(),
-            supported: BTreeMap::new(),
+            supported_protocols: BTreeMap::new(),
             awaiting_join: 0,
-            subscribed: None,
+            subscribed_topics: None,
         }
     }
 
     /// Whether the group has a pending member or has completed a join phase, so that some client knows it exists.
-    pub(crate) fn has_answered(&self) -> bool {
+    pub(crate) fn is_known_to_clients(&self) -> bool {
         !self.pending_join.is_empty() || Generation::ZERO < self.generation
     }
 
@@ -143,9 +143,9 @@ impl ClassicGroup {
     }
 
     /// Transitions to `state`; see [`State`] for the allowed transitions.
-    pub(crate) fn go_to(&mut self, state: State, now: WallTime) {
+    pub(crate) fn transition_to(&mut self, state: State, now: WallTime) {
         assert!(
-            self.state.may_become(&state),
+            self.state.can_transition_to(&state),
             "invalid state transition of group {} from {:?} to {state:?}",
             self.id,
             self.state
@@ -155,7 +155,7 @@ impl ClassicGroup {
     }
 
     /// Marks a group that was loaded with members as stable.
-    pub(crate) fn loaded_stable(&mut self) {
+    pub(crate) fn mark_stable_after_load(&mut self) {
         assert!(!self.members.is_empty(), "a stable group must have members");
         self.state = State::Stable;
     }
@@ -178,7 +178,7 @@ impl ClassicGroup {
     }
 
     /// Whether the group has no members, so that a group of another type may replace it.
-    pub(crate) fn is_vacant(&self) -> bool {
+    pub(crate) fn is_replaceable(&self) -> bool {
         matches!(self.state, State::Empty)
     }
 
@@ -193,12 +193,12 @@ impl ClassicGroup {
     }
 
     /// The ids with an active session: all members and pending members.
-    pub(crate) fn watched(&self) -> Vec<MemberId> {
+    pub(crate) fn session_member_ids(&self) -> Vec<MemberId> {
         self.members.keys().chain(&self.pending_join).cloned().collect()
     }
 
     /// Discards the member ids that were issued but never used.
-    pub(crate) fn forget_pending(&mut self) {
+    pub(crate) fn clear_pending_members(&mut self) {
         self.pending_join.clear();
     }
 
@@ -210,22 +210,22 @@ impl ClassicGroup {
     }
 
     /// Whether the protocol type is `consumer`, so that subscriptions can be parsed.
-    pub(crate) fn is_of_consumers(&self) -> bool {
+    pub(crate) fn uses_consumer_protocol_type(&self) -> bool {
         self.protocol_type.as_deref() == Some(subscription::CONSUMER)
     }
 
     /// Whether any member subscribes to the topic. If the consumers' subscriptions cannot be parsed, the group is
     /// treated as subscribed to all topics.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        match &self.subscribed {
+        match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
-            None => self.is_of_consumers(),
+            None => self.uses_consumer_protocol_type(),
         }
     }
 
     /// Whether the members' subscriptions are known; if not, [`Self::is_subscribed_to`] is conservative.
-    pub(crate) fn knows_subscription(&self) -> bool {
-        self.subscribed.is_some()
+    pub(crate) fn has_known_subscription(&self) -> bool {
+        self.subscribed_topics.is_some()
     }
 
     /// The longest rebalance timeout among the members.
@@ -242,7 +242,7 @@ impl ClassicGroup {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
                 None => return Err(GroupError::UnknownMemberId),
-                Some(holder) if holder != member => return Err(GroupError::FencedInstanceId),
+                Some(owner_id) if owner_id != member => return Err(GroupError::FencedInstanceId),
                 Some(_) => {}
             }
         }
@@ -250,7 +250,7 @@ impl ClassicGroup {
     }
 
     /// Adds a member; the first one becomes the leader.
-    pub(crate) fn add(&mut self, member: Member, protocol_type: &ProtocolType) {
+    pub(crate) fn add_member(&mut self, member: Member, protocol_type: &ProtocolType) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.clone());
         }
@@ -259,19 +259,19 @@ impl ClassicGroup {
             "all members must have the same protocol type"
         );
         if let Some(instance) = &member.instance {
-            let before = self.static_members.insert(instance.clone(), member.id.clone());
-            assert!(before.is_none(), "instance ids must be unique");
+            let previous = self.static_members.insert(instance.clone(), member.id.clone());
+            assert!(previous.is_none(), "instance ids must be unique");
         }
         self.leader.get_or_insert_with(|| member.id.clone());
         self.pending_join.remove(&member.id);
         self.awaiting_join += usize::from(member.awaiting_join.is_some());
         self.count_protocols(&member.protocols, true);
-        let before = self.members.insert(member.id.clone(), member);
-        assert!(before.is_none(), "member ids must be unique");
+        let previous = self.members.insert(member.id.clone(), member);
+        assert!(previous.is_none(), "member ids must be unique");
     }
 
     /// Removes a member or a pending member. Its parked requests must already be completed.
-    pub(crate) fn remove(&mut self, id: &MemberId) {
+    pub(crate) fn remove_member(&mut self, id: &MemberId) {
         if let Some(member) = self.members.remove(id) {
             assert!(
                 member.awaiting_join.is_none(),
@@ -291,7 +291,7 @@ impl ClassicGroup {
         }
         self.pending_join.remove(id);
         self.pending_sync.remove(id);
-        self.check();
+        self.check_invariants();
     }
 
     /// Parks a JoinGroup request. If the member already has one parked (the client retried), the earlier request is
@@ -299,14 +299,14 @@ impl ClassicGroup {
     fn park_join(&mut self, fx: &mut Effects, id: &MemberId, token: Token) {
         let member = self.members.get_mut(id).expect("the joining member must exist");
         match member.awaiting_join.replace(token) {
-            Some(earlier) => fx.refuse_join(earlier, id, GroupError::RebalanceInProgress),
+            Some(earlier) => fx.reject_join(earlier, id, GroupError::RebalanceInProgress),
             None => self.awaiting_join += 1,
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Responds to the member's parked JoinGroup request, if any.
-    fn answer_join(
+    fn respond_to_join(
         &mut self,
         fx: &mut Effects,
         id: &MemberId,
@@ -320,7 +320,7 @@ impl ClassicGroup {
     }
 
     /// Responds to the member's parked SyncGroup request; returns whether there was one.
-    fn answer_sync(
+    fn respond_to_sync(
         &mut self,
         fx: &mut Effects,
         id: &MemberId,
@@ -335,25 +335,25 @@ impl ClassicGroup {
     }
 
     /// Rejects all parked requests of a member.
-    pub(crate) fn refuse_parked(&mut self, fx: &mut Effects, id: &MemberId, error: GroupError) {
-        self.answer_join(fx, id, || JoinGroupResponse {
+    pub(crate) fn reject_parked(&mut self, fx: &mut Effects, id: &MemberId, error: GroupError) {
+        self.respond_to_join(fx, id, || JoinGroupResponse {
             error: Some(error),
             ..JoinGroupResponse::default()
         });
-        let refused = SyncGroupResponse { error: Some(error), ..SyncGroupResponse::default() };
-        self.answer_sync(fx, id, refused);
+        let response = SyncGroupResponse { error: Some(error), ..SyncGroupResponse::default() };
+        self.respond_to_sync(fx, id, response);
     }
 
     /// Rejects the parked requests of all members, because the group is being removed.
-    pub(crate) fn refuse_all_parked(&mut self, fx: &mut Effects, error: GroupError) {
+    pub(crate) fn reject_all_parked(&mut self, fx: &mut Effects, error: GroupError) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
-            self.refuse_parked(fx, &id, error);
+            self.reject_parked(fx, &id, error);
         }
         assert!(self.awaiting_join == 0, "no join may remain parked");
     }
 
     /// The member that parked this join, if any.
-    pub(crate) fn joined_by(&self, token: Token) -> Option<MemberId> {
+    pub(crate) fn member_awaiting_join(&self, token: Token) -> Option<MemberId> {
         let mut members = self.members.values();
         members.find(|member| member.awaiting_join == Some(token)).map(|member| member.id.clone())
     }
@@ -361,8 +361,9 @@ impl ClassicGroup {
     /// Selects the protocol with the most votes among those that all members support. The leader's preference breaks
     /// ties. (In Kafka, ties depend on hash table order.)
     fn select_protocol(&self) -> Option<ProtocolName> {
-        let everyone = self.members.len();
-        let candidate = |name: &ProtocolName| self.supported.get(name) == Some(&everyone);
+        let member_count = self.members.len();
+        let candidate =
+            |name: &ProtocolName| self.supported_protocols.get(name) == Some(&member_count);
         let mut votes: BTreeMap<&ProtocolName, usize> = BTreeMap::new();
         for member in self.members.values() {
             let vote = member.protocols.iter().map(|(name, _)| name).find(|name| candidate(name));
@@ -372,7 +373,7 @@ impl ClassicGroup {
         let mut chosen: Option<(&ProtocolName, usize)> = None;
         for (name, _) in &leader.protocols {
             let count = votes.get(name).copied().unwrap_or(0);
-            if chosen.is_none_or(|(_, most)| most < count) && 0 < count {
+            if chosen.is_none_or(|(_, max_votes)| max_votes < count) && 0 < count {
                 chosen = Some((name, count));
             }
         }
@@ -384,32 +385,32 @@ impl ClassicGroup {
         if matches!(self.state, State::Empty) {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
-        let everyone = self.members.len();
+        let member_count = self.members.len();
         self.protocol_type.as_deref() == Some(protocol_type)
-            && protocols
-                .iter()
-                .any(|(name, _)| self.supported.get(name).copied().unwrap_or(0) == everyone)
+            && protocols.iter().any(|(name, _)| {
+                self.supported_protocols.get(name).copied().unwrap_or(0) == member_count
+            })
     }
 
-    fn count_protocols(&mut self, protocols: &[(ProtocolName, Bytes)], more: bool) {
+    fn count_protocols(&mut self, protocols: &[(ProtocolName, Bytes)], increment: bool) {
         for (name, _) in protocols {
-            let count = self.supported.entry(name.clone()).or_default();
-            if more {
+            let count = self.supported_protocols.entry(name.clone()).or_default();
+            if increment {
                 *count += 1;
             } else {
                 assert!(0 < *count, "a protocol's support count must not go negative");
                 *count -= 1;
             }
             if *count == 0 {
-                self.supported.remove(name);
+                self.supported_protocols.remove(name);
             }
         }
     }
 
     /// Reads the members' subscriptions from their metadata.
     pub(crate) fn read_subscription(&mut self) {
-        self.subscribed = None;
-        if !self.is_of_consumers() {
+        self.subscribed_topics = None;
+        if !self.uses_consumer_protocol_type() {
             return;
         }
         let mut topics = BTreeSet::new();
@@ -421,11 +422,11 @@ impl ClassicGroup {
                 topics.extend(names);
             }
         }
-        self.subscribed = Some(topics);
+        self.subscribed_topics = Some(topics);
     }
 
     /// The member list for the leader's JoinGroup response.
-    fn roster(&self) -> Vec<JoinedMember> {
+    fn joined_members(&self) -> Vec<JoinedMember> {
         let member = |member: &Member| JoinedMember {
             member: member.id.clone(),
             instance: member.instance.clone(),
@@ -441,7 +442,7 @@ impl ClassicGroup {
     }
 
     /// Asserts the group's invariants.
-    fn check(&self) {
+    fn check_invariants(&self) {
         assert!(
             self.awaiting_join <= self.members.len(),
             "there cannot be more parked joins than members"

@@ -89,7 +89,9 @@ impl MigrationPolicy {
             ("downgrade", Self::Downgrade),
             ("bidirectional", Self::Bidirectional),
         ];
-        all.into_iter().find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, policy)| policy)
+        all.into_iter()
+            .find(|(policy_name, _)| policy_name.eq_ignore_ascii_case(name))
+            .map(|(_, policy)| policy)
     }
 
     pub(crate) const fn upgrades(self) -> bool {
@@ -154,7 +156,7 @@ impl Default for StreamsSettings {
 }
 
 impl GroupConfig {
-    pub(crate) fn streams_of(&self, group: &GroupId) -> &StreamsSettings {
+    pub(crate) fn streams_settings(&self, group: &GroupId) -> &StreamsSettings {
         self.streams_of_group.get(group).unwrap_or(&self.streams)
     }
 
@@ -162,20 +164,20 @@ impl GroupConfig {
         self.share_of_group.get(group).unwrap_or(&self.share)
     }
 
-    fn times_of(&self, group: &GroupId) -> &ConsumerTimes {
+    fn consumer_times(&self, group: &GroupId) -> &ConsumerTimes {
         self.consumer_of_group.get(group).unwrap_or(&self.consumer)
     }
 
     pub(crate) fn consumer_session_timeout(&self, group: &GroupId) -> Duration {
-        self.times_of(group).session_timeout
+        self.consumer_times(group).session_timeout
     }
 
     pub(crate) fn consumer_heartbeat_interval(&self, group: &GroupId) -> Duration {
-        self.times_of(group).heartbeat_interval
+        self.consumer_times(group).heartbeat_interval
     }
 
     pub(crate) fn consumer_assignment_interval(&self, group: &GroupId) -> Duration {
-        self.times_of(group).assignment_interval
+        self.consumer_times(group).assignment_interval
     }
 }
 

@@ -6,11 +6,11 @@
 
 pub(crate) mod assignor;
 mod classic;
-mod current;
 mod describe;
 mod heartbeat;
 pub(crate) mod member;
 pub(crate) mod partitions;
+mod reconcile;
 pub(crate) mod records;
 pub(crate) mod regex;
 mod resolve;
@@ -23,21 +23,21 @@ use ottla_types::{MonoTime, TopicId};
 
 use crate::api::TopicView;
 use crate::names::{Epoch, GroupId, InstanceId, MemberId, Topic};
-use member::{Current, Member, Partitions, Subscription};
+use member::{CurrentAssignment, Member, Partitions, Subscription};
 use partitions::PartitionMap;
 
-pub(crate) use classic::{Converted, convert, session_of};
+pub(crate) use classic::{ConvertedGroup, convert, member_session_timeout};
 pub use heartbeat::Refused;
-pub(crate) use heartbeat::{Edit, check_beat};
+pub(crate) use heartbeat::{GroupEditor, check_heartbeat};
 
 /// Topics that match a regular expression.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Resolved {
+pub(crate) struct ResolvedRegex {
     pub(crate) topics: BTreeSet<Topic>,
     /// The metadata version that the expression was resolved against.
     pub(crate) version: i64,
     /// When the expression was resolved, in wall-clock milliseconds.
-    pub(crate) at: i64,
+    pub(crate) timestamp: i64,
 }
 
 /// A change to a group; each is written as one record.
@@ -52,13 +52,13 @@ pub(crate) enum Change {
     /// The target assignment of a member.
     Target(MemberId, Option<Partitions>),
     /// The current assignment of a member.
-    Current(MemberId, Option<Current>),
+    Current(MemberId, Option<CurrentAssignment>),
     /// Topics that match a regular expression.
-    Regex(Arc<str>, Option<Resolved>),
+    Regex(Arc<str>, Option<ResolvedRegex>),
     /// Topic metadata as written by Kafka before 4.1; Ottla only writes its tombstone.
-    OldMetadata(bool),
+    LegacyMetadata(bool),
     /// Removes the group.
-    End,
+    GroupTombstone,
 }
 
 /// The previous value, needed to undo a change.
@@ -68,13 +68,13 @@ pub(crate) enum Undo {
     Member(MemberId, Option<Member>),
     TargetEpoch(Epoch, i64),
     Target(MemberId, Option<Arc<Partitions>>),
-    Regex(Arc<str>, Option<Resolved>),
-    OldMetadata(bool),
+    Regex(Arc<str>, Option<ResolvedRegex>),
+    LegacyMetadata(bool),
 }
 
 /// The number of subscriptions that include a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Wanted {
+struct SubscriptionCount {
     by_name: usize,
     /// The number of regular expressions that match the topic.
     by_regex: usize,
@@ -85,24 +85,24 @@ struct Wanted {
 pub(crate) struct ConsumerGroup {
     pub(crate) id: GroupId,
     pub(crate) epoch: Epoch,
-    hash: i64,
+    metadata_hash: i64,
     target_epoch: Epoch,
     /// When the target assignment was computed, in wall-clock milliseconds; 0 if never.
-    target_at: i64,
+    target_timestamp: i64,
     members: BTreeMap<MemberId, Member>,
     targets: BTreeMap<MemberId, Arc<Partitions>>,
-    statics: BTreeMap<InstanceId, MemberId>,
-    wanted: BTreeMap<Topic, Wanted>,
+    static_members: BTreeMap<InstanceId, MemberId>,
+    subscribed_topics: BTreeMap<Topic, SubscriptionCount>,
     /// How many members use each regular expression.
     regexes: BTreeMap<Arc<str>, usize>,
-    resolved: BTreeMap<Arc<str>, Resolved>,
+    resolved: BTreeMap<Arc<str>, ResolvedRegex>,
     /// How many members prefer each assignor.
     assignors: BTreeMap<String, usize>,
     /// Member epoch of the current owner of each partition, also while the owner is revoking it.
-    held: HashMap<TopicId, PartitionMap<Epoch>>,
-    old_metadata: bool,
+    partition_epochs: HashMap<TopicId, PartitionMap<Epoch>>,
+    has_legacy_metadata: bool,
     /// The deadline and group epoch up to which the topic metadata needs no refresh.
-    fresh: Option<(MonoTime, Epoch)>,
+    metadata_refresh_deadline: Option<(MonoTime, Epoch)>,
     /// Regular expressions that are being resolved.
     resolving: BTreeSet<Arc<str>>,
     /// The topics visible to the member that triggered the regex resolution.
@@ -115,19 +115,19 @@ impl ConsumerGroup {
         Self {
             id,
             epoch: Epoch(1),
-            hash: 0,
+            metadata_hash: 0,
             target_epoch: Epoch(1),
-            target_at: 0,
+            target_timestamp: 0,
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
-            statics: BTreeMap::new(),
-            wanted: BTreeMap::new(),
+            static_members: BTreeMap::new(),
+            subscribed_topics: BTreeMap::new(),
             regexes: BTreeMap::new(),
             resolved: BTreeMap::new(),
             assignors: BTreeMap::new(),
-            held: HashMap::new(),
-            old_metadata: false,
-            fresh: None,
+            partition_epochs: HashMap::new(),
+            has_legacy_metadata: false,
+            metadata_refresh_deadline: None,
             resolving: BTreeSet::new(),
             view: TopicView::default(),
         }
@@ -137,8 +137,8 @@ impl ConsumerGroup {
     pub(crate) fn apply(&mut self, change: Change) -> Option<Undo> {
         Some(match change {
             Change::Epoch(epoch, hash) => {
-                let before = Undo::Epoch(self.epoch, self.hash);
-                (self.epoch, self.hash) = (epoch, hash);
+                let before = Undo::Epoch(self.epoch, self.metadata_hash);
+                (self.epoch, self.metadata_hash) = (epoch, hash);
                 before
             }
             Change::Subscription(id, subscription) => {
@@ -150,9 +150,10 @@ impl ConsumerGroup {
                 self.set_member(&id, after);
                 Undo::Member(id, before)
             }
-            Change::TargetEpoch(made) => {
-                let before = Undo::TargetEpoch(self.target_epoch, self.target_at);
-                (self.target_epoch, self.target_at) = made.unwrap_or((Epoch(-1), 0));
+            Change::TargetEpoch(epoch_and_timestamp) => {
+                let before = Undo::TargetEpoch(self.target_epoch, self.target_timestamp);
+                (self.target_epoch, self.target_timestamp) =
+                    epoch_and_timestamp.unwrap_or((Epoch(-1), 0));
                 before
             }
             Change::Target(id, target) => {
@@ -167,7 +168,7 @@ impl ConsumerGroup {
                 if before.is_none() && current.is_none() {
                     return None;
                 }
-                let current = Arc::new(current.unwrap_or_else(Current::left));
+                let current = Arc::new(current.unwrap_or_else(CurrentAssignment::left));
                 let member = Member { current, ..before.clone().unwrap_or_default() };
                 self.set_member(&id, Some(member));
                 Undo::Member(id, before)
@@ -176,19 +177,21 @@ impl ConsumerGroup {
                 let before = self.set_resolved(&regex, resolved);
                 Undo::Regex(regex, before)
             }
-            Change::OldMetadata(there) => {
-                Undo::OldMetadata(std::mem::replace(&mut self.old_metadata, there))
+            Change::LegacyMetadata(present) => {
+                Undo::LegacyMetadata(std::mem::replace(&mut self.has_legacy_metadata, present))
             }
-            Change::End => return None,
+            Change::GroupTombstone => return None,
         })
     }
 
     /// Undoes the most recent change that has not been undone yet.
     pub(crate) fn undo(&mut self, undo: Undo) {
         match undo {
-            Undo::Epoch(epoch, hash) => (self.epoch, self.hash) = (epoch, hash),
+            Undo::Epoch(epoch, hash) => (self.epoch, self.metadata_hash) = (epoch, hash),
             Undo::Member(id, member) => self.set_member(&id, member),
-            Undo::TargetEpoch(epoch, at) => (self.target_epoch, self.target_at) = (epoch, at),
+            Undo::TargetEpoch(epoch, at) => {
+                (self.target_epoch, self.target_timestamp) = (epoch, at)
+            }
             Undo::Target(id, Some(target)) => {
                 self.targets.insert(id, target);
             }
@@ -198,7 +201,7 @@ impl ConsumerGroup {
             Undo::Regex(regex, resolved) => {
                 self.set_resolved(&regex, resolved);
             }
-            Undo::OldMetadata(there) => self.old_metadata = there,
+            Undo::LegacyMetadata(present) => self.has_legacy_metadata = present,
         }
     }
 
@@ -209,93 +212,105 @@ impl ConsumerGroup {
         };
         if let Some(member) = &before {
             self.count_subscription(&member.subscription, false);
-            self.release(&member.current);
+            self.release_partitions(&member.current);
             if let Some(instance) = &member.subscription.instance
-                && self.statics.get(instance) == Some(id)
+                && self.static_members.get(instance) == Some(id)
             {
-                self.statics.remove(instance);
+                self.static_members.remove(instance);
             }
         }
         if let Some(member) = &after {
             self.count_subscription(&member.subscription, true);
-            self.hold(&member.current);
+            self.claim_partitions(&member.current);
             if let Some(instance) = &member.subscription.instance {
-                self.statics.insert(instance.clone(), id.clone());
+                self.static_members.insert(instance.clone(), id.clone());
             }
         }
-        assert!(self.statics.len() <= self.members.len(), "every instance id must map to a member");
+        assert!(
+            self.static_members.len() <= self.members.len(),
+            "every instance id must map to a member"
+        );
     }
 
-    fn count_subscription(&mut self, subscription: &Subscription, more: bool) {
+    fn count_subscription(&mut self, subscription: &Subscription, increment: bool) {
         for topic in &subscription.topics {
-            self.count_wanted(topic, more, |wanted| &mut wanted.by_name);
+            self.count_topic_subscription(topic, increment, |counts| &mut counts.by_name);
         }
         if let Some(regex) = subscription.regex() {
-            count(&mut self.regexes, regex, more);
+            count(&mut self.regexes, regex, increment);
         }
         if let Some(assignor) = &subscription.assignor {
-            count(&mut self.assignors, assignor, more);
+            count(&mut self.assignors, assignor, increment);
         }
     }
 
-    fn count_wanted(&mut self, topic: &Topic, more: bool, part: fn(&mut Wanted) -> &mut usize) {
-        let wanted = self.wanted.entry(topic.clone()).or_default();
-        let part = part(wanted);
-        assert!(more || 0 < *part, "a subscription count must not go negative");
-        *part = if more { *part + 1 } else { *part - 1 };
-        if *wanted == Wanted::default() {
-            self.wanted.remove(topic);
+    fn count_topic_subscription(
+        &mut self,
+        topic: &Topic,
+        increment: bool,
+        counter: fn(&mut SubscriptionCount) -> &mut usize,
+    ) {
+        let counts = self.subscribed_topics.entry(topic.clone()).or_default();
+        let counter = counter(counts);
+        assert!(increment || 0 < *counter, "a subscription count must not go negative");
+        *counter = if increment { *counter + 1 } else { *counter - 1 };
+        if *counts == SubscriptionCount::default() {
+            self.subscribed_topics.remove(topic);
         }
     }
 
-    fn set_resolved(&mut self, regex: &Arc<str>, after: Option<Resolved>) -> Option<Resolved> {
+    fn set_resolved(
+        &mut self,
+        regex: &Arc<str>,
+        after: Option<ResolvedRegex>,
+    ) -> Option<ResolvedRegex> {
         let before = self.resolved.remove(regex);
         for topic in before.iter().flat_map(|resolved| &resolved.topics) {
-            self.count_wanted(topic, false, |wanted| &mut wanted.by_regex);
+            self.count_topic_subscription(topic, false, |counts| &mut counts.by_regex);
         }
         if let Some(after) = after {
             for topic in &after.topics {
-                self.count_wanted(topic, true, |wanted| &mut wanted.by_regex);
+                self.count_topic_subscription(topic, true, |counts| &mut counts.by_regex);
             }
             self.resolved.insert(regex.clone(), after);
         }
         before
     }
 
-    fn release(&mut self, current: &Current) {
+    fn release_partitions(&mut self, current: &CurrentAssignment) {
         for (topic, partitions) in current.assigned.iter().chain(&current.revoking) {
-            let Some(held) = self.held.get_mut(topic) else { continue };
-            let mut gone = partitions.keys().peekable();
+            let Some(held) = self.partition_epochs.get_mut(topic) else { continue };
+            let mut released = partitions.keys().peekable();
             held.retain(|index, since| {
-                while gone.next_if(|gone| *gone < index).is_some() {}
+                while released.next_if(|released| *released < index).is_some() {}
                 // Another member may own the partition in a later epoch; this can occur when replaying a compacted log.
-                gone.peek() != Some(&index) || since != current.epoch
+                released.peek() != Some(&index) || since != current.epoch
             });
             if held.is_empty() {
-                self.held.remove(topic);
+                self.partition_epochs.remove(topic);
             }
         }
     }
 
-    fn hold(&mut self, current: &Current) {
+    fn claim_partitions(&mut self, current: &CurrentAssignment) {
         for (topic, partitions) in current.assigned.iter().chain(&current.revoking) {
-            let held = self.held.entry(*topic).or_default();
+            let held = self.partition_epochs.entry(*topic).or_default();
             held.merge(partitions.keys().map(|index| (index, current.epoch)), Epoch::max);
         }
     }
 
     /// Rebuilds partition ownership from the members' assignments after loading.
-    pub(crate) fn loaded(&mut self) {
-        self.held.clear();
-        let all: Vec<Arc<Current>> =
+    pub(crate) fn finish_loading(&mut self) {
+        self.partition_epochs.clear();
+        let all: Vec<Arc<CurrentAssignment>> =
             self.members.values().map(|member| member.current.clone()).collect();
         for current in all {
-            self.hold(&current);
+            self.claim_partitions(&current);
         }
     }
 
     /// Whether the target assignment is older than the group epoch.
-    pub(crate) fn is_stale(&self) -> bool {
+    pub(crate) fn is_target_stale(&self) -> bool {
         self.target_epoch < self.epoch
     }
 
@@ -310,8 +325,8 @@ impl ConsumerGroup {
     }
 
     /// Looks up a static member by instance id.
-    pub(crate) fn holder(&self, instance: &InstanceId) -> Option<(&MemberId, &Member)> {
-        let id = self.statics.get(instance)?;
+    pub(crate) fn static_member(&self, instance: &InstanceId) -> Option<(&MemberId, &Member)> {
+        let id = self.static_members.get(instance)?;
         self.members.get_key_value(id)
     }
 
@@ -322,12 +337,12 @@ impl ConsumerGroup {
 
     /// Whether any member subscribes to the topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.wanted.contains_key(topic)
+        self.subscribed_topics.contains_key(topic)
     }
 
     /// Forces a topic metadata refresh on the next heartbeat.
-    pub(crate) fn topics_changed(&mut self) {
-        self.fresh = None;
+    pub(crate) fn request_metadata_refresh(&mut self) {
+        self.metadata_refresh_deadline = None;
     }
 
     /// The state's name in Kafka.
@@ -352,21 +367,21 @@ impl ConsumerGroup {
         changes.push(Change::TargetEpoch(None));
         changes.extend(ids().map(|id| Change::Subscription(id, None)));
         changes.extend(self.resolved.keys().map(|regex| Change::Regex(regex.clone(), None)));
-        changes.extend([Change::OldMetadata(false), Change::End]);
+        changes.extend([Change::LegacyMetadata(false), Change::GroupTombstone]);
         changes.iter().map(|change| records::write(&self.id, change)).collect()
     }
 }
 
-fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, more: bool) {
-    if more {
+fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, increment: bool) {
+    if increment {
         *counts.entry(key.clone()).or_default() += 1;
     } else {
-        let left = counts.get_mut(key).map(|count| {
+        let remaining = counts.get_mut(key).map(|count| {
             *count -= 1;
             *count
         });
-        assert!(left.is_some(), "a count must not go negative");
-        if left == Some(0) {
+        assert!(remaining.is_some(), "a count must not go negative");
+        if remaining == Some(0) {
             counts.remove(key);
         }
     }

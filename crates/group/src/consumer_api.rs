@@ -54,9 +54,9 @@ pub struct ConsumerGroupHeartbeat {
 
 /// The topics that a member is authorized to see. Regular expressions match only these topics.
 #[derive(Clone, Default)]
-pub struct TopicView(Option<Arc<Sees>>);
+pub struct TopicView(Option<Arc<TopicPredicate>>);
 
-type Sees = dyn Fn(&str) -> bool + Send + Sync;
+type TopicPredicate = dyn Fn(&str) -> bool + Send + Sync;
 
 impl TopicView {
     /// Creates a view of the topics for which `sees` returns true. The default view includes all topics.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::api::{GroupError, JoinGroupResponse, Record, Response, SyncGroupResponse, Writer};
 use crate::config::GroupConfig;
 use crate::history::History;
-use crate::journal::{Done, Journal, Op};
+use crate::journal::{Completion, Journal, Op};
 use crate::names::{GroupId, MemberId, Now, Token};
 use crate::stats::Counters;
 use crate::timers::{Timer, TimerKey, Timers};
@@ -46,20 +46,20 @@ impl Effects {
     }
 
     /// Rejects a join.
-    pub(crate) fn refuse_join(&mut self, token: Token, member: &MemberId, error: GroupError) {
+    pub(crate) fn reject_join(&mut self, token: Token, member: &MemberId, error: GroupError) {
         let member = member.clone();
         let response = JoinGroupResponse { error: Some(error), member, ..Default::default() };
         self.reply(token, Response::JoinGroup(response));
     }
 
     /// Rejects a sync.
-    pub(crate) fn refuse_sync(&mut self, token: Token, error: GroupError) {
+    pub(crate) fn reject_sync(&mut self, token: Token, error: GroupError) {
         let response = SyncGroupResponse { error: Some(error), ..Default::default() };
         self.reply(token, Response::SyncGroup(response));
     }
 
     /// Queues an append; `done` runs when the append is committed or has failed.
-    pub(crate) fn append(&mut self, records: Vec<Record>, ops: Vec<Op>, done: Vec<Done>) {
+    pub(crate) fn append(&mut self, records: Vec<Record>, ops: Vec<Op>, done: Vec<Completion>) {
         self.append_as(Writer::Coordinator, records, ops, done);
     }
 
@@ -69,7 +69,7 @@ impl Effects {
         writer: Writer,
         records: Vec<Record>,
         ops: Vec<Op>,
-        done: Vec<Done>,
+        done: Vec<Completion>,
     ) {
         let target = self.config.append_bytes_target;
         self.journal.push(writer, records, ops, done, target);

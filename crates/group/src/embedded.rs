@@ -53,12 +53,12 @@ pub(crate) fn write_assignment(partitions: &[TopicPartitions], metadata: &Bytes)
     let version = read_version(&mut reader).unwrap_or_default();
     let mut bytes = BytesMut::new();
     bytes.put_i16(version);
-    bytes.put_u32(count(partitions.len()));
+    bytes.put_u32(wire_len(partitions.len()));
     for (topic, partitions) in partitions {
         // The length of an existing topic's name always fits in 16 bits.
         bytes.put_u16(u16::try_from(topic.len()).unwrap_or_default());
         bytes.put_slice(topic.as_bytes());
-        bytes.put_u32(count(partitions.len()));
+        bytes.put_u32(wire_len(partitions.len()));
         for index in partitions {
             bytes.put_i32(index.to_wire());
         }
@@ -67,7 +67,7 @@ pub(crate) fn write_assignment(partitions: &[TopicPartitions], metadata: &Bytes)
     bytes.freeze()
 }
 
-fn count(len: usize) -> u32 {
+fn wire_len(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
@@ -82,21 +82,21 @@ fn read_subscription(
 ) -> Result<ConsumerSubscription, DecodeError> {
     // Each name takes at least two bytes, for its length prefix.
     let len = reader.array_len("topics", 2)?;
-    let mut read = ConsumerSubscription::default();
+    let mut parsed = ConsumerSubscription::default();
     for _ in 0..len {
-        read.topics.push(Topic::from(&*reader.string("topic")?));
+        parsed.topics.push(Topic::from(&*reader.string("topic")?));
     }
     reader.nullable_bytes("user data")?;
     if 1 <= version {
-        read.owned = read_partitions(reader)?;
+        parsed.owned = read_partitions(reader)?;
     }
     if 2 <= version {
         reader.i32("generation")?;
     }
     if 3 <= version {
-        read.rack = reader.nullable_string("rack")?.map(|rack| rack.to_string());
+        parsed.rack = reader.nullable_string("rack")?.map(|rack| rack.to_string());
     }
-    Ok(read)
+    Ok(parsed)
 }
 
 fn read_partitions(reader: &mut Reader) -> Result<Vec<TopicPartitions>, DecodeError> {
@@ -120,21 +120,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_version_is_read_and_damage_is_noticed() {
-        let got = |bytes: &'static [u8]| subscription(&Bytes::from_static(bytes));
+    fn parses_each_version_and_rejects_malformed_metadata() {
+        let parse = |bytes: &'static [u8]| subscription(&Bytes::from_static(bytes));
         let v0 = b"\0\0\0\0\0\x01\0\x01a\xff\xff\xff\xff";
-        assert_eq!(got(v0).map(|s| s.topics), Some(vec!["a".into()]));
+        assert_eq!(parse(v0).map(|s| s.topics), Some(vec!["a".into()]));
         let v3 =
             b"\0\x03\0\0\0\0\xff\xff\xff\xff\0\0\0\x01\0\x01b\0\0\0\x01\0\0\0\x07\0\0\0\x02\0\x01r";
-        let read = got(v3).unwrap_or_default();
-        assert_eq!(read.owned, [("b".into(), vec![PartitionIndex(7)])]);
-        assert_eq!(read.rack.as_deref(), Some("r"));
-        assert_eq!(got(b"\0\x01\0\0\0\0\xff\xff\xff\xff"), None);
-        assert_eq!(got(b"\xff\xff\0\0\0\0\xff\xff\xff\xff"), None);
+        let parsed = parse(v3).unwrap_or_default();
+        assert_eq!(parsed.owned, [("b".into(), vec![PartitionIndex(7)])]);
+        assert_eq!(parsed.rack.as_deref(), Some("r"));
+        assert_eq!(parse(b"\0\x01\0\0\0\0\xff\xff\xff\xff"), None);
+        assert_eq!(parse(b"\xff\xff\0\0\0\0\xff\xff\xff\xff"), None);
     }
 
     #[test]
-    fn a_written_assignment_is_read_back() {
+    fn assignment_round_trips() {
         let all = vec![("t".into(), vec![PartitionIndex(0), PartitionIndex(2)])];
         let bytes = write_assignment(&all, &Bytes::from_static(b"\0\x01"));
         assert_eq!(bytes.get(..2), Some(&b"\0\x01"[..]));

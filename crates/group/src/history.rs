@@ -60,7 +60,7 @@ impl GroupEvent {
     /// The approximate size in memory, in bytes. Most strings come from clients and can be long.
     fn size(&self) -> usize {
         let optional = |text: &Option<String>| text.as_ref().map_or(0, String::len);
-        let texts = match &self.what {
+        let string_bytes = match &self.what {
             GroupChange::Joined { member, client_id, client_host } => {
                 member.len() + client_id.len() + client_host.len()
             }
@@ -72,12 +72,12 @@ impl GroupEvent {
             }
             GroupChange::Rebalancing | GroupChange::Rebalanced { .. } => 0,
         };
-        size_of::<Self>() + self.group.len() + texts
+        size_of::<Self>() + self.group.len() + string_bytes
     }
 }
 
 /// The maximum size of a shard's event history, in bytes: about a thousand typical events.
-const KEPT_MAX: usize = 256 << 10;
+const HISTORY_BYTES_MAX: usize = 256 << 10;
 
 /// The latest events of one shard.
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ pub(crate) struct History {
     /// The total size of `events`.
     bytes: usize,
     /// The start time of each rebalance in progress.
-    begun: BTreeMap<GroupId, MonoTime>,
+    rebalance_starts: BTreeMap<GroupId, MonoTime>,
 }
 
 impl History {
@@ -94,11 +94,11 @@ impl History {
         self.events.iter()
     }
 
-    pub(crate) fn note(&mut self, now: Now, group: &GroupId, what: GroupChange) {
-        let event = GroupEvent { at: now.wall, group: group.clone(), what };
+    pub(crate) fn record(&mut self, now: Now, group: &GroupId, change: GroupChange) {
+        let event = GroupEvent { at: now.wall, group: group.clone(), what: change };
         self.bytes += event.size();
         self.events.push_back(event);
-        while KEPT_MAX < self.bytes
+        while HISTORY_BYTES_MAX < self.bytes
             && let Some(oldest) = self.events.pop_front()
         {
             self.bytes -= oldest.size();
@@ -106,34 +106,34 @@ impl History {
     }
 
     /// Records the start of a rebalance. A restarted rebalance keeps its original start time.
-    pub(crate) fn rebalancing(&mut self, now: Now, group: &GroupId) {
-        if !self.begun.contains_key(group) {
-            self.begun.insert(group.clone(), now.mono);
-            self.note(now, group, GroupChange::Rebalancing);
+    pub(crate) fn record_rebalance_start(&mut self, now: Now, group: &GroupId) {
+        if !self.rebalance_starts.contains_key(group) {
+            self.rebalance_starts.insert(group.clone(), now.mono);
+            self.record(now, group, GroupChange::Rebalancing);
         }
     }
 
     pub(crate) fn is_rebalancing(&self, group: &GroupId) -> bool {
-        self.begun.contains_key(group)
+        self.rebalance_starts.contains_key(group)
     }
 
     /// Records the completion of a rebalance.
-    pub(crate) fn rebalanced(
+    pub(crate) fn record_rebalance_end(
         &mut self,
         now: Now,
         group: &GroupId,
         generation: u32,
         members: usize,
     ) {
-        if let Some(begun) = self.begun.remove(group) {
-            let took = now.mono.since(begun);
-            self.note(now, group, GroupChange::Rebalanced { generation, members, took });
+        if let Some(started_at) = self.rebalance_starts.remove(group) {
+            let took = now.mono.since(started_at);
+            self.record(now, group, GroupChange::Rebalanced { generation, members, took });
         }
     }
 
     /// Stops tracking the rebalance of a group that was removed or changed its type.
-    pub(crate) fn removed(&mut self, group: &GroupId) {
-        self.begun.remove(group);
+    pub(crate) fn remove_group(&mut self, group: &GroupId) {
+        self.rebalance_starts.remove(group);
     }
 }
 
@@ -142,12 +142,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_reasons_make_room_for_others() {
+    fn large_events_evict_older_events() {
         let now = Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(0) };
         let mut history = History::default();
         for _ in 0..100 {
-            let what = GroupChange::Left("m".into(), Some("x".repeat(32_000)));
-            history.note(now, &"g".into(), what);
+            let change = GroupChange::Left("m".into(), Some("x".repeat(32_000)));
+            history.record(now, &"g".into(), change);
         }
         assert_eq!(history.events().count(), 8);
         assert_eq!(history.bytes, history.events().map(GroupEvent::size).sum::<usize>());

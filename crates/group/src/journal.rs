@@ -12,10 +12,10 @@ use crate::api::Response;
 use crate::classic::StaticReplacement;
 use crate::consumer::Undo;
 use crate::names::{GroupId, MemberId, Token, Topic};
-use crate::offsets::{Entry, OffsetKey};
+use crate::offsets::{OffsetEntry, OffsetKey};
 
 /// All uncommitted appends.
-pub(crate) type Journal = ottla_coordinator::Journal<Op, Done>;
+pub(crate) type Journal = ottla_coordinator::Journal<Op, Completion>;
 
 /// A state change, committed or undone together with its records.
 #[derive(Debug)]
@@ -23,9 +23,9 @@ pub(crate) enum Op {
     /// An offset was set or removed.
     Offset { group: GroupId, topic: Topic, partition: PartitionIndex },
     /// A transaction wrote a pending offset; `before` is its previous pending value for the same key.
-    Held { producer: ProducerId, key: OffsetKey, before: Option<Entry> },
+    PendingOffset { producer: ProducerId, key: OffsetKey, before: Option<OffsetEntry> },
     /// A transaction has ended; `marked_at` is the position of its marker.
-    Ended { producer: ProducerId, committed: bool, marked_at: Offset },
+    TransactionEnded { producer: ProducerId, committed: bool, marked_at: Offset },
     /// A consumer group has changed.
     Consumer { group: GroupId, undo: Undo },
     /// A share group has changed.
@@ -33,14 +33,14 @@ pub(crate) enum Op {
     /// A streams group has changed.
     Streams { group: GroupId, undo: Box<crate::streams::Change> },
     /// A group was created.
-    Created(GroupId),
+    GroupCreated(GroupId),
     /// A group was removed.
-    Removed(GroupId),
+    GroupRemoved(GroupId),
 }
 
 /// An action to run once records are committed or have failed.
 #[derive(Debug)]
-pub(crate) enum Done {
+pub(crate) enum Completion {
     /// Send a response.
     Reply { token: Token, response: Response },
     /// Send the leader's assignment, now stored, to the members.

@@ -31,7 +31,7 @@ mod consumer;
 mod consumer_api;
 mod effects;
 mod embedded;
-mod failed;
+mod error_response;
 #[allow(
     unused_variables,
     reason = "generated code has the same shape regardless of a message's fields"

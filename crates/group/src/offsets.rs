@@ -12,15 +12,15 @@ use crate::names::{GroupId, Topic};
 
 /// A stored offset and the position of its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct OffsetEntry {
     pub(crate) value: OffsetValue,
     /// The record's position in write order. With transactions the newest record wins, not the newest marker. After
     /// loading, positions continue from the log's last offset.
-    pub(crate) at: Offset,
+    pub(crate) position: Offset,
 }
 
 /// Offsets of one group.
-pub(crate) type GroupOffsets = BTreeMap<Topic, BTreeMap<PartitionIndex, Entry>>;
+pub(crate) type GroupOffsets = BTreeMap<Topic, BTreeMap<PartitionIndex, OffsetEntry>>;
 
 /// Which view to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,28 +33,28 @@ pub(crate) enum View {
 
 #[derive(Debug, Default)]
 struct Versions {
-    committed: Option<Entry>,
+    committed: Option<OffsetEntry>,
     /// Uncommitted versions with their record positions. Never empty between calls; the last entry equals the newest
     /// view.
-    uncommitted: VecDeque<(Offset, Option<Entry>)>,
+    uncommitted: VecDeque<(Offset, Option<OffsetEntry>)>,
 }
 
 /// Identifies an offset.
 pub(crate) type OffsetKey = (GroupId, Topic, PartitionIndex);
 
 /// The pending offsets of an open transaction.
-type OpenOffsets = BTreeMap<OffsetKey, Entry>;
+type PendingOffsets = BTreeMap<OffsetKey, OffsetEntry>;
 
 /// All offsets of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     newest: HashMap<GroupId, GroupOffsets>,
     versions: HashMap<GroupId, BTreeMap<(Topic, PartitionIndex), Versions>>,
-    transactions: BTreeMap<ProducerId, OpenOffsets>,
+    transactions: BTreeMap<ProducerId, PendingOffsets>,
     /// Number of open transactions that have written each offset.
-    held: BTreeMap<OffsetKey, usize>,
+    pending_counts: BTreeMap<OffsetKey, usize>,
     /// Position of the newest record.
-    clock: Offset,
+    last_position: Offset,
     count: usize,
 }
 
@@ -94,7 +94,7 @@ impl Offsets {
     }
 
     /// All offsets of a group, by topic and partition.
-    pub(crate) fn of_group(
+    pub(crate) fn group_offsets(
         &self,
         view: View,
         group: &str,
@@ -121,7 +121,7 @@ impl Offsets {
     }
 
     /// The newest offsets of a group.
-    pub(crate) fn newest_of(&self, group: &str) -> Option<&GroupOffsets> {
+    pub(crate) fn newest_group_offsets(&self, group: &str) -> Option<&GroupOffsets> {
         self.newest.get(group)
     }
 
@@ -138,8 +138,8 @@ impl Offsets {
         partition: PartitionIndex,
         value: Option<OffsetValue>,
     ) {
-        let at = self.tick();
-        let entry = value.map(|value| Entry { value, at });
+        let at = self.next_position();
+        let entry = value.map(|value| OffsetEntry { value, position: at });
         let old = self.put(group, topic, partition, entry.clone());
         let versions = self.versions.entry(group.clone()).or_default();
         let versions = versions
@@ -158,7 +158,7 @@ impl Offsets {
             versions.committed = entry;
         });
         if let Some(at) = removed {
-            self.let_go((group.clone(), topic.clone(), partition), at);
+            self.drop_pending_before((group.clone(), topic.clone(), partition), at);
         }
     }
 
@@ -181,15 +181,16 @@ impl Offsets {
         partition: PartitionIndex,
         change: impl FnOnce(&mut Versions),
     ) {
-        let of_group =
+        let group_versions =
             self.versions.get_mut(group).expect("the group must have uncommitted writes");
         let key = (topic.clone(), partition);
-        let versions = of_group.get_mut(&key).expect("the partition must have uncommitted writes");
+        let versions =
+            group_versions.get_mut(&key).expect("the partition must have uncommitted writes");
         change(versions);
         if versions.uncommitted.is_empty() {
-            of_group.remove(&key);
+            group_versions.remove(&key);
         }
-        if of_group.is_empty() {
+        if group_versions.is_empty() {
             self.versions.remove(group);
         }
     }
@@ -199,8 +200,8 @@ impl Offsets {
         group: &GroupId,
         topic: &Topic,
         partition: PartitionIndex,
-        entry: Option<Entry>,
-    ) -> Option<Entry> {
+        entry: Option<OffsetEntry>,
+    ) -> Option<OffsetEntry> {
         let old = match entry {
             Some(entry) => {
                 let topics = self.newest.entry(group.clone()).or_default();
@@ -238,20 +239,20 @@ impl Offsets {
         producer: Option<ProducerId>,
     ) {
         assert!(self.versions.is_empty(), "replay must finish before any write");
-        self.clock = at;
+        self.last_position = at;
         let Some(value) = value else {
             self.put(group, topic, partition, None);
             // A tombstone also removes the offset from open transactions.
-            self.let_go((group.clone(), topic.clone(), partition), at);
+            self.drop_pending_before((group.clone(), topic.clone(), partition), at);
             return;
         };
-        let entry = Entry { value, at };
+        let entry = OffsetEntry { value, position: at };
         match producer {
             None => {
                 self.put(group, topic, partition, Some(entry));
             }
             Some(producer) => {
-                self.hold_entry(producer, (group.clone(), topic.clone(), partition), Some(entry));
+                self.set_pending(producer, (group.clone(), topic.clone(), partition), Some(entry));
             }
         }
     }
@@ -260,73 +261,76 @@ impl Offsets {
 /// Transactions.
 impl Offsets {
     /// Writes a pending offset, which takes effect when the transaction commits. Returns the transaction's previous
-    /// pending value, for [`Self::undo_hold`].
-    pub(crate) fn hold(
+    /// pending value, for [`Self::undo_pending`].
+    pub(crate) fn write_pending(
         &mut self,
         producer: ProducerId,
         key: OffsetKey,
         value: OffsetValue,
-    ) -> Option<Entry> {
-        let at = self.tick();
-        self.hold_entry(producer, key, Some(Entry { value, at }))
+    ) -> Option<OffsetEntry> {
+        let at = self.next_position();
+        self.set_pending(producer, key, Some(OffsetEntry { value, position: at }))
     }
 
     /// Undoes a transaction's last write of an offset.
-    pub(crate) fn undo_hold(
+    pub(crate) fn undo_pending(
         &mut self,
         producer: ProducerId,
         key: OffsetKey,
-        before: Option<Entry>,
+        before: Option<OffsetEntry>,
     ) {
-        self.hold_entry(producer, key, before);
+        self.set_pending(producer, key, before);
     }
 
-    fn hold_entry(
+    fn set_pending(
         &mut self,
         producer: ProducerId,
         key: OffsetKey,
-        entry: Option<Entry>,
-    ) -> Option<Entry> {
-        let open = self.transactions.entry(producer).or_default();
-        let (holds, old) = match entry {
-            Some(entry) => (true, open.insert(key.clone(), entry)),
-            None => (false, open.remove(&key)),
+        entry: Option<OffsetEntry>,
+    ) -> Option<OffsetEntry> {
+        let txn_offsets = self.transactions.entry(producer).or_default();
+        let (is_set, old) = match entry {
+            Some(entry) => (true, txn_offsets.insert(key.clone(), entry)),
+            None => (false, txn_offsets.remove(&key)),
         };
-        if open.is_empty() {
+        if txn_offsets.is_empty() {
             self.transactions.remove(&producer);
         }
-        match (old.is_some(), holds) {
-            (false, true) => *self.held.entry(key).or_default() += 1,
-            (true, false) => self.released(&key),
+        match (old.is_some(), is_set) {
+            (false, true) => *self.pending_counts.entry(key).or_default() += 1,
+            (true, false) => self.decrement_pending(&key),
             _ => {}
         }
         old
     }
 
-    fn released(&mut self, key: &OffsetKey) {
-        let held = self.held.get_mut(key).expect("a released offset must be pending");
-        *held -= 1;
-        if *held == 0 {
-            self.held.remove(key);
+    fn decrement_pending(&mut self, key: &OffsetKey) {
+        let pending_count =
+            self.pending_counts.get_mut(key).expect("a released offset must be pending");
+        *pending_count -= 1;
+        if *pending_count == 0 {
+            self.pending_counts.remove(key);
         }
     }
 
     /// Drops the pending transactional writes of an offset that precede its removal at `removed_at`.
-    fn let_go(&mut self, key: OffsetKey, removed_at: Offset) {
-        if !self.held.contains_key(&key) {
+    fn drop_pending_before(&mut self, key: OffsetKey, removed_at: Offset) {
+        if !self.pending_counts.contains_key(&key) {
             return;
         }
-        let older = |open: &OpenOffsets| open.get(&key).is_some_and(|entry| entry.at < removed_at);
-        let producers = self.transactions.iter().filter(|(_, open)| older(open));
+        let older = |txn_offsets: &PendingOffsets| {
+            txn_offsets.get(&key).is_some_and(|entry| entry.position < removed_at)
+        };
+        let producers = self.transactions.iter().filter(|(_, txn_offsets)| older(txn_offsets));
         let producers: Vec<_> = producers.map(|(producer, _)| *producer).collect();
         for producer in producers {
-            self.hold_entry(producer, key.clone(), None);
+            self.set_pending(producer, key.clone(), None);
         }
     }
 
     /// Allocates the position of a new marker, for [`Self::end_transaction`].
-    pub(crate) fn note_marker(&mut self) -> Offset {
-        self.tick()
+    pub(crate) fn next_marker_position(&mut self) -> Offset {
+        self.next_position()
     }
 
     /// Completes a transaction whose marker is committed, and returns the groups whose offsets were updated.
@@ -340,15 +344,15 @@ impl Offsets {
         marked_at: Offset,
     ) -> Vec<GroupId> {
         let mut groups = BTreeSet::new();
-        let open = self.transactions.remove(&producer).unwrap_or_default();
-        let (ended, next): (OpenOffsets, OpenOffsets) =
-            open.into_iter().partition(|(_, entry)| entry.at < marked_at);
+        let txn_offsets = self.transactions.remove(&producer).unwrap_or_default();
+        let (ended, next): (PendingOffsets, PendingOffsets) =
+            txn_offsets.into_iter().partition(|(_, entry)| entry.position < marked_at);
         if !next.is_empty() {
             self.transactions.insert(producer, next);
         }
         for (key, entry) in ended {
-            self.released(&key);
-            if commit && self.settle(&key, entry) {
+            self.decrement_pending(&key);
+            if commit && self.apply_transactional_commit(&key, entry) {
                 groups.insert(key.0);
             }
         }
@@ -356,65 +360,69 @@ impl Offsets {
     }
 
     /// Stores an offset of a committed transaction, unless a later record has replaced it.
-    fn settle(&mut self, key: &OffsetKey, entry: Entry) -> bool {
+    fn apply_transactional_commit(&mut self, key: &OffsetKey, entry: OffsetEntry) -> bool {
         let (group, topic, partition) = key;
         let versions = self.versions.get_mut(group);
         if let Some(versions) = versions.and_then(|all| all.get_mut(&(topic.clone(), *partition))) {
             // Uncommitted writes are newer than this entry, so the newest view is unchanged.
             let stored = &mut versions.committed;
-            let later = stored.as_ref().is_none_or(|stored| stored.at < entry.at);
-            if later {
+            let is_newer = stored.as_ref().is_none_or(|stored| stored.position < entry.position);
+            if is_newer {
                 *stored = Some(entry);
             }
-            return later;
+            return is_newer;
         }
         let stored = self.newest.get(group).and_then(|topics| topics.get(topic));
         let stored = stored.and_then(|partitions| partitions.get(partition));
         // A later non-transactional commit wins over an earlier transactional commit, even if the marker comes last.
-        let later = stored.is_none_or(|stored| stored.at < entry.at);
-        if later {
+        let is_newer = stored.is_none_or(|stored| stored.position < entry.position);
+        if is_newer {
             self.put(group, topic, *partition, Some(entry));
         }
-        later
+        is_newer
     }
 
     /// All offsets in open transactions.
-    pub(crate) fn open(&self) -> impl Iterator<Item = (&OffsetKey, &OffsetValue)> {
+    pub(crate) fn pending(&self) -> impl Iterator<Item = (&OffsetKey, &OffsetValue)> {
         self.transactions.values().flatten().map(|(key, entry)| (key, &entry.value))
     }
 
     /// Whether an open transaction has written this offset.
-    pub(crate) fn is_open(
+    pub(crate) fn is_pending(
         &self,
         group: &GroupId,
         topic: &Topic,
         partition: PartitionIndex,
     ) -> bool {
-        !self.held.is_empty() && self.held.contains_key(&(group.clone(), topic.clone(), partition))
+        !self.pending_counts.is_empty()
+            && self.pending_counts.contains_key(&(group.clone(), topic.clone(), partition))
     }
 
     /// Whether an open transaction has written any offset of the group.
-    pub(crate) fn has_open(&self, group: &GroupId) -> bool {
-        self.open_of(group).next().is_some()
+    pub(crate) fn has_pending(&self, group: &GroupId) -> bool {
+        self.pending_partitions(group).next().is_some()
     }
 
-    fn open_of(&self, group: &GroupId) -> impl Iterator<Item = (&Topic, PartitionIndex)> {
+    fn pending_partitions(
+        &self,
+        group: &GroupId,
+    ) -> impl Iterator<Item = (&Topic, PartitionIndex)> {
         let first = (group.clone(), Topic::default(), PartitionIndex::ZERO);
-        let keys = self.held.range(first..).map(|(key, _)| key);
+        let keys = self.pending_counts.range(first..).map(|(key, _)| key);
         let group = group.clone();
         keys.take_while(move |key| key.0 == group).map(|(_, topic, partition)| (topic, *partition))
     }
 
     /// Offsets of the group that exist only in open transactions.
-    pub(crate) fn open_only(&self, group: &GroupId) -> BTreeSet<(Topic, PartitionIndex)> {
-        self.open_of(group)
+    pub(crate) fn pending_only(&self, group: &GroupId) -> BTreeSet<(Topic, PartitionIndex)> {
+        self.pending_partitions(group)
             .filter(|(topic, partition)| self.get(View::Newest, group, topic, *partition).is_none())
             .map(|(topic, partition)| (topic.clone(), partition))
             .collect()
     }
 
-    fn tick(&mut self) -> Offset {
-        self.clock = self.clock.next();
-        self.clock
+    fn next_position(&mut self) -> Offset {
+        self.last_position = self.last_position.next();
+        self.last_position
     }
 }

@@ -120,13 +120,13 @@ fn offset_key(group: &GroupId, topic: &Topic, partition: PartitionIndex) -> Byte
 
 /// Encodes a message with a two-byte prefix. For a key, the prefix is the record id and the version is always 0; for a
 /// value, the prefix is the version.
-pub(crate) fn versioned<M: Message>(lead: i16, message: &M) -> Bytes {
-    let version = if M::NAME.ends_with("Key") { 0 } else { lead };
-    encode_led(lead, message, version).expect("strings must fit their length fields")
+pub(crate) fn versioned<M: Message>(prefix: i16, message: &M) -> Bytes {
+    let version = if M::NAME.ends_with("Key") { 0 } else { prefix };
+    encode_led(prefix, message, version).expect("strings must fit their length fields")
 }
 
 /// Encodes the key of a share or streams group record. All such keys have one of two layouts.
-pub(crate) fn key_of(id: i16, group: &GroupId, member: Option<&MemberId>) -> Bytes {
+pub(crate) fn encode_key(id: i16, group: &GroupId, member: Option<&MemberId>) -> Bytes {
     let group_id = text(group);
     match member.map(|member| text(member)) {
         Some(member_id) => versioned(id, &ShareGroupMemberMetadataKey { group_id, member_id }),
@@ -135,7 +135,7 @@ pub(crate) fn key_of(id: i16, group: &GroupId, member: Option<&MemberId>) -> Byt
 }
 
 /// Encodes a value whose only version is 0.
-pub(crate) fn value_of(value: &impl Message) -> Bytes {
+pub(crate) fn encode_value(value: &impl Message) -> Bytes {
     versioned(0, value)
 }
 
@@ -145,7 +145,11 @@ pub(crate) fn read_owned<M: Message>(value: Option<&Bytes>) -> Result<Option<M>,
 }
 
 /// Inserts a member's value, or removes it for a tombstone. Returns the previous value.
-pub(crate) fn swap<V>(all: &mut BTreeMap<MemberId, V>, id: &MemberId, new: Option<V>) -> Option<V> {
+pub(crate) fn replace_member_value<V>(
+    all: &mut BTreeMap<MemberId, V>,
+    id: &MemberId,
+    new: Option<V>,
+) -> Option<V> {
     match new {
         Some(value) => all.insert(id.clone(), value),
         None => all.remove(id),
@@ -162,13 +166,13 @@ fn millis(timeout: Duration) -> i32 {
 
 /// A record read from the log.
 #[derive(Debug)]
-pub(crate) enum Replayed {
+pub(crate) enum ReplayedRecord {
     /// An offset or its tombstone.
     Offset { group: GroupId, topic: Topic, partition: PartitionIndex, value: Option<OffsetValue> },
     /// A classic group.
     Group(Box<ClassicGroup>),
     /// The tombstone of a classic group.
-    GroupEnd(GroupId),
+    GroupTombstone(GroupId),
     /// A consumer group record.
     Consumer { group: GroupId, change: Change },
     /// A share group record.
@@ -181,7 +185,10 @@ pub(crate) enum Replayed {
 ///
 /// # Errors
 /// Fails if a record of a known type is corrupt or has an unknown version.
-pub(crate) fn read(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Replayed>, DecodeError> {
+pub(crate) fn read(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<Option<ReplayedRecord>, DecodeError> {
     let mut reader = Reader::new(key.clone());
     let id = reader.i16("record id")?;
     let replayed = match id {
@@ -204,21 +211,21 @@ pub(crate) fn read(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Replayed
         GROUP_METADATA => {
             let group = GroupId::from(&*GroupMetadataKey::decode(&mut reader, 0)?.group);
             Some(match value.map(read_versioned::<GroupMetadataValue>).transpose()? {
-                None => Replayed::GroupEnd(group),
-                Some(value) => Replayed::Group(Box::new(read_group(group, value))),
+                None => ReplayedRecord::GroupTombstone(group),
+                Some(value) => ReplayedRecord::Group(Box::new(read_group(group, value))),
             })
         }
-        id if consumer::is_known(id) => {
+        id if consumer::is_consumer_record(id) => {
             let (group, change) = consumer::read(id, &mut reader, value)?;
-            Some(Replayed::Consumer { group, change })
+            Some(ReplayedRecord::Consumer { group, change })
         }
         share::records::MEMBER..=share::records::PARTITIONS => {
             let (group, change) = share::records::read(id, &mut reader, value)?;
-            Some(Replayed::Share { group, change })
+            Some(ReplayedRecord::Share { group, change })
         }
         streams::records::METADATA | streams::records::MEMBER..=streams::records::TOPOLOGY => {
             let (group, change) = streams::records::read(id, &mut reader, value)?;
-            Some(Replayed::Streams { group, change })
+            Some(ReplayedRecord::Streams { group, change })
         }
         _ => None,
     };
@@ -237,7 +244,7 @@ fn read_offset(
     topic: &str,
     partition: i32,
     value: Option<OffsetCommitValue>,
-) -> Option<Replayed> {
+) -> Option<ReplayedRecord> {
     let expires = |value: &OffsetCommitValue| match value.expire_timestamp {
         -1 => None,
         at => Some(Timestamp(at)),
@@ -250,7 +257,7 @@ fn read_offset(
         expires_at: expires(&value),
         topic_id: TopicId(value.topic_id),
     });
-    Some(Replayed::Offset {
+    Some(ReplayedRecord::Offset {
         group: group.into(),
         topic: topic.into(),
         partition: PartitionIndex::from_wire(partition)?,
@@ -263,7 +270,7 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
         -1 => None,
         at => Some(WallTime::from_millis(at)),
     };
-    let mut group = ClassicGroup::loaded(id, since);
+    let mut group = ClassicGroup::from_record(id, since);
     group.generation = Generation::from_wire(value.generation).unwrap_or_default();
     let protocol_type = ProtocolType::from(&*value.protocol_type);
     let protocol = value.protocol.as_deref().map(ProtocolName::from);
@@ -272,11 +279,11 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
             let mut member = read_member(member, protocol.as_ref());
             // Instance ids are unique in a valid record, but a corrupt record must not abort loading.
             member.instance = member.instance.filter(|id| !group.has_instance(id));
-            group.add(member, &protocol_type);
+            group.add_member(member, &protocol_type);
         }
     }
     if 0 < group.members().len() {
-        group.loaded_stable();
+        group.mark_stable_after_load();
     }
     group.protocol_type = (!protocol_type.is_empty()).then_some(protocol_type);
     group.protocol_name = protocol;
@@ -291,10 +298,10 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
 
 fn read_member(member: MemberMetadata, protocol: Option<&ProtocolName>) -> Member {
     let timeout = |millis: i32| Duration::from_millis(u64::try_from(millis).unwrap_or(0));
-    let own = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+    let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
     let session_timeout = timeout(member.session_timeout);
-    let protocols = protocol.map(|name| (name.clone(), own(&member.subscription)));
-    Member::loaded(
+    let protocols = protocol.map(|name| (name.clone(), copy(&member.subscription)));
+    Member::from_record(
         MemberId::from(&*member.member_id),
         member.group_instance_id.as_deref().map(InstanceId::from),
         (member.client_id.to_string(), member.client_host.to_string()),
@@ -308,6 +315,6 @@ fn read_member(member: MemberMetadata, protocol: Option<&ProtocolName>) -> Membe
             },
         ),
         protocols.into_iter().collect(),
-        own(&member.assignment),
+        copy(&member.assignment),
     )
 }

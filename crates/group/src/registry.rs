@@ -36,29 +36,30 @@ impl Group {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct GroupSlot {
     group: Group,
     /// Whether the record that created the group is committed.
     committed: bool,
 }
 
-impl Slot {
+impl GroupSlot {
     /// Whether the group is visible to clients: it is committed, or a member has received a response. That member must
     /// not be told afterwards that its group does not exist.
-    fn is_shown(&self) -> bool {
-        self.committed || matches!(&self.group, Group::Classic(group) if group.has_answered())
+    fn is_visible(&self) -> bool {
+        self.committed
+            || matches!(&self.group, Group::Classic(group) if group.is_known_to_clients())
     }
 }
 
 /// All groups of a shard.
 #[derive(Debug, Default)]
-pub(crate) struct Registry {
-    newest: HashMap<GroupId, Slot>,
+pub(crate) struct GroupRegistry {
+    newest: HashMap<GroupId, GroupSlot>,
     /// Removed groups whose tombstone is not committed; oldest first.
-    removed: HashMap<GroupId, VecDeque<Slot>>,
+    removed: HashMap<GroupId, VecDeque<GroupSlot>>,
 }
 
-impl Registry {
+impl GroupRegistry {
     /// Number of groups in the newest view.
     pub(crate) fn len(&self) -> usize {
         self.newest.len()
@@ -137,9 +138,10 @@ impl Registry {
     }
 
     /// The group with this id, as clients see it.
-    pub(crate) fn shown(&self, id: &str) -> Option<&Group> {
-        let newest = self.newest.get(id).filter(|slot| slot.is_shown());
-        let removed = self.removed.get(id).and_then(VecDeque::front).filter(|slot| slot.is_shown());
+    pub(crate) fn visible(&self, id: &str) -> Option<&Group> {
+        let newest = self.newest.get(id).filter(|slot| slot.is_visible());
+        let removed =
+            self.removed.get(id).and_then(VecDeque::front).filter(|slot| slot.is_visible());
         newest.or(removed).map(|slot| &slot.group)
     }
 
@@ -162,15 +164,15 @@ impl Registry {
     }
 
     /// All groups, as clients see them.
-    pub(crate) fn all_shown(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
+    pub(crate) fn all_visible(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
         let removed = self.removed.keys().filter(|id| !self.newest.contains_key(*id));
         let ids = self.newest.keys().chain(removed);
-        ids.filter_map(|id| Some((id, self.shown(id)?)))
+        ids.filter_map(|id| Some((id, self.visible(id)?)))
     }
 
     /// Adds a group; the creation is committed or undone later.
     pub(crate) fn create(&mut self, id: GroupId, group: Group) {
-        let before = self.newest.insert(id, Slot { group, committed: false });
+        let before = self.newest.insert(id, GroupSlot { group, committed: false });
         assert!(before.is_none(), "the group to create must not exist");
     }
 
@@ -221,7 +223,7 @@ impl Registry {
 
     /// Inserts or replaces a group during replay.
     pub(crate) fn replay_set(&mut self, id: GroupId, group: Group) {
-        self.newest.insert(id, Slot { group, committed: true });
+        self.newest.insert(id, GroupSlot { group, committed: true });
     }
 
     /// Removes a group during replay.

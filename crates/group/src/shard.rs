@@ -26,15 +26,15 @@ use crate::api::{
 };
 use crate::config::GroupConfig;
 use crate::effects::Effects;
-use crate::failed;
+use crate::error_response;
 use crate::history::{GroupChange, GroupEvent};
 use crate::names::{GroupId, Now, Token, Topic};
 use crate::offsets::Offsets;
-use crate::registry::{Group, Registry};
+use crate::registry::{Group, GroupRegistry};
 use crate::state::State;
 use crate::stats::Stats;
 use crate::timers::Timer;
-use crate::topics::KnownTopics;
+use crate::topics::TopicMetadata;
 
 pub use load::LoggedRecord;
 pub use offsets::DeletedTopic;
@@ -45,12 +45,12 @@ pub use offsets::DeletedTopic;
 #[derive(Debug)]
 pub struct GroupShard {
     phase: Phase,
-    groups: Registry,
+    groups: GroupRegistry,
     offsets: Offsets,
     fx: Effects,
-    topics: KnownTopics,
+    topics: TopicMetadata,
     /// Topics that were deleted while the shard was loading.
-    deleted: Vec<DeletedTopic>,
+    deleted_topics: Vec<DeletedTopic>,
     high_watermark: Offset,
 }
 
@@ -59,11 +59,11 @@ impl GroupShard {
     pub fn new(config: GroupConfig) -> Self {
         Self {
             phase: Phase::Loading,
-            groups: Registry::default(),
+            groups: GroupRegistry::default(),
             offsets: Offsets::default(),
             fx: Effects::new(config),
-            topics: KnownTopics::default(),
-            deleted: Vec::new(),
+            topics: TopicMetadata::default(),
+            deleted_topics: Vec::new(),
             high_watermark: Offset::ZERO,
         }
     }
@@ -75,13 +75,13 @@ impl GroupShard {
 
     /// Handles a request. [`Self::poll_output`] returns the response, possibly after later calls.
     pub fn handle(&mut self, now: Now, request: Request, token: Token) {
-        let refused = match self.phase {
+        let phase_error = match self.phase {
             Phase::Loading => Some(GroupError::CoordinatorLoadInProgress),
             Phase::Closed => Some(GroupError::NotCoordinator),
             Phase::Active => None,
         };
-        if let Some(error) = refused {
-            self.fx.reply(token, failed::refuse(request, error));
+        if let Some(error) = phase_error {
+            self.fx.reply(token, error_response::reject(request, error));
             return;
         }
         match request {
@@ -105,64 +105,68 @@ impl GroupShard {
                 self.fx.reply(token, Response::ListGroups(Ok(listed)));
             }
             Request::DeleteGroups(groups) => self.delete_groups(groups, token),
-            Request::ConsumerGroupHeartbeat(beat) => {
-                self.consumer_beat(now, &beat, TopicView::default(), token);
+            Request::ConsumerGroupHeartbeat(heartbeat) => {
+                self.handle_consumer_heartbeat(now, &heartbeat, TopicView::default(), token);
             }
-            Request::LimitedConsumerGroupHeartbeat(beat, view) => {
-                self.consumer_beat(now, &beat, view, token);
+            Request::LimitedConsumerGroupHeartbeat(heartbeat, view) => {
+                self.handle_consumer_heartbeat(now, &heartbeat, view, token);
             }
-            Request::ConsumerGroupDescribe(groups) => self.describe_consumers(groups, token),
-            Request::Share(group, request) => self.share(now, &group, request, token),
-            Request::Streams(group, request) => self.streams(now, &group, request, token),
+            Request::ConsumerGroupDescribe(groups) => self.describe_consumer_groups(groups, token),
+            Request::Share(group, request) => {
+                self.handle_share_request(now, &group, request, token)
+            }
+            Request::Streams(group, request) => {
+                self.handle_streams_request(now, &group, request, token)
+            }
         }
     }
 
     /// Handles all timers that are due.
     pub fn handle_timeout(&mut self, now: Now) {
         while let Some(timer) = self.fx.timers.pop_due(now.mono) {
-            self.fire(now, timer);
+            self.fire_timer(now, timer);
         }
     }
 
-    fn fire(&mut self, now: Now, timer: Timer) {
+    fn fire_timer(&mut self, now: Now, timer: Timer) {
         let Self { groups, fx, .. } = self;
         match timer {
             Timer::CompleteJoin(group) => {
                 if let Some(group) = groups.classic_mut(&group) {
-                    group.join_timeout(fx, now);
+                    group.on_join_timeout(fx, now);
                 }
             }
             Timer::InitialJoin { group, delay, remaining } => {
                 if let Some(group) = groups.classic_mut(&group) {
-                    group.first_members_timeout(fx, now, delay, remaining);
+                    group.on_initial_delay_expired(fx, now, delay, remaining);
                 }
             }
             Timer::PendingSync(group, generation) => {
                 if let Some(group) = groups.classic_mut(&group) {
-                    group.sync_timeout(fx, now, generation);
+                    group.on_sync_timeout(fx, now, generation);
                 }
             }
             Timer::Session(group, member) => {
                 if let Some(group) = groups.classic_mut(&group) {
-                    group.session_timeout(fx, now, &member);
+                    group.on_session_timeout(fx, now, &member);
                 } else {
-                    fx.history.note(now, &group, GroupChange::Silent(member.clone()));
-                    self.share_silent(&group, &member);
-                    self.fence_streams(now, &group, &member, None);
+                    fx.history.record(now, &group, GroupChange::Silent(member.clone()));
+                    self.expire_share_member(&group, &member);
+                    self.fence_streams_member(now, &group, &member, None);
                     self.fence_consumers(now, &group, &BTreeSet::from([member]), None);
                 }
             }
             Timer::Rebalance(group, member, epoch) => {
-                self.fence_streams(now, &group, &member, Some(epoch));
-                self.consumer_late(now, &group, &member, epoch);
+                self.fence_streams_member(now, &group, &member, Some(epoch));
+                self.on_consumer_rebalance_timeout(now, &group, &member, epoch);
             }
             Timer::MemberJoin(group, member) | Timer::MemberSync(group, member) => {
-                fx.history.note(now, &group, GroupChange::Late(member.clone()));
+                fx.history.record(now, &group, GroupChange::Late(member.clone()));
                 self.fence_consumers(now, &group, &BTreeSet::from([member]), None);
             }
-            Timer::Resolve(group) => self.consumer_resolve(now, &group),
+            Timer::Resolve(group) => self.resolve_consumer_regexes(now, &group),
             Timer::Retention => self.expire_offsets(now),
-            Timer::Commit => self.give_up(now),
+            Timer::Commit => self.fail_timed_out_commits(now),
         }
     }
 
@@ -255,14 +259,14 @@ impl GroupShard {
         self.phase = Phase::Closed;
         let error = GroupError::NotCoordinator;
         for done in self.fx.journal.close() {
-            if let crate::journal::Done::Reply { token, response } = done {
-                self.fx.reply(token, failed::fail(response, error));
+            if let crate::journal::Completion::Reply { token, response } = done {
+                self.fx.reply(token, error_response::into_error_response(response, error));
             }
         }
         for group in self.groups.classic_groups() {
             if !matches!(group.state(), State::Dead) {
-                group.refuse_all_parked(&mut self.fx, error);
-                group.go_to(State::Dead, now.wall);
+                group.reject_all_parked(&mut self.fx, error);
+                group.transition_to(State::Dead, now.wall);
             }
         }
         self.fx.timers.clear();

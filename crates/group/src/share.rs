@@ -24,10 +24,10 @@ use crate::generated::{
 };
 use crate::journal::Op;
 use crate::names::{Epoch, GroupId, MemberId, Topic};
-use crate::records::swap;
+use crate::records::replace_member_value;
 use crate::topics::Topics;
 
-pub(crate) use heartbeat::check;
+pub(crate) use heartbeat::check_heartbeat;
 
 /// A share group.
 #[derive(Debug, Default)]
@@ -38,11 +38,11 @@ pub(crate) struct ShareGroup {
     partitions: Option<Partitions>,
     pub(crate) members: BTreeMap<MemberId, Member>,
     targets: BTreeMap<MemberId, Target>,
-    currents: BTreeMap<MemberId, Current>,
+    current_assignments: BTreeMap<MemberId, Current>,
     /// The topic metadata version for which a heartbeat last found nothing to update.
-    settled_at: Option<u64>,
+    up_to_date_version: Option<u64>,
     /// No new share coordinator work is issued until this time, because earlier work may still be in flight.
-    busy_until: Option<MonoTime>,
+    work_retry_deadline: Option<MonoTime>,
     /// The state epoch of each partition's latest initialization, kept until that initialization succeeds.
     pending_state_epochs: BTreeMap<(TopicId, PartitionIndex), Epoch>,
     /// The group epoch at load time. Previous coordinators may have started initializations with state epochs up to
@@ -62,20 +62,20 @@ pub(crate) enum Change {
 }
 
 /// Mutates a group for one request and collects the resulting records and undo operations.
-pub(crate) struct Edit<'a> {
+pub(crate) struct GroupEditor<'a> {
     pub(crate) group: &'a mut ShareGroup,
     pub(crate) records: Vec<Record>,
     pub(crate) ops: Vec<Op>,
 }
 
-impl Edit<'_> {
+impl GroupEditor<'_> {
     fn set(&mut self, change: Change) {
         self.records.push(records::write(&self.group.id, &change));
         let undo = Box::new(self.group.apply(change));
         self.ops.push(Op::Share { group: self.group.id.clone(), undo });
     }
 
-    fn bump(&mut self, metadata_hash: i64) {
+    fn bump_epoch(&mut self, metadata_hash: i64) {
         let epoch = self.group.epoch().next().0;
         self.set(Change::Metadata(Some(Metadata { epoch, metadata_hash })));
     }
@@ -89,20 +89,21 @@ impl ShareGroup {
     /// Applies a change and returns its inverse.
     pub(crate) fn apply(&mut self, change: Change) -> Change {
         use std::mem::replace;
-        self.settled_at = None;
+        self.up_to_date_version = None;
         match change {
             Change::Metadata(new) => Change::Metadata(replace(&mut self.metadata, new)),
             Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),
             Change::Partitions(new) => Change::Partitions(replace(&mut self.partitions, new)),
             Change::Member(id, new) => {
-                Change::Member(id.clone(), swap(&mut self.members, &id, new))
+                Change::Member(id.clone(), replace_member_value(&mut self.members, &id, new))
             }
             Change::Target(id, new) => {
-                Change::Target(id.clone(), swap(&mut self.targets, &id, new))
+                Change::Target(id.clone(), replace_member_value(&mut self.targets, &id, new))
             }
-            Change::Current(id, new) => {
-                Change::Current(id.clone(), swap(&mut self.currents, &id, new))
-            }
+            Change::Current(id, new) => Change::Current(
+                id.clone(),
+                replace_member_value(&mut self.current_assignments, &id, new),
+            ),
         }
     }
 
@@ -127,19 +128,20 @@ impl ShareGroup {
         if self.is_empty() { "Empty" } else { "Stable" }
     }
 
-    fn subscribed(&self) -> BTreeSet<Topic> {
+    fn subscribed_topics(&self) -> BTreeSet<Topic> {
         let names = self.members.values().flat_map(|it| &it.subscribed_topic_names);
         BTreeSet::from_iter(names.map(|name| name.as_str())).into_iter().map(Topic::from).collect()
     }
 
     fn target_of(&self, member: &MemberId) -> PartitionSet {
         let topics = self.targets.get(member).into_iter().flat_map(|it| &it.topic_partitions);
-        set_of(topics.map(|it| (it.topic_id, &it.partitions)))
+        to_partition_set(topics.map(|it| (it.topic_id, &it.partitions)))
     }
 
     fn assigned_to(&self, member: &MemberId) -> PartitionSet {
-        let topics = self.currents.get(member).into_iter().flat_map(|it| &it.assigned_partitions);
-        set_of(topics.map(|it| (it.topic_id, &it.partitions)))
+        let topics =
+            self.current_assignments.get(member).into_iter().flat_map(|it| &it.assigned_partitions);
+        to_partition_set(topics.map(|it| (it.topic_id, &it.partitions)))
     }
 
     /// Tombstones for the records of an empty group, in the order that Kafka's coordinator requires.
@@ -149,7 +151,7 @@ impl ShareGroup {
     }
 
     pub(crate) fn describe(&self, topics: &dyn Topics) -> DescribedConsumerGroup {
-        let named = |all: PartitionSet| {
+        let with_names = |all: PartitionSet| {
             Vec::from_iter(all.into_iter().filter_map(|(topic_id, partitions)| {
                 let (topic, partitions) = (topics.name_of(topic_id)?, Vec::from_iter(partitions));
                 Some(ConsumerAssignment { topic_id, topic, partitions })
@@ -159,13 +161,13 @@ impl ShareGroup {
             member: id.clone(),
             instance: None,
             rack: member.rack_id.as_deref().map(str::to_owned),
-            epoch: Epoch(self.currents.get(id).map_or(0, |it| it.member_epoch)),
+            epoch: Epoch(self.current_assignments.get(id).map_or(0, |it| it.member_epoch)),
             client_id: member.client_id.to_string(),
             client_host: member.client_host.to_string(),
             topics: member.subscribed_topic_names.iter().map(|it| it.as_str().into()).collect(),
             regex: None,
-            assignment: named(self.assigned_to(id)),
-            target: named(self.target_of(id)),
+            assignment: with_names(self.assigned_to(id)),
+            target: with_names(self.target_of(id)),
             is_classic: false,
         });
         DescribedConsumerGroup {
@@ -179,13 +181,13 @@ impl ShareGroup {
     }
 }
 
-fn set_of<'a>(topics: impl Iterator<Item = (Uuid, &'a Vec<i32>)>) -> PartitionSet {
-    let known =
+fn to_partition_set<'a>(topics: impl Iterator<Item = (Uuid, &'a Vec<i32>)>) -> PartitionSet {
+    let valid_indexes =
         |all: &Vec<i32>| all.iter().copied().filter_map(PartitionIndex::from_wire).collect();
-    topics.map(|(id, partitions)| (TopicId(id), known(partitions))).collect()
+    topics.map(|(id, partitions)| (TopicId(id), valid_indexes(partitions))).collect()
 }
 
-fn wire(all: &PartitionSet) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+fn to_wire(all: &PartitionSet) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
     all.iter().map(|(id, partitions)| (id.0, partitions.iter().map(|it| it.to_wire()).collect()))
 }
 

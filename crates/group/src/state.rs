@@ -16,7 +16,7 @@ pub(crate) enum State {
     /// No members; there may be offsets.
     Empty,
     /// Waiting for members to join.
-    PreparingRebalance(Gathering),
+    PreparingRebalance(JoinPhase),
     /// All members have joined; waiting for the leader's assignment.
     CompletingRebalance,
     /// The assignment is stored, and members can fetch it.
@@ -27,7 +27,7 @@ pub(crate) enum State {
 
 /// The kind of join phase, which determines when it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gathering {
+pub(crate) enum JoinPhase {
     /// The group was empty: wait for a fixed time, which new members extend.
     First {
         /// Whether a member has joined since the wait was last extended.
@@ -50,12 +50,12 @@ impl State {
     }
 
     /// Whether the table above allows the transition.
-    pub(crate) const fn may_become(&self, next: &Self) -> bool {
+    pub(crate) const fn can_transition_to(&self, next: &Self) -> bool {
         use State::{CompletingRebalance, Dead, Empty, PreparingRebalance, Stable};
         match next {
             Empty | CompletingRebalance => matches!(self, PreparingRebalance(_)),
-            PreparingRebalance(Gathering::First { .. }) => matches!(self, Empty),
-            PreparingRebalance(Gathering::Again) => matches!(self, Stable | CompletingRebalance),
+            PreparingRebalance(JoinPhase::First { .. }) => matches!(self, Empty),
+            PreparingRebalance(JoinPhase::Again) => matches!(self, Stable | CompletingRebalance),
             Stable => matches!(self, CompletingRebalance),
             Dead => !matches!(self, Dead),
         }
@@ -67,19 +67,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_in_the_doc_is_true() {
-        let first = State::PreparingRebalance(Gathering::First { new_member: false });
-        let again = State::PreparingRebalance(Gathering::Again);
+    fn transitions_match_documented_table() {
+        let first = State::PreparingRebalance(JoinPhase::First { new_member: false });
+        let again = State::PreparingRebalance(JoinPhase::Again);
         let all =
             [State::Empty, first, again, State::CompletingRebalance, State::Stable, State::Dead];
-        let mut got = String::new();
+        let mut actual = String::new();
         for from in all {
-            let next = all.iter().filter(|to| from.may_become(to));
+            let next = all.iter().filter(|to| from.can_transition_to(to));
             let next: Vec<String> = next.map(|to| format!("{to:?}")).collect();
-            got += &format!("{from:?} -> {}\n", next.join(", "));
+            actual += &format!("{from:?} -> {}\n", next.join(", "));
         }
         assert_eq!(
-            got,
+            actual,
             "\
 Empty -> PreparingRebalance(First { new_member: false }), Dead
 PreparingRebalance(First { new_member: false }) -> Empty, CompletingRebalance, Dead

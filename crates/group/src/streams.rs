@@ -4,11 +4,11 @@
 //! [`StreamsGroup::apply`]. As in a consumer group, a task is revoked from one member before it is assigned to another.
 
 mod assignor;
-mod current;
+mod describe;
 mod heartbeat;
+mod reconcile;
 pub(crate) mod records;
 mod topology;
-mod views;
 mod warmup;
 
 use std::collections::BTreeMap;
@@ -25,10 +25,10 @@ use crate::generated::{
 };
 use crate::journal::Op;
 use crate::names::{Epoch, GroupId, MemberId};
-use crate::records::swap;
-use current::Current;
-pub(crate) use heartbeat::{Rejection, check};
-use topology::Layout;
+use crate::records::replace_member_value;
+pub(crate) use heartbeat::{Rejection, check_heartbeat};
+use reconcile::CurrentAssignment;
+use topology::ResolvedTopology;
 
 /// A streams group.
 #[derive(Debug, Default)]
@@ -39,20 +39,20 @@ pub(crate) struct StreamsGroup {
     target_epoch: Option<TargetEpoch>,
     pub(crate) members: BTreeMap<MemberId, Member>,
     targets: BTreeMap<MemberId, Tasks>,
-    currents: BTreeMap<MemberId, Current>,
+    current_assignments: BTreeMap<MemberId, CurrentAssignment>,
     /// The members that own each task, including those that have not yet acknowledged its revocation.
-    holders: BTreeMap<Task, Vec<(TaskRole, MemberId)>>,
+    task_owners: BTreeMap<Task, Vec<(TaskRole, MemberId)>>,
     /// The task offsets of the members that report them.
     offsets: BTreeMap<MemberId, TaskOffsets>,
     /// The topology, resolved against the topic metadata as of the last heartbeat.
-    layout: Option<Arc<Layout>>,
+    resolved_topology: Option<Arc<ResolvedTopology>>,
     /// The cached endpoints and their epoch; cleared when an endpoint changes.
     endpoints: Option<(i32, Arc<Endpoints>)>,
     /// The end of the initial rebalance delay, during which a previously empty group waits for more members.
-    gathers_until: Option<MonoTime>,
+    initial_delay_deadline: Option<MonoTime>,
     /// The member that requested an application shutdown. As in Kafka, the request is discarded when the group becomes
     /// empty or the coordinator changes.
-    shut_down_by: Option<MemberId>,
+    shutdown_requested_by: Option<MemberId>,
 }
 
 /// A change to the group, written as one record; `None` is a tombstone.
@@ -63,17 +63,17 @@ pub(crate) enum Change {
     TargetEpoch(Option<TargetEpoch>),
     Member(MemberId, Option<Member>),
     Target(MemberId, Option<Tasks>),
-    Current(MemberId, Option<Current>),
+    Current(MemberId, Option<CurrentAssignment>),
 }
 
 /// Mutates a group for one request and collects the resulting records and undo operations.
-pub(crate) struct Edit<'a> {
+pub(crate) struct GroupEditor<'a> {
     pub(crate) group: &'a mut StreamsGroup,
     pub(crate) records: Vec<Record>,
     pub(crate) ops: Vec<Op>,
 }
 
-impl Edit<'_> {
+impl GroupEditor<'_> {
     fn set(&mut self, change: Change) {
         self.records.push(records::write(&self.group.id, &change));
         let undo = Box::new(self.group.apply(change));
@@ -93,25 +93,25 @@ impl StreamsGroup {
             Change::Metadata(new) => Change::Metadata(replace(&mut self.metadata, new)),
             Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),
             Change::Topology(new) => {
-                (self.layout, self.endpoints) = (None, None);
+                (self.resolved_topology, self.endpoints) = (None, None);
                 Change::Topology(replace(&mut self.topology, new))
             }
             Change::Member(id, new) => {
                 if new.is_none() {
                     self.offsets.remove(&id);
                 }
-                let old = swap(&mut self.members, &id, new);
+                let old = replace_member_value(&mut self.members, &id, new);
                 if has_endpoint(old.as_ref()) || has_endpoint(self.members.get(&id)) {
                     self.endpoints = None;
                 }
                 Change::Member(id, old)
             }
             Change::Target(id, new) => {
-                Change::Target(id.clone(), swap(&mut self.targets, &id, new))
+                Change::Target(id.clone(), replace_member_value(&mut self.targets, &id, new))
             }
             Change::Current(id, new) => {
-                let old = swap(&mut self.currents, &id, new);
-                self.move_holder(&id, old.as_ref());
+                let old = replace_member_value(&mut self.current_assignments, &id, new);
+                self.update_task_owners(&id, old.as_ref());
                 if has_endpoint(self.members.get(&id)) {
                     self.endpoints = None;
                 }
@@ -120,16 +120,18 @@ impl StreamsGroup {
         }
     }
 
-    fn move_holder(&mut self, id: &MemberId, old: Option<&Current>) {
-        for (_, task) in old.into_iter().flat_map(Current::held) {
-            let Some(holders) = self.holders.get_mut(task) else { continue };
-            holders.retain(|(_, holder)| holder != id);
-            if holders.is_empty() {
-                self.holders.remove(task);
+    fn update_task_owners(&mut self, id: &MemberId, old: Option<&CurrentAssignment>) {
+        for (_, task) in old.into_iter().flat_map(CurrentAssignment::owned_tasks) {
+            let Some(owners) = self.task_owners.get_mut(task) else { continue };
+            owners.retain(|(_, owner)| owner != id);
+            if owners.is_empty() {
+                self.task_owners.remove(task);
             }
         }
-        for (role, task) in self.currents.get(id).into_iter().flat_map(Current::held) {
-            self.holders.entry(task.clone()).or_default().push((*role, id.clone()));
+        for (role, task) in
+            self.current_assignments.get(id).into_iter().flat_map(CurrentAssignment::owned_tasks)
+        {
+            self.task_owners.entry(task.clone()).or_default().push((*role, id.clone()));
         }
     }
 
@@ -148,15 +150,18 @@ impl StreamsGroup {
     /// The state's name in Kafka.
     pub(crate) fn state(&self) -> &'static str {
         let validated = self.metadata.as_ref().map(|it| it.validated_topology_epoch);
-        let is_done =
-            |id| self.currents.get(id).is_some_and(|it| it.is_at(self.assignment_epoch()));
+        let is_reconciled = |id| {
+            self.current_assignments
+                .get(id)
+                .is_some_and(|it| it.is_reconciled_to(self.assignment_epoch()))
+        };
         if self.is_empty() {
             "Empty"
         } else if self.topology.as_ref().is_none_or(|it| Some(it.epoch) != validated) {
             "NotReady"
         } else if self.assignment_epoch() < self.epoch() {
             "Assigning"
-        } else if self.members.keys().all(is_done) {
+        } else if self.members.keys().all(is_reconciled) {
             "Stable"
         } else {
             "Reconciling"

@@ -35,14 +35,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_the_beginning_and_gives_up_quietly() {
-        let got = |bytes: &'static [u8]| topics(&Bytes::from_static(bytes));
-        assert_eq!(got(b"\0\0\0\0\0\x01\0\x01a"), Some(vec!["a".into()]));
-        assert_eq!(got(b"\0\x09\0\0\0\x01\0\x01a-and-what-version-9-adds"), Some(vec!["a".into()]));
-        assert_eq!(got(b"\0\0\0\0\0\0"), Some(vec![]));
-        assert_eq!(got(b"\xff\xff\0\0\0\0"), None);
-        assert_eq!(got(b"\0\0\x7f\xff\xff\xff"), None);
-        assert_eq!(got(b"\0\0\0\0\0\x02\0\x01a"), None);
-        assert_eq!(got(b""), None);
+    fn parses_prefix_and_ignores_malformed_metadata() {
+        let parse = |bytes: &'static [u8]| topics(&Bytes::from_static(bytes));
+        assert_eq!(parse(b"\0\0\0\0\0\x01\0\x01a"), Some(vec!["a".into()]));
+        assert_eq!(
+            parse(b"\0\x09\0\0\0\x01\0\x01a-and-what-version-9-adds"),
+            Some(vec!["a".into()])
+        );
+        assert_eq!(parse(b"\0\0\0\0\0\0"), Some(vec![]));
+        assert_eq!(parse(b"\xff\xff\0\0\0\0"), None);
+        assert_eq!(parse(b"\0\0\x7f\xff\xff\xff"), None);
+        assert_eq!(parse(b"\0\0\0\0\0\x02\0\x01a"), None);
+        assert_eq!(parse(b""), None);
     }
 }

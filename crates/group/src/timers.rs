@@ -79,19 +79,19 @@ impl Timer {
 pub(crate) struct Timers {
     by_key: HashMap<TimerKey, (MonoTime, u64)>,
     by_time: BTreeMap<(MonoTime, u64), Timer>,
-    set: u64,
+    next_sequence: u64,
 }
 
 impl Timers {
     /// Sets a timer; replaces an earlier one with the same key.
     pub(crate) fn schedule(&mut self, at: MonoTime, timer: Timer) {
-        self.set += 1;
+        self.next_sequence += 1;
         let key = timer.key();
-        let place = (at, self.set);
-        if let Some(old) = self.by_key.insert(key, place) {
+        let sort_key = (at, self.next_sequence);
+        if let Some(old) = self.by_key.insert(key, sort_key) {
             self.by_time.remove(&old);
         }
-        self.by_time.insert(place, timer);
+        self.by_time.insert(sort_key, timer);
         assert!(
             self.by_key.len() == self.by_time.len(),
             "both timer indexes must have the same size"
@@ -100,8 +100,8 @@ impl Timers {
 
     /// Cancels a timer, if it is set.
     pub(crate) fn cancel(&mut self, key: &TimerKey) {
-        if let Some(place) = self.by_key.remove(key) {
-            let timer = self.by_time.remove(&place);
+        if let Some(sort_key) = self.by_key.remove(key) {
+            let timer = self.by_time.remove(&sort_key);
             assert!(timer.is_some(), "a keyed timer must be in the deadline index");
         }
     }
@@ -123,8 +123,8 @@ impl Timers {
             return None;
         }
         let timer = first.remove();
-        let place = self.by_key.remove(&timer.key());
-        assert!(place.is_some(), "a due timer must be in the key index");
+        let sort_key = self.by_key.remove(&timer.key());
+        assert!(sort_key.is_some(), "a due timer must be in the key index");
         Some(timer)
     }
 
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_has_one_deadline_and_ties_keep_their_order() {
+    fn rescheduling_replaces_timer_and_ties_fire_in_order() {
         let at = MonoTime::from_millis;
         let mut timers = Timers::default();
         timers.schedule(at(10), Timer::CompleteJoin("a".into()));

@@ -61,29 +61,29 @@ impl Topics for NoTopics {
 
 /// The current topic metadata, with a cache of topic hashes.
 #[derive(Debug)]
-pub(crate) struct KnownTopics {
-    pub(crate) now: Arc<dyn Topics>,
+pub(crate) struct TopicMetadata {
+    pub(crate) image: Arc<dyn Topics>,
     /// The metadata version at which topics were last created.
-    pub(crate) created_at: Option<u64>,
+    pub(crate) last_creation_version: Option<u64>,
     hashes: BTreeMap<Topic, u64>,
 }
 
-impl Default for KnownTopics {
+impl Default for TopicMetadata {
     fn default() -> Self {
-        Self { now: Arc::new(NoTopics), created_at: None, hashes: BTreeMap::new() }
+        Self { image: Arc::new(NoTopics), last_creation_version: None, hashes: BTreeMap::new() }
     }
 }
 
-impl KnownTopics {
+impl TopicMetadata {
     /// Replaces the metadata; `changed` lists the topics that differ from the previous metadata.
-    pub(crate) fn replace(&mut self, now: Arc<dyn Topics>, changed: &[Topic], created: bool) {
+    pub(crate) fn replace(&mut self, image: Arc<dyn Topics>, changed: &[Topic], created: bool) {
         for topic in changed {
             self.hashes.remove(topic);
         }
-        if created || self.created_at.is_none() {
-            self.created_at = Some(now.version());
+        if created || self.last_creation_version.is_none() {
+            self.last_creation_version = Some(image.version());
         }
-        self.now = now;
+        self.image = image;
     }
 
     /// The combined hash of the named topics that exist, as stored in a group's record; 0 if none exist.
@@ -91,16 +91,16 @@ impl KnownTopics {
         let mut bytes = Vec::new();
         // The names are sorted, because they come from a sorted map.
         for name in names {
-            let Some(info) = self.now.find(name) else { continue };
+            let Some(info) = self.image.find(name) else { continue };
             let hash = match self.hashes.get(name) {
                 Some(hash) => *hash,
                 None => {
-                    let hash = topic_hash(&*self.now, name, info);
+                    let hash = topic_hash(&*self.image, name, info);
                     self.hashes.insert(name.clone(), hash);
                     hash
                 }
             };
-            put(&mut bytes, &hash.to_be_bytes());
+            put_le(&mut bytes, &hash.to_be_bytes());
         }
         if bytes.is_empty() { 0 } else { XxHash3_64::oneshot(&bytes).cast_signed() }
     }
@@ -110,33 +110,33 @@ impl KnownTopics {
 /// Numbers are little-endian; strings are UTF-16, followed by their length.
 fn topic_hash(topics: &dyn Topics, name: &str, info: TopicInfo) -> u64 {
     let mut bytes = vec![0];
-    let (most, least) = info.id.0.0.split_at(8);
-    put(&mut bytes, most);
-    put(&mut bytes, least);
-    put_text(&mut bytes, name);
-    put(&mut bytes, &info.partitions.to_be_bytes());
+    let (high, low) = info.id.0.0.split_at(8);
+    put_le(&mut bytes, high);
+    put_le(&mut bytes, low);
+    put_utf16(&mut bytes, name);
+    put_le(&mut bytes, &info.partitions.to_be_bytes());
     for index in 0..info.partitions {
-        put(&mut bytes, &index.to_be_bytes());
+        put_le(&mut bytes, &index.to_be_bytes());
         let mut racks = topics.racks(info.id, PartitionIndex(index));
         racks.sort_by(|one, other| one.encode_utf16().cmp(other.encode_utf16()));
         for rack in racks {
-            put(&mut bytes, &utf16_len(&rack).to_be_bytes());
-            put_text(&mut bytes, &rack);
+            put_le(&mut bytes, &utf16_len(&rack).to_be_bytes());
+            put_utf16(&mut bytes, &rack);
         }
     }
     XxHash3_64::oneshot(&bytes)
 }
 
 /// Appends a big-endian number in little-endian order.
-fn put(bytes: &mut Vec<u8>, big_endian: &[u8]) {
+fn put_le(bytes: &mut Vec<u8>, big_endian: &[u8]) {
     bytes.extend(big_endian.iter().rev());
 }
 
-fn put_text(bytes: &mut Vec<u8>, text: &str) {
+fn put_utf16(bytes: &mut Vec<u8>, text: &str) {
     for unit in text.encode_utf16() {
-        put(bytes, &unit.to_be_bytes());
+        put_le(bytes, &unit.to_be_bytes());
     }
-    put(bytes, &utf16_len(text).to_be_bytes());
+    put_le(bytes, &utf16_len(text).to_be_bytes());
 }
 
 fn utf16_len(text: &str) -> u32 {

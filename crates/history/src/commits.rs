@@ -12,7 +12,7 @@ use crate::report::{Anomaly, Finding, Report};
 
 /// An acknowledged commit.
 #[derive(Clone, Copy)]
-struct Acked {
+struct AckedCommit {
     begun: MonoTime,
     ended: MonoTime,
     offset: Offset,
@@ -20,21 +20,21 @@ struct Acked {
 
 /// Finds committed offsets that moved backwards.
 pub(crate) fn check(operations: &[Operation], report: &mut Report) {
-    let mut acked: HashMap<PartitionIndex, Vec<Acked>> = HashMap::new();
+    let mut acked: HashMap<PartitionIndex, Vec<AckedCommit>> = HashMap::new();
     // The latest time at which a commit of exactly this offset may have taken effect.
-    let mut possible: HashMap<(PartitionIndex, Offset), MonoTime> = HashMap::new();
+    let mut effective_until: HashMap<(PartitionIndex, Offset), MonoTime> = HashMap::new();
     for Operation { begun, ended, deed, .. } in operations {
-        let Deed::Commit(places, outcome) = deed else { continue };
+        let Deed::Commit(offsets, outcome) = deed else { continue };
         let until = match outcome {
             Outcome::Acked => *ended,
             Outcome::Failed => continue,
             Outcome::Unknown => MonoTime::from_nanos(u64::MAX),
         };
-        for (partition, offset) in places {
-            let latest = possible.entry((*partition, *offset)).or_default();
+        for (partition, offset) in offsets {
+            let latest = effective_until.entry((*partition, *offset)).or_default();
             *latest = until.max(*latest);
             if *outcome == Outcome::Acked {
-                let commit = Acked { begun: *begun, ended: *ended, offset: *offset };
+                let commit = AckedCommit { begun: *begun, ended: *ended, offset: *offset };
                 acked.entry(*partition).or_default().push(commit);
             }
         }
@@ -42,25 +42,25 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
     // Replace each commit with the highest one acknowledged by the time it completed.
     for commits in acked.values_mut() {
         commits.sort_by_key(|commit| commit.ended);
-        let mut highest: Option<Acked> = None;
+        let mut highest: Option<AckedCommit> = None;
         for commit in commits {
             let up_to_now = highest.filter(|highest| commit.offset <= highest.offset);
             let best = up_to_now.unwrap_or(*commit);
             highest = Some(best);
-            *commit = Acked { ended: commit.ended, ..best };
+            *commit = AckedCommit { ended: commit.ended, ..best };
         }
     }
     for Operation { client, begun, deed, .. } in operations {
-        let Deed::Committed(places) = deed else { continue };
-        for (partition, offset) in places {
+        let Deed::Committed(offsets) = deed else { continue };
+        for (partition, offset) in offsets {
             let commits = acked.get(partition).map_or(&[][..], |commits| &commits[..]);
             let before = commits.partition_point(|commit| commit.ended < *begun);
             let Some(highest) = before.checked_sub(1).and_then(|at| commits.get(at)) else {
                 continue;
             };
-            let since = possible.get(&(*partition, *offset));
+            let since = effective_until.get(&(*partition, *offset));
             if *offset < highest.offset && since.is_none_or(|until| *until < highest.begun) {
-                report.find(Finding {
+                report.add_finding(Finding {
                     anomaly: Anomaly::LostCommit,
                     client: *client,
                     partition: *partition,

@@ -23,8 +23,8 @@ pub use report::{Anomaly, Finding, Report};
 /// Checks a history for all anomalies.
 pub fn check(operations: &[Operation]) -> Report {
     let mut report = Report::default();
-    let known = values::check(operations, &mut report);
-    order::check(operations, &known, &mut report);
+    let observed_offsets = values::check(operations, &mut report);
+    order::check(operations, &observed_offsets, &mut report);
     commits::check(operations, &mut report);
     report
 }

@@ -40,7 +40,9 @@ impl Operation {
             Some(offset) => offset.to_string(),
             None => "null".to_owned(),
         };
-        let place = |place: &(PartitionIndex, Offset)| format!("[{},{}]", place.0, place.1);
+        let partition_offset = |partition_offset: &(PartitionIndex, Offset)| {
+            format!("[{},{}]", partition_offset.0, partition_offset.1)
+        };
         let outcome = match deed {
             Deed::Send(sent, outcome) => {
                 let row =
@@ -57,12 +59,12 @@ impl Operation {
                 rows(&mut line, "assign", std::iter::empty());
                 None
             }
-            Deed::Commit(places, outcome) => {
-                rows(&mut line, "commit", places.iter().map(place));
+            Deed::Commit(offsets, outcome) => {
+                rows(&mut line, "commit", offsets.iter().map(partition_offset));
                 Some(*outcome)
             }
-            Deed::Committed(places) => {
-                rows(&mut line, "committed", places.iter().map(place));
+            Deed::Committed(offsets) => {
+                rows(&mut line, "committed", offsets.iter().map(partition_offset));
                 None
             }
         };
@@ -112,14 +114,14 @@ fn name(outcome: Outcome) -> &'static str {
 type Row = ([Option<u64>; 3], usize);
 
 fn parse(line: &str) -> Result<Operation, &'static str> {
-    let mut rest = Rest(line.trim());
+    let mut rest = Cursor(line.trim());
     let (mut client, mut begun, mut ended) = (None, None, None);
     let mut deed: Option<(&str, Vec<Row>)> = None;
     let mut outcome = None;
-    rest.demand('{')?;
+    rest.expect_char('{')?;
     loop {
         let key = rest.text()?;
-        rest.demand(':')?;
+        rest.expect_char(':')?;
         match key {
             "client" => client = rest.number()?,
             "begun" => begun = rest.number()?,
@@ -128,11 +130,11 @@ fn parse(line: &str) -> Result<Operation, &'static str> {
             _ if deed.is_none() => deed = Some((key, rest.rows()?)),
             _ => return Err("more than one operation on the line"),
         }
-        if !rest.next_is(',') {
+        if !rest.eat(',') {
             break;
         }
     }
-    rest.demand('}')?;
+    rest.expect_char('}')?;
     if !rest.0.is_empty() {
         return Err("trailing characters after the operation");
     }
@@ -155,7 +157,7 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<Deed, &'sta
         Some(_) => return Err("unknown outcome value"),
         None => None,
     };
-    let place = |row: &Row| match row {
+    let partition_offset = |row: &Row| match row {
         ([Some(partition), Some(offset), _], 2) => Some((index(*partition)?, Offset(*offset))),
         _ => None,
     };
@@ -185,10 +187,12 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<Deed, &'sta
         ("assign", None) => rows.is_empty().then_some(Deed::Assign),
         ("commit", Some(outcome)) => rows
             .iter()
-            .map(place)
+            .map(partition_offset)
             .collect::<Option<_>>()
-            .map(|places| Deed::Commit(places, outcome)),
-        ("committed", None) => rows.iter().map(place).collect::<Option<_>>().map(Deed::Committed),
+            .map(|offsets| Deed::Commit(offsets, outcome)),
+        ("committed", None) => {
+            rows.iter().map(partition_offset).collect::<Option<_>>().map(Deed::Committed)
+        }
         _ => return Err("unknown operation, or unexpected or missing outcome"),
     };
     deed.ok_or("a row has the wrong fields for this operation")
@@ -199,11 +203,11 @@ fn index(partition: u64) -> Option<PartitionIndex> {
 }
 
 /// A cursor over the unparsed rest of a line.
-struct Rest<'a>(&'a str);
+struct Cursor<'a>(&'a str);
 
-impl<'a> Rest<'a> {
-    fn next_is(&mut self, wanted: char) -> bool {
-        match self.0.strip_prefix(wanted) {
+impl<'a> Cursor<'a> {
+    fn eat(&mut self, expected: char) -> bool {
+        match self.0.strip_prefix(expected) {
             Some(rest) => {
                 self.0 = rest.trim_start();
                 true
@@ -212,13 +216,13 @@ impl<'a> Rest<'a> {
         }
     }
 
-    fn demand(&mut self, wanted: char) -> Result<(), &'static str> {
-        if self.next_is(wanted) { Ok(()) } else { Err("malformed operation JSON") }
+    fn expect_char(&mut self, expected: char) -> Result<(), &'static str> {
+        if self.eat(expected) { Ok(()) } else { Err("malformed operation JSON") }
     }
 
     /// Parses a string without escapes.
     fn text(&mut self) -> Result<&'a str, &'static str> {
-        self.demand('"')?;
+        self.expect_char('"')?;
         let (text, rest) = self.0.split_once('"').ok_or("unterminated string")?;
         self.0 = rest.trim_start();
         Ok(text)
@@ -238,28 +242,28 @@ impl<'a> Rest<'a> {
 
     fn rows(&mut self) -> Result<Vec<Row>, &'static str> {
         let mut rows = Vec::new();
-        self.demand('[')?;
-        if self.next_is(']') {
+        self.expect_char('[')?;
+        if self.eat(']') {
             return Ok(rows);
         }
         loop {
             let mut row = ([None; 3], 0);
-            self.demand('[')?;
+            self.expect_char('[')?;
             loop {
                 let number = self.number()?;
                 *row.0.get_mut(row.1).ok_or("too many fields in a row")? = number;
                 row.1 += 1;
-                if !self.next_is(',') {
+                if !self.eat(',') {
                     break;
                 }
             }
-            self.demand(']')?;
+            self.expect_char(']')?;
             rows.push(row);
-            if !self.next_is(',') {
+            if !self.eat(',') {
                 break;
             }
         }
-        self.demand(']')?;
+        self.expect_char(']')?;
         Ok(rows)
     }
 }
@@ -269,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_come_back_as_they_were() {
+    fn lines_round_trip() {
         let lines = r#"{"client":1,"begun":5,"ended":9,"send":[[0,7,null],[1,8,3]],"outcome":"unknown"}
 {"client":2,"begun":5,"ended":9,"poll":[[0,4,7]]}
 {"client":2,"begun":5,"ended":9,"assign":[]}
@@ -281,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_operation_is_refused() {
+    fn malformed_lines_are_rejected() {
         for (line, what) in [
             ("", "malformed operation JSON"),
             (r#"{"client":1,"begun":1,"ended":1}"#, "missing operation field"),

@@ -6,54 +6,65 @@ use ottla_types::{Offset, PartitionIndex};
 
 use crate::operation::{ClientId, Deed, Operation, Outcome, Value};
 use crate::report::{Anomaly, Finding, Report};
-use crate::values::Known;
+use crate::values::ObservedOffsets;
 
 /// Each client's last offset per partition, and the index of the operation that contained it.
-type Last = HashMap<(ClientId, PartitionIndex), (Offset, usize)>;
+type LastOffsets = HashMap<(ClientId, PartitionIndex), (Offset, usize)>;
 
 /// Finds clients whose offsets moved backwards or that skipped a record.
-pub(crate) fn check(operations: &[Operation], known: &Known, report: &mut Report) {
-    let (mut sent_last, mut read_last) = (Last::new(), Last::new());
+pub(crate) fn check(
+    operations: &[Operation],
+    observed_offsets: &ObservedOffsets,
+    report: &mut Report,
+) {
+    let (mut last_sent, mut last_read) = (LastOffsets::new(), LastOffsets::new());
     for (at, Operation { client, deed, .. }) in operations.iter().enumerate() {
         let client = *client;
         match deed {
             Deed::Send(sent, Outcome::Acked) => {
                 for sent in sent {
                     let Some(offset) = sent.offset else { continue };
-                    let before = sent_last.insert((client, sent.partition), (offset, at));
-                    if let Some((last, when)) = before.filter(|(last, _)| offset <= *last) {
+                    let previous = last_sent.insert((client, sent.partition), (offset, at));
+                    if let Some((last, last_operation)) =
+                        previous.filter(|(last, _)| offset <= *last)
+                    {
                         let _ = last;
-                        let anomaly = if when == at {
+                        let anomaly = if last_operation == at {
                             Anomaly::IntNonmonotonicSend
                         } else {
                             Anomaly::NonmonotonicSend
                         };
-                        let place = (sent.partition, offset, sent.value);
-                        report.find(finding(anomaly, client, place));
+                        let record = (sent.partition, offset, sent.value);
+                        report.add_finding(finding(anomaly, client, record));
                     }
                 }
             }
             Deed::Poll(read) => {
                 for read in read {
-                    let before = read_last.insert((client, read.partition), (read.offset, at));
-                    let Some((last, when)) = before else { continue };
-                    let inside = when == at;
+                    let previous = last_read.insert((client, read.partition), (read.offset, at));
+                    let Some((last, last_operation)) = previous else { continue };
+                    let same_operation = last_operation == at;
                     let anomaly = if read.offset <= last {
-                        if inside {
+                        if same_operation {
                             Anomaly::IntNonmonotonicPoll
                         } else {
                             Anomaly::NonmonotonicPoll
                         }
-                    } else if is_between(known, read.partition, last, read.offset) {
-                        if inside { Anomaly::IntPollSkip } else { Anomaly::PollSkip }
+                    } else if has_record_between(
+                        observed_offsets,
+                        read.partition,
+                        last,
+                        read.offset,
+                    ) {
+                        if same_operation { Anomaly::IntPollSkip } else { Anomaly::PollSkip }
                     } else {
                         continue;
                     };
-                    let place = (read.partition, read.offset, read.value);
-                    report.find(finding(anomaly, client, place));
+                    let record = (read.partition, read.offset, read.value);
+                    report.add_finding(finding(anomaly, client, record));
                 }
             }
-            Deed::Assign => read_last.retain(|(who, _), _| *who != client),
+            Deed::Assign => last_read.retain(|(id, _), _| *id != client),
             _ => {}
         }
     }
@@ -68,11 +79,16 @@ fn finding(
 }
 
 /// Whether there is a record between two offsets. Most reads continue where the last one ended and need no search.
-fn is_between(known: &Known, partition: PartitionIndex, last: Offset, next: Offset) -> bool {
+fn has_record_between(
+    observed_offsets: &ObservedOffsets,
+    partition: PartitionIndex,
+    last: Offset,
+    next: Offset,
+) -> bool {
     if next == last.next() {
         return false;
     }
-    let Some(offsets) = known.get(&partition) else { return false };
-    let behind = offsets.partition_point(|offset| *offset <= last);
-    offsets.get(behind).is_some_and(|offset| *offset < next)
+    let Some(offsets) = observed_offsets.get(&partition) else { return false };
+    let after_last = offsets.partition_point(|offset| *offset <= last);
+    offsets.get(after_last).is_some_and(|offset| *offset < next)
 }

@@ -8,7 +8,7 @@ use ottla_types::{Offset, PartitionIndex};
 use crate::operation::{ClientId, Value};
 
 /// Maximum number of examples kept per anomaly; all occurrences are counted.
-const EXAMPLES: usize = 20;
+const MAX_EXAMPLES: usize = 20;
 
 /// Anomalies that a correct cluster does not exhibit, named as in Jepsen's checker where it has an equivalent.
 ///
@@ -117,10 +117,10 @@ impl Report {
         self.counts.keys().all(|anomaly| allowed.contains(anomaly))
     }
 
-    pub(crate) fn find(&mut self, finding: Finding) {
+    pub(crate) fn add_finding(&mut self, finding: Finding) {
         let count = self.counts.entry(finding.anomaly).or_default();
         *count += 1;
-        if *count <= EXAMPLES as u64 {
+        if *count <= MAX_EXAMPLES as u64 {
             self.examples.push(finding);
         }
     }

@@ -8,74 +8,77 @@ use crate::operation::{ClientId, Deed, Operation, Outcome, Read, Sent, Value};
 use crate::report::{Anomaly, Finding, Report};
 
 /// Offsets of the records that clients have observed, sorted and deduplicated.
-pub(crate) type Known = BTreeMap<PartitionIndex, Vec<Offset>>;
+pub(crate) type ObservedOffsets = BTreeMap<PartitionIndex, Vec<Offset>>;
 
 /// The send outcome and the reads of one value.
 #[derive(Clone, Copy, Debug)]
-struct Fate {
+struct ValueState {
     outcome: Option<Outcome>,
     /// The first reported partition and offset.
-    place: Option<(PartitionIndex, Offset)>,
+    location: Option<(PartitionIndex, Offset)>,
     read_times: u32,
     /// Whether the value was already reported as a duplicate.
     is_duplicate: bool,
 }
 
 /// One observation of a record's offset: an acknowledgement or a read.
-struct Sight {
+struct Observation {
     offset: Offset,
     value: Value,
     client: ClientId,
 }
 
 /// Finds records that are missing, duplicated or changed, and returns the offsets that have records.
-pub(crate) fn check(operations: &[Operation], report: &mut Report) -> Known {
-    let mut fates: HashMap<Value, Fate> = HashMap::new();
-    let mut sights: BTreeMap<PartitionIndex, Vec<Sight>> = BTreeMap::new();
+pub(crate) fn check(operations: &[Operation], report: &mut Report) -> ObservedOffsets {
+    let mut states: HashMap<Value, ValueState> = HashMap::new();
+    let mut observations: BTreeMap<PartitionIndex, Vec<Observation>> = BTreeMap::new();
     for (client, sent, outcome) in sends(operations) {
-        count(report, outcome);
-        let fate = fates.entry(sent.value).or_insert(NEW);
-        fate.outcome = Some(outcome);
+        count_outcome(report, outcome);
+        let state = states.entry(sent.value).or_insert(INITIAL_STATE);
+        state.outcome = Some(outcome);
         if let (Outcome::Acked, Some(offset)) = (outcome, sent.offset) {
-            fate.place = Some((sent.partition, offset));
-            let sight = Sight { offset, value: sent.value, client };
-            sights.entry(sent.partition).or_default().push(sight);
+            state.location = Some((sent.partition, offset));
+            let observation = Observation { offset, value: sent.value, client };
+            observations.entry(sent.partition).or_default().push(observation);
         }
     }
     let mut last_read: BTreeMap<PartitionIndex, Offset> = BTreeMap::new();
     for (client, read) in reads(operations) {
-        note(&mut fates, client, read, report);
+        record_read(&mut states, client, read, report);
         let last = last_read.entry(read.partition).or_default();
         *last = read.offset.max(*last);
-        let sight = Sight { offset: read.offset, value: read.value, client };
-        sights.entry(read.partition).or_default().push(sight);
+        let observation = Observation { offset: read.offset, value: read.value, client };
+        observations.entry(read.partition).or_default().push(observation);
     }
     for (client, sent, outcome) in sends(operations) {
-        let is_read = fates.get(&sent.value).is_some_and(|fate| 0 < fate.read_times);
+        let is_read = states.get(&sent.value).is_some_and(|state| 0 < state.read_times);
         if outcome != Outcome::Acked || is_read {
             continue;
         }
-        let passed = sent.offset.is_some_and(|offset| {
+        let later_was_read = sent.offset.is_some_and(|offset| {
             last_read.get(&sent.partition).is_some_and(|last| offset < *last)
         });
-        report.find(Finding {
-            anomaly: if passed { Anomaly::LostWrite } else { Anomaly::Unseen },
+        report.add_finding(Finding {
+            anomaly: if later_was_read { Anomaly::LostWrite } else { Anomaly::Unseen },
             client,
             partition: sent.partition,
             offset: sent.offset,
             value: Some(sent.value),
         });
     }
-    for fate in fates.values().filter(|fate| 0 < fate.read_times) {
-        *report.read_times.entry(fate.read_times).or_default() += 1;
+    for state in states.values().filter(|state| 0 < state.read_times) {
+        *report.read_times.entry(state.read_times).or_default() += 1;
     }
-    sights
+    observations
         .into_iter()
-        .map(|(partition, sights)| (partition, settle(partition, sights, report)))
+        .map(|(partition, observations)| {
+            (partition, check_offsets(partition, observations, report))
+        })
         .collect()
 }
 
-const NEW: Fate = Fate { outcome: None, place: None, read_times: 0, is_duplicate: false };
+const INITIAL_STATE: ValueState =
+    ValueState { outcome: None, location: None, read_times: 0, is_duplicate: false };
 
 fn sends(operations: &[Operation]) -> impl Iterator<Item = (ClientId, &Sent, Outcome)> {
     operations.iter().flat_map(|operation| {
@@ -94,7 +97,7 @@ fn reads(operations: &[Operation]) -> impl Iterator<Item = (ClientId, &Read)> {
     })
 }
 
-fn count(report: &mut Report, outcome: Outcome) {
+fn count_outcome(report: &mut Report, outcome: Outcome) {
     match outcome {
         Outcome::Acked => report.acked += 1,
         Outcome::Failed => report.failed += 1,
@@ -103,52 +106,61 @@ fn count(report: &mut Report, outcome: Outcome) {
 }
 
 /// Records that a value was read.
-fn note(fates: &mut HashMap<Value, Fate>, client: ClientId, read: &Read, report: &mut Report) {
-    let fate = fates.entry(read.value).or_insert(NEW);
-    let place = (read.partition, read.offset);
-    let anomaly = match fate.outcome {
+fn record_read(
+    states: &mut HashMap<Value, ValueState>,
+    client: ClientId,
+    read: &Read,
+    report: &mut Report,
+) {
+    let state = states.entry(read.value).or_insert(INITIAL_STATE);
+    let location = (read.partition, read.offset);
+    let anomaly = match state.outcome {
         // Reported once for each value.
-        None if fate.read_times == 0 => Some(Anomaly::Phantom),
-        Some(Outcome::Failed) if fate.read_times == 0 => Some(Anomaly::AbortedRead),
-        _ if !fate.is_duplicate && fate.place.is_some_and(|first| first != place) => {
-            fate.is_duplicate = true;
+        None if state.read_times == 0 => Some(Anomaly::Phantom),
+        Some(Outcome::Failed) if state.read_times == 0 => Some(Anomaly::AbortedRead),
+        _ if !state.is_duplicate && state.location.is_some_and(|first| first != location) => {
+            state.is_duplicate = true;
             Some(Anomaly::Duplicate)
         }
         _ => None,
     };
-    fate.place.get_or_insert(place);
-    fate.read_times += 1;
+    state.location.get_or_insert(location);
+    state.read_times += 1;
     if let Some(anomaly) = anomaly {
         let (partition, offset) = (read.partition, Some(read.offset));
-        report.find(Finding { anomaly, client, partition, offset, value: Some(read.value) });
+        report.add_finding(Finding { anomaly, client, partition, offset, value: Some(read.value) });
     }
 }
 
 /// Reports offsets observed with different values, and returns the distinct offsets.
-fn settle(partition: PartitionIndex, mut sights: Vec<Sight>, report: &mut Report) -> Vec<Offset> {
+fn check_offsets(
+    partition: PartitionIndex,
+    mut observations: Vec<Observation>,
+    report: &mut Report,
+) -> Vec<Offset> {
     // Each client reports its offsets in order, so this merges a few sorted runs.
-    sights.sort_by_key(|sight| sight.offset);
+    observations.sort_by_key(|observation| observation.offset);
     let mut offsets: Vec<Offset> = Vec::new();
-    let mut first: Option<&Sight> = None;
-    let mut told = false;
-    for sight in &sights {
+    let mut first: Option<&Observation> = None;
+    let mut reported = false;
+    for observation in &observations {
         match first {
-            Some(same) if same.offset == sight.offset => {
-                if same.value != sight.value && !told {
-                    told = true;
-                    report.find(Finding {
+            Some(same) if same.offset == observation.offset => {
+                if same.value != observation.value && !reported {
+                    reported = true;
+                    report.add_finding(Finding {
                         anomaly: Anomaly::InconsistentOffsets,
-                        client: sight.client,
+                        client: observation.client,
                         partition,
-                        offset: Some(sight.offset),
-                        value: Some(sight.value),
+                        offset: Some(observation.offset),
+                        value: Some(observation.value),
                     });
                 }
             }
             _ => {
-                first = Some(sight);
-                told = false;
-                offsets.push(sight.offset);
+                first = Some(observation);
+                reported = false;
+                offsets.push(observation.offset);
             }
         }
     }

@@ -39,7 +39,7 @@ fn history(script: &str) -> Vec<Operation> {
 }
 
 /// The anomalies in a history, as `name` or `name*times`.
-fn found(script: &str) -> String {
+fn anomalies_in(script: &str) -> String {
     let report = check(&history(script));
     let name = |(anomaly, count): (&ottla_history::Anomaly, &u64)| match count {
         1 => anomaly.name().to_owned(),
@@ -68,12 +68,12 @@ fn each_anomaly_is_found() {
         ("1 commit 0:5\n1 commit 0:9\n2 committed 0:5", "lost-commit"),
         ("1 commit 0:5\n2 committed 0:4", "lost-commit"),
     ] {
-        assert_eq!(found(script), expected, "{script}");
+        assert_eq!(anomalies_in(script), expected, "{script}");
     }
 }
 
 #[test]
-fn what_is_allowed_is_not_found() {
+fn correct_histories_have_no_anomalies() {
     for script in [
         "",
         // A record without a response may or may not be in the log.
@@ -89,7 +89,7 @@ fn what_is_allowed_is_not_found() {
         "1 commit? 0:9\n1 commit 0:5\n2 committed 0:9",
         "1 commit? 0:3\n1 commit 0:5\n2 committed 0:3",
     ] {
-        assert_eq!(found(script), "", "{script}");
+        assert_eq!(anomalies_in(script), "", "{script}");
     }
 }
 
@@ -109,7 +109,7 @@ fn a_report_counts_and_shows_examples() {
 
 /// A quadratic algorithm would not finish.
 #[test]
-fn millions_of_records_are_no_trouble() {
+fn check_scales_to_millions_of_records() {
     use ottla_history::{ClientId, Deed, Outcome, Read, Sent, Value};
     use ottla_types::{MonoTime, Offset, PartitionIndex};
     let operation = |client, deed| Operation {
@@ -118,14 +118,14 @@ fn millions_of_records_are_no_trouble() {
         ended: MonoTime::ZERO,
         deed,
     };
-    let place = |at: u64| (PartitionIndex(u32::try_from(at % 8).unwrap()), Offset(at / 8));
+    let location = |at: u64| (PartitionIndex(u32::try_from(at % 8).unwrap()), Offset(at / 8));
     let sends = (0..1_000_000).map(|at| {
-        let (partition, offset) = place(at);
+        let (partition, offset) = location(at);
         let sent = Sent { partition, value: Value(at), offset: Some(offset) };
         operation(1, Deed::Send(vec![sent], Outcome::Acked))
     });
     let polls = (0..1_000_000).map(|at| {
-        let (partition, offset) = place(at);
+        let (partition, offset) = location(at);
         operation(2, Deed::Poll(vec![Read { partition, offset, value: Value(at) }]))
     });
     let report = check(&sends.chain(polls).collect::<Vec<_>>());

@@ -10,9 +10,9 @@ use crate::early_exit::EarlyExit;
 
 /// The type of an argument's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Value {
+pub(crate) enum ValueType {
     /// No value: the argument is a flag.
-    Nothing,
+    None,
     /// A string.
     Text,
     /// A Java `Integer`.
@@ -27,7 +27,7 @@ pub(crate) struct Argument {
     /// The argument's names, with dashes; the long name comes first.
     pub names: &'static [&'static str],
     /// The type of its value.
-    pub value: Value,
+    pub value: ValueType,
     /// Whether the argument is required.
     pub required: bool,
     /// The help text.
@@ -36,17 +36,17 @@ pub(crate) struct Argument {
 
 /// Defines an optional string argument.
 pub(crate) const fn text(names: &'static [&'static str], about: &'static str) -> Argument {
-    Argument { names, value: Value::Text, required: false, about }
+    Argument { names, value: ValueType::Text, required: false, about }
 }
 
 /// Defines an argument that takes no value.
 pub(crate) const fn flag(names: &'static [&'static str], about: &'static str) -> Argument {
-    Argument { names, value: Value::Nothing, required: false, about }
+    Argument { names, value: ValueType::None, required: false, about }
 }
 
 /// Defines an optional integer argument.
 pub(crate) const fn number(names: &'static [&'static str], about: &'static str) -> Argument {
-    Argument { names, value: Value::Number, required: false, about }
+    Argument { names, value: ValueType::Number, required: false, about }
 }
 
 /// Makes the argument required.
@@ -56,7 +56,7 @@ pub(crate) const fn required(argument: Argument) -> Argument {
 
 /// The definition of a subcommand, or of the tool itself, whose arguments precede the subcommand.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Level {
+pub(crate) struct CommandSpec {
     /// The tool or subcommand name.
     pub name: &'static str,
     /// The help text.
@@ -73,109 +73,111 @@ pub(crate) struct Level {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grammar {
     /// The top-level command.
-    pub tool: Level,
+    pub tool: CommandSpec,
     /// The subcommands.
-    pub commands: &'static [Level],
+    pub commands: &'static [CommandSpec],
 }
 
 /// Why a command line is not executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum ParseError {
     /// The user requested help; holds the help text.
     Help(String),
     /// The command line is invalid.
-    Wrong { usage: String, message: String },
+    Invalid { usage: String, message: String },
 }
 
 /// A parsed command line.
 #[derive(Debug, Default)]
-pub(crate) struct Words {
+pub(crate) struct ParsedArgs {
     /// The selected subcommand.
     pub command: &'static str,
-    found: HashMap<&'static str, Vec<String>>,
+    values: HashMap<&'static str, Vec<String>>,
 }
 
-impl Words {
+impl ParsedArgs {
     /// Whether the argument with this long name is present.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.found.contains_key(name)
+        self.values.contains_key(name)
     }
 
     /// The argument's value; if it is repeated, the last value wins.
-    pub(crate) fn one(&self, name: &str) -> Option<&str> {
-        self.found.get(name)?.last().map(String::as_str)
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
+        self.values.get(name)?.last().map(String::as_str)
     }
 
     /// All values of a repeated argument.
-    pub(crate) fn all(&self, name: &str) -> Vec<&str> {
-        self.found.get(name).into_iter().flatten().map(String::as_str).collect()
+    pub(crate) fn values(&self, name: &str) -> Vec<&str> {
+        self.values.get(name).into_iter().flatten().map(String::as_str).collect()
     }
 
     /// The argument's value as an integer.
     pub(crate) fn number(&self, name: &str) -> Option<i32> {
-        self.one(name)?.parse().ok()
+        self.value(name)?.parse().ok()
     }
 }
 
 impl Grammar {
     /// Parses a command line.
-    pub(crate) fn parse(&self, words: &[String]) -> Result<Words, Refused> {
-        let mut read = Words::default();
-        let rest = self.level(&self.tool, words, &mut read)?;
-        let tool = |message: &str| Err(self.wrong(&self.tool, message.to_owned()));
+    pub(crate) fn parse(&self, args: &[String]) -> Result<ParsedArgs, ParseError> {
+        let mut parsed = ParsedArgs::default();
+        let rest = self.parse_options(&self.tool, args, &mut parsed)?;
+        let tool_error = |message: &str| Err(self.invalid_usage(&self.tool, message.to_owned()));
         if self.commands.is_empty() {
             return if rest.is_empty() {
-                self.complete(&self.tool, &read).map(|()| read)
+                self.check_required(&self.tool, &parsed).map(|()| parsed)
             } else {
-                tool(&unrecognized(rest))
+                tool_error(&unrecognized(rest))
             };
         }
-        let Some((first, rest)) = rest.split_first() else { return tool("too few arguments") };
+        let Some((first, rest)) = rest.split_first() else {
+            return tool_error("too few arguments");
+        };
         if first == "--" {
             return match rest {
-                [] => tool("too few arguments"),
-                rest => tool(&unrecognized(rest)),
+                [] => tool_error("too few arguments"),
+                rest => tool_error(&unrecognized(rest)),
             };
         }
-        let command = self.command(first)?;
-        read.command = command.name;
-        let rest = self.level(command, rest, &mut read)?;
+        let command = self.find_command(first)?;
+        parsed.command = command.name;
+        let rest = self.parse_options(command, rest, &mut parsed)?;
         let rest = match rest.split_first() {
-            Some((first, behind)) if first == "--" => behind,
+            Some((first, after)) if first == "--" => after,
             _ => rest,
         };
         if !rest.is_empty() {
-            return Err(self.wrong(command, unrecognized(rest)));
+            return Err(self.invalid_usage(command, unrecognized(rest)));
         }
-        self.complete(command, &read)?;
-        self.complete(&self.tool, &read)?;
-        Ok(read)
+        self.check_required(command, &parsed)?;
+        self.check_required(&self.tool, &parsed)?;
+        Ok(parsed)
     }
 
     /// Converts a parse error or help request to the output and exit code that most tools use.
-    pub(crate) fn exit(&self, refused: Refused) -> EarlyExit {
-        match refused {
-            Refused::Help(text) => EarlyExit::success(text.trim_end()),
-            Refused::Wrong { usage, message } => {
+    pub(crate) fn exit(&self, error: ParseError) -> EarlyExit {
+        match error {
+            ParseError::Help(text) => EarlyExit::success(text.trim_end()),
+            ParseError::Invalid { usage, message } => {
                 EarlyExit::stderr(format!("{usage}\n{}: error: {message}", self.tool.name))
             }
         }
     }
 
     /// Builds a usage error that is not tied to a single argument.
-    pub(crate) fn refuse(&self, message: String) -> Refused {
-        self.wrong(&self.tool, message)
+    pub(crate) fn usage_error(&self, message: String) -> ParseError {
+        self.invalid_usage(&self.tool, message)
     }
 
-    fn command(&self, word: &str) -> Result<&'static Level, Refused> {
-        let wrong = |message| Err(self.wrong(&self.tool, message));
-        if let Some(exact) = self.commands.iter().find(|command| command.name == word) {
+    fn find_command(&self, arg: &str) -> Result<&'static CommandSpec, ParseError> {
+        let invalid = |message| Err(self.invalid_usage(&self.tool, message));
+        if let Some(exact) = self.commands.iter().find(|command| command.name == arg) {
             return Ok(exact);
         }
-        let matching = self.commands.iter().filter(|command| command.name.starts_with(word));
+        let matching = self.commands.iter().filter(|command| command.name.starts_with(arg));
         let mut matching: Vec<_> = matching.collect();
         matching.sort_by_key(|command| command.name);
-        let names = |commands: &[&Level]| {
+        let names = |commands: &[&CommandSpec]| {
             let names: Vec<_> = commands.iter().map(|command| command.name).collect();
             names.join(", ")
         };
@@ -184,177 +186,193 @@ impl Grammar {
             [] => {
                 let all: Vec<_> =
                     self.commands.iter().map(|command| format!("'{}'", command.name)).collect();
-                wrong(format!("invalid choice: '{word}' (choose from {})", all.join(", ")))
+                invalid(format!("invalid choice: '{arg}' (choose from {})", all.join(", ")))
             }
-            several => wrong(format!("ambiguous command: {word} could match {}", names(several))),
+            several => invalid(format!("ambiguous command: {arg} could match {}", names(several))),
         }
     }
 
     /// Parses the options of one command and returns the arguments from the first non-option on.
-    fn level<'w>(
+    fn parse_options<'w>(
         &self,
-        level: &Level,
-        words: &'w [String],
-        read: &mut Words,
-    ) -> Result<&'w [String], Refused> {
-        let mut left = words;
-        while let Some((word, rest)) = left.split_first() {
-            if word == "--" || !is_option(word) {
+        spec: &CommandSpec,
+        args: &'w [String],
+        parsed: &mut ParsedArgs,
+    ) -> Result<&'w [String], ParseError> {
+        let mut remaining = args;
+        while let Some((arg, rest)) = remaining.split_first() {
+            if arg == "--" || !is_option(arg) {
                 break;
             }
-            left = self.option(level, word, rest, read)?;
+            remaining = self.parse_option(spec, arg, rest, parsed)?;
         }
-        Ok(left)
+        Ok(remaining)
     }
 
-    fn option<'w>(
+    fn parse_option<'w>(
         &self,
-        level: &Level,
-        word: &str,
+        spec: &CommandSpec,
+        arg: &str,
         rest: &'w [String],
-        read: &mut Words,
-    ) -> Result<&'w [String], Refused> {
-        let wrong = |message| Err(self.wrong(level, message));
-        let (name, inline) = match word.split_once('=') {
+        parsed: &mut ParsedArgs,
+    ) -> Result<&'w [String], ParseError> {
+        let invalid = |message| Err(self.invalid_usage(spec, message));
+        let (name, inline) = match arg.split_once('=') {
             Some((name, value)) => (name, Some(value)),
-            None => (word, None),
+            None => (arg, None),
         };
-        let (argument, inline) = match find(level, name) {
-            Found::One(argument) => (argument, inline),
-            Found::Several(names) => {
+        let (argument, inline) = match find_option(spec, name) {
+            OptionMatch::One(argument) => (argument, inline),
+            OptionMatch::Ambiguous(names) => {
                 let names = names.join(", ");
-                return wrong(format!("ambiguous option: {name} could match {names}"));
+                return invalid(format!("ambiguous option: {name} could match {names}"));
             }
             // A short option, followed by its value or by more short options.
-            Found::None if !word.starts_with("--") && word.is_char_boundary(2) => {
-                let (letter, more) = word.split_at(2);
-                let Found::One(argument) = find(level, letter) else {
-                    return wrong(unrecognized(std::slice::from_ref(&word)));
+            OptionMatch::None if !arg.starts_with("--") && arg.is_char_boundary(2) => {
+                let (letter, more) = arg.split_at(2);
+                let OptionMatch::One(argument) = find_option(spec, letter) else {
+                    return invalid(unrecognized(std::slice::from_ref(&arg)));
                 };
-                if argument.value == Value::Nothing && !more.is_empty() {
-                    self.take(level, argument, "", read)?;
-                    return self.option(level, &format!("-{more}"), rest, read);
+                if argument.value == ValueType::None && !more.is_empty() {
+                    self.store_value(spec, argument, "", parsed)?;
+                    return self.parse_option(spec, &format!("-{more}"), rest, parsed);
                 }
                 (argument, Some(more).filter(|more| !more.is_empty()))
             }
-            Found::None => return wrong(unrecognized(std::slice::from_ref(&word))),
+            OptionMatch::None => return invalid(unrecognized(std::slice::from_ref(&arg))),
         };
-        if argument.value == Value::Nothing {
+        if argument.value == ValueType::None {
             if let Some(value) = inline {
-                let names = shown(argument);
-                return wrong(format!("argument {names}: ignore implicit argument '{value}'"));
+                let names = display_name(argument);
+                return invalid(format!("argument {names}: ignore implicit argument '{value}'"));
             }
-            self.take(level, argument, "", read)?;
+            self.store_value(spec, argument, "", parsed)?;
             return Ok(rest);
         }
         let (value, rest) = match (inline, rest.split_first()) {
             (Some(value), _) => (value, rest),
             (None, Some((value, rest))) if !is_option(value) => (value.as_str(), rest),
-            _ => return wrong(format!("argument {}: expected one argument", shown(argument))),
+            _ => {
+                return invalid(format!(
+                    "argument {}: expected one argument",
+                    display_name(argument)
+                ));
+            }
         };
-        self.take(level, argument, value, read)?;
+        self.store_value(spec, argument, value, parsed)?;
         let more = rest
             .iter()
-            .take_while(|word| argument.value == Value::Texts && !is_option(word))
+            .take_while(|arg| argument.value == ValueType::Texts && !is_option(arg))
             .count();
         let (more, rest) = rest.split_at(more);
-        more.iter().try_for_each(|value| self.take(level, argument, value, read))?;
+        more.iter().try_for_each(|value| self.store_value(spec, argument, value, parsed))?;
         Ok(rest)
     }
 
-    fn take(
+    fn store_value(
         &self,
-        level: &Level,
+        spec: &CommandSpec,
         argument: &Argument,
         value: &str,
-        read: &mut Words,
-    ) -> Result<(), Refused> {
-        let name = long(argument);
+        parsed: &mut ParsedArgs,
+    ) -> Result<(), ParseError> {
+        let name = long_name(argument);
         if name == "help" {
-            return Err(Refused::Help(self.help(level)));
+            return Err(ParseError::Help(self.help(spec)));
         }
-        let names = shown(argument);
-        if argument.value == Value::Number && value.parse::<i32>().is_err() {
+        let names = display_name(argument);
+        if argument.value == ValueType::Number && value.parse::<i32>().is_err() {
             let text = format!(
                 "argument {names}: could not convert '{value}' to Integer (For input string: \
                  \"{value}\")"
             );
-            return Err(self.wrong(level, text));
+            return Err(self.invalid_usage(spec, text));
         }
-        if level.exclusive.contains(&name) {
-            let earlier = level.exclusive.iter().find(|other| **other != name && read.has(other));
-            if let Some(earlier) = earlier.and_then(|earlier| of_name(level, earlier)) {
-                let text =
-                    format!("argument {names}: not allowed with argument {}", shown(earlier));
-                return Err(self.wrong(level, text));
+        if spec.exclusive.contains(&name) {
+            let earlier = spec.exclusive.iter().find(|other| **other != name && parsed.has(other));
+            if let Some(earlier) = earlier.and_then(|earlier| find_by_long_name(spec, earlier)) {
+                let text = format!(
+                    "argument {names}: not allowed with argument {}",
+                    display_name(earlier)
+                );
+                return Err(self.invalid_usage(spec, text));
             }
         }
-        read.found.entry(name).or_default().push(value.to_owned());
+        parsed.values.entry(name).or_default().push(value.to_owned());
         Ok(())
     }
 
-    fn complete(&self, level: &Level, read: &Words) -> Result<(), Refused> {
-        let missing = |argument: &&Argument| argument.required && !read.has(long(argument));
-        if let Some(argument) = level.arguments.iter().find(missing) {
-            return Err(self.wrong(level, format!("argument {} is required", shown(argument))));
+    fn check_required(&self, spec: &CommandSpec, parsed: &ParsedArgs) -> Result<(), ParseError> {
+        let missing = |argument: &&Argument| argument.required && !parsed.has(long_name(argument));
+        if let Some(argument) = spec.arguments.iter().find(missing) {
+            return Err(self
+                .invalid_usage(spec, format!("argument {} is required", display_name(argument))));
         }
-        if level.one_required && !level.exclusive.iter().any(|name| read.has(name)) {
-            let names = level.exclusive.iter().filter_map(|name| of_name(level, name)).map(shown);
+        if spec.one_required && !spec.exclusive.iter().any(|name| parsed.has(name)) {
+            let names = spec
+                .exclusive
+                .iter()
+                .filter_map(|name| find_by_long_name(spec, name))
+                .map(display_name);
             let names = names.collect::<Vec<_>>().join(" ");
-            return Err(self.wrong(level, format!("one of the arguments {names} is required")));
+            return Err(
+                self.invalid_usage(spec, format!("one of the arguments {names} is required"))
+            );
         }
         Ok(())
     }
 
-    fn wrong(&self, level: &Level, message: String) -> Refused {
-        Refused::Wrong { usage: self.usage(level), message }
+    fn invalid_usage(&self, spec: &CommandSpec, message: String) -> ParseError {
+        ParseError::Invalid { usage: self.usage(spec), message }
     }
 
-    fn is_tool(&self, level: &Level) -> bool {
-        level.name == self.tool.name
+    fn is_tool(&self, spec: &CommandSpec) -> bool {
+        spec.name == self.tool.name
     }
 
-    fn usage(&self, level: &Level) -> String {
+    fn usage(&self, spec: &CommandSpec) -> String {
         let mut line = format!("usage: {}", self.tool.name);
-        if !self.is_tool(level) {
+        if !self.is_tool(spec) {
             // A subcommand's usage line shows the tool's required arguments before the subcommand name.
             let names = self.tool.exclusive.iter().filter(|_| self.tool.one_required);
-            let needed: Vec<_> =
-                names.filter_map(|name| of_name(&self.tool, name)).map(left).collect();
-            if !needed.is_empty() {
-                let _ = write!(line, " ({})", needed.join(" | "));
+            let required: Vec<_> = names
+                .filter_map(|name| find_by_long_name(&self.tool, name))
+                .map(argument_syntax)
+                .collect();
+            if !required.is_empty() {
+                let _ = write!(line, " ({})", required.join(" | "));
             }
-            let _ = write!(line, " {}", level.name);
+            let _ = write!(line, " {}", spec.name);
         }
         line.push_str(" [-h]");
-        for argument in level.arguments {
-            let text = left(argument);
+        for argument in spec.arguments {
+            let text = argument_syntax(argument);
             let text = if argument.required { text } else { format!("[{text}]") };
             let _ = write!(line, " {text}");
         }
-        if self.is_tool(level) && !self.commands.is_empty() {
+        if self.is_tool(spec) && !self.commands.is_empty() {
             let names: Vec<_> = self.commands.iter().map(|command| command.name).collect();
             let _ = write!(line, " {{{}}} ...", names.join(","));
         }
         line
     }
 
-    fn help(&self, level: &Level) -> String {
-        let mut text = format!("{}\n", self.usage(level));
-        if !level.about.is_empty() {
-            let _ = writeln!(text, "\n{}", level.about);
+    fn help(&self, spec: &CommandSpec) -> String {
+        let mut text = format!("{}\n", self.usage(spec));
+        if !spec.about.is_empty() {
+            let _ = writeln!(text, "\n{}", spec.about);
         }
-        let mut row = |left: &str, about: &str| {
-            let _ = writeln!(text, "  {left:<42} {about}");
+        let mut row = |syntax: &str, about: &str| {
+            let _ = writeln!(text, "  {syntax:<42} {about}");
         };
-        if self.is_tool(level) {
+        if self.is_tool(spec) {
             for command in self.commands {
                 row(command.name, command.about);
             }
         }
         row("-h, --help", HELP.about);
-        for argument in level.arguments {
-            let mut names = left(argument);
+        for argument in spec.arguments {
+            let mut names = argument_syntax(argument);
             for short in argument.names.iter().skip(1) {
                 let _ = write!(names, ", {short}");
             }
@@ -366,63 +384,63 @@ impl Grammar {
 
 const HELP: Argument = flag(&["--help", "-h"], "show this help and exit");
 
-enum Found<'a> {
+enum OptionMatch<'a> {
     None,
     One(&'a Argument),
-    Several(Vec<&'static str>),
+    Ambiguous(Vec<&'static str>),
 }
 
-fn find<'a>(level: &'a Level, name: &str) -> Found<'a> {
-    let all = || level.arguments.iter().chain(std::iter::once(&HELP));
+fn find_option<'a>(spec: &'a CommandSpec, name: &str) -> OptionMatch<'a> {
+    let all = || spec.arguments.iter().chain(std::iter::once(&HELP));
     if let Some(exact) = all().find(|argument| argument.names.contains(&name)) {
-        return Found::One(exact);
+        return OptionMatch::One(exact);
     }
     if !name.starts_with("--") {
-        return Found::None;
+        return OptionMatch::None;
     }
-    let begins = |argument: &&Argument| argument.names.iter().any(|one| one.starts_with(name));
-    let matching: Vec<&Argument> = all().filter(begins).collect();
+    let has_prefix = |argument: &&Argument| argument.names.iter().any(|one| one.starts_with(name));
+    let matching: Vec<&Argument> = all().filter(has_prefix).collect();
     match matching.as_slice() {
-        [] => Found::None,
-        [one] => Found::One(one),
+        [] => OptionMatch::None,
+        [one] => OptionMatch::One(one),
         several => {
             let mut names: Vec<_> =
                 several.iter().filter_map(|argument| argument.names.first().copied()).collect();
             names.sort_unstable();
-            Found::Several(names)
+            OptionMatch::Ambiguous(names)
         }
     }
 }
 
-fn of_name<'a>(level: &'a Level, name: &str) -> Option<&'a Argument> {
-    level.arguments.iter().find(|argument| long(argument) == name)
+fn find_by_long_name<'a>(spec: &'a CommandSpec, name: &str) -> Option<&'a Argument> {
+    spec.arguments.iter().find(|argument| long_name(argument) == name)
 }
 
 /// The long name without dashes.
-fn long(argument: &Argument) -> &'static str {
+fn long_name(argument: &Argument) -> &'static str {
     argument.names.first().map_or("", |name| name.trim_start_matches('-'))
 }
 
-fn shown(argument: &Argument) -> String {
+fn display_name(argument: &Argument) -> String {
     argument.names.join("/")
 }
 
-fn left(argument: &Argument) -> String {
-    let name = long(argument);
+fn argument_syntax(argument: &Argument) -> String {
+    let name = long_name(argument);
     match argument.value {
-        Value::Nothing => format!("--{name}"),
+        ValueType::None => format!("--{name}"),
         _ => format!("--{name} {}", name.replace('-', "_").to_uppercase()),
     }
 }
 
-fn unrecognized(words: &[impl AsRef<str>]) -> String {
-    let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
-    format!("unrecognized arguments: '{}'", words.join(" "))
+fn unrecognized(args: &[impl AsRef<str>]) -> String {
+    let args: Vec<&str> = args.iter().map(AsRef::as_ref).collect();
+    format!("unrecognized arguments: '{}'", args.join(" "))
 }
 
 /// Whether an argument is an option. A single dash and negative numbers are values.
-fn is_option(word: &str) -> bool {
-    word.strip_prefix('-').is_some_and(|rest| {
+fn is_option(arg: &str) -> bool {
+    arg.strip_prefix('-').is_some_and(|rest| {
         !rest.is_empty() && !rest.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
     })
 }
@@ -432,7 +450,7 @@ mod tests {
     use super::*;
 
     const GRAMMAR: Grammar = Grammar {
-        tool: Level {
+        tool: CommandSpec {
             name: "tool",
             about: "A tool.",
             arguments: &[text(&["--file"], "A file.")],
@@ -440,7 +458,7 @@ mod tests {
             one_required: false,
         },
         commands: &[
-            Level {
+            CommandSpec {
                 name: "begin",
                 about: "Begins.",
                 arguments: &[
@@ -452,7 +470,7 @@ mod tests {
                 exclusive: &["server", "service"],
                 one_required: true,
             },
-            Level {
+            CommandSpec {
                 name: "bend",
                 about: "Bends.",
                 arguments: &[text(&["--feature", "-f"], "What.")],
@@ -463,15 +481,15 @@ mod tests {
     };
 
     fn check(line: &str, expected: &str) {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let found = match GRAMMAR.parse(&words) {
-            Err(Refused::Help(text)) => text.lines().next().unwrap_or_default().to_owned(),
-            Err(Refused::Wrong { message, .. }) => message,
-            Ok(words) => {
-                let mut text = words.command.to_owned();
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let found = match GRAMMAR.parse(&args) {
+            Err(ParseError::Help(text)) => text.lines().next().unwrap_or_default().to_owned(),
+            Err(ParseError::Invalid { message, .. }) => message,
+            Ok(args) => {
+                let mut text = args.command.to_owned();
                 for name in ["file", "server", "service", "id", "dry-run", "feature"] {
-                    if words.has(name) {
-                        let _ = write!(text, " {name}={}", words.all(name).join("+"));
+                    if args.has(name) {
+                        let _ = write!(text, " {name}={}", args.values(name).join("+"));
                     }
                 }
                 text
@@ -481,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn command_lines() {
+    fn parses_command_lines() {
         check("begin --server a --id 1", "begin server=a id=1");
         check("--file=f begin -sa -i=-1 -d", "begin file=f server=a id=-1 dry-run=");
         check("begin -di 7 --serv a", "ambiguous option: --serv could match --server, --service");
@@ -494,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn errors_match_argparse4j() {
         check("", "too few arguments");
         check("be", "ambiguous command: be could match begin, bend");
         check("none", "invalid choice: 'none' (choose from 'begin', 'bend')");

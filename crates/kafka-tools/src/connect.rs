@@ -5,10 +5,10 @@
 use std::fs;
 use std::time::Duration;
 
+use ottla_cli_support::{METADATA_MAX_AGE, report_waits, startup_timeout};
 use ottla_client::{
     Admin, Client, ClientOptions, ClusterDescription, HostPort, Node, Security, Settings,
 };
-use ottla_console::{METADATA_MAX_AGE, report_waits, start_patience};
 use ottla_protocol::ApiKey;
 use ottla_types::ErrorCode;
 
@@ -36,14 +36,14 @@ impl Properties {
     }
 
     /// Loads the file if a path is given; otherwise returns no configs.
-    pub(crate) fn of_file(path: Option<&str>) -> ToolResult<Self> {
+    pub(crate) fn load_optional(path: Option<&str>) -> ToolResult<Self> {
         path.map_or_else(|| Ok(Self::default()), Self::load)
     }
 
     /// Adds `key=value` pairs; without `=` the value is empty.
-    pub(crate) fn extend(&mut self, words: &[&str]) {
-        for word in words {
-            let (key, value) = word.split_once('=').unwrap_or((word, ""));
+    pub(crate) fn extend(&mut self, pairs: &[&str]) {
+        for pair in pairs {
+            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             self.set(key, value);
         }
     }
@@ -55,7 +55,7 @@ impl Properties {
 
     /// The last value set for `key`.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.0.iter().rev().find(|(known, _)| known == key).map(|(_, value)| value.as_str())
+        self.0.iter().rev().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
     /// All entries in order; if a key is repeated, the last value applies.
@@ -64,16 +64,16 @@ impl Properties {
     }
 
     /// Returns the configs with references resolved and the login module from the JAAS file added.
-    fn completed(&self) -> ToolResult<Self> {
-        let texts = ottla_config::complete_client_settings(
+    fn resolved(&self) -> ToolResult<Self> {
+        let configs = ottla_config::complete_client_settings(
             self.0.iter().cloned().collect(),
-            &ottla_console::SystemLookup,
+            &ottla_cli_support::SystemLookup,
         );
-        let texts = texts.map_err(|error| EarlyExit::Exception {
+        let configs = configs.map_err(|error| EarlyExit::Exception {
             class: CONFIG_EXCEPTION.to_owned(),
             message: error.to_string(),
         })?;
-        Ok(Self(texts.into_iter().collect()))
+        Ok(Self(configs.into_iter().collect()))
     }
 
     /// Whether the value of `key` is `true`, ignoring case as Java does.
@@ -97,7 +97,7 @@ impl Properties {
 
 /// Creates a client for the given bootstrap servers.
 pub(crate) fn client(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Client> {
-    options(bootstrap, &properties.completed()?, id).map(connected)
+    options(bootstrap, &properties.resolved()?, id).map(new_client)
 }
 
 /// Like [`client`], but also returns the producer and consumer settings.
@@ -105,16 +105,16 @@ pub(crate) fn client_and_settings(
     properties: &Properties,
     id: &str,
 ) -> ToolResult<(Client, Settings)> {
-    let properties = &properties.completed()?;
+    let properties = &properties.resolved()?;
     let options = options(properties.get("bootstrap.servers").unwrap_or_default(), properties, id)?;
     let keys = properties.entries().map(|(key, value)| (key.to_owned(), value.to_owned()));
     let settings = Settings::new(options, &keys.collect()).map_err(|error| {
         EarlyExit::Exception { class: CONFIG_EXCEPTION.to_owned(), message: error.to_string() }
     })?;
-    Ok((connected(settings.client.clone()), settings))
+    Ok((new_client(settings.client.clone()), settings))
 }
 
-fn connected(options: ClientOptions) -> Client {
+fn new_client(options: ClientOptions) -> Client {
     let client = Client::new(options);
     report_waits(&client);
     client
@@ -147,24 +147,24 @@ fn options(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Cli
     }
     options.metadata_max_age =
         properties.millis("metadata.max.age.ms")?.unwrap_or(METADATA_MAX_AGE);
-    options.start_patience = start_patience(options.api_timeout);
+    options.start_patience = startup_timeout(options.api_timeout);
     properties.get("client.id").unwrap_or(id).clone_into(&mut options.connection.client_id);
     Ok(options)
 }
 
 /// Creates an admin client. Config errors are wrapped in a `KafkaException`, as in Kafka's admin client.
 pub(crate) fn admin(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<Admin> {
-    admin_of(bootstrap, false, properties, id)
+    admin_for(bootstrap, false, properties, id)
 }
 
 /// Like [`admin`], but bootstraps from controllers if `controllers` is set.
-pub(crate) fn admin_of(
+pub(crate) fn admin_for(
     bootstrap: &str,
     controllers: bool,
     properties: &Properties,
     id: &str,
 ) -> ToolResult<Admin> {
-    let options = options(bootstrap, &properties.completed()?, id).map_err(|exit| match exit {
+    let options = options(bootstrap, &properties.resolved()?, id).map_err(|exit| match exit {
         EarlyExit::Exception { class, .. } if class == CONFIG_EXCEPTION => EarlyExit::Exception {
             class: "org.apache.kafka.common.KafkaException".to_owned(),
             message: "Failed to create new KafkaAdminClient".to_owned(),
@@ -176,18 +176,21 @@ pub(crate) fn admin_of(
     // A single request may take no longer than the whole call.
     let timeout = &mut options.connection.request_timeout;
     *timeout = options.api_timeout.min(*timeout);
-    Ok(Admin::new(connected(options)))
+    Ok(Admin::new(new_client(options)))
 }
 
 /// Lists the brokers, or the controllers if the tool bootstrapped from controllers.
 pub(crate) async fn nodes(admin: &Admin, controllers: bool) -> ToolResult<Vec<Node>> {
-    let mut nodes = described(admin, controllers).await?.brokers;
+    let mut nodes = describe_cluster(admin, controllers).await?.brokers;
     hash_order_by(&mut nodes, 16, |node| node.id.to_wire().cast_unsigned());
     Ok(nodes)
 }
 
 /// Like [`nodes`], but returns the full cluster description.
-pub(crate) async fn described(admin: &Admin, controllers: bool) -> ToolResult<ClusterDescription> {
+pub(crate) async fn describe_cluster(
+    admin: &Admin,
+    controllers: bool,
+) -> ToolResult<ClusterDescription> {
     if controllers {
         return Ok(admin.describe_controllers().await?);
     }
@@ -219,19 +222,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn times_are_those_of_the_settings() {
-        let of = |words: &[&str]| {
+    async fn timeouts_follow_client_configs() {
+        let timeouts = |pairs: &[&str]| {
             let mut properties = Properties::default();
-            properties.extend(words);
+            properties.extend(pairs);
             let admin = admin("a:1", &properties, "x").unwrap();
             let options = admin.client().options();
             [options.connection.request_timeout, options.api_timeout, options.metadata_max_age]
                 .map(|time| time.as_millis())
         };
-        assert_eq!(of(&[]), [30_000, 60_000, 10_000]);
+        assert_eq!(timeouts(&[]), [30_000, 60_000, 10_000]);
         let set = ["request.timeout.ms=2000", "metadata.max.age.ms=500"];
-        assert_eq!(of(&set), [2000, 60_000, 500]);
+        assert_eq!(timeouts(&set), [2000, 60_000, 500]);
         // A single request may take no longer than the call.
-        assert_eq!(of(&["default.api.timeout.ms=3000"]), [3000, 3000, 10_000]);
+        assert_eq!(timeouts(&["default.api.timeout.ms=3000"]), [3000, 3000, 10_000]);
     }
 }

@@ -47,20 +47,20 @@ impl EarlyExit {
 
     /// The exception for one of Kafka's error codes.
     pub(crate) fn kafka(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self::Exception { class: class_of(code), message: message.into() }
+        Self::Exception { class: exception_class(code), message: message.into() }
     }
 
     /// The `ExecutionException` that a failed admin call throws.
-    pub(crate) fn of_future(failed: ClientError) -> Self {
-        Self::from(failed).in_future()
+    pub(crate) fn execution_exception(error: ClientError) -> Self {
+        Self::from(error).wrap_in_execution_exception()
     }
 
     /// Wraps an exception in an `ExecutionException`, whose message includes the class of its cause.
-    pub(crate) fn in_future(self) -> Self {
+    pub(crate) fn wrap_in_execution_exception(self) -> Self {
         match self {
             Self::Exception { class, message } => {
-                let class_of_future = "java.util.concurrent.ExecutionException".to_owned();
-                Self::Exception { class: class_of_future, message: format!("{class}: {message}") }
+                let wrapper_class = "java.util.concurrent.ExecutionException".to_owned();
+                Self::Exception { class: wrapper_class, message: format!("{class}: {message}") }
             }
             other => other,
         }
@@ -68,11 +68,11 @@ impl EarlyExit {
 
     /// Whether this is the exception for the given error code.
     pub(crate) fn is(&self, code: ErrorCode) -> bool {
-        matches!(self, Self::Exception { class, .. } if *class == class_of(code))
+        matches!(self, Self::Exception { class, .. } if *class == exception_class(code))
     }
 
     /// The message, without the exception class.
-    pub(crate) fn text(self) -> String {
+    pub(crate) fn into_message(self) -> String {
         match self {
             Self::Usage(message) | Self::Exception { message, .. } => message,
             Self::Exit { out, err, .. } => out + &err,
@@ -81,11 +81,11 @@ impl EarlyExit {
 
     /// Emulates a `catch` block: calls the handler with an exception's message and with `class: message`. Other exits
     /// pass through.
-    pub(crate) fn caught(self, end: impl FnOnce(String, String) -> Self) -> Self {
+    pub(crate) fn catch(self, handler: impl FnOnce(String, String) -> Self) -> Self {
         match self {
             Self::Exception { class, message } => {
                 let full = format!("{class}: {message}");
-                end(message, full)
+                handler(message, full)
             }
             other => other,
         }
@@ -106,17 +106,17 @@ impl From<String> for EarlyExit {
 }
 
 impl From<Refusal> for EarlyExit {
-    fn from(refusal: Refusal) -> Self {
-        let said = refusal.message.filter(|text| !text.is_empty());
-        let message = said.unwrap_or_else(|| message_of(refusal.code));
-        Self::kafka(refusal.code, message)
+    fn from(rejection: Refusal) -> Self {
+        let broker_message = rejection.message.filter(|text| !text.is_empty());
+        let message = broker_message.unwrap_or_else(|| default_message(rejection.code));
+        Self::kafka(rejection.code, message)
     }
 }
 
 impl From<ClientError> for EarlyExit {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Refused(refusal) => refusal.into(),
+            ClientError::Refused(rejection) => rejection.into(),
             ClientError::TimedOut { last: Some(last), .. } if last.code().is_some() => {
                 (*last).into()
             }
@@ -133,13 +133,13 @@ impl From<ClientError> for EarlyExit {
 }
 
 /// Fails with the matching exception if a response's error code is not zero.
-pub(crate) fn refuse(code: i16, message: Option<&str>) -> ToolResult<()> {
+pub(crate) fn check_error_code(code: i16, message: Option<&str>) -> ToolResult<()> {
     if code == 0 {
         return Ok(());
     }
     let code = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-    let refusal = Refusal { what: String::new(), code, message: message.map(str::to_owned) };
-    Err(refusal.into())
+    let rejection = Refusal { what: String::new(), code, message: message.map(str::to_owned) };
+    Err(rejection.into())
 }
 
 /// Java's output for an uncaught exception.
@@ -164,7 +164,7 @@ pub(crate) fn option_exception(text: &str) -> EarlyExit {
 }
 
 /// The exception class that Kafka's client uses for an error code.
-pub(crate) fn class_of(code: ErrorCode) -> String {
+pub(crate) fn exception_class(code: ErrorCode) -> String {
     let name = match code {
         ErrorCode::UnknownServerError => "UnknownServerException".to_owned(),
         ErrorCode::TopicAlreadyExists => "TopicExistsException".to_owned(),
@@ -192,7 +192,7 @@ pub(crate) fn class_of(code: ErrorCode) -> String {
 
 /// The message for an error code that the broker sent without one: Kafka's message where scripts may depend on it,
 /// otherwise Ottla's.
-pub(crate) fn message_of(code: ErrorCode) -> String {
+pub(crate) fn default_message(code: ErrorCode) -> String {
     match code {
         ErrorCode::UnknownTopicOrPartition => "This server does not host this topic-partition.",
         ErrorCode::GroupIdNotFound => "The group id does not exist.",
@@ -215,9 +215,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes() {
+    fn error_codes_map_to_exception_classes() {
         let check = |code, expected: &str| {
-            assert_eq!(class_of(code), format!("org.apache.kafka.common.errors.{expected}"));
+            assert_eq!(exception_class(code), format!("org.apache.kafka.common.errors.{expected}"));
         };
         check(ErrorCode::TopicAlreadyExists, "TopicExistsException");
         check(ErrorCode::InvalidTopicException, "InvalidTopicException");

@@ -5,43 +5,45 @@ use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 
 /// Resolves a release such as `4.0`, or a name such as `4.0-IV1`, to its metadata version; the error is Kafka's
 /// message. Unstable versions are only found by their full name, and only if `unstable` is set.
-pub(crate) fn release(text: &str, unstable: bool) -> Result<MetadataVersion, String> {
-    let newest = if unstable { NEWEST } else { MetadataVersion::LATEST.level() };
+pub(crate) fn parse_release(text: &str, unstable: bool) -> Result<MetadataVersion, String> {
+    let newest = if unstable { LATEST_UNSTABLE_LEVEL } else { MetadataVersion::LATEST.level() };
     let found = MetadataVersion::parse(text).filter(|version| {
         version.level() <= newest
             && (*version <= MetadataVersion::LATEST || text.starts_with(version.name()))
     });
     found.ok_or_else(|| {
-        let known = (MetadataVersion::MINIMUM.level()..=newest)
+        let supported = (MetadataVersion::MINIMUM.level()..=newest)
             .filter_map(MetadataVersion::from_level)
             .map(MetadataVersion::name);
-        let known: Vec<_> = known.collect();
+        let supported: Vec<_> = supported.collect();
         format!(
             "Unknown metadata.version '{text}'. Supported metadata.version are: {}",
-            known.join(", ")
+            supported.join(", ")
         )
     })
 }
 
 /// Parses `feature=level`; the error is Kafka's message.
-pub(crate) fn name_and_level(text: &str) -> Result<(&str, i16), String> {
-    let wrong = |why: &str| format!("Can't parse feature=level string {text}: {why}");
-    let (name, level) = text.split_once('=').ok_or_else(|| wrong("equals sign not found."))?;
+pub(crate) fn parse_feature_level(text: &str) -> Result<(&str, i16), String> {
+    let parse_error = |reason: &str| format!("Can't parse feature=level string {text}: {reason}");
+    let (name, level) =
+        text.split_once('=').ok_or_else(|| parse_error("equals sign not found."))?;
     let level = level.trim();
     let number = level.parse();
-    let number = number.map_err(|_| wrong(&format!("unable to parse {level} as a short.")))?;
+    let number =
+        number.map_err(|_| parse_error(&format!("unable to parse {level} as a short.")))?;
     Ok((name.trim(), number))
 }
 
 /// The metadata version with this feature level, if it exists in Kafka 4.3.
-pub(crate) fn of_level(level: i16) -> Option<MetadataVersion> {
-    MetadataVersion::from_level(level).filter(|version| version.level() <= NEWEST)
+pub(crate) fn metadata_version_at(level: i16) -> Option<MetadataVersion> {
+    MetadataVersion::from_level(level).filter(|version| version.level() <= LATEST_UNSTABLE_LEVEL)
 }
 
 /// The output of `version-mapping`.
-pub(crate) fn mapping(asked: Option<&str>) -> Result<String, String> {
-    let text = asked.unwrap_or_else(|| MetadataVersion::LATEST.name());
-    let version = release(text, true)?;
+pub(crate) fn version_mapping(release_version: Option<&str>) -> Result<String, String> {
+    let text = release_version.unwrap_or_else(|| MetadataVersion::LATEST.name());
+    let version = parse_release(text, true)?;
     let mut lines = vec![format!("{METADATA_VERSION}={} ({text})", version.level())];
     for feature in Feature::ALL {
         lines.push(format!("{}={}", feature.name(), feature.default_level(version)));
@@ -51,47 +53,47 @@ pub(crate) fn mapping(asked: Option<&str>) -> Result<String, String> {
 
 /// Errors of `feature-dependencies`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unknown {
+pub(crate) enum DependencyError {
     /// There is no such feature.
-    Feature,
+    UnknownFeature,
     /// There is no such metadata version.
-    Version,
+    UnknownVersion,
     /// The feature has no such level.
-    Level,
+    UnknownLevel,
 }
 
 /// The output of `feature-dependencies` for one level.
-pub(crate) fn needs(name: &str, level: i16) -> Result<String, Unknown> {
+pub(crate) fn describe_dependencies(name: &str, level: i16) -> Result<String, DependencyError> {
     if name == METADATA_VERSION {
-        let version = of_level(level).ok_or(Unknown::Version)?;
+        let version = metadata_version_at(level).ok_or(DependencyError::UnknownVersion)?;
         return Ok(format!("{name}={level} ({}) has no dependencies.", version.name()));
     }
-    let feature = Feature::from_name(name).ok_or(Unknown::Feature)?;
+    let feature = Feature::from_name(name).ok_or(DependencyError::UnknownFeature)?;
     let found = feature.levels().iter().find(|known| known.level == level);
-    let found = found.ok_or(Unknown::Level)?;
+    let found = found.ok_or(DependencyError::UnknownLevel)?;
     if found.needs.is_empty() {
         return Ok(format!("{name}={level} has no dependencies."));
     }
     let mut lines = vec![format!("{name}={level} requires:")];
-    for (needed, at) in found.needs {
-        let version = of_level(*at).filter(|_| *needed == METADATA_VERSION);
+    for (needed, needed_level) in found.needs {
+        let version = metadata_version_at(*needed_level).filter(|_| *needed == METADATA_VERSION);
         let version = version.map_or(String::new(), |version| format!(" ({})", version.name()));
-        lines.push(format!("    {needed}={at}{version}"));
+        lines.push(format!("    {needed}={needed_level}{version}"));
     }
     Ok(lines.join("\n"))
 }
 
 /// The highest level in Kafka 4.3: 4.4-IV0, which is unstable.
-const NEWEST: i16 = 31;
+const LATEST_UNSTABLE_LEVEL: i16 = 31;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn releases() {
+    fn releases_resolve_to_metadata_versions() {
         let check = |text: &str, unstable: bool, expected: Option<i16>| {
-            let found = release(text, unstable).map(MetadataVersion::level);
+            let found = parse_release(text, unstable).map(MetadataVersion::level);
             assert_eq!(found.ok(), expected, "{text} {unstable}");
         };
         check("4.0", false, Some(25));
@@ -103,16 +105,19 @@ mod tests {
         check("4.4-IV1", true, None);
         check("3.0", true, None);
         check("", true, None);
-        assert!(release("x", false).unwrap_err().ends_with(", 4.2-IV1, 4.3-IV0"));
-        assert!(release("x", true).unwrap_err().ends_with(", 4.3-IV0, 4.4-IV0"));
+        assert!(parse_release("x", false).unwrap_err().ends_with(", 4.2-IV1, 4.3-IV0"));
+        assert!(parse_release("x", true).unwrap_err().ends_with(", 4.3-IV0, 4.4-IV0"));
     }
 
     #[test]
-    fn what_levels_need() {
-        let needed = needs("eligible.leader.replicas.version", 1).unwrap();
+    fn describes_feature_dependencies() {
+        let needed = describe_dependencies("eligible.leader.replicas.version", 1).unwrap();
         assert!(needed.ends_with("requires:\n    metadata.version=23 (4.0-IV1)"), "{needed}");
-        assert_eq!(needs("group.version", 9), Err(Unknown::Level));
-        assert_eq!(needs("metadata.version", 32), Err(Unknown::Version));
-        assert_eq!(needs("none", 1), Err(Unknown::Feature));
+        assert_eq!(describe_dependencies("group.version", 9), Err(DependencyError::UnknownLevel));
+        assert_eq!(
+            describe_dependencies("metadata.version", 32),
+            Err(DependencyError::UnknownVersion)
+        );
+        assert_eq!(describe_dependencies("none", 1), Err(DependencyError::UnknownFeature));
     }
 }

@@ -40,29 +40,30 @@ pub(crate) fn hash_order_by<T>(items: &mut [T], capacity: usize, hash: impl Fn(&
 
 /// Sorts distinct keys, given in insertion order, into the iteration order of an immutable Scala set or map.
 pub(crate) fn scala_order(keys: Vec<String>) -> Vec<String> {
-    let room = keys.len();
-    scala_part(keys, room)
+    let len = keys.len();
+    scala_filtered_order(keys, len)
 }
 
 /// Like [`scala_order`], for the keys that remain after filtering a collection of `original_len` keys.
-pub(crate) fn scala_part(keys: Vec<String>, all: usize) -> Vec<String> {
-    if all <= 4 { keys } else { scala_tree(keys, 0) }
+pub(crate) fn scala_filtered_order(keys: Vec<String>, original_len: usize) -> Vec<String> {
+    if original_len <= 4 { keys } else { scala_trie_order(keys, 0) }
 }
 
 /// Orders the keys under one node of a large collection's hash trie: the node's own keys first, then the keys of its
 /// children.
-fn scala_tree(keys: Vec<String>, level: u32) -> Vec<String> {
-    let mut places: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+fn scala_trie_order(keys: Vec<String>, level: u32) -> Vec<String> {
+    let mut slots: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for key in keys {
-        let place = (scala_hash(&key) >> (5 * level)) & 31;
-        places.entry(place).or_default().push(key);
+        let slot = (scala_hash(&key) >> (5 * level)) & 31;
+        slots.entry(slot).or_default().push(key);
     }
-    let (alone, more): (Vec<_>, Vec<_>) = places.into_values().partition(|keys| keys.len() == 1);
-    let below = more.into_iter().flat_map(|keys| {
+    let (leaves, children): (Vec<_>, Vec<_>) =
+        slots.into_values().partition(|keys| keys.len() == 1);
+    let child_keys = children.into_iter().flat_map(|keys| {
         // The last level has two bits; keys with the same hash stay in insertion order.
-        if level < 6 { scala_tree(keys, level + 1) } else { keys }
+        if level < 6 { scala_trie_order(keys, level + 1) } else { keys }
     });
-    alone.into_iter().flatten().chain(below).collect()
+    leaves.into_iter().flatten().chain(child_keys).collect()
 }
 
 /// `Hashing.improve` applied to a string's hash code.
@@ -75,12 +76,12 @@ fn scala_hash(text: &str) -> u32 {
 }
 
 /// `List.toString`.
-pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+pub(crate) fn format_list(items: impl IntoIterator<Item = impl ToString>) -> String {
     format!("[{}]", items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", "))
 }
 
 /// `Double.toString`.
-pub(crate) fn double(value: f64) -> String {
+pub(crate) fn format_double(value: f64) -> String {
     if value == 0.0 || !value.is_finite() || (1e-3..1e7).contains(&value.abs()) {
         return match value {
             _ if value.is_nan() => "NaN".to_owned(),
@@ -102,12 +103,12 @@ pub(crate) fn parse_double(text: &str) -> Option<f64> {
     let text = text.trim();
     let plain = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
     // Excludes spellings such as `inf`, which Rust accepts and Java does not.
-    let digits =
+    let is_numeric =
         plain.trim_start_matches(['+', '-']).starts_with(|c: char| c.is_ascii_digit() || c == '.');
     match text.trim_start_matches(['+', '-']) {
         "NaN" => Some(f64::NAN),
         "Infinity" => Some(if text.starts_with('-') { f64::NEG_INFINITY } else { f64::INFINITY }),
-        _ if digits => plain.parse().ok(),
+        _ if is_numeric => plain.parse().ok(),
         _ => None,
     }
 }
@@ -145,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_javas() {
+    fn hash_codes_and_map_order_match_java() {
         assert_eq!(hash("hello"), 99_162_322);
         assert_eq!(hash(""), 0);
         // The expected orders were printed by Java 17.
@@ -158,16 +159,16 @@ mod tests {
         assert_eq!(numbers.join(" "), "6 7 8 9 0 1 2 3 10 4 11 5 12");
         // "Aa" and "BB" have the same hash.
         for mut keys in [["x", "Aa", "BB"], ["BB", "x", "Aa"]] {
-            let came: Vec<&str> = keys.into_iter().filter(|key| *key != "x").collect();
+            let inserted: Vec<&str> = keys.into_iter().filter(|key| *key != "x").collect();
             hash_order(&mut keys, 16, |key| key);
-            assert_eq!(keys.into_iter().filter(|key| *key != "x").collect::<Vec<_>>(), came);
+            assert_eq!(keys.into_iter().filter(|key| *key != "x").collect::<Vec<_>>(), inserted);
         }
     }
 
     #[test]
-    fn sets_of_scala() {
+    fn set_order_matches_scala() {
         // The expected orders are those of Scala 2.13's `HashSet`.
-        for (came, expected) in [
+        for (inserted, expected) in [
             ("d c b a", "d c b a"),
             ("a b c d e f", "e f a b c d"),
             ("Aa BB x y z AaAa BBBB AaBB", "x y z Aa BB AaAa BBBB AaBB"),
@@ -176,13 +177,13 @@ mod tests {
                 "t-7 t-4 t-6 t-1 t-8 t-2 t-10 t-5 t-0 t-12 t-9 t-3 t-11",
             ),
         ] {
-            let keys = came.split(' ').map(str::to_owned).collect();
+            let keys = inserted.split(' ').map(str::to_owned).collect();
             assert_eq!(scala_order(keys).join(" "), expected);
         }
     }
 
     #[test]
-    fn doubles() {
+    fn doubles_format_and_parse_as_in_java() {
         for (value, expected) in [
             (0.0, "0.0"),
             (1024.0, "1024.0"),
@@ -193,7 +194,7 @@ mod tests {
             (-0.0005, "-5.0E-4"),
             (f64::NEG_INFINITY, "-Infinity"),
         ] {
-            assert_eq!(double(value), expected);
+            assert_eq!(format_double(value), expected);
             assert_eq!(parse_double(expected), Some(value));
         }
         for (text, expected) in
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_topics() {
+    fn include_list_matches_whole_topic_names() {
         let list = IncludeList::new("\"a.*, b\"").unwrap();
         assert!(list.allows("abc") && list.allows("b") && !list.allows("cb"));
         assert!(IncludeList::new("[").is_err());

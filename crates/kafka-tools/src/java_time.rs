@@ -9,21 +9,21 @@ pub(crate) fn now() -> i64 {
     Utc::now().timestamp_millis()
 }
 
-/// Formats a timestamp in the local time zone. `format` must be a valid `strftime` format.
-pub(crate) fn local(millis: i64, format: &str) -> String {
+/// Formats a timestamp in the local time zone. `format` must be a valid `to_strftime` format.
+pub(crate) fn format_local(millis: i64, format: &str) -> String {
     let time = DateTime::from_timestamp_millis(millis).map(|time| time.with_timezone(&Local));
     time.map_or_else(|| millis.to_string(), |time| time.format(format).to_string())
 }
 
 /// Formats a timestamp like a `ZonedDateTime` in UTC.
-pub(crate) fn utc(millis: i64) -> String {
+pub(crate) fn format_utc(millis: i64) -> String {
     let time = DateTime::from_timestamp_millis(millis).unwrap_or_default();
     let text = time.format("%Y-%m-%dT%H:%M:%S%.3f").to_string();
     format!("{}Z[UTC]", text.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// Translates a `SimpleDateFormat` pattern to a `strftime` format.
-pub(crate) fn strftime(pattern: &str) -> ToolResult<String> {
+/// Translates a `SimpleDateFormat` pattern to a `to_strftime` format.
+pub(crate) fn to_strftime(pattern: &str) -> ToolResult<String> {
     const FIELDS: &str = "yyyy=%Y yy=%y MMMM=%B MMM=%b MM=%m M=%-m dd=%d d=%-d EEEE=%A EEE=%a HH=%H H=%-H hh=%I h=%-I \
                           a=%p mm=%M ss=%S SSS=%3f Z=%z XX=%z XXX=%:z";
     let letters: Vec<char> = pattern.chars().collect();
@@ -47,13 +47,13 @@ pub(crate) fn strftime(pattern: &str) -> ToolResult<String> {
 
 /// Parses `YYYY-MM-DDThh:mm:ss.sss` to epoch milliseconds. An optional `Z` or an offset such as `+02:00` may follow;
 /// the default is UTC.
-pub(crate) fn millis_of_date(text: &str) -> ToolResult<i64> {
-    let wrong = |what: &str| EarlyExit::Exception {
+pub(crate) fn parse_datetime_ms(text: &str) -> ToolResult<i64> {
+    let parse_error = |detail: &str| EarlyExit::Exception {
         class: "java.lang.RuntimeException".to_owned(),
-        message: format!("java.text.ParseException: {what}"),
+        message: format!("java.text.ParseException: {detail}"),
     };
     if !text.contains('T') {
-        return Err(wrong(
+        return Err(parse_error(
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
         ));
     }
@@ -65,11 +65,11 @@ pub(crate) fn millis_of_date(text: &str) -> ToolResult<i64> {
         let time = DateTime::parse_from_str(&format!("{seconds}{zone}"), "%Y-%m-%dT%H:%M:%S%#z");
         Some(time.ok()?.timestamp_millis() + millis)
     };
-    parsed().ok_or_else(|| wrong(&format!("Unparseable date: \"{text}\"")))
+    parsed().ok_or_else(|| parse_error(&format!("Unparseable date: \"{text}\"")))
 }
 
 /// Parses `PnDTnHnMn.nS` to milliseconds, like `java.time.Duration`.
-pub(crate) fn millis_of_duration(text: &str) -> ToolResult<i64> {
+pub(crate) fn parse_duration_ms(text: &str) -> ToolResult<i64> {
     let parsed = || -> Option<i64> {
         let upper = text.to_uppercase();
         let (sign, body) = match upper.strip_prefix('-') {
@@ -80,18 +80,19 @@ pub(crate) fn millis_of_duration(text: &str) -> ToolResult<i64> {
             body.strip_prefix('P').filter(|body| !body.is_empty() && !body.ends_with('T'))?;
         let (days, time) = body.split_once('T').unwrap_or((body, ""));
         let mut millis = 0.0;
-        let mut read = |mut rest: &str, units: &[(char, f64)]| -> Option<()> {
-            for (unit, each) in units {
+        let mut add_units = |mut rest: &str, units: &[(char, f64)]| -> Option<()> {
+            for (unit, unit_ms) in units {
                 if let Some((number, after)) = rest.split_once(*unit) {
-                    let whole = *unit == 'S' || !number.contains('.');
-                    millis += number.parse::<f64>().ok().filter(|n| whole && n.is_finite())? * each;
+                    let is_valid = *unit == 'S' || !number.contains('.');
+                    millis +=
+                        number.parse::<f64>().ok().filter(|n| is_valid && n.is_finite())? * unit_ms;
                     rest = after;
                 }
             }
             rest.is_empty().then_some(())
         };
-        read(days, &[('D', 86_400_000.0)])?;
-        read(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
+        add_units(days, &[('D', 86_400_000.0)])?;
+        add_units(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
         #[expect(
             clippy::cast_possible_truncation,
             reason = "the cast saturates, which is fine for huge durations"
@@ -109,40 +110,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_of_java() {
+    fn translates_simple_date_format_patterns() {
         assert_eq!(
-            strftime("yyyy-MM-dd'T'HH:mm:ss.SSS '5% o''clock'").unwrap(),
+            to_strftime("yyyy-MM-dd'T'HH:mm:ss.SSS '5% o''clock'").unwrap(),
             "%Y-%m-%dT%H:%M:%S.%3f 5%% o'clock"
         );
-        assert!(strftime("GG").is_err());
+        assert!(to_strftime("GG").is_err());
     }
 
     #[test]
-    fn dates() {
+    fn parses_datetimes() {
         let check = |text: &str, expected: Option<i64>| {
-            assert_eq!(millis_of_date(text).ok(), expected, "{text}");
+            assert_eq!(parse_datetime_ms(text).ok(), expected, "{text}");
         };
         check("1970-01-01T00:00:00.000", Some(0));
         check("2024-02-29T12:00:00.250Z", Some(1_709_208_000_250));
         check("2026-11-23T10:00:00.000+02:00", Some(1_795_420_800_000));
         check("2026-11-23T10:00:00.000-0130", Some(1_795_433_400_000));
         check("1969-12-31T23:59:59.999Z", Some(-1));
-        for wrong in ["", "2026-11-23", "2026-11-23T10:00:00", "2026-02-29T10:00:00.000", "xTy"] {
-            check(wrong, None);
+        for invalid in ["", "2026-11-23", "2026-11-23T10:00:00", "2026-02-29T10:00:00.000", "xTy"] {
+            check(invalid, None);
         }
     }
 
     #[test]
-    fn durations() {
+    fn parses_durations() {
         let check = |text: &str, expected: Option<i64>| {
-            assert_eq!(millis_of_duration(text).ok(), expected, "{text}");
+            assert_eq!(parse_duration_ms(text).ok(), expected, "{text}");
         };
         check("P1D", Some(86_400_000));
         check("PT1H30M", Some(5_400_000));
         check("p1dt2h3m4.5s", Some(93_784_500));
         check("-PT1S", Some(-1000));
-        for wrong in ["", "P", "PT", "1D", "P1H", "PT1.5H", "PT1S2H"] {
-            check(wrong, None);
+        for invalid in ["", "P", "PT", "1D", "P1H", "PT1.5H", "PT1S2H"] {
+            check(invalid, None);
         }
     }
 }

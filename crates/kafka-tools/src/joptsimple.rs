@@ -37,16 +37,16 @@ pub(crate) const fn flag(name: &'static str, about: &'static str) -> OptionSpec 
 /// Defines an option with a required argument.
 pub(crate) const fn with_argument(
     name: &'static str,
-    what: &'static str,
+    placeholder: &'static str,
     about: &'static str,
 ) -> OptionSpec {
-    OptionSpec { name, argument: Argument::Required(what), about }
+    OptionSpec { name, argument: Argument::Required(placeholder), about }
 }
 
 /// A parsed command line.
 #[derive(Debug, Default)]
 pub(crate) struct Options {
-    found: HashMap<&'static str, Vec<Option<String>>>,
+    values: HashMap<&'static str, Vec<Option<String>>>,
     /// Names in the order of the command line, with repetitions.
     order: Vec<&'static str>,
     empty: bool,
@@ -57,46 +57,46 @@ const HELP: [OptionSpec; 2] =
 
 impl Options {
     /// Parses a command line; error messages match joptsimple's.
-    pub(crate) fn parse(known: &[OptionSpec], arguments: &[String]) -> Result<Self, String> {
+    pub(crate) fn parse(specs: &[OptionSpec], arguments: &[String]) -> Result<Self, String> {
         let mut options = Self { empty: arguments.is_empty(), ..Self::default() };
-        let mut left = arguments.iter();
-        while let Some(word) = left.next() {
-            if word == "--" {
+        let mut remaining = arguments.iter();
+        while let Some(arg) = remaining.next() {
+            if arg == "--" {
                 break;
             }
-            let (name, inline) = match word.strip_prefix("--").or_else(|| word.strip_prefix('-')) {
+            let (name, inline) = match arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) {
                 None | Some("") => continue,
                 Some(option) => match option.split_once('=') {
                     Some((name, value)) => (name, Some(value)),
                     None => (option, None),
                 },
             };
-            let found = known.iter().chain(&HELP).find(|one| one.name == name);
-            let Some(found) = found else {
+            let spec = specs.iter().chain(&HELP).find(|candidate| candidate.name == name);
+            let Some(spec) = spec else {
                 // After a single dash each letter is a separate option.
-                let single = !word.starts_with("--");
+                let single = !arg.starts_with("--");
                 let name = if single { name.get(..1).unwrap_or(name) } else { name };
                 return Err(format!("{name} is not a recognized option"));
             };
             let inline = inline.filter(|text| !text.is_empty());
-            let value = match found.argument {
+            let value = match spec.argument {
                 Argument::None => None,
                 Argument::Required(_) => {
-                    let value = inline.or_else(|| left.next().map(String::as_str));
+                    let value = inline.or_else(|| remaining.next().map(String::as_str));
                     let missing = || format!("Option {name} requires an argument");
                     Some(value.ok_or_else(missing)?.to_owned())
                 }
                 Argument::Optional(_) => {
-                    let next = left.as_slice().first().filter(|next| !next.starts_with('-'));
+                    let next = remaining.as_slice().first().filter(|next| !next.starts_with('-'));
                     let value = inline.map(str::to_owned).or_else(|| next.cloned());
                     if inline.is_none() && value.is_some() {
-                        left.next();
+                        remaining.next();
                     }
                     value
                 }
             };
-            options.found.entry(found.name).or_default().push(value);
-            options.order.push(found.name);
+            options.values.entry(spec.name).or_default().push(value);
+            options.order.push(spec.name);
         }
         Ok(options)
     }
@@ -108,12 +108,12 @@ impl Options {
 
     /// Whether the option is given.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.found.contains_key(name)
+        self.values.contains_key(name)
     }
 
     /// The argument of an option that may be given once.
-    pub(crate) fn one(&self, name: &str) -> Result<Option<&str>, String> {
-        match self.found.get(name).map(Vec::as_slice) {
+    pub(crate) fn value(&self, name: &str) -> Result<Option<&str>, String> {
+        match self.values.get(name).map(Vec::as_slice) {
             None => Ok(None),
             Some([value]) => Ok(value.as_deref()),
             Some(_) => Err(format!(
@@ -122,18 +122,18 @@ impl Options {
         }
     }
 
-    /// Like [`Self::one`], as a number.
+    /// Like [`Self::value`], as a number.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
         let parse = |text: &str| {
             let failed = |_| format!("Cannot parse argument '{text}' of option {name}");
             text.parse().map_err(failed)
         };
-        self.one(name)?.map(parse).transpose()
+        self.value(name)?.map(parse).transpose()
     }
 
     /// The arguments of an option that may be repeated.
-    pub(crate) fn all(&self, name: &str) -> Vec<&str> {
-        self.found.get(name).into_iter().flatten().flatten().map(String::as_str).collect()
+    pub(crate) fn values(&self, name: &str) -> Vec<&str> {
+        self.values.get(name).into_iter().flatten().flatten().map(String::as_str).collect()
     }
 
     /// The options among `names` that are present, in command-line order, with repetitions.
@@ -142,7 +142,7 @@ impl Options {
     }
 
     /// The first option in `names` that is present.
-    pub(crate) fn any_of<'a>(&self, names: &[&'a str]) -> Option<&'a str> {
+    pub(crate) fn first_present<'a>(&self, names: &[&'a str]) -> Option<&'a str> {
         names.iter().copied().find(|name| self.has(name))
     }
 
@@ -161,7 +161,7 @@ impl Options {
 
     /// Fails if `used` is given together with one of `others`.
     pub(crate) fn exclude(&self, used: &str, others: &[&str]) -> Result<(), String> {
-        match self.any_of(others).filter(|_| self.has(used)) {
+        match self.first_present(others).filter(|_| self.has(used)) {
             Some(other) => {
                 Err(format!("Option \"[{used}]\" can't be used with option \"[{other}]\""))
             }
@@ -170,7 +170,7 @@ impl Options {
     }
 
     /// Fails like joptsimple's parser if a required option is missing.
-    pub(crate) fn demand(&self, required: &[&str]) -> Result<(), String> {
+    pub(crate) fn require_at_parse_time(&self, required: &[&str]) -> Result<(), String> {
         if self.has("help") || self.has("version") {
             return Ok(());
         }
@@ -183,36 +183,39 @@ impl Options {
 }
 
 /// Formats the two-column option table.
-pub(crate) fn usage(known: &[OptionSpec]) -> String {
-    let mut rows: Vec<(String, &str)> = known
+pub(crate) fn usage(specs: &[OptionSpec]) -> String {
+    let mut rows: Vec<(String, &str)> = specs
         .iter()
         .chain(&HELP)
-        .map(|one| {
-            let left = match one.argument {
-                Argument::None => format!("--{}", one.name),
-                Argument::Required(what) => format!("--{} <{what}>", one.name),
-                Argument::Optional(what) => format!("--{} [{what}]", one.name),
+        .map(|spec| {
+            let left = match spec.argument {
+                Argument::None => format!("--{}", spec.name),
+                Argument::Required(placeholder) => format!("--{} <{placeholder}>", spec.name),
+                Argument::Optional(placeholder) => format!("--{} [{placeholder}]", spec.name),
             };
-            (left, one.about)
+            (left, spec.about)
         })
         .collect();
     rows.sort();
-    let mut text = format!("{:<LEFT$}Description\n{:<LEFT$}-----------\n", "Option", "------");
+    let mut text = format!(
+        "{:<OPTION_COLUMN_WIDTH$}Description\n{:<OPTION_COLUMN_WIDTH$}-----------\n",
+        "Option", "------"
+    );
     for (left, about) in rows {
         let mut left = left;
-        for line in wrapped(about, WIDTH - LEFT) {
-            if LEFT <= left.len() {
+        for line in wrap_lines(about, WIDTH - OPTION_COLUMN_WIDTH) {
+            if OPTION_COLUMN_WIDTH <= left.len() {
                 let _ = writeln!(text, "{left}");
                 left.clear();
             }
-            let _ = writeln!(text, "{left:<LEFT$}{line}");
+            let _ = writeln!(text, "{left:<OPTION_COLUMN_WIDTH$}{line}");
             left.clear();
         }
     }
     text
 }
 
-fn wrapped(text: &str, width: usize) -> Vec<String> {
+fn wrap_lines(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
         let Some(line) = lines.last_mut() else { continue };
@@ -228,7 +231,7 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-const LEFT: usize = 41;
+const OPTION_COLUMN_WIDTH: usize = 41;
 const WIDTH: usize = 80;
 
 #[cfg(test)]
@@ -249,7 +252,7 @@ mod tests {
                 let mut parts = Vec::new();
                 for name in ["list", "topic", "codec"] {
                     if options.has(name) {
-                        parts.push(format!("{name}={}", options.all(name).join("+")));
+                        parts.push(format!("{name}={}", options.values(name).join("+")));
                     }
                 }
                 parts.join(" ")
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn command_lines() {
+    fn parses_command_lines() {
         check("--list --topic a", "list= topic=a");
         check("--topic=a", "topic=a");
         check("--topic=a=b", "topic=a=b");
@@ -276,16 +279,16 @@ mod tests {
     }
 
     #[test]
-    fn complaints() {
+    fn errors_match_joptsimple() {
         let words = ["--topic", "a", "--topic", "b"].map(str::to_owned);
         let options = Options::parse(OPTIONS, &words).unwrap();
         assert_eq!(
             options.require(&["list"]),
             Err("Missing required argument \"[list]\"".to_owned())
         );
-        assert!(options.one("topic").unwrap_err().starts_with("Found multiple arguments"));
+        assert!(options.value("topic").unwrap_err().starts_with("Found multiple arguments"));
         assert!(options.exclude("topic", &["list"]).is_ok());
-        assert!(options.demand(&["list"]).unwrap_err().ends_with("[list]"));
+        assert!(options.require_at_parse_time(&["list"]).unwrap_err().ends_with("[list]"));
         assert!(usage(OPTIONS).lines().all(|line| line.len() <= WIDTH));
     }
 }

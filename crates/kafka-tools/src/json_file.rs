@@ -2,8 +2,8 @@
 //!
 //! Trailing commas are ignored, since they are easily left over when lines are removed.
 
+use ottla_cli_support::read_text;
 use ottla_client::TopicPartition;
-use ottla_console::read_text;
 use ottla_types::PartitionIndex;
 use serde_json::Value;
 
@@ -11,7 +11,7 @@ use crate::early_exit::{EarlyExit, ToolResult};
 
 /// A parsed file.
 #[derive(Debug)]
-pub(crate) struct Document {
+pub(crate) struct JsonFile {
     /// The parsed JSON.
     pub value: Value,
     /// The file's path.
@@ -29,7 +29,7 @@ pub(crate) enum FileError {
     Syntax(String),
 }
 
-impl Document {
+impl JsonFile {
     /// Reads and parses a file.
     pub(crate) fn load(path: &str) -> Result<Self, FileError> {
         Self::parse(path, &read_text(path).map_err(FileError::Io)?).map_err(FileError::Syntax)
@@ -43,7 +43,7 @@ impl Document {
     }
 
     /// Appends the file name and the line number of the array element at this index to an exception's message.
-    pub(crate) fn at(&self, element: usize, exit: EarlyExit) -> EarlyExit {
+    pub(crate) fn with_location(&self, element: usize, exit: EarlyExit) -> EarlyExit {
         match (exit, self.lines.get(element)) {
             (EarlyExit::Exception { class, message }, Some(line)) => EarlyExit::Exception {
                 class,
@@ -91,13 +91,13 @@ fn scan(text: &str) -> (Vec<u8>, Vec<usize>) {
 }
 
 /// The `JsonMappingException` that Kafka throws for an invalid value.
-pub(crate) fn mapping(message: String) -> EarlyExit {
+pub(crate) fn mapping_exception(message: String) -> EarlyExit {
     let class = "com.fasterxml.jackson.databind.JsonMappingException".to_owned();
     EarlyExit::Exception { class, message }
 }
 
 /// The `AdminOperationException` that Kafka throws for a file with unusable contents.
-pub(crate) fn operation(message: impl Into<String>) -> EarlyExit {
+pub(crate) fn admin_operation_exception(message: impl Into<String>) -> EarlyExit {
     let class = "org.apache.kafka.tools.AdminOperationException".to_owned();
     EarlyExit::Exception { class, message: message.into() }
 }
@@ -106,29 +106,29 @@ pub(crate) fn operation(message: impl Into<String>) -> EarlyExit {
 pub(crate) fn field<'v>(value: &'v Value, name: &str) -> ToolResult<&'v Value> {
     let object = value
         .as_object()
-        .ok_or_else(|| mapping(format!("Expected JSON object, received {value}")))?;
-    object.get(name).ok_or_else(|| mapping(format!("No such field exists: `{name}`")))
+        .ok_or_else(|| mapping_exception(format!("Expected JSON object, received {value}")))?;
+    object.get(name).ok_or_else(|| mapping_exception(format!("No such field exists: `{name}`")))
 }
 
 /// Decodes an `Integer`.
 pub(crate) fn integer(value: &Value) -> ToolResult<i32> {
     let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
-    number.ok_or_else(|| mapping(format!("Expected `Integer` value, received {value}")))
+    number.ok_or_else(|| mapping_exception(format!("Expected `Integer` value, received {value}")))
 }
 
 /// Decodes a `String`.
 pub(crate) fn text(value: &Value) -> ToolResult<String> {
     let text = value.as_str().map(str::to_owned);
-    text.ok_or_else(|| mapping(format!("Expected `String` value, received {value}")))
+    text.ok_or_else(|| mapping_exception(format!("Expected `String` value, received {value}")))
 }
 
 /// Decodes an object with `topic` and `partition` fields.
 pub(crate) fn partition(value: &Value) -> ToolResult<TopicPartition> {
-    partition_of(&text(field(value, "topic")?)?, integer(field(value, "partition")?)?)
+    topic_partition(&text(field(value, "topic")?)?, integer(field(value, "partition")?)?)
 }
 
 /// Builds a `TopicPartition`, rejecting a negative partition number.
-pub(crate) fn partition_of(topic: &str, partition: i32) -> ToolResult<TopicPartition> {
+pub(crate) fn topic_partition(topic: &str, partition: i32) -> ToolResult<TopicPartition> {
     let index = PartitionIndex::from_wire(partition);
     let index = index
         .ok_or_else(|| EarlyExit::illegal_argument("a partition must be a non-negative number"))?;
@@ -138,20 +138,22 @@ pub(crate) fn partition_of(topic: &str, partition: i32) -> ToolResult<TopicParti
 /// Returns the elements of an array.
 pub(crate) fn array(value: &Value) -> ToolResult<&[Value]> {
     let array = value.as_array().map(Vec::as_slice);
-    array.ok_or_else(|| mapping(format!("Expected JSON array, received {value}")))
+    array.ok_or_else(|| mapping_exception(format!("Expected JSON array, received {value}")))
 }
 
 /// Like [`array`], with the error message that Kafka uses for typed lists.
 pub(crate) fn list(value: &Value) -> ToolResult<&[Value]> {
     let list = value.as_array().map(Vec::as_slice);
-    list.ok_or_else(|| mapping(format!("Expected `JSON array` value, received {value}")))
+    list.ok_or_else(|| mapping_exception(format!("Expected `JSON array` value, received {value}")))
 }
 
 /// Checks that the version is 1, which is also the default.
 pub(crate) fn check_version(value: &Value) -> ToolResult<()> {
     match value.get("version").map(integer).transpose()? {
         None | Some(1) => Ok(()),
-        Some(other) => Err(operation(format!("Not supported version field value {other}"))),
+        Some(other) => {
+            Err(admin_operation_exception(format!("Not supported version field value {other}")))
+        }
     }
 }
 
@@ -160,25 +162,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commas_at_the_end_are_passed_over() {
+    fn trailing_commas_are_ignored() {
         for (text, expected) in [
             (r#"{"a": [1, 2, ], }"#, r#"{"a":[1,2]}"#),
             ("{\"a\": [{\"b\": \",]\\\",}\"},\n\n]}", r#"{"a":[{"b":",]\",}"}]}"#),
         ] {
-            let read = Document::parse("f", text).unwrap();
-            assert_eq!(read.value.to_string(), expected, "{text}");
+            let file = JsonFile::parse("f", text).unwrap();
+            assert_eq!(file.value.to_string(), expected, "{text}");
         }
-        let wrong = Document::parse("f", "{\n\"a\" 1}").unwrap_err();
-        assert!(wrong.starts_with("f: ") && wrong.contains("line 2"), "{wrong}");
+        let error = JsonFile::parse("f", "{\n\"a\" 1}").unwrap_err();
+        assert!(error.starts_with("f: ") && error.contains("line 2"), "{error}");
     }
 
     #[test]
-    fn elements_have_lines() {
+    fn errors_include_line_of_array_element() {
         let text = "{\"partitions\": [\n{\"topic\": {}},\n\n{}],\n\"version\": 1}";
-        let read = Document::parse("f.json", text).unwrap();
-        let said = |element| read.at(element, mapping("wrong".to_owned())).text();
-        assert_eq!(said(0), "wrong (f.json, line 2)");
-        assert_eq!(said(1), "wrong (f.json, line 4)");
-        assert_eq!(said(2), "wrong");
+        let file = JsonFile::parse("f.json", text).unwrap();
+        let message = |element| {
+            file.with_location(element, mapping_exception("wrong".to_owned())).into_message()
+        };
+        assert_eq!(message(0), "wrong (f.json, line 2)");
+        assert_eq!(message(1), "wrong (f.json, line 4)");
+        assert_eq!(message(2), "wrong");
     }
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
-pub(crate) struct Latencies(BTreeMap<u64, u64>);
+pub(crate) struct LatencyHistogram(BTreeMap<u64, u64>);
 
-impl Latencies {
-    pub(crate) fn add(&mut self, millis: u64, times: u64) {
-        *self.0.entry(millis).or_default() += times;
+impl LatencyHistogram {
+    pub(crate) fn add(&mut self, millis: u64, occurrences: u64) {
+        *self.0.entry(millis).or_default() += occurrences;
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -16,7 +16,7 @@ impl Latencies {
     }
 
     pub(crate) fn mean(&self) -> f64 {
-        self.0.iter().map(|(millis, times)| millis * times).sum::<u64>() as f64
+        self.0.iter().map(|(millis, occurrences)| millis * occurrences).sum::<u64>() as f64
             / self.count() as f64
     }
 
@@ -25,11 +25,11 @@ impl Latencies {
     }
 
     /// The latency at this quantile, given in thousandths: 999 is the 99.9th percentile.
-    pub(crate) fn at(&self, thousandths: u64) -> u64 {
-        let (before, mut seen) = (self.count() * thousandths / 1000, 0);
-        let found = self.0.iter().find(|(_, times)| {
-            seen += **times;
-            before < seen
+    pub(crate) fn quantile(&self, thousandths: u64) -> u64 {
+        let (rank, mut seen) = (self.count() * thousandths / 1000, 0);
+        let found = self.0.iter().find(|(_, occurrences)| {
+            seen += **occurrences;
+            rank < seen
         });
         found.map_or(0, |(millis, _)| *millis)
     }

@@ -29,7 +29,7 @@ use early_exit::{EarlyExit, ToolResult};
 use joptsimple::{OptionSpec, Options};
 use output::{print_error, print_line};
 
-pub use tools::{Disk, FormatOrder, OrderedVoters};
+pub use tools::{FormatRequest, InitialVoters, StorageFormatter};
 
 /// A Kafka command-line tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,12 +97,12 @@ pub enum Tool {
     /// `kafka-transactions`
     Transactions,
     /// `kafka-producer-perf-test`, `kafka-consumer-perf-test` or `kafka-e2e-latency`
-    Measure(Measure),
+    PerfTool(PerfTool),
 }
 
 /// A Kafka performance test tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Measure {
+pub enum PerfTool {
     /// `kafka-producer-perf-test`
     Producer,
     /// `kafka-consumer-perf-test`
@@ -122,11 +122,11 @@ const TOOLS: [(&str, Tool); 34] = [
     ("kafka-console-producer", Tool::ConsoleProducer),
     ("kafka-console-share-consumer", Tool::ConsoleShareConsumer),
     ("kafka-consumer-groups", Tool::ConsumerGroups),
-    ("kafka-consumer-perf-test", Tool::Measure(Measure::Consumer)),
+    ("kafka-consumer-perf-test", Tool::PerfTool(PerfTool::Consumer)),
     ("kafka-delegation-tokens", Tool::DelegationTokens),
     ("kafka-delete-records", Tool::DeleteRecords),
     ("kafka-dump-log", Tool::DumpLog),
-    ("kafka-e2e-latency", Tool::Measure(Measure::EndToEnd)),
+    ("kafka-e2e-latency", Tool::PerfTool(PerfTool::EndToEnd)),
     ("kafka-features", Tool::Features),
     ("kafka-get-offsets", Tool::GetOffsets),
     ("kafka-groups", Tool::Groups),
@@ -135,7 +135,7 @@ const TOOLS: [(&str, Tool); 34] = [
     ("kafka-log-dirs", Tool::LogDirs),
     ("kafka-metadata-quorum", Tool::MetadataQuorum),
     ("kafka-metadata-shell", Tool::MetadataShell),
-    ("kafka-producer-perf-test", Tool::Measure(Measure::Producer)),
+    ("kafka-producer-perf-test", Tool::PerfTool(PerfTool::Producer)),
     ("kafka-reassign-partitions", Tool::ReassignPartitions),
     ("kafka-replica-verification", Tool::ReplicaVerification),
     ("kafka-server-start", Tool::ServerStart),
@@ -166,7 +166,7 @@ impl Tool {
     ///
     /// # Errors
     /// Returns a message for the user if the name is that of an unsupported Kafka script.
-    pub fn of_name(program: &OsStr) -> Result<Option<Self>, String> {
+    pub fn from_program_name(program: &OsStr) -> Result<Option<Self>, String> {
         let Some(name) = Path::new(program).file_name().and_then(OsStr::to_str) else {
             return Ok(None);
         };
@@ -179,18 +179,18 @@ impl Tool {
     }
 
     /// Runs the tool and returns its exit code. `arguments` excludes the program name.
-    pub async fn run(self, arguments: Vec<OsString>, disk: &dyn Disk) -> u8 {
+    pub async fn run(self, arguments: Vec<OsString>, disk: &dyn StorageFormatter) -> u8 {
         let arguments: Vec<String> =
-            arguments.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
+            arguments.into_iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
         let (options, result) = tools::run(self, &arguments, disk).await;
         exit_code(options, result)
     }
 }
 
-impl Measure {
+impl PerfTool {
     /// Like [`Tool::run`].
     pub async fn run(self, arguments: &[String]) -> u8 {
-        let (options, result) = tools::measure(self, arguments).await;
+        let (options, result) = tools::run_perf_tool(self, arguments).await;
         exit_code(options, result)
     }
 }
@@ -236,8 +236,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
-        let tool = |name: &str| Tool::of_name(OsStr::new(name)).unwrap();
+    fn program_names_resolve_to_tools() {
+        let tool = |name: &str| Tool::from_program_name(OsStr::new(name)).unwrap();
         assert_eq!(tool("/usr/bin/kafka-topics.sh"), Some(Tool::Topics));
         assert_eq!(tool("kafka-topics"), Some(Tool::Topics));
         let page = include_str!("../../../docs/kafka-tools.md");
@@ -255,8 +255,9 @@ mod tests {
                 !TOOLS.iter().any(|(known, _)| *known == name),
                 "{name} is listed as both supported and unsupported"
             );
-            let said = Tool::of_name(OsStr::new(&format!("/bin/{name}.sh"))).unwrap_err();
-            assert!(said.contains(name), "{said}");
+            let error =
+                Tool::from_program_name(OsStr::new(&format!("/bin/{name}.sh"))).unwrap_err();
+            assert!(error.contains(name), "{error}");
         }
     }
 }

@@ -6,24 +6,27 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ottla_cli_support::unknown_topic;
 use ottla_client::Client;
-use ottla_console::unknown_topic;
 
 use crate::output::print_error;
 
 /// Prints a hint for each of these topics that does not exist. A name may be followed by a colon and partitions.
-pub(crate) async fn hint_missing<'a>(client: &Client, topics: impl IntoIterator<Item = &'a str>) {
+pub(crate) async fn hint_missing_topics<'a>(
+    client: &Client,
+    topics: impl IntoIterator<Item = &'a str>,
+) {
     let names = topics.into_iter().map(|name| name.split(':').next().unwrap_or(name));
-    let names: BTreeSet<&str> = names.filter(|name| is_name(name)).collect();
+    let names: BTreeSet<&str> = names.filter(|name| is_topic_name(name)).collect();
     if names.is_empty() {
         return;
     }
-    let asked = tokio::time::timeout(PATIENCE, client.metadata(None, false)).await;
-    let Ok(Ok(metadata)) = asked else { return };
-    let there = || metadata.topics.iter().map(|topic| topic.name.as_str());
-    let mut missing = names.into_iter().filter(|name| there().all(|known| known != *name));
-    for name in missing.by_ref().take(SHOWN_MAX) {
-        print_error(&format!("Hint: {}", unknown_topic(name, there())));
+    let response = tokio::time::timeout(METADATA_TIMEOUT, client.metadata(None, false)).await;
+    let Ok(Ok(metadata)) = response else { return };
+    let existing = || metadata.topics.iter().map(|topic| topic.name.as_str());
+    let mut missing = names.into_iter().filter(|name| existing().all(|known| known != *name));
+    for name in missing.by_ref().take(MAX_HINTS) {
+        print_error(&format!("Hint: {}", unknown_topic(name, existing())));
     }
     match missing.count() {
         0 => {}
@@ -32,12 +35,12 @@ pub(crate) async fn hint_missing<'a>(client: &Client, topics: impl IntoIterator<
 }
 
 /// Whether a string is a topic name rather than a regular expression.
-fn is_name(text: &str) -> bool {
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-    !text.is_empty() && text.chars().all(plain)
+fn is_topic_name(text: &str) -> bool {
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    !text.is_empty() && text.chars().all(is_legal)
 }
 
 /// Timeout of the Metadata request; if it expires, no hint is printed.
-const PATIENCE: Duration = Duration::from_secs(1);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of topics that are reported.
-const SHOWN_MAX: usize = 20;
+const MAX_HINTS: usize = 20;

@@ -28,10 +28,10 @@ pub(crate) fn capitalized(word: &str) -> String {
 
 /// Prints a table in which each cell is padded to the column width and followed by a tab.
 pub(crate) fn print_tabbed<const N: usize>(
-    head: [&str; N],
+    header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) {
-    let rows: Vec<_> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
+    let rows: Vec<_> = [header.map(str::to_owned)].into_iter().chain(rows).collect();
     let mut widths = [0; N];
     for row in &rows {
         widths
@@ -50,10 +50,11 @@ pub(crate) fn print_tabbed<const N: usize>(
 }
 
 /// Prints a client's counters in the format of `--print-metrics`.
-pub(crate) fn print_metrics(group: &str, client_id: &str, all: &[(&str, u64)]) {
-    let named = |name| format!("{group}:{name}:{{client-id={client_id}}}");
-    let width = all.iter().map(|(name, _)| named(name).len()).max().unwrap_or_default();
+pub(crate) fn print_metrics(group: &str, client_id: &str, metrics: &[(&str, u64)]) {
+    let full_name = |name| format!("{group}:{name}:{{client-id={client_id}}}");
+    let width = metrics.iter().map(|(name, _)| full_name(name).len()).max().unwrap_or_default();
     print_line(&format!("\n{:<width$}   Value", "Metric Name"));
-    all.iter()
-        .for_each(|(name, value)| print_line(&format!("{:<width$} : {value}.000", named(name))));
+    metrics.iter().for_each(|(name, value)| {
+        print_line(&format!("{:<width$} : {value}.000", full_name(name)))
+    });
 }

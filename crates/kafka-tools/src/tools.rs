@@ -16,7 +16,7 @@ mod dump_log;
 mod e2e_latency;
 mod features;
 mod get_offsets;
-mod group_kinds;
+mod group_types;
 mod groups;
 mod jmx;
 mod leader_election;
@@ -35,17 +35,17 @@ mod topics;
 mod transactions;
 mod verifiable_share_consumer;
 
-pub use storage::{Disk, FormatOrder, OrderedVoters};
+pub use storage::{FormatRequest, InitialVoters, StorageFormatter};
 
 use crate::early_exit::ToolResult;
 use crate::joptsimple::OptionSpec;
-use crate::{Measure, Tool};
+use crate::{PerfTool, Tool};
 
 /// Runs a tool. Also returns its options for the usage message; the list is empty if the tool prints its own usage.
 pub(crate) async fn run(
     tool: Tool,
     arguments: &[String],
-    disk: &dyn Disk,
+    disk: &dyn StorageFormatter,
 ) -> (&'static [OptionSpec], ToolResult<()>) {
     match tool {
         Tool::Acls => (acls::OPTIONS, acls::run(arguments).await),
@@ -94,25 +94,27 @@ pub(crate) async fn run(
         }
         Tool::VerifiableShareConsumer => (&[], verifiable_share_consumer::run(arguments).await),
         Tool::Transactions => (&[], transactions::run(arguments).await),
-        Tool::Measure(tool) => measure(tool, arguments).await,
+        Tool::PerfTool(tool) => run_perf_tool(tool, arguments).await,
         Tool::LogDirs => (log_dirs::OPTIONS, log_dirs::run(arguments).await),
     }
 }
 
-pub(crate) async fn measure(
-    tool: Measure,
+pub(crate) async fn run_perf_tool(
+    tool: PerfTool,
     arguments: &[String],
 ) -> (&'static [OptionSpec], ToolResult<()>) {
     match tool {
-        Measure::Producer => (&[], on_worker(producer_perf::run(arguments.to_vec())).await),
-        Measure::Consumer => (consumer_perf::OPTIONS, consumer_perf::run(arguments).await),
-        Measure::EndToEnd => {
-            (e2e_latency::OPTIONS, on_worker(e2e_latency::run(arguments.to_vec())).await)
+        PerfTool::Producer => (&[], run_on_worker(producer_perf::run(arguments.to_vec())).await),
+        PerfTool::Consumer => (consumer_perf::OPTIONS, consumer_perf::run(arguments).await),
+        PerfTool::EndToEnd => {
+            (e2e_latency::OPTIONS, run_on_worker(e2e_latency::run(arguments.to_vec())).await)
         }
     }
 }
 
 /// Runs a tool on a worker thread. On the main thread, every response would need a cross-thread wakeup.
-async fn on_worker(tool: impl Future<Output = ToolResult<()>> + Send + 'static) -> ToolResult<()> {
+async fn run_on_worker(
+    tool: impl Future<Output = ToolResult<()>> + Send + 'static,
+) -> ToolResult<()> {
     tokio::spawn(tool).await.map_err(std::io::Error::from)?
 }

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::check::Journal;
 use crate::clock::Clock;
-use crate::dispatch::Running;
+use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
 use crate::pacer::Iteration;
 use crate::plan::{Action, AdminCall, Scenario};
@@ -29,30 +29,30 @@ use transaction::Transactor;
 use writer::Writer;
 
 /// State shared by all scenarios of a run.
-pub(crate) struct Shared {
-    pub(crate) run: u32,
+pub(crate) struct RunContext {
+    pub(crate) run_id: u32,
     pub(crate) clock: Arc<Clock>,
     pub(crate) segment: Segment,
     /// Each topic's end offsets before the run, where reading starts.
-    pub(crate) starts: BTreeMap<String, Offsets>,
+    pub(crate) start_offsets: BTreeMap<String, Offsets>,
     pub(crate) journal: Mutex<Journal>,
 }
 
-impl Shared {
+impl RunContext {
     /// A name for the scenario that is unique across runs.
-    fn name_for(&self, scenario: &Scenario) -> String {
-        format!("load-{:08x}-{}", self.run, scenario.name)
+    fn unique_name(&self, scenario: &Scenario) -> String {
+        format!("load-{:08x}-{}", self.run_id, scenario.name)
     }
 
-    pub(crate) fn group_of(&self, scenario: &Scenario) -> String {
-        scenario.group.clone().unwrap_or_else(|| self.name_for(scenario))
+    pub(crate) fn group_id(&self, scenario: &Scenario) -> String {
+        scenario.group.clone().unwrap_or_else(|| self.unique_name(scenario))
     }
 }
 
 /// Either a producer shared by many virtual users (VUs), or one VU with its own clients.
-pub(crate) struct Worker(Kind);
+pub(crate) struct Worker(WorkerKind);
 
-enum Kind {
+enum WorkerKind {
     Produce(Box<Writer>),
     Transaction(Box<Transactor>),
     /// A consumer group member. If a duration is set, each iteration joins the group and leaves after that long.
@@ -61,94 +61,96 @@ enum Kind {
 }
 
 impl Worker {
-    pub(crate) fn new(running: &Arc<Running>, place: usize) -> Self {
-        Self(match running.scenario.action {
-            Action::Produce { .. } => Kind::Produce(Box::new(Writer::new(running, place, None))),
-            Action::Transaction { abort_rate, .. } => {
-                Kind::Transaction(Box::new(Transactor::new(running, place, abort_rate)))
+    pub(crate) fn new(runner: &Arc<ScenarioRunner>, index: usize) -> Self {
+        Self(match runner.scenario.action {
+            Action::Produce { .. } => {
+                WorkerKind::Produce(Box::new(Writer::new(runner, index, None)))
             }
-            Action::Consume => Kind::Member(None, None),
-            Action::Churn { stay } => Kind::Member(None, Some(stay)),
+            Action::Transaction { abort_rate, .. } => {
+                WorkerKind::Transaction(Box::new(Transactor::new(runner, index, abort_rate)))
+            }
+            Action::Consume => WorkerKind::Member(None, None),
+            Action::Churn { stay } => WorkerKind::Member(None, Some(stay)),
             Action::Admin(call) => {
-                Kind::Admin(Admin::new(Client::new(running.settings.client.clone())), call)
+                WorkerKind::Admin(Admin::new(Client::new(runner.settings.client.clone())), call)
             }
         })
     }
 
     pub(crate) async fn prepare(&mut self) -> Result<(), ClientError> {
         match &mut self.0 {
-            Kind::Produce(writer) => writer.prepare().await,
-            Kind::Transaction(transactor) => transactor.writer.prepare().await,
-            Kind::Admin(admin, _) => admin.client().bootstrap().await.map(drop),
-            Kind::Member(..) => Ok(()),
+            WorkerKind::Produce(writer) => writer.prepare().await,
+            WorkerKind::Transaction(transactor) => transactor.writer.prepare().await,
+            WorkerKind::Admin(admin, _) => admin.client().bootstrap().await.map(drop),
+            WorkerKind::Member(..) => Ok(()),
         }
     }
 
     /// Runs iterations until the inbox is closed. Closing it also interrupts the current iteration.
     pub(crate) async fn run(
         mut self,
-        running: Arc<Running>,
+        runner: Arc<ScenarioRunner>,
         mut inbox: UnboundedReceiver<Iteration>,
     ) {
-        if let Kind::Produce(writer) = self.0 {
+        if let WorkerKind::Produce(writer) = self.0 {
             return writer.run(inbox).await;
         }
         while let Some(iteration) = inbox.recv().await {
-            let done = tokio::select! {
-                done = self.iterate(&running, iteration) => done,
+            let result = tokio::select! {
+                result = self.iterate(&runner, iteration) => result,
                 _ = inbox.recv() => break,
             };
-            if let Err(error) = done {
-                running.note_error(&error);
+            if let Err(error) = result {
+                runner.record_error(&error);
                 // Back off, so that immediate errors do not cause a busy loop.
                 sleep(PAUSE).await;
             }
-            running.finish(&[iteration], running.now());
+            runner.finish(&[iteration], runner.now());
             tokio::task::coop::consume_budget().await;
         }
         let _ = match self.0 {
-            Kind::Transaction(transactor) => timeout(CLOSE_MAX, transactor.close()).await,
-            Kind::Member(Some(reader), _) => timeout(CLOSE_MAX, reader.close()).await,
+            WorkerKind::Transaction(transactor) => timeout(CLOSE_TIMEOUT, transactor.close()).await,
+            WorkerKind::Member(Some(reader), _) => timeout(CLOSE_TIMEOUT, reader.close()).await,
             _ => Ok(()),
         };
     }
 
     async fn iterate(
         &mut self,
-        running: &Arc<Running>,
+        runner: &Arc<ScenarioRunner>,
         iteration: Iteration,
     ) -> Result<(), ClientError> {
         let join = || {
             Box::new(Reader::member(
-                running,
-                running.shared.group_of(&running.scenario),
-                &running.scenario.topics,
+                runner,
+                runner.shared.group_id(&runner.scenario),
+                &runner.scenario.topics,
             ))
         };
         match &mut self.0 {
-            Kind::Produce(_) => {}
-            Kind::Transaction(transactor) => transactor.transact(iteration).await?,
-            Kind::Admin(admin, call) => {
-                administer(admin, *call, running, iteration).await?;
-                running.meter.lock().time(Metric::Admin, running.now(), iteration.due, 1);
+            WorkerKind::Produce(_) => {}
+            WorkerKind::Transaction(transactor) => transactor.transact(iteration).await?,
+            WorkerKind::Admin(admin, call) => {
+                run_admin_call(admin, *call, runner, iteration).await?;
+                runner.meter.lock().record_latency(Metric::Admin, runner.now(), iteration.due, 1);
             }
-            Kind::Member(reader, None) => {
+            WorkerKind::Member(reader, None) => {
                 let reader = reader.get_or_insert_with(join);
-                let take = |surplus: u64| surplus.checked_sub(running.scenario.records);
-                while running.surplus.fetch_update(Relaxed, Relaxed, take).is_err()
-                    && !running.is_ending()
+                let take = |surplus: u64| surplus.checked_sub(runner.scenario.records);
+                while runner.surplus.fetch_update(Relaxed, Relaxed, take).is_err()
+                    && !runner.is_ending()
                 {
-                    running.surplus.fetch_add(reader.poll().await?.len() as u64, Relaxed);
+                    runner.surplus.fetch_add(reader.poll().await?.len() as u64, Relaxed);
                 }
             }
-            Kind::Member(slot, Some(stay)) => {
+            WorkerKind::Member(slot, Some(stay)) => {
                 let reader = slot.get_or_insert_with(join);
                 while !reader.has_joined() {
                     reader.poll().await?;
                 }
-                let joined = running.now();
-                running.meter.lock().time(Metric::Join, joined, iteration.due, 1);
-                while running.now() < joined + *stay {
+                let joined = runner.now();
+                runner.meter.lock().record_latency(Metric::Join, joined, iteration.due, 1);
+                while runner.now() < joined + *stay {
                     reader.poll().await?;
                 }
                 if let Some(reader) = slot.take() {
@@ -160,26 +162,29 @@ impl Worker {
     }
 }
 
-async fn administer(
+async fn run_admin_call(
     admin: &Admin,
     call: AdminCall,
-    running: &Running,
+    runner: &ScenarioRunner,
     iteration: Iteration,
 ) -> Result<(), ClientError> {
-    let named: Vec<&str> = running.scenario.topics.iter().map(String::as_str).collect();
+    let topic_names: Vec<&str> = runner.scenario.topics.iter().map(String::as_str).collect();
     match call {
-        AdminCall::Metadata => {
-            drop(admin.client().metadata((!named.is_empty()).then_some(&named), false).await?)
-        }
+        AdminCall::Metadata => drop(
+            admin
+                .client()
+                .metadata((!topic_names.is_empty()).then_some(&topic_names), false)
+                .await?,
+        ),
         AdminCall::ListGroups => drop(admin.list_groups().await?),
         AdminCall::ListOffsets => {
-            for topic in named {
+            for topic in topic_names {
                 topics::offsets(admin, topic, OffsetSpec::Latest).await?;
             }
         }
         AdminCall::CreateAndDelete => {
             let name =
-                format!("load-{:08x}-{}-{}", running.shared.run, running.number, iteration.number);
+                format!("load-{:08x}-{}-{}", runner.shared.run_id, runner.index, iteration.number);
             admin
                 .create_topics(&[NewTopic { name: name.clone(), ..NewTopic::default() }], false)
                 .await?
@@ -192,7 +197,7 @@ async fn administer(
 }
 
 /// The value of the `code` tag for an error.
-pub(crate) fn code_of(error: &ClientError) -> &'static str {
+pub(crate) fn error_tag(error: &ClientError) -> &'static str {
     match (error.code(), error) {
         (Some(code), _) => code.name(),
         (_, ClientError::TimedOut { .. }) => ErrorCode::RequestTimedOut.name(),
@@ -207,4 +212,4 @@ pub(crate) fn error_codes() -> impl Iterator<Item = &'static str> {
 
 const CLIENT_ERROR: &str = "CLIENT_ERROR";
 /// Timeout for leaving a group or aborting a transaction at shutdown.
-const CLOSE_MAX: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,16 +2,16 @@
 //! for it. After the load, the topics are read back and compared with the journal.
 
 mod journal;
-mod judge;
 mod read_back;
+mod verify;
 
 use std::time::Duration;
 
 use ottla_client::ConsumedRecord;
 
 pub(crate) use journal::Journal;
-pub(crate) use judge::Verdict;
 pub(crate) use read_back::read_back;
+pub(crate) use verify::Verdict;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {
@@ -50,9 +50,9 @@ impl Check {
 
 /// A header that identifies a record, so that its key and value remain under the user's control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct RecordStamp {
     /// Distinguishes this run's records from others in the topic.
-    pub(crate) run: u32,
+    pub(crate) run_id: u32,
     pub(crate) writer: u32,
     /// Sequence number within the writer. Saturates at `u32::MAX`; such records are not checked.
     pub(crate) number: u32,
@@ -61,20 +61,21 @@ pub(crate) struct Mark {
     pub(crate) is_copy: bool,
 }
 
-impl Mark {
+impl RecordStamp {
     pub(crate) const HEADER: &[u8] = b"load";
 
     pub(crate) fn encode(self) -> [[u8; 4]; 5] {
         let micros = self.due.as_micros() as u64;
         let writer = self.writer << 1 | u32::from(self.is_copy);
-        [self.run, writer, self.number, (micros >> 32) as u32, micros as u32].map(u32::to_be_bytes)
+        [self.run_id, writer, self.number, (micros >> 32) as u32, micros as u32]
+            .map(u32::to_be_bytes)
     }
 
-    pub(crate) fn of(record: &ConsumedRecord) -> Option<Self> {
+    pub(crate) fn from_record(record: &ConsumedRecord) -> Option<Self> {
         let (_, value) = record.headers.iter().find(|(key, _)| key == Self::HEADER)?;
         let words: [[u8; 4]; 5] = value.as_ref()?.as_chunks().0.try_into().ok()?;
-        let [run, writer, number, high, low] = words.map(u32::from_be_bytes);
+        let [run_id, writer, number, high, low] = words.map(u32::from_be_bytes);
         let due = Duration::from_micros(u64::from(high) << 32 | u64::from(low));
-        Some(Self { run, writer: writer >> 1, number, due, is_copy: writer & 1 == 1 })
+        Some(Self { run_id, writer: writer >> 1, number, due, is_copy: writer & 1 == 1 })
     }
 }

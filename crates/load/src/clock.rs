@@ -9,7 +9,7 @@ pub(crate) struct Clock(OnceLock<(Instant, Duration)>);
 
 impl Clock {
     pub(crate) fn start(&self) {
-        self.0.get_or_init(|| (Instant::now(), since_1970()));
+        self.0.get_or_init(|| (Instant::now(), unix_time()));
     }
 
     pub(crate) fn now(&self) -> Duration {
@@ -18,10 +18,10 @@ impl Clock {
 
     /// Converts a time since the start of the run to a time since the Unix epoch.
     pub(crate) fn wall(&self, time: Duration) -> Duration {
-        self.0.get().map_or_else(since_1970, |(_, start)| *start) + time
+        self.0.get().map_or_else(unix_time, |(_, start)| *start) + time
     }
 }
 
-pub(crate) fn since_1970() -> Duration {
+pub(crate) fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -13,10 +13,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
-use crate::action::{Shared, Worker, code_of, start_readers};
-use crate::figures::Meter;
+use crate::action::{RunContext, Worker, error_tag, start_readers};
+use crate::measurements::Meter;
 use crate::metric::Metric;
-use crate::pacer::{Iteration, Order, Pacer};
+use crate::pacer::{Iteration, Pacer, PacerCommand};
 use crate::plan::{Action, Scenario};
 
 /// The progress of a scenario.
@@ -26,7 +26,7 @@ pub struct Progress {
     /// The scenario's name.
     pub name: String,
     /// Fraction completed, from 0 to 1.
-    pub part: f64,
+    pub fraction: f64,
     /// Number of VUs currently running an iteration.
     pub vus: u64,
     /// Number of completed iterations.
@@ -37,11 +37,11 @@ pub struct Progress {
     pub dropped: u64,
 }
 
-pub(crate) struct Running {
-    pub(crate) number: usize,
+pub(crate) struct ScenarioRunner {
+    pub(crate) index: usize,
     pub(crate) scenario: Scenario,
     pub(crate) settings: Settings,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<RunContext>,
     pub(crate) meter: Mutex<Meter>,
     /// Total lag of the scenario's consumers.
     pub(crate) lag: AtomicI64,
@@ -49,15 +49,15 @@ pub(crate) struct Running {
     /// Number of consumed records not yet attributed to an iteration.
     pub(crate) surplus: AtomicU64,
     /// All iterations have finished, so the readers only need to drain the remaining records.
-    pub(crate) is_over: AtomicBool,
+    pub(crate) is_finished: AtomicBool,
     /// The run is being stopped early.
     pub(crate) is_stopped: AtomicBool,
-    desk: Mutex<Desk>,
-    alarm: Condvar,
+    state: Mutex<DispatchState>,
+    timer_wakeup: Condvar,
     runtime: Handle,
 }
 
-struct Desk {
+struct DispatchState {
     pacer: Pacer,
     /// One per producer or VU. Together they hold at most one iteration per VU.
     inboxes: Vec<Option<UnboundedSender<Iteration>>>,
@@ -65,17 +65,17 @@ struct Desk {
     readers: JoinSet<()>,
 }
 
-impl Running {
+impl ScenarioRunner {
     pub(crate) fn new(
-        number: usize,
+        index: usize,
         scenario: Scenario,
         settings: Settings,
-        shared: Arc<Shared>,
+        shared: Arc<RunContext>,
         samples: bool,
     ) -> Arc<Self> {
         let pacer = Pacer::new(scenario.executor.clone(), scenario.grace, shared.segment);
         Arc::new(Self {
-            number,
+            index,
             scenario,
             settings,
             shared,
@@ -83,15 +83,15 @@ impl Running {
             lag: AtomicI64::new(0),
             acknowledged_bytes: AtomicU64::new(0),
             surplus: AtomicU64::new(0),
-            is_over: AtomicBool::new(false),
+            is_finished: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
-            desk: Mutex::new(Desk {
+            state: Mutex::new(DispatchState {
                 pacer,
                 inboxes: Vec::new(),
                 workers: JoinSet::new(),
                 readers: JoinSet::new(),
             }),
-            alarm: Condvar::new(),
+            timer_wakeup: Condvar::new(),
             runtime: Handle::current(),
         })
     }
@@ -100,7 +100,7 @@ impl Running {
         self.shared.clock.now()
     }
 
-    fn own_time(&self) -> Duration {
+    fn scenario_time(&self) -> Duration {
         self.now().saturating_sub(self.scenario.start)
     }
 
@@ -115,24 +115,24 @@ impl Running {
         let count = self
             .producers()
             .unwrap_or_else(|| self.scenario.executor.vus(self.shared.segment).0 as usize);
-        let (mut places, mut preparing) = (0..count, JoinSet::new());
+        let (mut indexes, mut preparing) = (0..count, JoinSet::new());
         loop {
-            for place in places.by_ref().take(PREPARED_AT_ONCE - preparing.len()) {
-                let mut worker = Worker::new(self, place);
-                preparing.spawn(async move { worker.prepare().await.map(|()| (place, worker)) });
+            for index in indexes.by_ref().take(MAX_CONCURRENT_PREPARES - preparing.len()) {
+                let mut worker = Worker::new(self, index);
+                preparing.spawn(async move { worker.prepare().await.map(|()| (index, worker)) });
             }
             let Some(prepared) = preparing.join_next().await else { break };
-            let (place, worker) =
+            let (index, worker) =
                 prepared.map_err(|error| ClientError::Invalid(error.to_string()))??;
-            let Desk { inboxes, workers, .. } = &mut *self.desk.lock();
-            *slot(inboxes, place) = Some(self.employ(worker, workers));
+            let DispatchState { inboxes, workers, .. } = &mut *self.state.lock();
+            *slot(inboxes, index) = Some(self.spawn_worker(worker, workers));
         }
         let readers = start_readers(self).await?;
-        self.desk.lock().readers = readers;
+        self.state.lock().readers = readers;
         Ok(())
     }
 
-    fn employ(
+    fn spawn_worker(
         self: &Arc<Self>,
         worker: Worker,
         workers: &mut JoinSet<()>,
@@ -145,57 +145,58 @@ impl Running {
 
     /// Runs the scenario to completion. Returns the time at which its last iteration ended.
     pub(crate) async fn run(self: Arc<Self>) -> Duration {
-        let (timed, (done, ended)) = (Arc::clone(&self), tokio::sync::oneshot::channel::<()>());
+        let (runner, (done, ended)) = (Arc::clone(&self), tokio::sync::oneshot::channel::<()>());
         std::thread::spawn(move || {
-            timed.keep_time();
+            runner.run_timer();
             drop(done);
         });
         let _ = ended.await;
         let end = self.now();
-        let (mut workers, mut readers) = self.dismiss();
+        let (mut workers, mut readers) = self.shut_down();
         while workers.join_next().await.is_some() {}
-        self.is_over.store(true, Relaxed);
+        self.is_finished.store(true, Relaxed);
         while readers.join_next().await.is_some() {}
         end
     }
 
     /// Signals the workers to stop, and returns the worker and reader tasks. Dropping them aborts them immediately.
-    pub(crate) fn dismiss(&self) -> (JoinSet<()>, JoinSet<()>) {
-        let mut desk = self.desk.lock();
-        desk.inboxes.clear();
-        (std::mem::take(&mut desk.workers), std::mem::take(&mut desk.readers))
+    pub(crate) fn shut_down(&self) -> (JoinSet<()>, JoinSet<()>) {
+        let mut state = self.state.lock();
+        state.inboxes.clear();
+        (std::mem::take(&mut state.workers), std::mem::take(&mut state.readers))
     }
 
-    fn keep_time(self: &Arc<Self>) {
-        let mut desk = self.desk.lock();
-        while let Some(early) = self.scenario.start.checked_sub(self.now()) {
+    fn run_timer(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        while let Some(remaining) = self.scenario.start.checked_sub(self.now()) {
             if self.is_stopped.load(Relaxed) {
                 return;
             }
-            self.alarm.wait_for(&mut desk, early);
+            self.timer_wakeup.wait_for(&mut state, remaining);
         }
-        while let Some(next) = self.advance(&mut desk) {
-            self.alarm.wait_for(&mut desk, next.saturating_sub(self.own_time()).max(NAP_MIN));
+        while let Some(next) = self.advance(&mut state) {
+            self.timer_wakeup
+                .wait_for(&mut state, next.saturating_sub(self.scenario_time()).max(MIN_SLEEP));
         }
     }
 
     fn advance(
         self: &Arc<Self>,
-        Desk { pacer, inboxes, workers, .. }: &mut Desk,
+        DispatchState { pacer, inboxes, workers, .. }: &mut DispatchState,
     ) -> Option<Duration> {
         let (producers, dropped) = (self.producers(), pacer.counts.dropped);
-        let next = pacer.advance(self.own_time(), &mut |order| match order {
-            Order::Start(iteration) => {
-                let place =
+        let next = pacer.advance(self.scenario_time(), &mut |command| match command {
+            PacerCommand::Start(iteration) => {
+                let index =
                     producers.map_or(iteration.vu, |count| iteration.number as usize % count);
-                let inbox = slot(inboxes, place)
-                    .get_or_insert_with(|| self.employ(Worker::new(self, place), workers));
+                let inbox = slot(inboxes, index)
+                    .get_or_insert_with(|| self.spawn_worker(Worker::new(self, index), workers));
                 // If the task has panicked, the iteration is counted as interrupted.
                 let _ =
                     inbox.send(Iteration { due: iteration.due + self.scenario.start, ..iteration });
             }
-            Order::Retire(vu) if producers.is_none() => *slot(inboxes, vu) = None,
-            Order::Retire(_) => {}
+            PacerCommand::Retire(vu) if producers.is_none() => *slot(inboxes, vu) = None,
+            PacerCommand::Retire(_) => {}
         });
         if dropped < pacer.counts.dropped {
             self.meter.lock().count(Metric::Dropped, self.now(), pacer.counts.dropped - dropped);
@@ -205,40 +206,40 @@ impl Running {
 
     /// Records finished iterations, and starts those that were waiting for their VUs.
     pub(crate) fn finish(self: &Arc<Self>, iterations: &[Iteration], now: Duration) {
-        let (mut desk, mut complete) = (self.desk.lock(), 0);
+        let (mut state, mut complete) = (self.state.lock(), 0);
         let mut meter = self.meter.lock();
-        for iteration in iterations.iter().filter(|iteration| desk.pacer.finished(**iteration)) {
-            meter.time(Metric::IterationDuration, now, iteration.due, 1);
+        for iteration in iterations.iter().filter(|iteration| state.pacer.complete(**iteration)) {
+            meter.record_latency(Metric::IterationDuration, now, iteration.due, 1);
             complete += 1;
         }
         meter.count(Metric::Iterations, now, complete);
         drop(meter);
-        if 0 < complete && self.advance(&mut desk).is_none() {
-            self.alarm.notify_one();
+        if 0 < complete && self.advance(&mut state).is_none() {
+            self.timer_wakeup.notify_one();
         }
     }
 
     pub(crate) fn is_ending(&self) -> bool {
-        self.desk.lock().pacer.is_ending(self.own_time())
+        self.state.lock().pacer.is_ending(self.scenario_time())
     }
 
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Relaxed);
-        self.desk.lock().pacer.stop(self.own_time(), STOP_GRACE);
-        self.alarm.notify_one();
+        self.state.lock().pacer.stop(self.scenario_time(), STOP_GRACE);
+        self.timer_wakeup.notify_one();
     }
 
-    pub(crate) fn note_error(&self, error: &ClientError) {
-        let (code, mut meter) = (code_of(error), self.meter.lock());
+    pub(crate) fn record_error(&self, error: &ClientError) {
+        let (code, mut meter) = (error_tag(error), self.meter.lock());
         meter.add((Metric::Errors, Some(code)), self.now(), 1.0, 1);
         meter.errors.entry(code).or_insert_with(|| error.to_string());
     }
 
     pub(crate) fn progress(&self) -> Progress {
-        let pacer = &self.desk.lock().pacer;
+        let pacer = &self.state.lock().pacer;
         Progress {
             name: self.scenario.name.clone(),
-            part: pacer.progress(self.own_time()),
+            fraction: pacer.progress(self.scenario_time()),
             vus: pacer.counts.running(),
             complete: pacer.counts.complete,
             interrupted: pacer.counts.interrupted,
@@ -247,11 +248,11 @@ impl Running {
     }
 
     /// Records the current values of the scenario's gauges.
-    pub(crate) fn gauge(&self) {
-        let most = self.scenario.executor.vus(self.shared.segment).1;
+    pub(crate) fn sample_gauges(&self) {
+        let max_vus = self.scenario.executor.vus(self.shared.segment).1;
         let all = [
             (Metric::Vus, self.progress().vus),
-            (Metric::VusMax, most),
+            (Metric::VusMax, max_vus),
             (Metric::Lag, self.lag.load(Relaxed) as u64),
         ];
         for (metric, value) in all.into_iter().filter(|(metric, _)| self.scenario.measures(*metric))
@@ -261,13 +262,13 @@ impl Running {
     }
 }
 
-fn slot<T>(all: &mut Vec<Option<T>>, place: usize) -> &mut Option<T> {
-    all.resize_with(all.len().max(place + 1), || None);
-    all.get_mut(place).expect("the vector was just resized to include this index")
+fn slot<T>(all: &mut Vec<Option<T>>, index: usize) -> &mut Option<T> {
+    all.resize_with(all.len().max(index + 1), || None);
+    all.get_mut(index).expect("the vector was just resized to include this index")
 }
 
 /// Minimum sleep of the timer thread. Iterations due within this interval start together.
-const NAP_MIN: Duration = Duration::from_micros(20);
+const MIN_SLEEP: Duration = Duration::from_micros(20);
 /// Time that running iterations get to finish when the run is stopped early.
 const STOP_GRACE: Duration = Duration::from_secs(1);
-const PREPARED_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_PREPARES: usize = 32;

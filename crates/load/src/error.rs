@@ -21,16 +21,16 @@ pub enum LoadError {
 }
 
 /// Builds the error message for an unknown name, with the closest match or the list of valid names.
-pub(crate) fn unknown<'a>(
-    what: &str,
-    word: &str,
+pub(crate) fn unknown_name_error<'a>(
+    kind: &str,
+    input: &str,
     known: impl IntoIterator<Item = &'a str>,
 ) -> String {
     let known: Vec<&str> = known.into_iter().collect();
-    let plain = |text: &str| text.replace(['_', '-'], "").to_lowercase();
-    let alike = known.iter().copied().find(|name| plain(name) == plain(word));
-    match alike.or_else(|| ottla_config::nearest(word, known.iter().copied())) {
-        Some(nearest) => format!("unknown {what} `{word}`; did you mean `{nearest}`?"),
-        None => format!("unknown {what} `{word}`; expected one of: {}", known.join(", ")),
+    let normalize = |text: &str| text.replace(['_', '-'], "").to_lowercase();
+    let equivalent = known.iter().copied().find(|name| normalize(name) == normalize(input));
+    match equivalent.or_else(|| ottla_config::nearest(input, known.iter().copied())) {
+        Some(nearest) => format!("unknown {kind} `{input}`; did you mean `{nearest}`?"),
+        None => format!("unknown {kind} `{input}`; expected one of: {}", known.join(", ")),
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock::Clock;
-use crate::units::{millis, time};
+use crate::units::{format_duration, millis};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Fault {
@@ -17,25 +17,25 @@ pub(crate) struct Fault {
     pub(crate) kind: &'static str,
     pub(crate) node: u64,
     pub(crate) start: Duration,
-    pub(crate) length: Duration,
+    pub(crate) duration: Duration,
 }
 
 impl Fault {
     pub(crate) const KINDS: [&str; 4] = ["kill", "stop", "pause", "cut"];
 
-    pub(crate) fn about(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         format!(
             "{} node {} at {} for {}",
             self.kind,
             self.node,
-            time(millis(self.start)),
-            time(millis(self.length))
+            format_duration(millis(self.start)),
+            format_duration(millis(self.duration))
         )
     }
 
     /// Injects the fault and reverts it. Returns it with its actual timing, or `None` if the load ended before the
     /// fault was due.
-    pub(crate) async fn inflict(
+    pub(crate) async fn inject(
         self,
         address: String,
         clock: Arc<Clock>,
@@ -45,22 +45,22 @@ impl Fault {
             return Ok(None);
         }
         let start = clock.now();
-        order(&address, &format!("{}/{}", self.kind, self.node)).await?;
-        let _ = timeout(self.length, ended.wait_for(|it| *it)).await;
-        let cure = match self.kind {
+        send_command(&address, &format!("{}/{}", self.kind, self.node)).await?;
+        let _ = timeout(self.duration, ended.wait_for(|it| *it)).await;
+        let revert_command = match self.kind {
             "pause" => format!("continue/{}", self.node),
             "cut" => "heal".to_owned(),
             _ => format!("start/{}", self.node),
         };
         // Retry, because a node that is still shutting down cannot be started.
-        let deadline = Instant::now() + STOP_MAX;
-        while let Err(why) = order(&address, &cure).await {
+        let deadline = Instant::now() + REVERT_TIMEOUT;
+        while let Err(reason) = send_command(&address, &revert_command).await {
             if deadline < Instant::now() {
-                return Err(why);
+                return Err(reason);
             }
             sleep(Duration::from_millis(100)).await;
         }
-        Ok(Some(Self { start, length: clock.now() - start, ..self }))
+        Ok(Some(Self { start, duration: clock.now() - start, ..self }))
     }
 }
 
@@ -93,13 +93,13 @@ fn endpoint(address: &str, path: &str) -> Result<Endpoint, String> {
     Endpoint::parse(&format!("http://{host}/{path}")).map_err(|error| error.to_string())
 }
 
-async fn order(address: &str, path: &str) -> Result<(), String> {
-    let why = match endpoint(address, path)?.submit(None, String::new()).await {
-        Ok(answer) if answer.status == 200 => return Ok(()),
-        Ok(answer) => String::from_utf8_lossy(&answer.body).trim().to_owned(),
+async fn send_command(address: &str, path: &str) -> Result<(), String> {
+    let reason = match endpoint(address, path)?.submit(None, String::new()).await {
+        Ok(response) if response.status == 200 => return Ok(()),
+        Ok(response) => String::from_utf8_lossy(&response.body).trim().to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(format!("fault command {path} failed: {why}"))
+    Err(format!("fault command {path} failed: {reason}"))
 }
 
-const STOP_MAX: Duration = Duration::from_secs(60);
+const REVERT_TIMEOUT: Duration = Duration::from_secs(60);

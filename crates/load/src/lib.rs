@@ -13,12 +13,13 @@
 )]
 
 mod action;
+mod aggregate;
 mod check;
 mod clock;
 mod dispatch;
 mod error;
 mod faults;
-mod figures;
+mod measurements;
 mod metric;
 mod output;
 mod pacer;
@@ -29,7 +30,6 @@ mod segment;
 mod summary;
 mod threshold;
 mod topics;
-mod trend;
 mod units;
 
 pub use dispatch::Progress;

@@ -13,7 +13,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// The `type` and `contains` fields of k6's JSON output.
-    pub(crate) const fn words(self) -> (&'static str, &'static str) {
+    pub(crate) const fn k6_type(self) -> (&'static str, &'static str) {
         match self {
             Self::Counter => ("counter", "default"),
             Self::Data => ("counter", "data"),
@@ -70,7 +70,7 @@ metrics! {
 
 impl Metric {
     /// The tag that this metric has in addition to its scenario's tags.
-    pub(crate) const fn own_tag(self) -> Option<&'static str> {
+    pub(crate) const fn specific_tag(self) -> Option<&'static str> {
         match self {
             Self::Checks => Some("check"),
             Self::Errors => Some("code"),
@@ -99,7 +99,7 @@ impl Metric {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_manual_has_every_metric() {
+    fn every_metric_is_documented() {
         for metric in super::Metric::ALL {
             assert!(
                 include_str!("../../../docs/load.md").contains(&format!("`{}`", metric.name())),

@@ -15,23 +15,23 @@ use std::time::Duration;
 
 use flate2::write::GzEncoder;
 
-use crate::dispatch::Running;
-use crate::error::unknown;
+use crate::dispatch::ScenarioRunner;
+use crate::error::unknown_name_error;
 use crate::plan::Plan;
 use crate::run::RunOptions;
 use crate::summary::{Ending, Summary};
-use lines::{Lines, Scribe};
-use series::Series;
+use lines::{LineOutput, SampleWriter};
+use series::SeriesExporter;
 
 /// An output, as specified by `--out KIND=TARGET`.
 #[derive(Clone)]
 pub struct Output {
-    form: Form,
+    format: OutputFormat,
     target: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum OutputFormat {
     Json,
     Csv,
     Html,
@@ -43,17 +43,17 @@ enum Form {
 }
 
 /// Each output's name, format and default target.
-const FORMS: [(&str, Form, &str); 10] = [
-    ("json", Form::Json, "-"),
-    ("csv", Form::Csv, "file.csv"),
-    ("html", Form::Html, "report.html"),
-    ("omb", Form::Omb, "result.json"),
-    ("summary", Form::Summary, "summary.json"),
-    ("prometheus", Form::Prometheus, ":5656"),
-    ("prometheus-rw", Form::RemoteWrite, "http://localhost:9090/api/v1/write"),
-    ("experimental-prometheus-rw", Form::RemoteWrite, "http://localhost:9090/api/v1/write"),
-    ("otlp", Form::Otlp, "http://localhost:4318/v1/metrics"),
-    ("opentelemetry", Form::Otlp, "http://localhost:4318/v1/metrics"),
+const FORMATS: [(&str, OutputFormat, &str); 10] = [
+    ("json", OutputFormat::Json, "-"),
+    ("csv", OutputFormat::Csv, "file.csv"),
+    ("html", OutputFormat::Html, "report.html"),
+    ("omb", OutputFormat::Omb, "result.json"),
+    ("summary", OutputFormat::Summary, "summary.json"),
+    ("prometheus", OutputFormat::Prometheus, ":5656"),
+    ("prometheus-rw", OutputFormat::RemoteWrite, "http://localhost:9090/api/v1/write"),
+    ("experimental-prometheus-rw", OutputFormat::RemoteWrite, "http://localhost:9090/api/v1/write"),
+    ("otlp", OutputFormat::Otlp, "http://localhost:4318/v1/metrics"),
+    ("opentelemetry", OutputFormat::Otlp, "http://localhost:4318/v1/metrics"),
 ];
 
 impl FromStr for Output {
@@ -61,12 +61,12 @@ impl FromStr for Output {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, target) = text.split_once('=').unwrap_or((text, ""));
-        let found = FORMS.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name));
-        let (_, form, usual) =
-            found.ok_or_else(|| unknown("output", name, FORMS.map(|it| it.0)))?;
+        let found = FORMATS.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name));
+        let (_, format, default_target) =
+            found.ok_or_else(|| unknown_name_error("output", name, FORMATS.map(|it| it.0)))?;
         Ok(Self {
-            form: *form,
-            target: (if target.is_empty() { usual } else { target }).to_owned(),
+            format: *format,
+            target: (if target.is_empty() { default_target } else { target }).to_owned(),
         })
     }
 }
@@ -74,7 +74,7 @@ impl FromStr for Output {
 // Omits the target, because a URL may contain a token.
 impl fmt::Debug for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.form.fmt(f)
+        self.format.fmt(f)
     }
 }
 
@@ -88,10 +88,10 @@ impl Output {
 /// A file, gzipped if its name ends in `.gz`, or standard output.
 struct Sink {
     name: String,
-    to: Target,
+    writer: SinkWriter,
 }
 
-enum Target {
+enum SinkWriter {
     Plain(BufWriter<Box<dyn Write + Send>>),
     Gzip(Box<GzEncoder<File>>),
 }
@@ -100,58 +100,62 @@ impl Sink {
     fn create(name: &str) -> Result<Self, String> {
         let file =
             || File::create(name).map_err(|error| format!("failed to create {name}: {error}"));
-        let to = match name {
-            "-" => Target::Plain(BufWriter::new(Box::new(io::stdout()))),
+        let writer = match name {
+            "-" => SinkWriter::Plain(BufWriter::new(Box::new(io::stdout()))),
             _ if name.to_lowercase().ends_with(".gz") => {
-                Target::Gzip(Box::new(GzEncoder::new(file()?, flate2::Compression::fast())))
+                SinkWriter::Gzip(Box::new(GzEncoder::new(file()?, flate2::Compression::fast())))
             }
-            _ => Target::Plain(BufWriter::new(Box::new(file()?))),
+            _ => SinkWriter::Plain(BufWriter::new(Box::new(file()?))),
         };
-        Ok(Self { name: name.to_owned(), to })
+        Ok(Self { name: name.to_owned(), writer })
     }
 
     fn write(&mut self, text: &str, is_last: bool) -> Result<(), String> {
-        let written = match &mut self.to {
-            Target::Plain(to) => to.write_all(text.as_bytes()).and_then(|()| to.flush()),
-            Target::Gzip(to) => to
+        let written = match &mut self.writer {
+            SinkWriter::Plain(writer) => {
+                writer.write_all(text.as_bytes()).and_then(|()| writer.flush())
+            }
+            SinkWriter::Gzip(writer) => writer
                 .write_all(text.as_bytes())
-                .and_then(|()| if is_last { to.try_finish() } else { Ok(()) }),
+                .and_then(|()| if is_last { writer.try_finish() } else { Ok(()) }),
         };
         written.map_err(|error| format!("{} is incomplete: {error}", self.name))
     }
 }
 
 pub(crate) struct Outputs {
-    lines: Vec<Lines>,
-    scribe: Option<Scribe>,
-    series: Series,
-    reports: Vec<(Form, Sink)>,
+    lines: Vec<LineOutput>,
+    sample_writer: Option<SampleWriter>,
+    series: SeriesExporter,
+    reports: Vec<(OutputFormat, Sink)>,
 }
 
 impl Outputs {
     pub(crate) async fn open(options: &RunOptions, plan: &Plan) -> Result<Self, String> {
         let mut all = Self {
             lines: Vec::new(),
-            scribe: None,
-            series: Series::new(options.xk6_names),
+            sample_writer: None,
+            series: SeriesExporter::new(options.xk6_names),
             reports: Vec::new(),
         };
-        for (at, Output { form, target }) in options.outputs.iter().enumerate() {
+        for (at, Output { format, target }) in options.outputs.iter().enumerate() {
             if options.outputs.iter().take(at).any(|earlier| earlier.target == *target) {
                 return Err("two outputs have the same target".to_owned());
             }
-            match form {
-                Form::Json | Form::Csv => all.lines.push(Lines::new(
-                    *form,
+            match format {
+                OutputFormat::Json | OutputFormat::Csv => all.lines.push(LineOutput::new(
+                    *format,
                     Sink::create(target)?,
                     plan,
                     options.xk6_names,
                 )),
-                Form::Html | Form::Omb | Form::Summary => {
-                    all.reports.push((*form, Sink::create(target)?))
+                OutputFormat::Html | OutputFormat::Omb | OutputFormat::Summary => {
+                    all.reports.push((*format, Sink::create(target)?))
                 }
-                Form::Prometheus => all.series.serve(target).await?,
-                Form::RemoteWrite | Form::Otlp => all.series.push_to(*form, target)?,
+                OutputFormat::Prometheus => all.series.serve(target).await?,
+                OutputFormat::RemoteWrite | OutputFormat::Otlp => {
+                    all.series.push_to(*format, target)?
+                }
             }
         }
         Ok(all)
@@ -161,10 +165,10 @@ impl Outputs {
         !self.lines.is_empty()
     }
 
-    pub(crate) fn start(&mut self, scenarios: &[Arc<Running>], started: Duration) {
-        self.scribe = self
-            .wants_samples()
-            .then(|| Scribe::start(std::mem::take(&mut self.lines), scenarios.to_vec(), started));
+    pub(crate) fn start(&mut self, scenarios: &[Arc<ScenarioRunner>], started: Duration) {
+        self.sample_writer = self.wants_samples().then(|| {
+            SampleWriter::start(std::mem::take(&mut self.lines), scenarios.to_vec(), started)
+        });
     }
 
     pub(crate) fn publish(&self, summary: &Summary) {
@@ -177,22 +181,22 @@ impl Outputs {
 
     pub(crate) async fn finish(&mut self, summary: &mut Summary) {
         let mut failures = self.series.finish(summary).await;
-        if let Some(scribe) = self.scribe.take() {
-            failures.extend(scribe.finish().await);
+        if let Some(sample_writer) = self.sample_writer.take() {
+            failures.extend(sample_writer.finish().await);
         }
-        failures.into_iter().for_each(|why| summary.fail(Ending::Failed, why));
-        for (form, sink) in &mut self.reports {
-            let text = match form {
-                Form::Html => html::page(summary),
-                Form::Omb => format!("{:#}\n", omb::result(summary)),
+        failures.into_iter().for_each(|reason| summary.fail(Ending::Failed, reason));
+        for (format, sink) in &mut self.reports {
+            let text = match format {
+                OutputFormat::Html => html::page(summary),
+                OutputFormat::Omb => format!("{:#}\n", omb::result(summary)),
                 _ => format!("{:#}\n", summary.json()),
             };
-            sink.write(&text, true).unwrap_or_else(|why| summary.fail(Ending::Failed, why));
+            sink.write(&text, true).unwrap_or_else(|reason| summary.fail(Ending::Failed, reason));
         }
     }
 }
 
 /// Formats a Unix time in UTC with a chrono format string.
-fn date(time: Duration, format: &str) -> impl fmt::Display {
+fn format_date(time: Duration, format: &str) -> impl fmt::Display {
     (chrono::DateTime::UNIX_EPOCH + time).format(format)
 }

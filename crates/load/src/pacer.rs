@@ -11,9 +11,9 @@ pub(crate) enum Executor {
     /// Closed model: each VU starts an iteration when its previous one ends.
     Vus { ramps: Vec<Ramp>, ramp_down: Duration },
     /// Closed model with a fixed number of iterations, either shared by all VUs or per VU.
-    Iterations { vus: u64, iterations: u64, are_shared: bool, longest: Duration },
+    Iterations { vus: u64, iterations: u64, is_shared: bool, max_duration: Duration },
     /// Open model: iterations start at a given rate per second, regardless of how long they take.
-    Arrivals { ramps: Vec<Ramp>, prepared: u64, most: u64 },
+    Arrivals { ramps: Vec<Ramp>, preallocated: u64, max_vus: u64 },
 }
 
 /// A period during which a rate or VU count changes linearly.
@@ -21,7 +21,7 @@ pub(crate) enum Executor {
 pub(crate) struct Ramp {
     pub(crate) from: f64,
     pub(crate) to: f64,
-    pub(crate) length: Duration,
+    pub(crate) duration: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(crate) struct Iteration {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum PacerCommand {
     Start(Iteration),
     /// Stops the VU, even in the middle of an iteration.
     Retire(usize),
@@ -56,11 +56,11 @@ pub(crate) struct Pacer {
     vus: Vec<Vu>,
     idle: VecDeque<usize>,
     /// The target number of VUs. VUs with a lower index are active.
-    wanted: usize,
+    target_vus: usize,
     /// VUs that are ramping down: deadline, VU index and number of the running iteration.
-    leaving: VecDeque<(Duration, usize, u64)>,
+    retiring: VecDeque<(Duration, usize, u64)>,
     /// Number of the next arrival, counted across all segments.
-    arrival: u64,
+    next_arrival: u64,
     /// This segment's total number of iterations, if the executor has a fixed count.
     planned: Option<u64>,
     pub(crate) counts: Counts,
@@ -73,27 +73,27 @@ struct Vu {
 }
 
 impl Executor {
-    pub(crate) fn length(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         match self {
             Self::Vus { ramps, .. } | Self::Arrivals { ramps, .. } => {
-                ramps.iter().map(|it| it.length).sum()
+                ramps.iter().map(|it| it.duration).sum()
             }
-            Self::Iterations { longest, .. } => *longest,
+            Self::Iterations { max_duration, .. } => *max_duration,
         }
     }
 
     /// The number of preallocated VUs and the maximum number of VUs.
     pub(crate) fn vus(&self, segment: Segment) -> (u64, u64) {
-        let most = match self {
-            Self::Arrivals { prepared, most, .. } => {
-                return (segment.scale(*prepared), segment.scale(*most).max(1));
+        let max_vus = match self {
+            Self::Arrivals { preallocated, max_vus, .. } => {
+                return (segment.scale(*preallocated), segment.scale(*max_vus).max(1));
             }
             Self::Vus { ramps, .. } => {
                 ramps.iter().map(|it| it.from.max(it.to) as u64).max().unwrap_or(0)
             }
             Self::Iterations { vus, .. } => *vus,
         };
-        (segment.scale(most), segment.scale(most))
+        (segment.scale(max_vus), segment.scale(max_vus))
     }
 }
 
@@ -107,23 +107,23 @@ impl Pacer {
     pub(crate) fn new(executor: Executor, grace: Duration, segment: Segment) -> Self {
         let planned = match executor {
             // Split the iterations in proportion to the VUs, because a segment may have no VUs.
-            Executor::Iterations { vus, iterations, are_shared: true, .. } => {
-                let own = segment.range(vus);
-                Some(iterations * own.end / vus - iterations * own.start / vus)
+            Executor::Iterations { vus, iterations, is_shared: true, .. } => {
+                let vu_range = segment.range(vus);
+                Some(iterations * vu_range.end / vus - iterations * vu_range.start / vus)
             }
             Executor::Iterations { vus, iterations, .. } => Some(segment.scale(vus) * iterations),
             _ => None,
         };
         Self {
-            end: executor.length(),
+            end: executor.duration(),
             executor,
             segment,
             grace,
             vus: Vec::new(),
             idle: VecDeque::new(),
-            wanted: 0,
-            leaving: VecDeque::new(),
-            arrival: 0,
+            target_vus: 0,
+            retiring: VecDeque::new(),
+            next_arrival: 0,
             planned,
             counts: Counts::default(),
         }
@@ -138,7 +138,7 @@ impl Pacer {
     pub(crate) fn progress(&self, now: Duration) -> f64 {
         match self.planned {
             Some(planned) => self.counts.complete as f64 / planned.max(1) as f64,
-            None => now.min(self.end).div_duration_f64(self.executor.length()),
+            None => now.min(self.end).div_duration_f64(self.executor.duration()),
         }
     }
 
@@ -147,15 +147,15 @@ impl Pacer {
     }
 
     /// Completes an iteration and frees its VU. Returns false if the iteration was already interrupted.
-    pub(crate) fn finished(&mut self, iteration: Iteration) -> bool {
+    pub(crate) fn complete(&mut self, iteration: Iteration) -> bool {
         let vu = self.vus.get_mut(iteration.vu);
-        let counts =
+        let was_running =
             vu.and_then(|vu| vu.running.take_if(|number| *number == iteration.number)).is_some();
-        if counts {
+        if was_running {
             self.counts.complete += 1;
             self.idle.push_back(iteration.vu);
         }
-        counts
+        was_running
     }
 
     /// Emits the commands that are due. Returns when to call again at the latest, or `None` if the scenario has
@@ -163,20 +163,20 @@ impl Pacer {
     pub(crate) fn advance(
         &mut self,
         now: Duration,
-        give: &mut impl FnMut(Order),
+        emit: &mut impl FnMut(PacerCommand),
     ) -> Option<Duration> {
         let next = match &self.executor {
-            Executor::Arrivals { .. } => self.arrive(now, give),
+            Executor::Arrivals { .. } => self.start_arrivals(now, emit),
             _ if self.end <= now => self.end,
             Executor::Iterations { vus, iterations, .. } => {
-                let each = *iterations;
-                self.want(self.segment.scale(*vus) as usize, now);
-                self.repeat(now, each, give);
+                let max_per_vu = *iterations;
+                self.set_target_vus(self.segment.scale(*vus) as usize, now);
+                self.restart_idle_vus(now, max_per_vu, emit);
                 self.end
             }
             Executor::Vus { ramps, ramp_down } => {
-                self.want(level(ramps, now, self.segment), now + *ramp_down);
-                self.repeat(now, u64::MAX, give);
+                self.set_target_vus(vus_at(ramps, now, self.segment), now + *ramp_down);
+                self.restart_idle_vus(now, u64::MAX, emit);
                 now + RAMP_STEP
             }
         };
@@ -193,107 +193,120 @@ impl Pacer {
         None
     }
 
-    fn arrive(&mut self, now: Duration, give: &mut impl FnMut(Order)) -> Duration {
-        let (_, most) = self.executor.vus(self.segment);
+    fn start_arrivals(&mut self, now: Duration, emit: &mut impl FnMut(PacerCommand)) -> Duration {
+        let (_, max_vus) = self.executor.vus(self.segment);
         // Bound the loop, so that a rate this machine cannot sustain does not starve the caller.
-        for _ in 0..ARRIVALS_AT_ONCE {
+        for _ in 0..MAX_ARRIVALS_PER_CALL {
             let Executor::Arrivals { ramps, .. } = &self.executor else { break };
-            let Some(due) = arrival(ramps, self.arrival).filter(|due| *due < self.end) else {
+            let Some(due) = arrival_time(ramps, self.next_arrival).filter(|due| *due < self.end)
+            else {
                 return self.end;
             };
-            if self.segment.has_arrival(self.arrival) {
+            if self.segment.has_arrival(self.next_arrival) {
                 if now < due {
                     return due;
                 }
                 match self.idle.pop_back() {
-                    Some(vu) => self.start(vu, due, give),
-                    None if (self.vus.len() as u64) < most => {
+                    Some(vu) => self.start(vu, due, emit),
+                    None if (self.vus.len() as u64) < max_vus => {
                         self.vus.push(Vu::default());
-                        self.start(self.vus.len() - 1, due, give);
+                        self.start(self.vus.len() - 1, due, emit);
                     }
                     None => self.counts.dropped += 1,
                 }
             }
-            self.arrival += 1;
+            self.next_arrival += 1;
         }
         now
     }
 
-    fn want(&mut self, wanted: usize, leave_by: Duration) {
-        self.vus.resize(self.vus.len().max(wanted), Vu::default());
-        let changed =
-            self.vus.iter().enumerate().take(wanted.max(self.wanted)).skip(wanted.min(self.wanted));
-        for (place, vu) in changed {
+    fn set_target_vus(&mut self, target_vus: usize, deadline: Duration) {
+        self.vus.resize(self.vus.len().max(target_vus), Vu::default());
+        let changed = self
+            .vus
+            .iter()
+            .enumerate()
+            .take(target_vus.max(self.target_vus))
+            .skip(target_vus.min(self.target_vus));
+        for (index, vu) in changed {
             match vu.running {
-                Some(number) if wanted <= place => {
-                    self.leaving.push_back((leave_by, place, number))
+                Some(number) if target_vus <= index => {
+                    self.retiring.push_back((deadline, index, number))
                 }
                 Some(_) => {}
-                None => self.idle.push_back(place),
+                None => self.idle.push_back(index),
             }
         }
-        self.wanted = wanted;
+        self.target_vus = target_vus;
     }
 
-    fn repeat(&mut self, now: Duration, each: u64, give: &mut impl FnMut(Order)) {
-        while let Some((_, place, number)) = self.leaving.pop_front_if(|(by, ..)| *by <= now) {
-            let vu = self.vus.get_mut(place).filter(|_| self.wanted <= place);
+    fn restart_idle_vus(
+        &mut self,
+        now: Duration,
+        max_per_vu: u64,
+        emit: &mut impl FnMut(PacerCommand),
+    ) {
+        while let Some((_, index, number)) = self.retiring.pop_front_if(|(by, ..)| *by <= now) {
+            let vu = self.vus.get_mut(index).filter(|_| self.target_vus <= index);
             if vu.and_then(|vu| vu.running.take_if(|running| *running == number)).is_some() {
                 self.counts.interrupted += 1;
-                give(Order::Retire(place));
+                emit(PacerCommand::Retire(index));
             }
         }
-        while let Some(place) = self.idle.pop_front() {
-            let Some(vu) = self.vus.get(place).filter(|vu| vu.running.is_none()) else { continue };
-            if place < self.wanted && vu.started < each && self.planned != Some(self.counts.started)
+        while let Some(index) = self.idle.pop_front() {
+            let Some(vu) = self.vus.get(index).filter(|vu| vu.running.is_none()) else { continue };
+            if index < self.target_vus
+                && vu.started < max_per_vu
+                && self.planned != Some(self.counts.started)
             {
-                self.start(place, now, give);
+                self.start(index, now, emit);
             } else {
-                give(Order::Retire(place));
+                emit(PacerCommand::Retire(index));
             }
         }
     }
 
-    fn start(&mut self, place: usize, due: Duration, give: &mut impl FnMut(Order)) {
-        let Some(vu) = self.vus.get_mut(place) else { return };
+    fn start(&mut self, index: usize, due: Duration, emit: &mut impl FnMut(PacerCommand)) {
+        let Some(vu) = self.vus.get_mut(index) else { return };
         let number = self.counts.started;
         *vu = Vu { running: Some(number), started: vu.started + 1 };
         self.counts.started += 1;
-        give(Order::Start(Iteration { vu: place, number, due }));
+        emit(PacerCommand::Start(Iteration { vu: index, number, due }));
     }
 }
 
 /// The target number of VUs at `time`. As in k6, the count changes when the ramp reaches the next integer.
-fn level(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize {
+fn vus_at(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize {
     for ramp in ramps {
-        if time < ramp.length {
+        if time < ramp.duration {
             let [from, to] = [ramp.from, ramp.to].map(|vus| segment.scale(vus as u64) as f64);
-            return (from + ((to - from) * time.div_duration_f64(ramp.length)).trunc()) as usize;
+            return (from + ((to - from) * time.div_duration_f64(ramp.duration)).trunc()) as usize;
         }
-        time -= ramp.length;
+        time -= ramp.duration;
     }
     0
 }
 
 /// The time of arrival `number`: when the integral of the rate reaches `number`.
-fn arrival(ramps: &[Ramp], number: u64) -> Option<Duration> {
-    let (mut left, mut begin) = (number as f64, Duration::ZERO);
-    for Ramp { from, to, length } in ramps {
-        let area = (from + to) / 2.0 * length.as_secs_f64();
-        if left < area {
-            let slope = (to - from) / length.as_secs_f64();
+fn arrival_time(ramps: &[Ramp], number: u64) -> Option<Duration> {
+    let (mut remaining, mut begin) = (number as f64, Duration::ZERO);
+    for Ramp { from, to, duration } in ramps {
+        let area = (from + to) / 2.0 * duration.as_secs_f64();
+        if remaining < area {
+            let slope = (to - from) / duration.as_secs_f64();
             // This form of the quadratic formula also works when the slope is zero.
-            let seconds = 2.0 * left / (from + (from * from + 2.0 * slope * left).max(0.0).sqrt());
+            let seconds =
+                2.0 * remaining / (from + (from * from + 2.0 * slope * remaining).max(0.0).sqrt());
             return Some(begin + Duration::try_from_secs_f64(seconds).unwrap_or_default());
         }
-        left -= area;
-        begin += *length;
+        remaining -= area;
+        begin += *duration;
     }
     None
 }
 
 const RAMP_STEP: Duration = Duration::from_millis(20);
-const ARRIVALS_AT_ONCE: u32 = 1_000_000;
+const MAX_ARRIVALS_PER_CALL: u32 = 1_000_000;
 
 #[cfg(test)]
 mod tests {
@@ -306,78 +319,98 @@ mod tests {
             .map(|(from, to, seconds)| Ramp {
                 from: (*from).into(),
                 to: (*to).into(),
-                length: SECOND * *seconds,
+                duration: SECOND * *seconds,
             })
             .collect()
     }
 
     /// Simulates iterations that each take `takes_ms`. Returns the complete, interrupted and dropped counts, and the
     /// due times in milliseconds.
-    fn play(executor: &Executor, segment: &str, takes_ms: u64) -> ([u64; 3], Vec<u128>) {
+    fn simulate(executor: &Executor, segment: &str, takes_ms: u64) -> ([u64; 3], Vec<u128>) {
         let mut pacer = Pacer::new(executor.clone(), SECOND, segment.parse().unwrap());
         let (mut now, mut running, mut due) = (Duration::ZERO, VecDeque::new(), Vec::new());
-        while let Some(next) = pacer.advance(now, &mut |order| {
-            if let Order::Start(iteration) = order {
+        while let Some(next) = pacer.advance(now, &mut |command| {
+            if let PacerCommand::Start(iteration) = command {
                 due.push(iteration.due.as_millis());
                 running.push_back((now + Duration::from_millis(takes_ms), iteration));
             }
         }) {
             now = running.front().map_or(next, |(end, _)| next.min(*end));
             while let Some((_, iteration)) = running.pop_front_if(|(end, _)| *end <= now) {
-                pacer.finished(iteration);
+                pacer.complete(iteration);
             }
         }
         ([pacer.counts.complete, pacer.counts.interrupted, pacer.counts.dropped], due)
     }
 
     #[test]
-    fn arrivals_keep_their_times_and_are_dropped_without_a_free_vu() {
-        let constant = Executor::Arrivals { ramps: ramps(&[(4, 4, 2)]), prepared: 1, most: 2 };
-        assert_eq!(play(&constant, "1", 10).0, [8, 0, 0]);
-        assert_eq!(play(&constant, "1", 900), ([4, 0, 4], vec![0, 250, 1000, 1250]));
-        assert_eq!(play(&constant, "1", 9000).0, [0, 2, 6]);
-        let hill =
-            Executor::Arrivals { ramps: ramps(&[(0, 4, 2), (4, 0, 2)]), prepared: 1, most: 9 };
-        assert_eq!(play(&hill, "1", 10).1, [0, 1000, 1414, 1732, 2000, 2267, 2585, 3000]);
+    fn arrivals_follow_schedule_and_are_dropped_without_idle_vu() {
+        let constant =
+            Executor::Arrivals { ramps: ramps(&[(4, 4, 2)]), preallocated: 1, max_vus: 2 };
+        assert_eq!(simulate(&constant, "1", 10).0, [8, 0, 0]);
+        assert_eq!(simulate(&constant, "1", 900), ([4, 0, 4], vec![0, 250, 1000, 1250]));
+        assert_eq!(simulate(&constant, "1", 9000).0, [0, 2, 6]);
+        let up_and_down = Executor::Arrivals {
+            ramps: ramps(&[(0, 4, 2), (4, 0, 2)]),
+            preallocated: 1,
+            max_vus: 9,
+        };
+        assert_eq!(
+            simulate(&up_and_down, "1", 10).1,
+            [0, 1000, 1414, 1732, 2000, 2267, 2585, 3000]
+        );
     }
 
     #[test]
-    fn a_pacer_that_is_late_counts_from_the_times_that_were_meant() {
-        let executor = Executor::Arrivals { ramps: ramps(&[(2, 2, 9)]), prepared: 1, most: 9 };
-        let mut orders = Vec::new();
+    fn late_pacer_keeps_scheduled_due_times() {
+        let executor =
+            Executor::Arrivals { ramps: ramps(&[(2, 2, 9)]), preallocated: 1, max_vus: 9 };
+        let mut commands = Vec::new();
         Pacer::new(executor, SECOND, Segment::default())
-            .advance(SECOND, &mut |order| orders.push(order));
-        assert_eq!(orders[1], Order::Start(Iteration { vu: 1, number: 1, due: SECOND / 2 }));
+            .advance(SECOND, &mut |command| commands.push(command));
+        assert_eq!(
+            commands[1],
+            PacerCommand::Start(Iteration { vu: 1, number: 1, due: SECOND / 2 })
+        );
     }
 
     #[test]
-    fn closed_executors_repeat_until_their_count_or_time_is_over() {
-        let counted = |are_shared| Executor::Iterations {
+    fn closed_executors_stop_at_iteration_or_time_limit() {
+        let counted = |is_shared| Executor::Iterations {
             vus: 3,
             iterations: 10,
-            are_shared,
-            longest: SECOND * 2,
+            is_shared,
+            max_duration: SECOND * 2,
         };
-        assert_eq!(play(&counted(true), "1", 10).0, [10, 0, 0]);
-        assert_eq!(play(&counted(false), "1", 10).0, [30, 0, 0]);
-        assert_eq!(play(&counted(false), "1", 900).0, [9, 0, 21]);
-        let hill = |ramp_down| Executor::Vus { ramps: ramps(&[(0, 2, 2), (2, 0, 2)]), ramp_down };
-        assert_eq!(play(&hill(SECOND), "1", 1500), ([3, 0, 0], vec![1000, 2000, 2500]));
-        assert_eq!(play(&hill(Duration::ZERO), "1", 1500).0, [2, 1, 0]);
+        assert_eq!(simulate(&counted(true), "1", 10).0, [10, 0, 0]);
+        assert_eq!(simulate(&counted(false), "1", 10).0, [30, 0, 0]);
+        assert_eq!(simulate(&counted(false), "1", 900).0, [9, 0, 21]);
+        let up_and_down =
+            |ramp_down| Executor::Vus { ramps: ramps(&[(0, 2, 2), (2, 0, 2)]), ramp_down };
+        assert_eq!(simulate(&up_and_down(SECOND), "1", 1500), ([3, 0, 0], vec![1000, 2000, 2500]));
+        assert_eq!(simulate(&up_and_down(Duration::ZERO), "1", 1500).0, [2, 1, 0]);
     }
 
     #[test]
-    fn segments_together_make_the_whole_load() {
+    fn segments_add_up_to_the_full_load() {
         for executor in [
-            Executor::Arrivals { ramps: ramps(&[(0, 300, 2)]), prepared: 1, most: 99 },
-            Executor::Iterations { vus: 2, iterations: 300, are_shared: true, longest: SECOND * 9 },
+            Executor::Arrivals { ramps: ramps(&[(0, 300, 2)]), preallocated: 1, max_vus: 99 },
+            Executor::Iterations {
+                vus: 2,
+                iterations: 300,
+                is_shared: true,
+                max_duration: SECOND * 9,
+            },
             Executor::Vus { ramps: ramps(&[(7, 7, 1)]), ramp_down: SECOND },
         ] {
-            let mut parts =
-                ["1/3", "1/3:50%", "0.5:1"].map(|segment| play(&executor, segment, 10).1).concat();
+            let mut parts = ["1/3", "1/3:50%", "0.5:1"]
+                .map(|segment| simulate(&executor, segment, 10).1)
+                .concat();
             parts.sort_unstable();
-            assert_eq!(parts, play(&executor, "0:1", 10).1);
+            assert_eq!(parts, simulate(&executor, "0:1", 10).1);
         }
-        assert!(["1:0", "2", "0:1/0", "a"].iter().all(|wrong| wrong.parse::<Segment>().is_err()));
+        assert!(
+            ["1:0", "2", "0:1/0", "a"].iter().all(|invalid| invalid.parse::<Segment>().is_err())
+        );
     }
 }

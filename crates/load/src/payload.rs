@@ -5,28 +5,28 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
-use crate::error::unknown;
+use crate::error::unknown_name_error;
 
 #[derive(Clone, Debug)]
-pub(crate) enum Values {
+pub(crate) enum ValueSource {
     /// Random bytes followed by zeros; `compressibility` is the fraction of zeros.
     Generated {
-        size: Size,
+        size: SizeDistribution,
         compressibility: f64,
     },
-    Template(Vec<Piece>),
+    Template(Vec<TemplatePart>),
     /// A value chosen at random from this list.
-    Given(Arc<[Vec<u8>]>),
+    Fixed(Arc<[Vec<u8>]>),
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Size {
+pub(crate) enum SizeDistribution {
     Between(usize, usize),
     Normal { mean: f64, deviation: f64 },
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Piece {
+pub(crate) enum TemplatePart {
     Text(String),
     Number,
     Key,
@@ -37,13 +37,13 @@ pub(crate) enum Piece {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Keys {
+pub(crate) struct KeySpace {
     pub(crate) count: u64,
-    pub(crate) spread: Spread,
+    pub(crate) distribution: KeyDistribution,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Spread {
+pub(crate) enum KeyDistribution {
     Uniform,
     Sequential,
     /// The n-th key is 1/n as frequent as the first.
@@ -52,8 +52,8 @@ pub(crate) enum Spread {
 
 #[derive(Debug)]
 pub(crate) struct Generator {
-    values: Values,
-    keys: Option<Keys>,
+    values: ValueSource,
+    keys: Option<KeySpace>,
     random: Rng,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -62,38 +62,38 @@ pub(crate) struct Generator {
 /// Maximum value size in bytes. By default, a broker rejects larger requests.
 pub(crate) const VALUE_MAX: usize = 100 << 20;
 
-pub(crate) fn template(text: &str) -> Result<Vec<Piece>, String> {
+pub(crate) fn parse_template(text: &str) -> Result<Vec<TemplatePart>, String> {
     let mut parts = text.split("{{");
-    let mut pieces = vec![Piece::Text(parts.next().unwrap_or_default().to_owned())];
+    let mut pieces = vec![TemplatePart::Text(parts.next().unwrap_or_default().to_owned())];
     for part in parts {
         let (field, text) = part.split_once("}}").ok_or("`{{` has no closing `}}`")?;
         let piece = match field.split_whitespace().collect::<Vec<_>>()[..] {
-            ["number"] => Some(Piece::Number),
-            ["key"] => Some(Piece::Key),
-            ["time"] => Some(Piece::Time),
-            ["uuid"] => Some(Piece::Uuid),
+            ["number"] => Some(TemplatePart::Number),
+            ["key"] => Some(TemplatePart::Key),
+            ["time"] => Some(TemplatePart::Time),
+            ["uuid"] => Some(TemplatePart::Uuid),
             ["int", low, high] => low
                 .parse()
                 .ok()
                 .zip(high.parse().ok())
                 .filter(|(low, high)| low <= high)
-                .map(|(low, high)| Piece::Integer(low, high)),
+                .map(|(low, high)| TemplatePart::Integer(low, high)),
             ["letters", count] => {
-                count.parse().ok().filter(|count| *count <= VALUE_MAX).map(Piece::Letters)
+                count.parse().ok().filter(|count| *count <= VALUE_MAX).map(TemplatePart::Letters)
             }
             _ => None,
         };
         let known = ["number", "key", "time", "uuid", "int LOW HIGH", "letters COUNT"];
         pieces.extend([
-            piece.ok_or_else(|| unknown("field", field.trim(), known))?,
-            Piece::Text(text.to_owned()),
+            piece.ok_or_else(|| unknown_name_error("field", field.trim(), known))?,
+            TemplatePart::Text(text.to_owned()),
         ]);
     }
     Ok(pieces)
 }
 
 impl Generator {
-    pub(crate) fn new(values: Values, keys: Option<Keys>, seed: u64) -> Self {
+    pub(crate) fn new(values: ValueSource, keys: Option<KeySpace>, seed: u64) -> Self {
         Self { values, keys, random: Rng::with_seed(seed), key: Vec::new(), value: Vec::new() }
     }
 
@@ -103,26 +103,28 @@ impl Generator {
         key.clear();
         value.clear();
         // Writing to a Vec cannot fail.
-        let _ = keys.map(|keys| write!(key, "{}", keys.pick(number, random)));
+        let _ = keys.map(|keys| write!(key, "{}", keys.sample(number, random)));
         let value = match values {
-            Values::Given(all) => all.get(random.usize(..all.len())).unwrap_or(value),
-            Values::Generated { size, compressibility } => {
-                value.resize(size.pick(random), 0);
+            ValueSource::Fixed(all) => all.get(random.usize(..all.len())).unwrap_or(value),
+            ValueSource::Generated { size, compressibility } => {
+                value.resize(size.sample(random), 0);
                 let length = (value.len() as f64 * (1.0 - *compressibility)) as usize;
                 random.fill(value.get_mut(..length).unwrap_or_default());
                 value
             }
-            Values::Template(pieces) => {
+            ValueSource::Template(pieces) => {
                 let _ = pieces.iter().try_for_each(|piece| match piece {
-                    Piece::Text(text) => value.write_all(text.as_bytes()),
-                    Piece::Number => write!(value, "{number}"),
-                    Piece::Key => value.write_all(key),
-                    Piece::Time => write!(value, "{millis}"),
-                    Piece::Integer(low, high) => write!(value, "{}", random.i64(*low..=*high)),
-                    Piece::Letters(count) => {
+                    TemplatePart::Text(text) => value.write_all(text.as_bytes()),
+                    TemplatePart::Number => write!(value, "{number}"),
+                    TemplatePart::Key => value.write_all(key),
+                    TemplatePart::Time => write!(value, "{millis}"),
+                    TemplatePart::Integer(low, high) => {
+                        write!(value, "{}", random.i64(*low..=*high))
+                    }
+                    TemplatePart::Letters(count) => {
                         (0..*count).try_for_each(|_| value.write_all(&[random.u8(b'a'..=b'z')]))
                     }
-                    Piece::Uuid => {
+                    TemplatePart::Uuid => {
                         let [a, b, c, d, e] =
                             [32, 16, 12, 14, 48].map(|bits| random.u64(..1 << bits));
                         write!(value, "{a:08x}-{b:04x}-4{c:03x}-{:04x}-{e:012x}", 0x8000 | d)
@@ -135,10 +137,10 @@ impl Generator {
     }
 }
 
-impl Size {
-    fn pick(self, random: &mut Rng) -> usize {
+impl SizeDistribution {
+    fn sample(self, random: &mut Rng) -> usize {
         match self {
-            Self::Between(least, most) => random.usize(least..=most),
+            Self::Between(min, max) => random.usize(min..=max),
             Self::Normal { mean, deviation } => {
                 // Box-Muller transform.
                 let normal = (-2.0 * (1.0 - random.f64()).ln()).sqrt()
@@ -149,14 +151,14 @@ impl Size {
     }
 }
 
-impl Keys {
-    fn pick(self, number: u64, random: &mut Rng) -> u64 {
-        match self.spread {
-            Spread::Uniform => random.u64(..self.count),
-            Spread::Sequential => number % self.count,
+impl KeySpace {
+    fn sample(self, number: u64, random: &mut Rng) -> u64 {
+        match self.distribution {
+            KeyDistribution::Uniform => random.u64(..self.count),
+            KeyDistribution::Sequential => number % self.count,
             // Rejection sampling: ranks are drawn with weight ln(1 + 1/n) and thinned to 1/n. At least 69% of the draws
             // are accepted.
-            Spread::Zipf => loop {
+            KeyDistribution::Zipf => loop {
                 let rank = (self.count as f64 + 1.0).powf(random.f64()).floor();
                 if random.f64() * rank * rank.recip().ln_1p() <= std::f64::consts::LN_2 {
                     break (rank as u64).min(self.count) - 1;
@@ -173,9 +175,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_have_their_size_and_compress_by_their_share() {
-        let values = Values::Generated {
-            size: Size::Normal { mean: 1000.0, deviation: 100.0 },
+    fn values_match_size_and_compressibility() {
+        let values = ValueSource::Generated {
+            size: SizeDistribution::Normal { mean: 1000.0, deviation: 100.0 },
             compressibility: 0.75,
         };
         let mut generator = Generator::new(values, None, 1);
@@ -188,10 +190,11 @@ mod tests {
     }
 
     #[test]
-    fn zipfs_keys_fall_with_their_rank() {
+    fn zipf_key_frequency_is_inverse_to_rank() {
         let (mut random, mut counts) = (Rng::with_seed(1), [0_u32; 4]);
         (0..25_000).for_each(|_| {
-            counts[Keys { count: 4, spread: Spread::Zipf }.pick(0, &mut random) as usize] += 1
+            counts[KeySpace { count: 4, distribution: KeyDistribution::Zipf }.sample(0, &mut random)
+                as usize] += 1
         });
         assert!(
             counts.iter().zip(1..).all(|(count, rank)| count.abs_diff(12_000 / rank) < 300),
@@ -200,12 +203,16 @@ mod tests {
     }
 
     #[test]
-    fn a_template_is_filled() {
-        let values = Values::Template(
-            template(r#"{"k":{{key}},"n":{{ number }},"at":{{time}},"i":{{int 5 5}}}"#).unwrap(),
+    fn template_fields_are_substituted() {
+        let values = ValueSource::Template(
+            parse_template(r#"{"k":{{key}},"n":{{ number }},"at":{{time}},"i":{{int 5 5}}}"#)
+                .unwrap(),
         );
-        let mut generator =
-            Generator::new(values, Some(Keys { count: 4, spread: Spread::Sequential }), 1);
+        let mut generator = Generator::new(
+            values,
+            Some(KeySpace { count: 4, distribution: KeyDistribution::Sequential }),
+            1,
+        );
         assert_eq!(generator.next(6, 9), (Some(&b"2"[..]), &br#"{"k":2,"n":6,"at":9,"i":5}"#[..]));
     }
 }

@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use ottla_client::NewTopic;
 
+use crate::aggregate::Stat;
 use crate::check::Check;
 use crate::error::LoadError;
 use crate::faults::Fault;
-use crate::figures::Tags;
+use crate::measurements::Tags;
 use crate::metric::Metric;
 use crate::pacer::Executor;
-use crate::payload::{Keys, Values};
+use crate::payload::{KeySpace, ValueSource};
 use crate::threshold::Threshold;
-use crate::trend::Stat;
 
 /// Scenarios with their topics and thresholds. Does not implement `Debug`, because client configs may contain
 /// passwords.
@@ -46,7 +46,7 @@ pub struct Plan {
 pub(crate) struct Scenario {
     pub(crate) name: String,
     /// Human-readable description.
-    pub(crate) about: String,
+    pub(crate) description: String,
     pub(crate) executor: Executor,
     pub(crate) start: Duration,
     pub(crate) grace: Duration,
@@ -57,8 +57,8 @@ pub(crate) struct Scenario {
     pub(crate) group: Option<String>,
     /// Records per iteration.
     pub(crate) records: u64,
-    pub(crate) values: Values,
-    pub(crate) keys: Option<Keys>,
+    pub(crate) values: ValueSource,
+    pub(crate) keys: Option<KeySpace>,
     pub(crate) is_checked: bool,
     pub(crate) action: Action,
 }
@@ -108,7 +108,7 @@ impl Plan {
     pub fn read(path: &Path, tags: &BTreeMap<String, String>) -> Result<Self, LoadError> {
         tree::load(path)
             .and_then(|tree| file::read(&tree, path, tags))
-            .map_err(|why| invalid(path, &why))
+            .map_err(|reason| invalid_file(path, &reason))
     }
 
     /// Reads an OpenMessaging Benchmark workload file and driver file.
@@ -120,12 +120,12 @@ impl Plan {
         driver: &Path,
         tags: &BTreeMap<String, String>,
     ) -> Result<Self, LoadError> {
-        let read = tree::load(driver)
+        let parsed_driver = tree::load(driver)
             .and_then(|tree| omb::Driver::read(&tree))
-            .map_err(|why| invalid(driver, &why))?;
+            .map_err(|reason| invalid_file(driver, &reason))?;
         tree::load(workload)
-            .and_then(|tree| read.plan(&tree, workload, tags))
-            .map_err(|why| invalid(workload, &why))
+            .and_then(|tree| parsed_driver.plan(&tree, workload, tags))
+            .map_err(|reason| invalid_file(workload, &reason))
     }
 
     /// The file's `bootstrap.servers`, if set.
@@ -135,13 +135,13 @@ impl Plan {
 
     /// The name and description of each scenario, followed by those of the faults.
     pub fn describe(&self) -> impl Iterator<Item = (&str, String)> {
-        let scenarios = self.scenarios.iter().map(|it| (it.name.as_str(), it.about.clone()));
-        scenarios.chain(self.faults.iter().map(|it| (it.name.as_str(), it.about())))
+        let scenarios = self.scenarios.iter().map(|it| (it.name.as_str(), it.description.clone()));
+        scenarios.chain(self.faults.iter().map(|it| (it.name.as_str(), it.description())))
     }
 }
 
-fn invalid(path: &Path, why: &str) -> LoadError {
-    LoadError::Invalid(format!("{}: {why}", path.display()))
+fn invalid_file(path: &Path, reason: &str) -> LoadError {
+    LoadError::Invalid(format!("{}: {reason}", path.display()))
 }
 
 impl Scenario {
@@ -150,7 +150,7 @@ impl Scenario {
     }
 
     /// The topic that this scenario copies from, if any.
-    pub(crate) fn source(&self) -> Option<&String> {
+    pub(crate) fn source_topic(&self) -> Option<&String> {
         if let Action::Transaction { from, .. } = &self.action { from.as_ref() } else { None }
     }
 
@@ -183,7 +183,7 @@ impl Scenario {
             | Metric::Fetch
             | Metric::Received
             | Metric::Rebalances
-            | Metric::DataReceived => reads || self.source().is_some(),
+            | Metric::DataReceived => reads || self.source_topic().is_some(),
             Metric::EndToEnd => reads,
             Metric::Transaction => matches!(self.action, Action::Transaction { .. }),
             Metric::Admin => matches!(self.action, Action::Admin(_)),

@@ -10,17 +10,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
-use crate::action::Shared;
+use crate::action::RunContext;
 use crate::check::{Verdict, read_back};
-use crate::dispatch::{Progress, Running};
+use crate::dispatch::{Progress, ScenarioRunner};
 use crate::error::LoadError;
-use crate::figures::{Figures, Sample};
+use crate::measurements::{Measurements, Sample};
 use crate::metric::Metric;
 use crate::output::{Output, Outputs};
 use crate::plan::{Action, Plan, Scenario};
 use crate::segment::Segment;
 use crate::summary::{Ending, Summary};
-use crate::units::{millis, time};
+use crate::units::{format_duration, millis};
 use crate::{faults, topics};
 
 /// Options for a run that are not part of its plan.
@@ -57,12 +57,12 @@ struct Run<'a> {
     outputs: Outputs,
     /// Topics created during setup.
     created: Vec<String>,
-    scenarios: Vec<Arc<Running>>,
+    scenarios: Vec<Arc<ScenarioRunner>>,
     /// Measurements since the last timeline point.
-    period: Figures,
+    period: Measurements,
     summary: Summary,
-    told_warnings: usize,
-    tell: &'a mut dyn FnMut(Event<'_>),
+    reported_warnings: usize,
+    on_event: &'a mut dyn FnMut(Event<'_>),
 }
 
 impl RunOptions {
@@ -86,14 +86,14 @@ pub async fn run(
     plan: Plan,
     options: RunOptions,
     interrupt: impl Future<Output = ()>,
-    mut tell: impl FnMut(Event<'_>),
+    mut on_event: impl FnMut(Event<'_>),
 ) -> Result<Summary, LoadError> {
     if !plan.faults.is_empty() && options.faults.is_none() && options.segment.is_first() {
         return Err(LoadError::Invalid(
             "faults need --faults with the address that `ottla dev --nodes 3` prints".to_owned(),
         ));
     }
-    let limit = plan.setup_timeout;
+    let setup_timeout = plan.setup_timeout;
     let mut run = Run {
         admin: Admin::new(Client::new(settings(&options, &plan.client)?.client)),
         outputs: Outputs::open(&options, &plan).await.map_err(LoadError::Invalid)?,
@@ -101,51 +101,54 @@ pub async fn run(
         options,
         created: Vec::new(),
         scenarios: Vec::new(),
-        period: Figures::default(),
-        told_warnings: 0,
-        tell: &mut tell,
+        period: Measurements::default(),
+        reported_warnings: 0,
+        on_event: &mut on_event,
     };
     let mut interrupt = pin!(interrupt);
     let prepared = tokio::select! {
-        prepared = timeout(limit, run.set_up()) => prepared.unwrap_or_else(|_| Err(LoadError::SetupTimeout(time(millis(limit))))),
+        prepared = timeout(setup_timeout, run.set_up()) => prepared.unwrap_or_else(|_| Err(LoadError::SetupTimeout(format_duration(millis(setup_timeout))))),
         () = &mut interrupt => Err(LoadError::Interrupted),
     };
     if let Ok(shared) = &prepared {
         run.load(shared, interrupt).await;
         run.check(shared).await;
     }
-    run.scenarios.iter().for_each(|scenario| drop(scenario.dismiss()));
+    run.scenarios.iter().for_each(|scenario| drop(scenario.shut_down()));
     run.tear_down().await;
     if prepared.is_ok() {
         run.outputs.finish(&mut run.summary).await;
     }
-    run.warn();
+    run.report_warnings();
     prepared.map(|_| run.summary)
 }
 
-fn settings(options: &RunOptions, keys: &BTreeMap<String, String>) -> Result<Settings, LoadError> {
-    Settings::new(options.client.clone(), keys)
+fn settings(
+    options: &RunOptions,
+    configs: &BTreeMap<String, String>,
+) -> Result<Settings, LoadError> {
+    Settings::new(options.client.clone(), configs)
         .map_err(|error| LoadError::Invalid(error.to_string()))
 }
 
 /// The scenario's client settings, with defaults suited to load testing.
-fn settings_of(options: &RunOptions, scenario: &Scenario) -> Result<Settings, LoadError> {
-    let mut all = settings(options, &scenario.client)?;
+fn scenario_settings(options: &RunOptions, scenario: &Scenario) -> Result<Settings, LoadError> {
+    let mut resolved = settings(options, &scenario.client)?;
     let is_unset = |key| !scenario.client.contains_key(key);
     if is_unset("auto.offset.reset")
-        && (matches!(scenario.action, Action::Consume) || scenario.source().is_some())
+        && (matches!(scenario.action, Action::Consume) || scenario.source_topic().is_some())
     {
-        all.consumer.reset = Some(OffsetSpec::Earliest);
+        resolved.consumer.reset = Some(OffsetSpec::Earliest);
     }
-    all.consumer.read_committed |= is_unset("isolation.level");
-    if scenario.source().is_some() {
-        all.group.commit_interval = None;
+    resolved.consumer.read_committed |= is_unset("isolation.level");
+    if scenario.source_topic().is_some() {
+        resolved.group.commit_interval = None;
     }
-    Ok(all)
+    Ok(resolved)
 }
 
 impl Run<'_> {
-    async fn set_up(&mut self) -> Result<Arc<Shared>, LoadError> {
+    async fn set_up(&mut self) -> Result<Arc<RunContext>, LoadError> {
         let Summary { plan, warnings, .. } = &mut self.summary;
         let cluster = self.admin.client().metadata(Some(&[]), false).await?.cluster_id;
         if let Some(address) = self.options.faults.as_ref().filter(|_| !plan.faults.is_empty()) {
@@ -154,63 +157,66 @@ impl Run<'_> {
                 .map_err(LoadError::Invalid)?;
         }
         topics::create(&self.admin, plan, &mut self.created, warnings).await?;
-        let id = ottla_console::random_uuid()
+        let id = ottla_cli_support::random_uuid()
             .map_err(|error| ClientError::Invalid(error.to_string()))?;
-        let shared = Arc::new(Shared {
-            run: u128::from_be_bytes(id.bytes()) as u32,
+        let shared = Arc::new(RunContext {
+            run_id: u128::from_be_bytes(id.bytes()) as u32,
             clock: Arc::default(),
             segment: self.options.segment,
-            starts: topics::ends(&self.admin, plan).await?,
+            start_offsets: topics::end_offsets(&self.admin, plan).await?,
             journal: Default::default(),
         });
         for (number, scenario) in plan.scenarios.iter().enumerate() {
-            let settings = settings_of(&self.options, scenario)?;
-            let running = Running::new(
+            let settings = scenario_settings(&self.options, scenario)?;
+            let runner = ScenarioRunner::new(
                 number,
                 scenario.clone(),
                 settings,
                 Arc::clone(&shared),
                 self.outputs.wants_samples(),
             );
-            self.scenarios.push(Arc::clone(&running));
-            running.prepare().await?;
+            self.scenarios.push(Arc::clone(&runner));
+            runner.prepare().await?;
         }
         Ok(shared)
     }
 
-    async fn load(&mut self, shared: &Shared, mut interrupt: Pin<&mut impl Future<Output = ()>>) {
+    async fn load(
+        &mut self,
+        shared: &RunContext,
+        mut interrupt: Pin<&mut impl Future<Output = ()>>,
+    ) {
         shared.clock.start();
         self.summary.started = shared.clock.wall(Duration::ZERO);
         self.outputs.start(&self.scenarios, self.summary.started);
-        let mut running: JoinSet<_> =
-            self.scenarios.iter().map(|it| Arc::clone(it).run()).collect();
+        let mut tasks: JoinSet<_> = self.scenarios.iter().map(|it| Arc::clone(it).run()).collect();
         let ended = watch::Sender::new(false);
         let address = self.options.faults.as_ref().filter(|_| shared.segment.is_first());
-        let inflict = |fault: &faults::Fault| {
-            Some(fault.clone().inflict(
+        let inject = |fault: &faults::Fault| {
+            Some(fault.clone().inject(
                 address?.clone(),
                 Arc::clone(&shared.clock),
                 ended.subscribe(),
             ))
         };
-        let faults: JoinSet<_> = self.summary.plan.faults.iter().filter_map(inflict).collect();
+        let faults: JoinSet<_> = self.summary.plan.faults.iter().filter_map(inject).collect();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut end = Duration::ZERO;
-        while !running.is_empty() {
+        while !tasks.is_empty() {
             tokio::select! {
-                Some(over) = running.join_next() => end = end.max(over.unwrap_or_else(|_| shared.clock.now())),
+                Some(end_time) = tasks.join_next() => end = end.max(end_time.unwrap_or_else(|_| shared.clock.now())),
                 _ = ticks.tick() => self.tick(shared.clock.now()),
-                () = &mut interrupt, if self.summary.cut_short.is_none() => self.stop(Ending::Interrupted),
+                () = &mut interrupt, if self.summary.early_ending.is_none() => self.stop(Ending::Interrupted),
             }
         }
-        self.scenarios.iter().for_each(|scenario| scenario.gauge());
+        self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
         self.collect(end);
         // Drop a short final period, which would show as a dip in every rate.
         if self.summary.timeline.is_empty() || 0.5 <= self.period.seconds() {
-            self.summary.timeline.push(self.period.condense());
+            self.summary.timeline.push(self.period.to_period());
         }
-        self.show(end);
+        self.report_progress(end);
         ended.send_replace(true);
         for fault in faults.join_all().await {
             match fault {
@@ -219,67 +225,67 @@ impl Run<'_> {
                     "a fault was not injected because the load ended before its start time"
                         .to_owned(),
                 ),
-                Err(why) => self.summary.fail(Ending::Failed, why),
+                Err(reason) => self.summary.fail(Ending::Failed, reason),
             }
         }
     }
 
     fn tick(&mut self, now: Duration) {
-        let Summary { plan, figures, timeline, .. } = &self.summary;
-        let warmup_ends = figures.from < plan.warmup && plan.warmup <= now;
-        let is_new_second = figures.to.as_secs() < now.as_secs();
+        let Summary { plan, totals, timeline, .. } = &self.summary;
+        let warmup_ends = totals.from < plan.warmup && plan.warmup <= now;
+        let is_new_second = totals.to.as_secs() < now.as_secs();
         // Periods get longer as the run goes on, so that a week needs about 5,000 points.
         let period = 1 << (timeline.len() / 500);
         if is_new_second || warmup_ends {
-            self.scenarios.iter().for_each(|scenario| scenario.gauge());
+            self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
             self.collect(now);
             if self.period.from.as_secs() + period <= now.as_secs() {
-                self.summary
-                    .timeline
-                    .push(std::mem::replace(&mut self.period, Figures::starting(now)).condense());
+                self.summary.timeline.push(
+                    std::mem::replace(&mut self.period, Measurements::starting_at(now)).to_period(),
+                );
             }
             self.outputs.publish(&self.summary);
-            let Summary { plan, figures, .. } = &mut self.summary;
+            let Summary { plan, totals, .. } = &mut self.summary;
             if warmup_ends {
-                *figures = Figures::starting(now);
+                *totals = Measurements::starting_at(now);
             } else if let Some(crossed) =
-                plan.thresholds.iter().find(|it| plan.warmup <= now && it.aborts(figures))
+                plan.thresholds.iter().find(|it| plan.warmup <= now && it.should_abort(totals))
             {
-                let why = format!(
+                let reason = format!(
                     "stopping the run early: a threshold on {} with abortOnFail was crossed",
                     crossed.name
                 );
-                self.summary.warnings.extend(self.summary.cut_short.is_none().then_some(why));
+                self.summary.warnings.extend(self.summary.early_ending.is_none().then_some(reason));
                 self.stop(Ending::Crossed);
             }
         }
-        self.show(now);
+        self.report_progress(now);
     }
 
-    fn stop(&mut self, why: Ending) {
-        self.summary.cut_short.get_or_insert(why);
+    fn stop(&mut self, ending: Ending) {
+        self.summary.early_ending.get_or_insert(ending);
         self.scenarios.iter().for_each(|scenario| scenario.stop());
     }
 
     fn collect(&mut self, now: Duration) {
         for scenario in &self.scenarios {
             let values = std::mem::take(&mut scenario.meter.lock().values);
-            for figures in [&mut self.summary.figures, &mut self.period] {
-                figures.append(scenario.number, &values);
+            for measurements in [&mut self.summary.totals, &mut self.period] {
+                measurements.append(scenario.index, &values);
             }
         }
-        self.summary.figures.reach(now);
-        self.period.reach(now);
+        self.summary.totals.advance_to(now);
+        self.period.advance_to(now);
     }
 
-    fn show(&mut self, now: Duration) {
-        self.warn();
+    fn report_progress(&mut self, now: Duration) {
+        self.report_warnings();
         self.summary.scenarios = self.scenarios.iter().map(|it| it.progress()).collect();
-        (self.tell)(Event::Running(now, &self.summary.scenarios));
+        (self.on_event)(Event::Running(now, &self.summary.scenarios));
     }
 
     /// Reports new warnings and the first error for each error code.
-    fn warn(&mut self) {
+    fn report_warnings(&mut self) {
         for scenario in &self.scenarios {
             for text in scenario.meter.lock().errors.values_mut().filter(|text| !text.is_empty()) {
                 self.summary.warnings.push(format!(
@@ -293,14 +299,14 @@ impl Run<'_> {
         self.summary
             .warnings
             .iter()
-            .skip(self.told_warnings)
-            .for_each(|text| (self.tell)(Event::Warning(text)));
-        self.told_warnings = self.summary.warnings.len();
+            .skip(self.reported_warnings)
+            .for_each(|text| (self.on_event)(Event::Warning(text)));
+        self.reported_warnings = self.summary.warnings.len();
     }
 
-    async fn check(&mut self, shared: &Shared) {
-        let (plan, end) = (&self.summary.plan, self.summary.figures.to);
-        let mut progress = |read, sent| (self.tell)(Event::Checking(read, sent));
+    async fn check(&mut self, shared: &RunContext) {
+        let (plan, end) = (&self.summary.plan, self.summary.totals.to);
+        let mut progress = |read, sent| (self.on_event)(Event::Checking(read, sent));
         if plan.scenarios.iter().any(|it| !it.checks().is_empty()) {
             progress(0, 0);
         }
@@ -321,9 +327,10 @@ impl Run<'_> {
         self.summary.examples = examples;
         self.summary.warnings.extend(warnings);
         self.collect(end);
-        let idle = self.summary.plan.scenarios.iter().any(Scenario::writes)
-            && self.summary.figures.of(Metric::Sent).count == 0;
-        if idle && self.summary.scenarios.iter().any(|it| 0 < it.complete + it.interrupted) {
+        let nothing_acked = self.summary.plan.scenarios.iter().any(Scenario::writes)
+            && self.summary.totals.total(Metric::Sent).count == 0;
+        if nothing_acked && self.summary.scenarios.iter().any(|it| 0 < it.complete + it.interrupted)
+        {
             self.summary
                 .fail(Ending::Failed, "the cluster did not acknowledge any records".to_owned());
         }
@@ -333,7 +340,7 @@ impl Run<'_> {
         if !self.summary.plan.deletes_topics || self.created.is_empty() {
             return;
         }
-        if !self.options.segment.is_whole() {
+        if !self.options.segment.is_full() {
             return self.summary.warnings.push(
                 "not deleting the topics because other segments may still be using them".to_owned(),
             );

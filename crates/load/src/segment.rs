@@ -21,9 +21,10 @@ impl FromStr for Segment {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let fraction = |text: &str| {
-            let percent = text.strip_suffix('%').map(|part| (part, "100"));
-            let (part, whole) = percent.or_else(|| text.split_once('/')).unwrap_or((text, "1"));
-            Some(part.trim().parse::<f64>().ok()? / whole.trim().parse::<f64>().ok()?)
+            let percent = text.strip_suffix('%').map(|numerator| (numerator, "100"));
+            let (numerator, denominator) =
+                percent.or_else(|| text.split_once('/')).unwrap_or((text, "1"));
+            Some(numerator.trim().parse::<f64>().ok()? / denominator.trim().parse::<f64>().ok()?)
         };
         let (from, to) = text.split_once(':').unwrap_or(("0", text));
         match fraction(from).zip(fraction(to)) {
@@ -34,7 +35,7 @@ impl FromStr for Segment {
 }
 
 impl Segment {
-    pub(crate) fn is_whole(self) -> bool {
+    pub(crate) fn is_full(self) -> bool {
         self == Self::default()
     }
 
@@ -55,8 +56,8 @@ impl Segment {
     /// Whether an arrival belongs to this segment. Multiples of the golden ratio are evenly distributed, so every
     /// segment gets a steady rate.
     pub(crate) fn has_arrival(self, number: u64) -> bool {
-        let place =
+        let position =
             (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) as f64 / (1_u64 << 53) as f64;
-        (self.from..self.to).contains(&place)
+        (self.from..self.to).contains(&position)
     }
 }

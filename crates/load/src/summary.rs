@@ -6,14 +6,14 @@ use std::time::Duration;
 use ottla_client::HostPort;
 use serde_json::{Map, Value, json};
 
+use crate::aggregate::{Aggregate, Stat};
 use crate::check::Check;
 use crate::dispatch::Progress;
 use crate::faults::Fault;
-use crate::figures::{Figures, Period};
+use crate::measurements::{Measurements, Period};
 use crate::metric::{Kind, Metric};
 use crate::plan::Plan;
-use crate::trend::{Stat, Values};
-use crate::units::{number, percent, size, time};
+use crate::units::{format_duration, format_number, format_percent, format_size};
 
 /// The outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,14 +37,14 @@ pub struct Summary {
     pub(crate) brokers: String,
     /// Start time, since the Unix epoch.
     pub(crate) started: Duration,
-    pub(crate) figures: Figures,
+    pub(crate) totals: Measurements,
     pub(crate) timeline: Vec<Period>,
     pub(crate) scenarios: Vec<Progress>,
     /// The injected faults, with their actual timing.
     pub(crate) faults: Vec<Fault>,
     pub(crate) examples: BTreeMap<Check, Vec<String>>,
     pub(crate) warnings: Vec<String>,
-    pub(crate) cut_short: Option<Ending>,
+    pub(crate) early_ending: Option<Ending>,
     failure: Option<Ending>,
 }
 
@@ -52,14 +52,14 @@ pub struct Summary {
 pub(crate) struct Row {
     pub(crate) metric: Metric,
     pub(crate) name: String,
-    pub(crate) values: Values,
+    pub(crate) values: Aggregate,
 }
 
 /// The result of one threshold condition.
-pub(crate) struct Judged<'a> {
+pub(crate) struct ConditionResult<'a> {
     pub(crate) name: &'a str,
     pub(crate) condition: &'a str,
-    pub(crate) found: String,
+    pub(crate) actual: String,
     pub(crate) holds: bool,
 }
 
@@ -70,25 +70,25 @@ impl Summary {
             plan,
             brokers: brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
             started: Duration::ZERO,
-            figures: Figures::default(),
+            totals: Measurements::default(),
             timeline: Vec::new(),
             scenarios: Vec::new(),
             faults: Vec::new(),
             examples: BTreeMap::new(),
-            cut_short: None,
+            early_ending: None,
             failure: None,
         }
     }
 
-    pub(crate) fn fail(&mut self, how: Ending, why: String) {
-        self.failure.get_or_insert(how);
-        self.warnings.push(why);
+    pub(crate) fn fail(&mut self, ending: Ending, reason: String) {
+        self.failure.get_or_insert(ending);
+        self.warnings.push(reason);
     }
 
     /// The outcome of the run.
     pub fn ending(&self) -> Ending {
         let crossed = (!self.crossed().is_empty()).then_some(Ending::Crossed);
-        self.cut_short.or(crossed).or(self.failure).unwrap_or(Ending::Passed)
+        self.early_ending.or(crossed).or(self.failure).unwrap_or(Ending::Passed)
     }
 
     /// The names of the metrics whose thresholds were crossed.
@@ -96,34 +96,34 @@ impl Summary {
         self.thresholds().iter().filter(|it| !it.holds).map(|it| it.name).collect()
     }
 
-    pub(crate) fn thresholds(&self) -> Vec<Judged<'_>> {
+    pub(crate) fn thresholds(&self) -> Vec<ConditionResult<'_>> {
         let all = self
             .plan
             .thresholds
             .iter()
-            .flat_map(|it| it.evaluate(&self.figures).map(move |found| (it, found)));
-        let judged = all.map(|(threshold, (condition, value))| Judged {
+            .flat_map(|it| it.evaluate(&self.totals).map(move |found| (it, found)));
+        let results = all.map(|(threshold, (condition, value))| ConditionResult {
             name: &threshold.name,
             condition: &condition.text,
-            found: value.map_or_else(
+            actual: value.map_or_else(
                 || "no values".to_owned(),
                 |it| {
                     format!(
                         "{}={}",
                         condition.stat,
-                        shown(threshold.metric.kind(), condition.stat, it)
+                        format_stat(threshold.metric.kind(), condition.stat, it)
                     )
                 },
             ),
             holds: condition.holds(value),
         });
-        judged.collect()
+        results.collect()
     }
 
     /// Each check that ran, with its pass and fail counts.
     pub(crate) fn checks(&self) -> impl Iterator<Item = (Check, u64, u64)> {
         let values = Check::ALL.map(|check| {
-            (check, self.figures.select(Metric::Checks, |_, own| own == Some(check.name())))
+            (check, self.totals.select(Metric::Checks, |_, tag| tag == Some(check.name())))
         });
         values
             .into_iter()
@@ -136,36 +136,36 @@ impl Summary {
         let mut rows = Vec::new();
         for metric in Metric::ALL.iter().copied() {
             let thresholds = self.plan.thresholds.iter().filter(|it| it.metric == metric);
-            let mut parts: BTreeMap<_, _> =
-                thresholds.map(|it| (it.name.clone(), it.values(&self.figures))).collect();
+            let mut submetrics: BTreeMap<_, _> =
+                thresholds.map(|it| (it.name.clone(), it.values(&self.totals))).collect();
             for code in self
-                .figures
+                .totals
                 .series
                 .keys()
                 .filter(|(key, _)| metric == Metric::Errors && key.0 == metric)
                 .filter_map(|(key, _)| key.1)
             {
-                parts.insert(
+                submetrics.insert(
                     format!("{}{{code:{code}}}", metric.name()),
-                    self.figures.select(metric, |_, own| own == Some(code)),
+                    self.totals.select(metric, |_, tag| tag == Some(code)),
                 );
             }
-            let whole = self.figures.of(metric);
-            if 0 < whole.count || !parts.is_empty() {
-                parts.insert(metric.name().to_owned(), whole);
+            let total = self.totals.total(metric);
+            if 0 < total.count || !submetrics.is_empty() {
+                submetrics.insert(metric.name().to_owned(), total);
             }
-            rows.extend(parts.into_iter().map(|(name, values)| Row { metric, name, values }));
+            rows.extend(submetrics.into_iter().map(|(name, values)| Row { metric, name, values }));
         }
         rows
     }
 
-    pub(crate) fn cell(&self, values: &Values, stat: Stat) -> String {
+    pub(crate) fn cell(&self, values: &Aggregate, stat: Stat) -> String {
         values
-            .stat(stat, self.figures.seconds())
-            .map_or_else(|| "-".to_owned(), |it| shown(values.kind, stat, it))
+            .stat(stat, self.totals.seconds())
+            .map_or_else(|| "-".to_owned(), |it| format_stat(values.kind, stat, it))
     }
 
-    pub(crate) fn cells(&self, values: &Values) -> Vec<String> {
+    pub(crate) fn cells(&self, values: &Aggregate) -> Vec<String> {
         let named = |stat: &Stat| format!("{stat}={}", self.cell(values, *stat));
         match values.kind {
             Kind::Trend => self.plan.trend_stats.iter().map(named).collect(),
@@ -194,25 +194,26 @@ impl Summary {
         let thresholds = self.thresholds();
         let mut text =
             String::from(if thresholds.is_empty() { "" } else { "\n  █ THRESHOLDS\n" });
-        for same in thresholds.chunk_by(|one, next| one.name == next.name) {
-            text.extend(same.first().map(|it| format!("\n    {}\n", it.name)));
+        for group in thresholds.chunk_by(|one, next| one.name == next.name) {
+            text.extend(group.first().map(|it| format!("\n    {}\n", it.name)));
             text.extend(
-                same.iter()
-                    .map(|it| format!("    {} '{}' {}\n", mark(it.holds), it.condition, it.found)),
+                group
+                    .iter()
+                    .map(|it| format!("    {} '{}' {}\n", mark(it.holds), it.condition, it.actual)),
             );
         }
         text += "\n  █ TOTAL RESULTS\n";
-        let checks = self.figures.of(Metric::Checks);
+        let checks = self.totals.total(Metric::Checks);
         if 0 < checks.count {
             let (all, passed) = (checks.count as f64, checks.sum);
             text += &format!("\n    checks_total.......: {all}\n");
             text += &format!(
                 "    checks_succeeded...: {:<7} {passed} out of {all}\n",
-                percent(passed / all)
+                format_percent(passed / all)
             );
             text += &format!(
                 "    checks_failed......: {:<7} {} out of {all}\n\n",
-                percent(1.0 - passed / all),
+                format_percent(1.0 - passed / all),
                 all - passed
             );
         }
@@ -260,13 +261,13 @@ impl Summary {
             if std::mem::replace(&mut last, section) != section {
                 text += &format!("\n    {section}\n");
             }
-            let alike = || {
+            let aligned_rows = || {
                 rows.iter().filter(|(other, ..)| {
                     (other.kind() == Kind::Trend) == (metric.kind() == Kind::Trend)
                 })
             };
             let width = |at: usize| {
-                alike()
+                aligned_rows()
                     .filter_map(|(.., cells)| Some(cells.get(at)?.chars().count()))
                     .max()
                     .unwrap_or_default()
@@ -285,32 +286,35 @@ impl Summary {
     pub fn json(&self) -> Value {
         let thresholds = self.thresholds();
         let metric = |Row { name, values, .. }: Row| {
-            let stats = Stat::of(values.kind)
+            let stats = Stat::for_kind(values.kind)
                 .iter()
                 .chain(self.plan.trend_stats.iter().filter(|_| values.kind == Kind::Trend));
             let mut fields: Map<_, _> = stats
                 .map(|it| {
                     (
                         it.to_string(),
-                        plain(values.stat(*it, self.figures.seconds()).unwrap_or_default()),
+                        json_number(values.stat(*it, self.totals.seconds()).unwrap_or_default()),
                     )
                 })
                 .collect();
             if let Some(rate) = (values.kind == Kind::Rate).then(|| fields.remove("rate")).flatten()
             {
                 let all = [
-                    ("passes", plain(values.sum)),
-                    ("fails", plain(values.count as f64 - values.sum)),
+                    ("passes", json_number(values.sum)),
+                    ("fails", json_number(values.count as f64 - values.sum)),
                     ("value", rate),
                 ];
                 fields.extend(all.map(|(field, value)| (field.to_owned(), value)));
             }
-            let own: Map<_, _> = thresholds
+            let threshold_results: Map<_, _> = thresholds
                 .iter()
                 .filter(|it| it.name == name)
                 .map(|it| (it.condition.to_owned(), json!(!it.holds)))
                 .collect();
-            fields.extend((!own.is_empty()).then(|| ("thresholds".to_owned(), own.into())));
+            fields.extend(
+                (!threshold_results.is_empty())
+                    .then(|| ("thresholds".to_owned(), threshold_results.into())),
+            );
             (name, Value::from(fields))
         };
         let check = |(check, passes, fails): (Check, u64, u64)| {
@@ -324,23 +328,23 @@ impl Summary {
         json!({
             "root_group": {"name": "", "path": "", "groups": {}, "checks": self.checks().map(check).collect::<Value>()},
             "metrics": self.rows().into_iter().map(metric).collect::<Value>(),
-            "state": {"testRunDurationMs": self.figures.seconds() * 1e3},
+            "state": {"testRunDurationMs": self.totals.seconds() * 1e3},
             "warnings": self.warnings,
         })
     }
 }
 
 /// Converts a number to JSON. As in JavaScript, integers have no decimal point.
-fn plain(value: f64) -> Value {
+fn json_number(value: f64) -> Value {
     if value.fract() == 0.0 { json!(value as u64) } else { json!(value) }
 }
 
-fn shown(kind: Kind, stat: Stat, value: f64) -> String {
-    let a_second = if stat == Stat::Rate { "/s" } else { "" };
+fn format_stat(kind: Kind, stat: Stat, value: f64) -> String {
+    let per_second = if stat == Stat::Rate { "/s" } else { "" };
     match kind {
-        Kind::Trend => time(value),
-        Kind::Rate => percent(value),
-        Kind::Data => size(value) + a_second,
-        Kind::Counter | Kind::Gauge => number(value, 2) + a_second,
+        Kind::Trend => format_duration(value),
+        Kind::Rate => format_percent(value),
+        Kind::Data => format_size(value) + per_second,
+        Kind::Counter | Kind::Gauge => format_number(value, 2) + per_second,
     }
 }

@@ -3,12 +3,12 @@
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 use std::time::Duration;
 
+use crate::aggregate::{Aggregate, Stat};
 use crate::check::Check;
-use crate::error::unknown;
-use crate::figures::{Figures, Tags};
+use crate::error::unknown_name_error;
+use crate::measurements::{Measurements, Tags};
 use crate::metric::{Kind, Metric};
 use crate::plan::Scenario;
-use crate::trend::{Stat, Values};
 use crate::units::{millis, parse_time};
 
 /// A metric, optionally filtered by tags, and the conditions that it must meet.
@@ -28,23 +28,24 @@ pub(crate) struct Condition {
     holds_if: &'static [Ordering],
     limit: f64,
     /// If set, crossing the threshold after this time aborts the run.
-    pub(crate) aborts_from: Option<Duration>,
+    pub(crate) abort_after: Option<Duration>,
 }
 
 impl Threshold {
     /// Parses a metric name with optional tags. Fails if no scenario can produce a value for it.
     pub(crate) fn new(name: &str, scenarios: &[Scenario]) -> Result<Self, String> {
-        let (word, tags) = name.split_once('{').unwrap_or((name, "}"));
-        let metric = Metric::ALL.iter().copied().find(|it| it.name() == word.trim());
-        let metric = metric
-            .ok_or_else(|| unknown("metric", word, Metric::ALL.iter().map(|it| it.name())))?;
+        let (metric_name, tags) = name.split_once('{').unwrap_or((name, "}"));
+        let metric = Metric::ALL.iter().copied().find(|it| it.name() == metric_name.trim());
+        let metric = metric.ok_or_else(|| {
+            unknown_name_error("metric", metric_name, Metric::ALL.iter().map(|it| it.name()))
+        })?;
         let clean = |text: &str| text.trim().trim_matches(['"', '\'']).to_owned();
         let pair = |pair: &str| pair.split_once(':').map(|(tag, value)| (clean(tag), clean(value)));
         let tags =
             tags.strip_suffix('}').and_then(|all| all.split_terminator(',').map(pair).collect());
         let tags: Tags = tags.ok_or("tags must have the form {name:value,name:value}")?;
         for (tag, value) in &tags {
-            let known: Vec<&str> = match metric.own_tag().filter(|own| own == tag) {
+            let known: Vec<&str> = match metric.specific_tag().filter(|specific| specific == tag) {
                 Some("check") => Check::ALL.map(Check::name).into(),
                 Some(_) => crate::action::error_codes().collect(),
                 None => {
@@ -56,66 +57,71 @@ impl Threshold {
                     .iter()
                     .flat_map(|it| it.tags.keys())
                     .map(String::as_str)
-                    .chain(metric.own_tag());
-                return Err(unknown("tag", tag, all.collect::<std::collections::BTreeSet<_>>()));
+                    .chain(metric.specific_tag());
+                return Err(unknown_name_error(
+                    "tag",
+                    tag,
+                    all.collect::<std::collections::BTreeSet<_>>(),
+                ));
             }
             if !known.contains(&value.as_str()) {
-                return Err(unknown(tag, value, known));
+                return Err(unknown_name_error(tag, value, known));
             }
         }
-        let fits = |scenario: &Scenario| {
-            let has = |(tag, value): (&String, &String)| match metric
-                .own_tag()
-                .filter(|own| own == tag)
+        let is_match = |scenario: &Scenario| {
+            let has_tag = |(tag, value): (&String, &String)| match metric
+                .specific_tag()
+                .filter(|specific| specific == tag)
             {
                 Some("check") => scenario.checks().iter().any(|check| check.name() == value),
                 Some(_) => true,
                 None => scenario.tags.get(tag) == Some(value),
             };
-            scenario.measures(metric) && tags.iter().all(has)
+            scenario.measures(metric) && tags.iter().all(has_tag)
         };
         let scenarios: Vec<_> =
-            scenarios.iter().enumerate().filter(|(_, it)| fits(it)).map(|(at, _)| at).collect();
+            scenarios.iter().enumerate().filter(|(_, it)| is_match(it)).map(|(at, _)| at).collect();
         if scenarios.is_empty() {
             return Err("no scenario measures this, so it cannot be evaluated".to_owned());
         }
         Ok(Self { name: name.to_owned(), metric, tags, conditions: Vec::new(), scenarios })
     }
 
-    pub(crate) fn values(&self, figures: &Figures) -> Values {
+    pub(crate) fn values(&self, measurements: &Measurements) -> Aggregate {
         if self.tags.is_empty() {
-            return figures.of(self.metric);
+            return measurements.total(self.metric);
         }
-        let wanted = self.metric.own_tag().and_then(|tag| self.tags.get(tag)).map(String::as_str);
-        figures.select(self.metric, |scenario, own| {
-            self.scenarios.contains(&scenario) && (wanted.is_none() || wanted == own)
+        let tag_value =
+            self.metric.specific_tag().and_then(|tag| self.tags.get(tag)).map(String::as_str);
+        measurements.select(self.metric, |scenario, specific| {
+            self.scenarios.contains(&scenario) && (tag_value.is_none() || tag_value == specific)
         })
     }
 
     /// Each condition with the current value of its statistic.
     pub(crate) fn evaluate(
         &self,
-        figures: &Figures,
+        measurements: &Measurements,
     ) -> impl Iterator<Item = (&Condition, Option<f64>)> {
-        let (values, seconds) = (self.values(figures), figures.seconds());
+        let (values, seconds) = (self.values(measurements), measurements.seconds());
         self.conditions
             .iter()
             .map(move |condition| (condition, values.stat(condition.stat, seconds)))
     }
 
     /// Whether a crossed condition aborts the run now.
-    pub(crate) fn aborts(&self, figures: &Figures) -> bool {
-        let is_armed = |it: &Condition| it.aborts_from.is_some_and(|from| from <= figures.to);
+    pub(crate) fn should_abort(&self, measurements: &Measurements) -> bool {
+        let is_armed = |it: &Condition| it.abort_after.is_some_and(|from| from <= measurements.to);
         self.conditions.iter().any(is_armed)
             && self
-                .evaluate(figures)
+                .evaluate(measurements)
                 .any(|(it, value)| is_armed(it) && value.is_some() && !it.holds(value))
     }
 }
 
 impl Condition {
     pub(crate) fn parse(text: &str, kind: Kind) -> Result<Self, String> {
-        const SIGNS: [(&str, &[Ordering]); 7] = [
+        const OPERATORS: [(&str, &[Ordering]); 7] = [
             ("<=", &[Less, Equal]),
             (">=", &[Greater, Equal]),
             ("===", &[Equal]),
@@ -124,25 +130,27 @@ impl Condition {
             ("<", &[Less]),
             (">", &[Greater]),
         ];
-        let found =
-            SIGNS.iter().find_map(|(sign, holds_if)| Some((text.split_once(sign)?, *holds_if)));
+        let found = OPERATORS
+            .iter()
+            .find_map(|(operator, holds_if)| Some((text.split_once(operator)?, *holds_if)));
         let ((stat, limit), holds_if) =
             found.ok_or_else(|| format!("`{text}` is not a comparison such as p(99)<200"))?;
         let (stat, limit) = (stat.trim(), limit.trim());
-        let known: Vec<String> = Stat::of(kind).iter().map(Stat::to_string).collect();
-        let wrong = || {
-            unknown(
-                &format!("{} statistic", kind.words().0),
+        let known: Vec<String> = Stat::for_kind(kind).iter().map(Stat::to_string).collect();
+        let unknown_stat = || {
+            unknown_name_error(
+                &format!("{} statistic", kind.k6_type().0),
                 stat,
                 known.iter().map(String::as_str),
             )
         };
-        let stat = Stat::parse(stat).filter(|stat| stat.fits(kind)).ok_or_else(wrong)?;
+        let stat =
+            Stat::parse(stat).filter(|stat| stat.applies_to(kind)).ok_or_else(unknown_stat)?;
         let number = limit.parse().ok().filter(|limit: &f64| limit.is_finite());
         let number =
             number.or_else(|| parse_time(limit).filter(|_| kind == Kind::Trend).map(millis));
         let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is not a number"))?;
-        Ok(Self { text: text.to_owned(), stat, holds_if, limit, aborts_from: None })
+        Ok(Self { text: text.to_owned(), stat, holds_if, limit, abort_after: None })
     }
 
     /// Unlike in k6, a condition fails if there is no value: a cluster that delivers nothing must not pass a latency

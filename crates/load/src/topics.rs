@@ -20,13 +20,13 @@ pub(crate) async fn create(
     // One at a time, because the controller limits the number of partitions per request.
     for topic in &plan.topics {
         match admin.create_topics(std::slice::from_ref(topic), false).await?.pop() {
-            Some(Err(refusal)) if refusal.code == ErrorCode::TopicAlreadyExists => {
+            Some(Err(rejection)) if rejection.code == ErrorCode::TopicAlreadyExists => {
                 warnings.push(format!(
                     "topic {} already exists; it is used unchanged and will not be deleted",
                     topic.name
                 ));
             }
-            Some(Err(refusal)) => return Err(refusal.into()),
+            Some(Err(rejection)) => return Err(rejection.into()),
             _ => created.push(topic.name.clone()),
         }
     }
@@ -35,18 +35,18 @@ pub(crate) async fn create(
 
 /// The current end offsets of all scenarios' topics. Waits indefinitely for new topics to get leaders, so the caller
 /// must apply a timeout.
-pub(crate) async fn ends(
+pub(crate) async fn end_offsets(
     admin: &Admin,
     plan: &Plan,
 ) -> Result<BTreeMap<String, Offsets>, ClientError> {
     let used: BTreeSet<_> =
-        plan.scenarios.iter().flat_map(|it| it.topics.iter().chain(it.source())).collect();
-    let own: BTreeSet<_> = plan.topics.iter().map(|topic| &topic.name).collect();
+        plan.scenarios.iter().flat_map(|it| it.topics.iter().chain(it.source_topic())).collect();
+    let setup_topics: BTreeSet<_> = plan.topics.iter().map(|topic| &topic.name).collect();
     let mut all = BTreeMap::new();
     for topic in used {
         let found = loop {
             match offsets(admin, topic, OffsetSpec::Latest).await {
-                Err(error) if error.is_retriable() && own.contains(topic) => {
+                Err(error) if error.is_retriable() && setup_topics.contains(topic) => {
                     tokio::time::sleep(PAUSE).await
                 }
                 found => break found?,
@@ -62,15 +62,15 @@ pub(crate) async fn offsets(
     topic: &str,
     spec: OffsetSpec,
 ) -> Result<Offsets, ClientError> {
-    let known = admin.client().refreshed_topic(topic, false).await?;
-    let partitions: Vec<_> = known.partitions.iter().map(|one| one.index).collect();
+    let metadata = admin.client().refreshed_topic(topic, false).await?;
+    let partitions: Vec<_> = metadata.partitions.iter().map(|partition| partition.index).collect();
     let found = admin.list_offsets(topic, &partitions, spec).await?;
     found.into_iter().map(|(index, at)| Ok((index, at?.offset.unwrap_or_default()))).collect()
 }
 
 pub(crate) async fn delete(admin: &Admin, topics: &[String]) -> Result<(), ClientError> {
-    for some in topics.chunks(100) {
-        let names: Vec<&str> = some.iter().map(String::as_str).collect();
+    for chunk in topics.chunks(100) {
+        let names: Vec<&str> = chunk.iter().map(String::as_str).collect();
         admin.delete_topics(&names).await?.into_iter().collect::<Result<(), _>>()?;
     }
     Ok(())

@@ -13,8 +13,11 @@ pub(crate) fn parse_time(text: &str) -> Option<Duration> {
         ("h", 3600.0),
         ("d", 86400.0),
     ];
-    let seconds =
-        text.parse().map(|millis: f64| millis / 1e3).ok().or_else(|| sum(text, &UNITS))?;
+    let seconds = text
+        .parse()
+        .map(|millis: f64| millis / 1e3)
+        .ok()
+        .or_else(|| parse_with_units(text, &UNITS))?;
     Duration::try_from_secs_f64(seconds).ok().filter(|time| time.as_secs() <= 365 * 86400)
 }
 
@@ -29,23 +32,23 @@ pub(crate) fn parse_size(text: &str) -> Option<u64> {
         ("mib", 1_048_576.0),
         ("gib", 1_073_741_824.0),
     ];
-    text.parse().ok().or_else(|| sum(text, &UNITS).map(|bytes| bytes as u64))
+    text.parse().ok().or_else(|| parse_with_units(text, &UNITS).map(|bytes| bytes as u64))
 }
 
-fn sum(text: &str, units: &[(&str, f64)]) -> Option<f64> {
+fn parse_with_units(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     let letters: Vec<char> = text.to_lowercase().chars().collect();
-    let words = letters.chunk_by(|one, next| one.is_alphabetic() == next.is_alphabetic());
-    let words: Vec<String> = words.map(String::from_iter).collect();
+    let tokens = letters.chunk_by(|one, next| one.is_alphabetic() == next.is_alphabetic());
+    let tokens: Vec<String> = tokens.map(String::from_iter).collect();
     let part = |pair: &[String]| {
         let [number, unit] = pair else { return None };
         let number = number.trim().parse().ok().filter(|number: &f64| 0.0 <= *number)?;
         Some(number * units.iter().find(|(name, _)| name == unit)?.1)
     };
-    words.chunks(2).map(part).sum::<Option<f64>>().filter(|_| !words.is_empty())
+    tokens.chunks(2).map(part).sum::<Option<f64>>().filter(|_| !tokens.is_empty())
 }
 
 /// Formats a number without trailing zeros.
-pub(crate) fn number(value: f64, decimals: usize) -> String {
+pub(crate) fn format_number(value: f64, decimals: usize) -> String {
     let text = format!("{value:.decimals$}");
     if text.contains('.') {
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
@@ -58,36 +61,36 @@ pub(crate) fn millis(time: Duration) -> f64 {
     time.as_nanos() as f64 / 1e6
 }
 
-pub(crate) fn time(millis: f64) -> String {
+pub(crate) fn format_duration(millis: f64) -> String {
     let seconds = (millis / 1e3) as u64;
     match millis {
         0.0 => "0s".to_owned(),
-        ..1.0 => format!("{}µs", number(millis * 1e3, 2)),
-        ..1e3 => format!("{}ms", number(millis, 2)),
-        ..6e4 => format!("{}s", number(millis / 1e3, 2)),
+        ..1.0 => format!("{}µs", format_number(millis * 1e3, 2)),
+        ..1e3 => format!("{}ms", format_number(millis, 2)),
+        ..6e4 => format!("{}s", format_number(millis / 1e3, 2)),
         ..3.6e6 => format!("{}m{}s", seconds / 60, seconds % 60),
         _ => format!("{}h{}m{}s", seconds / 3600, seconds / 60 % 60, seconds % 60),
     }
 }
 
-pub(crate) fn size(bytes: f64) -> String {
-    scaled(bytes, [" B", " kB", " MB", " GB", " TB"])
+pub(crate) fn format_size(bytes: f64) -> String {
+    format_scaled(bytes, [" B", " kB", " MB", " GB", " TB"])
 }
 
 /// Formats a count with a metric prefix, such as `12.5k`.
-pub(crate) fn short(count: f64) -> String {
-    scaled(count, ["", "k", "M", "G", "T"])
+pub(crate) fn format_count(count: f64) -> String {
+    format_scaled(count, ["", "k", "M", "G", "T"])
 }
 
-fn scaled(value: f64, units: [&str; 5]) -> String {
+fn format_scaled(value: f64, units: [&str; 5]) -> String {
     let steps = units.into_iter().zip([1.0, 1e3, 1e6, 1e9, 1e12]);
     let (unit, scale) =
         steps.rev().find(|(_, scale)| *scale <= value.max(1.0)).unwrap_or(("", 1.0));
-    format!("{}{unit}", number(value / scale, if value < 10.0 * scale { 2 } else { 1 }))
+    format!("{}{unit}", format_number(value / scale, if value < 10.0 * scale { 2 } else { 1 }))
 }
 
 /// Formats a percentage, rounded down so that 100% is only shown for exactly 1.
-pub(crate) fn percent(rate: f64) -> String {
+pub(crate) fn format_percent(rate: f64) -> String {
     format!("{:.2}%", (rate * 1e4 + 1e-9).floor() / 100.0)
 }
 
@@ -96,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_sizes_are_read_and_printed() {
+    fn parses_and_formats_durations_and_sizes() {
         for (text, printed) in [
             ("1m30s", "1m30s"),
             ("1.5S", "1.5s"),
@@ -104,17 +107,22 @@ mod tests {
             ("20 us", "20µs"),
             ("1h 2s", "1h0m2s"),
         ] {
-            assert_eq!(time(millis(parse_time(text).unwrap())), printed);
+            assert_eq!(format_duration(millis(parse_time(text).unwrap())), printed);
         }
-        for wrong in ["", "s", "-1s", "5x", "1m30", "NaN", "9999d", "-3"] {
-            assert_eq!(parse_time(wrong), None, "{wrong}");
+        for invalid in ["", "s", "-1s", "5x", "1m30", "NaN", "9999d", "-3"] {
+            assert_eq!(parse_time(invalid), None, "{invalid}");
         }
         assert_eq!(
             ["7", "1KiB", "1.5 MB", "1,5MB"].map(parse_size),
             [Some(7), Some(1024), Some(1_500_000), None]
         );
         assert_eq!(
-            [size(0.0), size(1_540_000.0), short(12_500.0), percent(0.999_999)],
+            [
+                format_size(0.0),
+                format_size(1_540_000.0),
+                format_count(12_500.0),
+                format_percent(0.999_999)
+            ],
             ["0 B", "1.54 MB", "12.5k", "99.99%"]
         );
     }

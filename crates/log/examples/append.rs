@@ -47,18 +47,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         now,
     )?;
 
-    let (mut preparing, mut appending) = (Duration::ZERO, Duration::ZERO);
+    let (mut prepare_time, mut append_time) = (Duration::ZERO, Duration::ZERO);
     for _ in 0..rounds {
         let start = Instant::now();
         let prepared = config.prepare(batch.clone(), AppendOrigin::Client, now)?;
-        preparing += start.elapsed();
+        prepare_time += start.elapsed();
         let start = Instant::now();
         log.append(&prepared, LeaderEpoch(0), now)?;
-        appending += start.elapsed();
+        append_time += start.elapsed();
     }
     let start = Instant::now();
     log.flush()?;
-    let flushing = start.elapsed();
+    let flush_time = start.elapsed();
 
     let start = Instant::now();
     let (mut from, mut reads) = (Offset(0), 0);
@@ -66,22 +66,23 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         from = log.read(from, 1 << 20, log.end_offset(), true)?.next_offset;
         reads += 1;
     }
-    let reading = start.elapsed();
-    let each = |time: Duration, count: usize| time.as_secs_f64() * 1e6 / count.max(1) as f64;
+    let read_time = start.elapsed();
+    let micros_per_op =
+        |time: Duration, count: usize| time.as_secs_f64() * 1e6 / count.max(1) as f64;
     println!("{rounds} batches of {} bytes, {} segments", batch.len(), log.segment_count());
     println!(
         "prepare {:.2} us, append {:.2} us per batch",
-        each(preparing, rounds),
-        each(appending, rounds)
+        micros_per_op(prepare_time, rounds),
+        micros_per_op(append_time, rounds)
     );
     println!(
         "flush {:.1} ms; {reads} reads of 1 MiB planned in {:.2} us each",
-        flushing.as_secs_f64() * 1e3,
-        each(reading, reads)
+        flush_time.as_secs_f64() * 1e3,
+        micros_per_op(read_time, reads)
     );
     let log = recover(&storage, log, config)?;
-    let gone = log.delete(Uuid([0; 16]))?;
-    storage.remove_dir_all(&gone)?;
+    let deleted_dir = log.delete(Uuid([0; 16]))?;
+    storage.remove_dir_all(&deleted_dir)?;
     Ok(())
 }
 

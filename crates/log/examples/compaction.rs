@@ -34,20 +34,20 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     // Only inactive segments that have been flushed are compacted.
     log.roll(NOW)?;
     log.flush()?;
-    let before = log.size_bytes();
+    let size_before = log.size_bytes();
     let end = log.end_offset();
     let cleanable = log.cleanable(None, end, NOW)?;
     let mut job = log.prepare_compaction(cleanable, NOW)?.ok_or("nothing to compact")?;
     // A real program would sleep here to throttle its I/O.
-    let mut pace = |_bytes| ControlFlow::Continue(());
+    let mut throttle = |_bytes| ControlFlow::Continue(());
     let mut map = job.offset_map(MapSettings { memory: 1 << 20, load: 0.9, seed: 0 });
-    job.index(&mut map, &mut pace)?;
-    while let Some(cleaned) = job.clean_next(&map, &mut pace)? {
+    job.index(&mut map, &mut throttle)?;
+    while let Some(cleaned) = job.clean_next(&map, &mut throttle)? {
         log.complete_compaction(cleaned)?.remove()?;
     }
-    println!("{before} bytes before, {} after", log.size_bytes());
+    println!("{size_before} bytes before, {} after", log.size_bytes());
     assert_eq!(job.stats().written_records, 10);
-    assert!(log.size_bytes() < before / 50 && log.end_offset() == end);
+    assert!(log.size_bytes() < size_before / 50 && log.end_offset() == end);
     std::fs::remove_dir_all(parent)?;
     Ok(())
 }

@@ -22,32 +22,32 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicPartition, WallTime};
 
 /// Forwards all calls to the file system and counts the syncs.
 #[derive(Debug, Default)]
-struct Counted {
+struct CountingStorage {
     inner: FsStorage,
     syncs: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-struct CountedFile {
+struct CountingFile {
     inner: Arc<<FsStorage as Storage>::File>,
     syncs: Arc<AtomicU64>,
 }
 
-impl Counted {
-    fn file(&self, inner: <FsStorage as Storage>::File) -> CountedFile {
-        CountedFile { inner: Arc::new(inner), syncs: Arc::clone(&self.syncs) }
+impl CountingStorage {
+    fn wrap_file(&self, inner: <FsStorage as Storage>::File) -> CountingFile {
+        CountingFile { inner: Arc::new(inner), syncs: Arc::clone(&self.syncs) }
     }
 }
 
-impl Storage for Counted {
-    type File = CountedFile;
+impl Storage for CountingStorage {
+    type File = CountingFile;
     type Lock = <FsStorage as Storage>::Lock;
 
     fn open(&self, path: &Path) -> io::Result<Self::File> {
-        self.inner.open(path).map(|file| self.file(file))
+        self.inner.open(path).map(|file| self.wrap_file(file))
     }
     fn create(&self, path: &Path) -> io::Result<Self::File> {
-        self.inner.create(path).map(|file| self.file(file))
+        self.inner.create(path).map(|file| self.wrap_file(file))
     }
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.inner.create_dir(path)
@@ -73,7 +73,7 @@ impl Storage for Counted {
     }
 }
 
-impl StorageFile for CountedFile {
+impl StorageFile for CountingFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         StorageFile::read_at(&*self.inner, buffer, position)
     }
@@ -97,7 +97,7 @@ impl StorageFile for CountedFile {
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let parent = std::env::temp_dir().join(format!("ottla-storage-{}", std::process::id()));
-    let storage = Arc::new(Counted::default());
+    let storage = Arc::new(CountingStorage::default());
     let syncs = Arc::clone(&storage.syncs);
     let partition = TopicPartition::parse("counted-0").ok_or("invalid partition name")?;
     let config = Arc::new(LogConfig::default());
@@ -112,11 +112,15 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     assert_eq!(syncs.load(Ordering::Relaxed), 0, "an append does not sync");
     // Syncs the segment file, the partition directory and its parent directory.
     log.flush()?;
-    let first = syncs.load(Ordering::Relaxed);
-    println!("100 appends became durable with {first} syncs");
-    assert!((1..10).contains(&first));
+    let first_flush_syncs = syncs.load(Ordering::Relaxed);
+    println!("100 appends became durable with {first_flush_syncs} syncs");
+    assert!((1..10).contains(&first_flush_syncs));
     log.flush()?;
-    assert_eq!(syncs.load(Ordering::Relaxed), first, "a second flush has nothing to sync");
+    assert_eq!(
+        syncs.load(Ordering::Relaxed),
+        first_flush_syncs,
+        "a second flush has nothing to sync"
+    );
     std::fs::remove_dir_all(parent)?;
     Ok(())
 }

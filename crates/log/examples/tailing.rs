@@ -18,9 +18,9 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicPartition, WallTime};
 const RECORDS: u64 = 5;
 
 /// A log shared between threads, with a condition variable that signals appends.
-struct Shared {
+struct SharedLog {
     log: Mutex<PartitionLog<FsStorage>>,
-    grown: Condvar,
+    appended: Condvar,
 }
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
@@ -30,19 +30,19 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let config = Arc::new(LogConfig::default());
     let now = WallTime::from_millis(0);
     let log = PartitionLog::create(storage, &parent, partition, None, Offset(0), config, now)?;
-    let shared = Shared { log: Mutex::new(log), grown: Condvar::new() };
-    let read = std::thread::scope(|scope| {
+    let shared = SharedLog { log: Mutex::new(log), appended: Condvar::new() };
+    let values = std::thread::scope(|scope| {
         let reader = scope.spawn(|| tail(&shared).map_err(|error| error.to_string()));
         append(&shared)?;
-        let read = reader.join().map_err(|_| "the reader panicked")??;
-        Ok::<_, Box<dyn Error>>(read)
+        let values = reader.join().map_err(|_| "the reader panicked")??;
+        Ok::<_, Box<dyn Error>>(values)
     })?;
-    assert_eq!(read, ["record 0", "record 1", "record 2", "record 3", "record 4"]);
+    assert_eq!(values, ["record 0", "record 1", "record 2", "record 3", "record 4"]);
     std::fs::remove_dir_all(parent)?;
     Ok(())
 }
 
-fn append(shared: &Shared) -> Result<(), Box<dyn Error>> {
+fn append(shared: &SharedLog) -> Result<(), Box<dyn Error>> {
     for number in 0..RECORDS {
         let mut batch = BatchBuilder::new(Compression::None);
         batch.push_pair(Timestamp(0), None, Some(format!("record {number}").as_bytes()));
@@ -50,18 +50,18 @@ fn append(shared: &Shared) -> Result<(), Box<dyn Error>> {
         let mut log = shared.log.lock().unwrap_or_else(PoisonError::into_inner);
         let prepared = log.config().prepare(batch.build()?, AppendOrigin::Client, now)?;
         log.append(&prepared, LeaderEpoch(0), now)?;
-        shared.grown.notify_all();
+        shared.appended.notify_all();
     }
     Ok(())
 }
 
-fn tail(shared: &Shared) -> Result<Vec<String>, Box<dyn Error>> {
+fn tail(shared: &SharedLog) -> Result<Vec<String>, Box<dyn Error>> {
     let mut values = Vec::new();
     let mut from = Offset(0);
     while from < Offset(RECORDS) {
         let mut log = shared.log.lock().unwrap_or_else(PoisonError::into_inner);
         while log.end_offset() == from {
-            log = shared.grown.wait(log).unwrap_or_else(PoisonError::into_inner);
+            log = shared.appended.wait(log).unwrap_or_else(PoisonError::into_inner);
         }
         let end = log.end_offset();
         let bytes = log.read_bytes(from, 1 << 20, end)?;

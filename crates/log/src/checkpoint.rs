@@ -8,7 +8,7 @@ use ottla_types::{BrokerEpoch, DirectoryId, NodeId, Offset, TopicId, TopicPartit
 /// Returns the entry lines of a checkpoint file, which consists of a version (must be 0), a count, and that many lines.
 ///
 /// Kafka creates a checkpoint empty and writes it later, so an empty file has no entries.
-pub(crate) fn counted_lines(text: &str) -> Result<Vec<&str>, String> {
+pub(crate) fn checkpoint_entries(text: &str) -> Result<Vec<&str>, String> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
@@ -34,7 +34,7 @@ pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
 pub(crate) fn parse_offsets(text: &str) -> Result<Offsets, String> {
     let mut offsets = Offsets::new();
-    for line in counted_lines(text)? {
+    for line in checkpoint_entries(text)? {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let entry = match fields.as_slice() {
             [topic, partition, offset] => TopicPartition::parse(&format!("{topic}-{partition}"))
@@ -120,11 +120,11 @@ impl MetaProperties {
             properties.insert(key.trim().to_owned(), value.trim().replace('\\', ""));
         }
         let mut take = |key: &str| properties.remove(key);
-        let version = take("version").unwrap_or_else(|| FROM_ZOOKEEPER.to_owned());
-        let (of_zookeeper, id_key) = match version.as_str() {
+        let version = take("version").unwrap_or_else(|| ZOOKEEPER_VERSION.to_owned());
+        let (is_zookeeper, id_key) = match version.as_str() {
             "1" => (false, "node.id"),
             // Kafka leaves the file like this when it migrates a broker to KRaft.
-            FROM_ZOOKEEPER => (true, "broker.id"),
+            ZOOKEEPER_VERSION => (true, "broker.id"),
             newer => {
                 return Err(format!(
                     "unsupported version {newer}: a newer release wrote the file, and this release reads up to \
@@ -133,14 +133,14 @@ impl MetaProperties {
             }
         };
         // The first releases of Kafka had no cluster id.
-        let cluster_id = take("cluster.id").or_else(|| of_zookeeper.then(String::new));
+        let cluster_id = take("cluster.id").or_else(|| is_zookeeper.then(String::new));
         let cluster_id = cluster_id.ok_or("missing cluster.id")?;
         let node_id = take(id_key).ok_or_else(|| format!("missing {id_key}"))?;
         let node_id = node_id.parse().ok().and_then(NodeId::from_wire);
         let node_id = node_id.ok_or_else(|| format!("invalid {id_key}"))?;
         let directory_id = take("directory.id").map(|id| id.parse::<Uuid>()).transpose();
         let directory_id = directory_id.map_err(|_| "invalid directory.id")?.map(DirectoryId);
-        if of_zookeeper {
+        if is_zookeeper {
             properties.insert("version".to_owned(), version);
         }
         Ok(Self { cluster_id, node_id, directory_id, other: properties })
@@ -168,14 +168,14 @@ impl MetaProperties {
 }
 
 /// Version of `meta.properties` in ZooKeeper mode.
-const FROM_ZOOKEEPER: &str = "0";
+const ZOOKEEPER_VERSION: &str = "0";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn offsets_come_back() {
+    fn offset_checkpoint_round_trips() {
         let text = "0\n2\n__consumer_offsets 3 7\na.b-c 0 12\n";
         assert_eq!(render_offsets(&parse_offsets(text).unwrap()), text);
         assert!(parse_offsets("").unwrap().is_empty());
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn identities_come_back() {
+    fn meta_properties_and_topic_id_round_trip() {
         let text = "#\n#Mon Jan 05 10:00:00 UTC 2026\nnode.id=3\ndirectory.id=\
                     8ZzOTAnSTcyI8vnUR8wpbg\nversion=1\ncluster.id=4L6g3nShT-eMCtK--X86sw\n";
         let meta = MetaProperties::parse(text).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_of_zookeeper_is_known() {
+    fn zookeeper_meta_properties_are_recognized() {
         let text = "#\nversion=0\nbroker.id=2\ncluster.id=em9va2VlcGVyLWJyb2tlcg\n";
         let meta = MetaProperties::parse(text).unwrap();
         assert_eq!((meta.node_id, &*meta.cluster_id), (NodeId(2), "em9va2VlcGVyLWJyb2tlcg"));
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clean_shutdown_names_the_broker_epoch() {
+    fn clean_shutdown_marker_stores_the_broker_epoch() {
         let clean = CleanShutdown { broker_epoch: Some(BrokerEpoch(12)) };
         assert_eq!(clean.render(), "{\"version\":0,\"brokerEpoch\":12}");
         assert_eq!(CleanShutdown::parse(&clean.render()), clean);

@@ -15,10 +15,10 @@ use crate::format::{
     HIGH_WATERMARKS_FILE, LOCK_FILE, LOG_STARTS_FILE, META_PROPERTIES_FILE, RECOVERY_POINTS_FILE,
     STRAY_DIR_SUFFIX,
 };
-use crate::journal::{Folded, Guard, Journal, Replayed, as_kafkas, replay};
+use crate::journal::{DowngradeGuard, Folded, Journal, ReplayResult, replay, to_kafka_format};
 use crate::partition::capped_dir_name;
 use crate::reserve::{Priority, Reserve};
-use crate::storage::{Shortage, Storage, if_exists, sync_names};
+use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries};
 
 pub use sizes::{LogSize, LogSizes};
 
@@ -100,8 +100,8 @@ pub struct LogDirectory<S: Storage> {
     storage: Arc<S>,
     path: PathBuf,
     meta: Option<MetaProperties>,
-    guard: Arc<Guard>,
-    replayed: Option<Replayed>,
+    guard: Arc<DowngradeGuard>,
+    replayed: Option<ReplayResult>,
     reserve: Arc<Reserve<S>>,
     _lock: S::Lock,
 }
@@ -113,13 +113,13 @@ impl<S: Storage> LogDirectory<S> {
     /// # Errors
     /// Another process holds the lock, `meta.properties` or the journal is malformed, or the disk failed.
     pub fn open(storage: Arc<S>, path: &Path) -> Result<Self, DirectoryError> {
-        create_durably(&*storage, path).map_err(|e| disk(path, e))?;
-        let reserve = Reserve::new(Arc::clone(&storage), path).map_err(|e| disk(path, e))?;
-        let lock = storage.lock(&path.join(LOCK_FILE)).map_err(|e| disk(path, e))?;
+        create_durably(&*storage, path).map_err(|e| disk_error(path, e))?;
+        let reserve = Reserve::new(Arc::clone(&storage), path).map_err(|e| disk_error(path, e))?;
+        let lock = storage.lock(&path.join(LOCK_FILE)).map_err(|e| disk_error(path, e))?;
         let _lock = lock.ok_or_else(|| DirectoryError::Locked(path.to_path_buf()))?;
         // A killed process may have renamed a checkpoint or a partition directory without syncing. Sync now, so that a
         // power failure cannot undo state that this process relies on.
-        sync_names(&*storage, path).map_err(|e| disk(path, e))?;
+        sync_dir_entries(&*storage, path).map_err(|e| disk_error(path, e))?;
         let (path, guard, reserve) = (path.to_path_buf(), Arc::default(), Arc::new(reserve));
         let mut directory =
             Self { storage, path, meta: None, guard, replayed: None, reserve, _lock };
@@ -141,23 +141,25 @@ impl<S: Storage> LogDirectory<S> {
         Ok(directory)
     }
 
-    fn replay_journal(&self) -> Result<Option<Replayed>, DirectoryError> {
+    fn replay_journal(&self) -> Result<Option<ReplayResult>, DirectoryError> {
         let Self { storage, path, guard, reserve, .. } = self;
-        let points = match self.read_checkpoint(Checkpoint::RecoveryPoints) {
+        let recovery_points = match self.read_checkpoint(Checkpoint::RecoveryPoints) {
             // The caller sees this error when it reads the checkpoint again to open the partitions.
             Err(DirectoryError::Malformed { .. }) => Offsets::new(),
-            points => points?,
+            recovery_points => recovery_points?,
         };
-        reserve.retry(Priority::Metadata, || replay(&**storage, path, self.id(), guard, &points))
+        reserve.retry(Priority::Metadata, || {
+            replay(&**storage, path, self.id(), guard, &recovery_points)
+        })
     }
 
     /// Removes the directories of deleted partitions.
     fn remove_deleted(&self) -> Result<(), DirectoryError> {
         let deleted =
             self.partitions()?.into_iter().filter(|it| it.kind == PartitionDirKind::Deleted);
-        deleted
-            .map(|dir| dir.path)
-            .try_for_each(|path| self.storage.remove_dir_all(&path).map_err(|e| disk(&path, e)))
+        deleted.map(|dir| dir.path).try_for_each(|path| {
+            self.storage.remove_dir_all(&path).map_err(|e| disk_error(&path, e))
+        })
     }
 
     /// The directory id: `None` without `meta.properties`, zero if the file has no id.
@@ -168,7 +170,7 @@ impl<S: Storage> LogDirectory<S> {
 
     /// The result of replaying the journal at startup; `None` if there was no journal.
     pub fn folded(&self) -> Option<Folded> {
-        self.replayed.as_ref().map(|replayed| replayed.folded)
+        self.replayed.as_ref().map(|replayed| replayed.summary)
     }
 
     /// Files with journal batches that were not replayed, because they were not contiguous with their segments' intact
@@ -220,7 +222,7 @@ impl<S: Storage> LogDirectory<S> {
     /// # Errors
     /// The disk failed.
     pub fn is_empty(&self) -> Result<bool, DirectoryError> {
-        let entries = self.storage.list(&self.path).map_err(|e| disk(&self.path, e))?;
+        let entries = self.storage.list(&self.path).map_err(|e| disk_error(&self.path, e))?;
         Ok(entries.iter().all(|entry| entry.name == LOCK_FILE || entry.name == "lost+found"))
     }
 
@@ -235,8 +237,8 @@ impl<S: Storage> LogDirectory<S> {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         self.storage
             .remove_file(&path)
-            .and_then(|()| sync_names(&*self.storage, &self.path))
-            .map_err(|e| disk(&path, e))?;
+            .and_then(|()| sync_dir_entries(&*self.storage, &self.path))
+            .map_err(|e| disk_error(&path, e))?;
         Ok(Some(CleanShutdown::parse(&text)))
     }
 
@@ -253,15 +255,15 @@ impl<S: Storage> LogDirectory<S> {
     ///
     /// # Errors
     /// The file is malformed, or the disk failed.
-    pub fn read_checkpoint(&self, which: Checkpoint) -> Result<Offsets, DirectoryError> {
-        match self.read_text(which.file())? {
+    pub fn read_checkpoint(&self, checkpoint: Checkpoint) -> Result<Offsets, DirectoryError> {
+        match self.read_text(checkpoint.file())? {
             None => Ok(Offsets::new()),
             Some(text) => {
-                let text = match which {
-                    Checkpoint::RecoveryPoints => as_kafkas(&text),
+                let text = match checkpoint {
+                    Checkpoint::RecoveryPoints => to_kafka_format(&text),
                     _ => text.into(),
                 };
-                parse_offsets(&text).map_err(|reason| self.malformed(which.file(), reason))
+                parse_offsets(&text).map_err(|reason| self.malformed(checkpoint.file(), reason))
             }
         }
     }
@@ -272,17 +274,17 @@ impl<S: Storage> LogDirectory<S> {
     /// The disk failed.
     pub fn write_checkpoint(
         &self,
-        which: Checkpoint,
+        checkpoint: Checkpoint,
         offsets: &Offsets,
     ) -> Result<(), DirectoryError> {
         let text = render_offsets(offsets);
-        match which {
+        match checkpoint {
             Checkpoint::RecoveryPoints => {
                 let write = || self.guard.write(&*self.storage, &self.path, &text);
                 let written = self.reserve.retry(Priority::Housekeeping, write);
-                written.map_err(|source| disk(&self.path.join(which.file()), source))
+                written.map_err(|source| disk_error(&self.path.join(checkpoint.file()), source))
             }
-            _ => self.replace(which.file(), &text),
+            _ => self.replace(checkpoint.file(), &text),
         }
     }
 
@@ -300,7 +302,7 @@ impl<S: Storage> LogDirectory<S> {
     /// # Errors
     /// The disk failed.
     pub fn scan(&self) -> Result<(Vec<PartitionDir>, Vec<TopicPartition>), DirectoryError> {
-        let mut entries = self.storage.list(&self.path).map_err(|e| disk(&self.path, e))?;
+        let mut entries = self.storage.list(&self.path).map_err(|e| disk_error(&self.path, e))?;
         entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         let (mut partitions, mut unreachable) = (Vec::new(), Vec::new());
         for entry in entries {
@@ -362,12 +364,14 @@ impl<S: Storage> LogDirectory<S> {
             other => other,
         };
         let renamed = self.reserve.retry(Priority::Housekeeping, rename);
-        renamed.and_then(|()| sync_names(&*self.storage, &self.path)).map_err(|e| disk(from, e))
+        renamed
+            .and_then(|()| sync_dir_entries(&*self.storage, &self.path))
+            .map_err(|e| disk_error(from, e))
     }
 
     fn read_text(&self, name: &str) -> Result<Option<String>, DirectoryError> {
         let path = self.path.join(name);
-        let content = self.storage.read_small(&path).map_err(|e| disk(&path, e))?;
+        let content = self.storage.read_small(&path).map_err(|e| disk_error(&path, e))?;
         content
             .map(String::from_utf8)
             .transpose()
@@ -377,7 +381,7 @@ impl<S: Storage> LogDirectory<S> {
     fn replace(&self, name: &str, text: &str) -> Result<(), DirectoryError> {
         let path = self.path.join(name);
         let write = || self.storage.replace_small(&path, text.as_bytes());
-        self.reserve.retry(Priority::Housekeeping, write).map_err(|e| disk(&path, e))
+        self.reserve.retry(Priority::Housekeeping, write).map_err(|e| disk_error(&path, e))
     }
 
     fn malformed(&self, name: &str, reason: String) -> DirectoryError {
@@ -421,6 +425,6 @@ fn create_durably<S: Storage>(storage: &S, path: &Path) -> io::Result<()> {
     }
 }
 
-fn disk(path: &Path, source: io::Error) -> DirectoryError {
+fn disk_error(path: &Path, source: io::Error) -> DirectoryError {
     DirectoryError::Disk { path: path.to_path_buf(), source }
 }

@@ -17,23 +17,23 @@ pub struct EpochEnd {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LeaderEpochs {
     entries: Vec<(LeaderEpoch, Offset)>,
-    changed: Changed,
+    changed: CheckpointState,
 }
 
 /// How the checkpoint file differs from the entries in memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Changed {
+enum CheckpointState {
     #[default]
-    No,
+    Current,
     /// The file lacks some entries, all of which begin at or after this offset.
-    From(Offset),
-    Yes,
+    MissingFrom(Offset),
+    Stale,
 }
 
 impl LeaderEpochs {
     /// Parses a `leader-epoch-checkpoint`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let lines = crate::checkpoint::counted_lines(text)?;
+        let lines = crate::checkpoint::checkpoint_entries(text)?;
         let mut epochs = Self::default();
         for line in lines {
             let entry = line.split_once(' ').and_then(|(epoch, offset)| {
@@ -43,7 +43,7 @@ impl LeaderEpochs {
             let (epoch, start) = entry.ok_or_else(|| format!("malformed line {line:?}"))?;
             epochs.assign(epoch, start);
         }
-        epochs.changed = Changed::No;
+        epochs.changed = CheckpointState::Current;
         Ok(epochs)
     }
 
@@ -63,12 +63,12 @@ impl LeaderEpochs {
             return;
         }
         let keep = self.entries.partition_point(|entry| entry.0 < epoch && entry.1 < start);
-        self.keep_first(keep);
+        self.truncate_entries(keep);
         // Most partitions have only one epoch, so more capacity would waste memory.
         self.entries.reserve_exact(1);
         self.entries.push((epoch, start));
-        if self.changed == Changed::No {
-            self.changed = Changed::From(start);
+        if self.changed == CheckpointState::Current {
+            self.changed = CheckpointState::MissingFrom(start);
         }
         assert!(
             self.entries.windows(2).all(|pair| matches!(pair, [a, b] if a.0 < b.0 && a.1 < b.1)),
@@ -88,27 +88,31 @@ impl LeaderEpochs {
     }
 
     /// The end offset of the largest epoch that is at most `requested`, as in an OffsetForLeaderEpoch response.
-    pub(crate) fn end_of(&self, wanted: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
-        if self.latest()? == wanted {
-            return Some(EpochEnd { epoch: wanted, end_offset: log_end });
+    pub(crate) fn end_offset_for(
+        &self,
+        requested: LeaderEpoch,
+        log_end: Offset,
+    ) -> Option<EpochEnd> {
+        if self.latest()? == requested {
+            return Some(EpochEnd { epoch: requested, end_offset: log_end });
         }
-        let higher = self.entries.partition_point(|entry| entry.0 <= wanted);
+        let higher = self.entries.partition_point(|entry| entry.0 <= requested);
         let end_offset = self.entries.get(higher)?.1;
         let floor = higher.checked_sub(1).and_then(|at| self.entries.get(at));
         // As in Kafka, if the requested epoch is older than all entries, the result carries the requested epoch.
-        Some(EpochEnd { epoch: floor.map_or(wanted, |entry| entry.0), end_offset })
+        Some(EpochEnd { epoch: floor.map_or(requested, |entry| entry.0), end_offset })
     }
 
     /// Removes epochs that begin at or after `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
-        self.keep_first(self.entries.partition_point(|entry| entry.1 < end));
+        self.truncate_entries(self.entries.partition_point(|entry| entry.1 < end));
     }
 
-    fn keep_first(&mut self, keep: usize) {
+    fn truncate_entries(&mut self, keep: usize) {
         if let Some(&(_, first)) = self.entries.get(keep) {
             // If the file does not have the removed entries yet, it is still valid.
-            if !matches!(self.changed, Changed::From(start) if start <= first) {
-                self.changed = Changed::Yes;
+            if !matches!(self.changed, CheckpointState::MissingFrom(start) if start <= first) {
+                self.changed = CheckpointState::Stale;
             }
         }
         self.entries.truncate(keep);
@@ -119,43 +123,43 @@ impl LeaderEpochs {
         let after = self.entries.partition_point(|entry| entry.1 <= start);
         let Some(at) = after.checked_sub(1) else { return };
         if at > 0 {
-            self.changed = Changed::Yes;
+            self.changed = CheckpointState::Stale;
         }
         self.entries.drain(..at);
         if let Some(first) = self.entries.first_mut()
             && first.1 != start
         {
             first.1 = start;
-            self.changed = Changed::Yes;
+            self.changed = CheckpointState::Stale;
         }
     }
 
     /// Removes all epochs.
     pub(crate) fn clear(&mut self) {
         if !self.entries.is_empty() {
-            self.changed = Changed::Yes;
+            self.changed = CheckpointState::Stale;
         }
         self.entries.clear();
     }
 
     /// Whether the file differs from [`LeaderEpochs::render`].
     pub(crate) fn is_changed(&self) -> bool {
-        self.changed != Changed::No
+        self.changed != CheckpointState::Current
     }
 
     /// Whether the file is out of date for records before `end`. An epoch without records need not be in the file:
     /// after a restart the leader has a later epoch anyway.
     pub(crate) fn is_changed_before(&self, end: Offset) -> bool {
         match self.changed {
-            Changed::No => false,
-            Changed::From(start) => start < end,
-            Changed::Yes => true,
+            CheckpointState::Current => false,
+            CheckpointState::MissingFrom(start) => start < end,
+            CheckpointState::Stale => true,
         }
     }
 
     /// Sets whether the file must be written.
     pub(crate) fn set_changed(&mut self, changed: bool) {
-        self.changed = if changed { Changed::Yes } else { Changed::No };
+        self.changed = if changed { CheckpointState::Stale } else { CheckpointState::Current };
     }
 }
 
@@ -172,10 +176,12 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_kafkas() {
+    fn epoch_end_offsets_match_kafka() {
         let epochs = epochs(&[(2, 10), (4, 20), (5, 30)]);
         let end = |epoch| {
-            epochs.end_of(LeaderEpoch(epoch), Offset(35)).map(|e| (e.epoch.0, e.end_offset.0))
+            epochs
+                .end_offset_for(LeaderEpoch(epoch), Offset(35))
+                .map(|e| (e.epoch.0, e.end_offset.0))
         };
         let got: Vec<_> = (0..8).map(end).collect();
         let expected = [
@@ -189,11 +195,11 @@ mod tests {
             None,
         ];
         assert_eq!(got, expected);
-        assert_eq!(LeaderEpochs::default().end_of(LeaderEpoch(0), Offset(3)), None);
+        assert_eq!(LeaderEpochs::default().end_offset_for(LeaderEpoch(0), Offset(3)), None);
     }
 
     #[test]
-    fn contradictions_go_and_repeats_do_nothing() {
+    fn assign_removes_conflicting_entries_and_ignores_repeats() {
         let mut log = epochs(&[(1, 0), (2, 10), (3, 20)]);
         log.assign(LeaderEpoch(3), Offset(25));
         assert_eq!(log.entries, epochs(&[(1, 0), (2, 10), (3, 20)]).entries);
@@ -222,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_without_records_needs_no_file() {
+    fn epoch_without_records_needs_no_checkpoint() {
         let mut log = epochs(&[(1, 0), (2, 10)]);
         log.set_changed(false);
         assert!(!log.is_changed());
@@ -235,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_comes_back() {
+    fn epoch_checkpoint_round_trips() {
         let log = epochs(&[(1, 0), (7, 100)]);
         let read = LeaderEpochs::parse(&log.render()).unwrap();
         assert_eq!(read.entries, log.entries);

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_carry_offsets() {
+    fn file_names_round_trip_offsets() {
         assert_eq!(file_name(Offset(42), LOG_SUFFIX), "00000000000000000042.log");
         assert_eq!(offset_in_name("00000000000000000042.log", LOG_SUFFIX), Some(Offset(42)));
         for other in ["42.log", "00000000000000000042.index", "0000000000000000004x.log"] {

@@ -19,7 +19,7 @@ pub(crate) trait Entry: Copy + std::fmt::Debug {
     /// Bytes on disk.
     const LEN: usize;
     /// Whether Kafka rebuilds a segment that lacks this file.
-    const NEEDED: bool = true;
+    const REQUIRED: bool = true;
 
     fn decode(base: Offset, bytes: &[u8]) -> Option<Self>;
     fn encode(&self, base: Offset, out: &mut Vec<u8>);
@@ -63,7 +63,7 @@ pub(crate) struct TimeEntry {
 
 impl TimeEntry {
     /// Updates `newest` with the next batch, whose header must contain the actual maximum timestamp.
-    pub(crate) fn grow(newest: &mut Option<Self>, header: &BatchHeader) {
+    pub(crate) fn update_max(newest: &mut Option<Self>, header: &BatchHeader) {
         if newest.is_none_or(|newest| newest.timestamp < header.max_timestamp) {
             *newest = Some(Self { timestamp: header.max_timestamp, offset: header.last_offset() });
         }
@@ -111,7 +111,7 @@ enum State<E> {
     /// Only the number of entries is known; the storage decides how long the file stays open.
     Disk { count: u64, opened: Weak<IndexFile> },
     /// All entries, and the state of the file.
-    Memory { entries: Vec<E>, file: File },
+    Memory { entries: Vec<E>, file: FileState },
 }
 
 impl<E> State<E> {
@@ -122,11 +122,11 @@ impl<E> State<E> {
 
 /// The state of an index file relative to the entries in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum File {
+enum FileState {
     /// There is no file.
     Missing,
     /// The file contains exactly the first n entries.
-    First(usize),
+    Prefix(usize),
     /// The file contains anything else and must be rewritten.
     Stale,
 }
@@ -134,16 +134,16 @@ enum File {
 impl<E: Entry> SparseIndex<E> {
     /// An index with no entries and no file.
     pub(crate) fn empty(base: Offset, suffix: &'static str) -> Self {
-        let state = State::Memory { entries: Vec::new(), file: File::Missing };
+        let state = State::Memory { entries: Vec::new(), file: FileState::Missing };
         Self { base, suffix, state }
     }
 
     /// Removes all entries; a file with entries is truncated when the index is written.
     pub(crate) fn reset(&mut self) {
         let file = match self.state {
-            State::Disk { count: 0, .. } if !E::NEEDED => File::Missing,
-            State::Memory { file: File::Missing, .. } => File::Missing,
-            State::Disk { .. } | State::Memory { .. } => File::Stale,
+            State::Disk { count: 0, .. } if !E::REQUIRED => FileState::Missing,
+            State::Memory { file: FileState::Missing, .. } => FileState::Missing,
+            State::Disk { .. } | State::Memory { .. } => FileState::Stale,
         };
         self.state = State::Memory { entries: Vec::new(), file };
     }
@@ -179,16 +179,18 @@ impl<E: Entry> SparseIndex<E> {
     pub(crate) fn is_dirty(&self) -> bool {
         match &self.state {
             State::Disk { .. } => false,
-            State::Memory { entries, file: File::First(known) } => *known < entries.len(),
-            State::Memory { entries, file: File::Missing } => !entries.is_empty(),
-            State::Memory { file: File::Stale, .. } => true,
+            State::Memory { entries, file: FileState::Prefix(persisted) } => {
+                *persisted < entries.len()
+            }
+            State::Memory { entries, file: FileState::Missing } => !entries.is_empty(),
+            State::Memory { file: FileState::Stale, .. } => true,
         }
     }
 
     /// Reads all entries into memory, so that more can be added.
     pub(crate) fn load<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
         if let State::Disk { count, .. } = self.state {
-            if count == 0 && !E::NEEDED {
+            if count == 0 && !E::REQUIRED {
                 self.reset();
                 return Ok(());
             }
@@ -201,7 +203,7 @@ impl<E: Entry> SparseIndex<E> {
                 }
                 entries.push(entry);
             }
-            let file = File::First(entries.len());
+            let file = FileState::Prefix(entries.len());
             self.state = State::Memory { entries, file };
         }
         Ok(())
@@ -224,8 +226,8 @@ impl<E: Entry> SparseIndex<E> {
         };
         let kept = entries.partition_point(keep);
         // The file is rewritten, because it must become shorter.
-        if kept < entries.len() && *file != File::Missing {
-            *file = File::Stale;
+        if kept < entries.len() && *file != FileState::Missing {
+            *file = FileState::Stale;
         }
         entries.truncate(kept);
     }
@@ -243,30 +245,30 @@ impl<E: Entry> SparseIndex<E> {
         &mut self,
         storage: &S,
         dir: &Path,
-        holds: impl Fn(&E) -> bool,
+        predicate: impl Fn(&E) -> bool,
     ) -> io::Result<Option<E>> {
         if let State::Memory { entries, .. } = &self.state {
-            let end = entries.partition_point(holds);
+            let end = entries.partition_point(predicate);
             return Ok(end.checked_sub(1).and_then(|at| entries.get(at).copied()));
         }
         let count = self.len();
         if count == 0 {
             return Ok(None);
         }
-        let file = self.opened(storage, dir)?;
+        let file = self.open_file(storage, dir)?;
         // A branchless binary search, because the CPU cannot predict the comparisons.
-        let (mut low, mut left) = (0, count);
-        while left > 1 {
-            let half = left / 2;
-            let holds = self.entry_in(&file, low + half).is_some_and(|entry| holds(&entry));
-            low += if holds { half } else { 0 };
-            left -= half;
+        let (mut low, mut remaining) = (0, count);
+        while remaining > 1 {
+            let half = remaining / 2;
+            let predicate = self.entry_in(&file, low + half).is_some_and(|entry| predicate(&entry));
+            low += if predicate { half } else { 0 };
+            remaining -= half;
         }
-        let best = self.entry_in(&file, low).filter(holds);
+        let best = self.entry_in(&file, low).filter(predicate);
         Ok(best)
     }
 
-    fn opened<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<Arc<IndexFile>> {
+    fn open_file<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<Arc<IndexFile>> {
         let State::Disk { opened, count } = &self.state else {
             unreachable!("an in-memory index does not open its file");
         };
@@ -283,8 +285,8 @@ impl<E: Entry> SparseIndex<E> {
     fn entry_in(&self, file: &IndexFile, at: u64) -> Option<E> {
         let mut raw = [0; ENTRY_LEN_MAX];
         let raw = raw.get_mut(..E::LEN)?;
-        let place = usize::try_from(at).ok()?.checked_mul(E::LEN)?;
-        file.copy_to(place, raw).then(|| E::decode(self.base, raw)).flatten()
+        let position = usize::try_from(at).ok()?.checked_mul(E::LEN)?;
+        file.copy_to(position, raw).then(|| E::decode(self.base, raw)).flatten()
     }
 
     /// The last entry.
@@ -295,14 +297,14 @@ impl<E: Entry> SparseIndex<E> {
     /// Writes the missing entries to the file. A required file is created even without entries.
     pub(crate) fn persist<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
         let path = self.path(dir);
-        let State::Memory { entries, file: known } = &mut self.state else { return Ok(()) };
-        let (file, from) = match *known {
-            File::First(known) if known == entries.len() => return Ok(()),
-            File::Missing if entries.is_empty() && !E::NEEDED => return Ok(()),
-            File::First(known) if 0 < known => (storage.open(&path)?, known),
-            File::Missing | File::First(_) | File::Stale => {
+        let State::Memory { entries, file: persisted } = &mut self.state else { return Ok(()) };
+        let (file, from) = match *persisted {
+            FileState::Prefix(persisted) if persisted == entries.len() => return Ok(()),
+            FileState::Missing if entries.is_empty() && !E::REQUIRED => return Ok(()),
+            FileState::Prefix(persisted) if 0 < persisted => (storage.open(&path)?, persisted),
+            FileState::Missing | FileState::Prefix(_) | FileState::Stale => {
                 let file = storage.create(&path)?;
-                *known = File::Stale;
+                *persisted = FileState::Stale;
                 (file, 0)
             }
         };
@@ -311,7 +313,7 @@ impl<E: Entry> SparseIndex<E> {
             entry.encode(self.base, &mut bytes);
         }
         file.write_at(&[&bytes], (from * E::LEN) as u64)?;
-        *known = File::First(entries.len());
+        *persisted = FileState::Prefix(entries.len());
         Ok(())
     }
 

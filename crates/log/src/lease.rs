@@ -14,9 +14,9 @@ pub(crate) struct Lease {
 
 impl Lease {
     /// Runs an operation that uses the path; returns `None` if the lease was revoked.
-    pub(crate) fn hold<T>(&self, step: impl FnOnce() -> T) -> Option<T> {
+    pub(crate) fn run_if_valid<T>(&self, operation: impl FnOnce() -> T) -> Option<T> {
         let revoked = self.revoked.lock();
-        (!*revoked).then(step)
+        (!*revoked).then(operation)
     }
 
     /// Whether the lease was revoked.

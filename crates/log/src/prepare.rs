@@ -97,10 +97,10 @@ impl LogConfig {
         let batch = match target {
             None => batch,
             Some(target) => {
-                let packed = batch.recompress(target, &self.decompress_limits)?;
-                let packed = packed.map_err(AppendError::Recompress)?;
-                self.check_size(packed.bytes().len())?;
-                packed
+                let recompressed = batch.recompress(target, &self.decompress_limits)?;
+                let recompressed = recompressed.map_err(AppendError::Recompress)?;
+                self.check_size(recompressed.bytes().len())?;
+                recompressed
             }
         };
         let size = batch.bytes().len();
@@ -141,15 +141,16 @@ impl LogConfig {
         now: WallTime,
     ) -> Result<Checked, AppendError> {
         let (rules, limits) = (self.check_rules(), &self.decompress_limits);
-        let thorough = self.validation == Validation::Records || self.compact || target.is_some();
-        let check = if thorough { check_records } else { check_times };
+        let check_all_records =
+            self.validation == Validation::Records || self.compact || target.is_some();
+        let check = if check_all_records { check_records } else { check_times };
         match check(batch, &rules, limits, now) {
             Err(RecordsRefused::Offsets { .. }) => {
                 *target = Some(target.unwrap_or(batch.header().compression()?.into()));
                 *batch = batch.renumbered(limits)?.map_err(AppendError::Recompress)?;
-                check(batch, &rules, limits, now).map_err(refused)
+                check(batch, &rules, limits, now).map_err(rejection)
             }
-            checked => checked.map_err(refused),
+            checked => checked.map_err(rejection),
         }
     }
 
@@ -162,14 +163,14 @@ impl LogConfig {
 // Checks only lengths and formats. The other fields are checked after the checksum, so that a field corrupted in
 // transit is not reported as the producer's error.
 fn single_batch(records: Bytes) -> Result<Bytes, AppendError> {
-    let whole = |bytes: &[u8]| match batch_len(bytes) {
+    let complete_batch_len = |bytes: &[u8]| match batch_len(bytes) {
         Ok(len) => Ok(Some(len).filter(|&len| len <= bytes.len())),
         Err(BatchError::Truncated { .. }) => Ok(None),
         Err(error) => Err(error),
     };
-    let len = whole(&records)?.ok_or(AppendError::BatchCount(0))?;
+    let len = complete_batch_len(&records)?.ok_or(AppendError::BatchCount(0))?;
     // As in Kafka, an incomplete second batch is ignored.
-    match whole(records.get(len..).unwrap_or_default())? {
+    match complete_batch_len(records.get(len..).unwrap_or_default())? {
         None => Ok(records.slice(..len)),
         Some(_) => Err(AppendError::BatchCount(2)),
     }
@@ -184,8 +185,8 @@ fn check_base_offset(bytes: &[u8]) -> Result<(), BatchError> {
     }
 }
 
-fn refused(refused: RecordsRefused) -> AppendError {
-    match refused {
+fn rejection(rejection: RecordsRefused) -> AppendError {
+    match rejection {
         RecordsRefused::Batch(error) => error.into(),
         other => AppendError::Records(other),
     }

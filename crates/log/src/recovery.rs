@@ -4,7 +4,7 @@
 //! recovery point on is checked, and the state derived from the batches (indexes, leader epochs, producer state) is
 //! rebuilt.
 //!
-//! Recovery has two phases: the first only reads, and returns all changes as a [`Plan`]; the second applies the plan.
+//! Recovery has two phases: the first only reads, and returns all changes as a [`RecoveryPlan`]; the second applies the plan.
 //!
 //! Corruption is treated as a torn write only if it is after the recovery point and no intact batch follows, in its
 //! file or a later one. The torn tail is truncated, and its bytes are saved in a `.quarantine` file. Any other
@@ -29,19 +29,19 @@ use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
 use crate::error::{CorruptDetail, LogError, OpenError, ReadError};
 use crate::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, file_name};
-use crate::partition::{PartitionLog, Parts, has_history};
-use crate::segment::{Home, Segment};
+use crate::partition::{LogParts, PartitionLog, has_history};
+use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::{HeaderWalk, find_batch_after};
-use crate::window::Window;
+use crate::walk::{HeaderScanner, find_batch_after};
+use crate::window::ReadWindow;
 
-use check::Checked;
+use check::CheckResult;
 pub use check::SegmentCheck;
 pub(crate) use files::remove_segment;
-use files::{Found, sort_files};
+use files::{DirContents, classify_files};
 pub(crate) use plan::quarantine_path;
-use plan::{Plan, Step};
-pub(crate) use producers::{Replay, rebuild_producers};
+use plan::{RecoveryPlan, RecoveryStep};
+pub(crate) use producers::{ProducerRebuild, rebuild_producers};
 
 /// The inputs for opening a log that are stored outside its directory.
 #[derive(Clone, Debug)]
@@ -87,7 +87,7 @@ pub struct RecoveryReport {
 /// A log whose end has not been checked since the last shutdown; it must be recovered before use.
 #[derive(Debug)]
 pub struct UnrecoveredLog<S: Storage> {
-    home: Home<S>,
+    location: LogLocation<S>,
     info: OpenInfo,
     topic_id: Option<TopicId>,
     after_power_loss: bool,
@@ -96,13 +96,13 @@ pub struct UnrecoveredLog<S: Storage> {
 
 /// Whether a crash left only a prefix of `partition.metadata`. Such a file is ignored, because it is only synced
 /// together with the first records.
-fn is_unfinished(text: &[u8]) -> bool {
+fn is_partial_metadata(text: &[u8]) -> bool {
     let written = text.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    let whole = render_topic_id(TopicId::default());
+    let complete = render_topic_id(TopicId::default());
     // The id may belong to any topic that has had this name.
-    let fixed = whole.len() - TopicId::default().to_string().len();
-    written < whole.len()
-        && text.iter().zip(whole.bytes()).take(written.min(fixed)).all(|(a, b)| *a == b)
+    let fixed = complete.len() - TopicId::default().to_string().len();
+    written < complete.len()
+        && text.iter().zip(complete.bytes()).take(written.min(fixed)).all(|(a, b)| *a == b)
 }
 
 impl<S: Storage> UnrecoveredLog<S> {
@@ -112,8 +112,8 @@ impl<S: Storage> UnrecoveredLog<S> {
     /// The directory belongs to another topic, or the disk failed.
     pub fn open(storage: Arc<S>, dir: PathBuf, info: OpenInfo) -> Result<Self, OpenError> {
         let path = dir.join(PARTITION_METADATA_FILE);
-        let text = storage.read_small(&path).map_err(|e| disk(&path, e))?;
-        let text = text.filter(|text| !is_unfinished(text));
+        let text = storage.read_small(&path).map_err(|e| disk_error(&path, e))?;
+        let text = text.filter(|text| !is_partial_metadata(text));
         let found = text.map(|text| parse_topic_id(&String::from_utf8_lossy(&text))).transpose();
         let found = found.map_err(|reason| OpenError::Malformed { path, reason })?;
         match (found, info.topic_id) {
@@ -121,7 +121,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 Err(OpenError::WrongTopic { found, expected })
             }
             _ => Ok(Self {
-                home: Home { storage, dir },
+                location: LogLocation { storage, dir },
                 topic_id: found,
                 info,
                 after_power_loss: false,
@@ -156,8 +156,11 @@ impl<S: Storage> UnrecoveredLog<S> {
     /// # Errors
     /// The disk failed.
     pub fn is_blank(&self) -> Result<bool, OpenError> {
-        let entries =
-            self.home.storage.list(&self.home.dir).map_err(|e| disk(&self.home.dir, e))?;
+        let entries = self
+            .location
+            .storage
+            .list(&self.location.dir)
+            .map_err(|e| disk_error(&self.location.dir, e))?;
         Ok(!entries.iter().any(|entry| has_history(entry, Offset::ZERO)))
     }
 
@@ -185,41 +188,41 @@ impl<S: Storage> UnrecoveredLog<S> {
         let discards = self.discards_torn_tail;
         let (clean, recovery_point) = (self.info.clean, self.info.recovery_point);
         let mut plan = self.plan(run)?;
-        plan.steps.retain(|step| !(discards && matches!(step, Step::Quarantine { .. })));
-        let (parts, report) = plan.carry_out()?;
-        let mut log = PartitionLog::assemble(parts);
+        plan.steps.retain(|step| !(discards && matches!(step, RecoveryStep::Quarantine { .. })));
+        let (parts, report) = plan.apply()?;
+        let mut log = PartitionLog::from_parts(parts);
         // A log is considered durable up to its start offset. A killed process may not have synced the directory
         // entries that determine that offset, nor the deleted records in the first segment.
         if !clean && recovery_point < log.log_start_offset() {
             log.flush().map_err(|error| match error {
-                LogError::Disk(source) => disk(log.dir(), source),
-                other => disk(log.dir(), io::Error::other(other)),
+                LogError::Disk(source) => disk_error(log.dir(), source),
+                other => disk_error(log.dir(), io::Error::other(other)),
             })?;
         }
         Ok((log, report))
     }
 
     /// Reads the log and decides what must change; changes nothing.
-    fn plan(self, run: impl FnMut(&mut [SegmentCheck<S>])) -> Result<Plan<S>, OpenError> {
-        let Self { home, info, topic_id, after_power_loss, .. } = self;
-        let found = sort_files(&home)?;
+    fn plan(self, run: impl FnMut(&mut [SegmentCheck<S>])) -> Result<RecoveryPlan<S>, OpenError> {
+        let Self { location, info, topic_id, after_power_loss, .. } = self;
+        let listing = classify_files(&location)?;
         let missing = info.topic_id.filter(|_| topic_id.is_none());
         let topic_id = topic_id.or(info.topic_id);
-        let mut work = Recovery::new(home, info, found)?;
-        work.may_have_gaps &= !after_power_loss;
-        work.steps.extend(missing.map(Step::WriteTopicId));
-        work.check_segments(run)?;
-        work.finish(topic_id)
+        let mut planner = RecoveryPlanner::new(location, info, listing)?;
+        planner.may_have_gaps &= !after_power_loss;
+        planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
+        planner.check_segments(run)?;
+        planner.finish(topic_id)
     }
 }
 
 /// Maximum number of segments to check at once, with their files open. All rebuilt indexes stay in memory until the
 /// plan is applied: about 8 MB per GiB of records.
-const CHECKED_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_CHECKS: usize = 16;
 
 /// The state of the planning phase: the segments as they will be after recovery, and the steps to get there.
-struct Recovery<S: Storage> {
-    home: Home<S>,
+struct RecoveryPlanner<S: Storage> {
+    location: LogLocation<S>,
     info: OpenInfo,
     // Whether compaction may have left gaps between segments after the recovery point.
     may_have_gaps: bool,
@@ -230,34 +233,39 @@ struct Recovery<S: Storage> {
     epochs: LeaderEpochs,
     epochs_known: bool,
     // The first segment whose transaction index must be rebuilt; so must those of all later segments.
-    untold: Option<Offset>,
+    rebuild_txn_index_from: Option<Offset>,
     // Checked segments that have no batches with a producer id.
-    plain: Vec<Offset>,
-    names_unsynced: bool,
-    steps: Vec<Step>,
+    without_producers: Vec<Offset>,
+    dir_unsynced: bool,
+    steps: Vec<RecoveryStep>,
     report: RecoveryReport,
 }
 
-impl<S: Storage> Recovery<S> {
-    fn new(home: Home<S>, info: OpenInfo, found: Found<S::File>) -> Result<Self, OpenError> {
-        let path = home.dir.join(EPOCHS_FILE);
-        let text = home.storage.read_small(&path).map_err(|e| disk(&path, e))?;
+impl<S: Storage> RecoveryPlanner<S> {
+    fn new(
+        location: LogLocation<S>,
+        info: OpenInfo,
+        listing: DirContents<S::File>,
+    ) -> Result<Self, OpenError> {
+        let path = location.dir.join(EPOCHS_FILE);
+        let text = location.storage.read_small(&path).map_err(|e| disk_error(&path, e))?;
         let epochs =
             text.and_then(|text| LeaderEpochs::parse(&String::from_utf8_lossy(&text)).ok());
-        let report = RecoveryReport { removed_files: found.left_over, ..RecoveryReport::default() };
+        let report =
+            RecoveryReport { removed_files: listing.leftovers, ..RecoveryReport::default() };
         Ok(Self {
-            home,
+            location,
             may_have_gaps: info.config.compact,
             info,
-            segments: found.segments,
-            unindexed: found.unindexed,
-            snapshots: found.snapshots,
+            segments: listing.segments,
+            unindexed: listing.unindexed,
+            snapshots: listing.snapshots,
             epochs_known: epochs.is_some(),
-            untold: found.untold,
-            plain: Vec::new(),
+            rebuild_txn_index_from: listing.rebuild_txn_index_from,
+            without_producers: Vec::new(),
             epochs: epochs.unwrap_or_default(),
-            names_unsynced: !found.steps.is_empty(),
-            steps: found.steps,
+            dir_unsynced: !listing.steps.is_empty(),
+            steps: listing.steps,
             report,
         })
     }
@@ -270,55 +278,62 @@ impl<S: Storage> Recovery<S> {
         // The segment that ends at the recovery point may have been rolled since, with its indexes written but not
         // synced. Empty segments after it do not show where it ends.
         let after = self.segments.partition_point(|s| s.base() < self.info.recovery_point);
-        let filled = self.segments.iter().rposition(|s| !s.is_empty()).unwrap_or(0);
-        let unsafe_from =
-            if self.info.clean { self.segments.len() } else { after.saturating_sub(1).min(filled) };
-        if unsafe_from < self.segments.len() {
+        let non_empty = self.segments.iter().rposition(|s| !s.is_empty()).unwrap_or(0);
+        let first_unflushed = if self.info.clean {
+            self.segments.len()
+        } else {
+            after.saturating_sub(1).min(non_empty)
+        };
+        if first_unflushed < self.segments.len() {
             // The epochs after this point are taken from the batches.
-            let from = self.segments[unsafe_from].base();
+            let from = self.segments[first_unflushed].base();
             self.epochs.truncate_from_end(from);
-            self.epochs_known |= unsafe_from == 0;
-            let filled = self.segments.iter().skip(unsafe_from).find(|s| !s.is_empty());
-            self.untold = self.untold.into_iter().chain(filled.map(Segment::base)).min();
+            self.epochs_known |= first_unflushed == 0;
+            let non_empty = self.segments.iter().skip(first_unflushed).find(|s| !s.is_empty());
+            self.rebuild_txn_index_from =
+                self.rebuild_txn_index_from.into_iter().chain(non_empty.map(Segment::base)).min();
         }
         let mut index = 0;
         while index < self.segments.len() {
-            index = self.check_some(index, unsafe_from, &mut run)?;
+            index = self.check_next_segments(index, first_unflushed, &mut run)?;
         }
         Ok(())
     }
 
     // Checks the next group of segments that need it; returns the index at which to continue.
-    fn check_some(
+    fn check_next_segments(
         &mut self,
         from: usize,
-        unsafe_from: usize,
+        first_unflushed: usize,
         run: &mut impl FnMut(&mut [SegmentCheck<S>]),
     ) -> Result<usize, OpenError> {
         let needs_check = |index: &usize| {
             let segment = &self.segments[*index];
             // An empty last segment needs no check; on a large broker, most partitions have nothing else.
-            let nothing = index + 1 == self.segments.len() && segment.is_empty();
-            (unsafe_from <= *index && !nothing) || self.unindexed.contains(&segment.base())
+            let is_empty_last = index + 1 == self.segments.len() && segment.is_empty();
+            (first_unflushed <= *index && !is_empty_last)
+                || self.unindexed.contains(&segment.base())
         };
         let Some(first) = (from..self.segments.len()).find(needs_check) else {
             return Ok(self.segments.len());
         };
-        let end =
-            (first..self.segments.len()).take(CHECKED_AT_ONCE).take_while(needs_check).count()
-                + first;
+        let end = (first..self.segments.len())
+            .take(MAX_CONCURRENT_CHECKS)
+            .take_while(needs_check)
+            .count()
+            + first;
         let interval = self.info.config.index_interval_bytes;
         let mut checks: Vec<_> = self
             .segments
             .splice(first..end, [])
-            .map(|segment| SegmentCheck::new(&self.home, segment, interval))
+            .map(|segment| SegmentCheck::new(&self.location, segment, interval))
             .collect();
         run(&mut checks);
         let (segments, checked): (Vec<_>, Vec<_>) =
             checks.into_iter().map(SegmentCheck::finish).unzip();
         self.segments.splice(first..first, segments);
         for (index, checked) in (first..).zip(checked) {
-            self.take_over(index, unsafe_from <= index, checked?)?;
+            self.apply_check(index, first_unflushed <= index, checked?)?;
             // Corruption was truncated, along with all later segments.
             if self.segments.len() < end {
                 return Ok(self.segments.len());
@@ -327,40 +342,40 @@ impl<S: Storage> Recovery<S> {
         Ok(end)
     }
 
-    fn take_over(
+    fn apply_check(
         &mut self,
         index: usize,
         unsynced: bool,
-        checked: Checked,
+        checked: CheckResult,
     ) -> Result<(), OpenError> {
-        let Self { home, segments, report, epochs, steps, .. } = self;
+        let Self { location, segments, report, epochs, steps, .. } = self;
         let segment = &mut segments[index];
-        let path = home.dir.join(file_name(segment.base(), LOG_SUFFIX));
+        let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
         // For a segment that only lacks an index, the checkpointed epochs are valid, including newer ones.
         for (epoch, offset) in checked.epochs.into_iter().filter(|_| unsynced) {
             epochs.assign(epoch, offset);
         }
         report.checked_bytes += checked.position;
         report.rebuilt_segments += 1;
-        if !checked.producers {
-            self.plain.push(segment.base());
+        if !checked.has_producers {
+            self.without_producers.push(segment.base());
         }
         // Startup after the next clean shutdown will trust the indexes.
         segment.set_unsynced(true);
-        self.names_unsynced = true;
-        segment.complete_times(home).map_err(|source| disk(&path, source))?;
-        steps.push(Step::WriteIndexes(segment.base()));
-        let Checked { position, next, len, written, .. } = checked;
-        let follows = self.segments.get(index + 1).map(Segment::base);
+        self.dir_unsynced = true;
+        segment.complete_time_index(location).map_err(|source| disk_error(&path, source))?;
+        steps.push(RecoveryStep::WriteIndexes(segment.base()));
+        let CheckResult { position, next, len, written, .. } = checked;
+        let next_base = self.segments.get(index + 1).map(Segment::base);
         let synced_to =
-            follows.map_or(self.info.recovery_point, |base| base.min(self.info.recovery_point));
-        match checked.damage {
+            next_base.map_or(self.info.recovery_point, |base| base.min(self.info.recovery_point));
+        match checked.corruption {
             // The rest of the file is preallocated zeros that were never trimmed.
             Some(_) if written == position && next >= synced_to => {
-                self.cut_off(index, position);
+                self.plan_truncation(index, position);
                 self.check_gap(index, next, unsynced)
             }
-            Some(error) => self.damaged(index, position, next, error, (len, written)),
+            Some(error) => self.handle_corruption(index, position, next, error, (len, written)),
             None => self.check_gap(index, next, unsynced),
         }
     }
@@ -378,11 +393,11 @@ impl<S: Storage> Recovery<S> {
         }
         let size = self.segments[index].size();
         let error = BatchError::Truncated { needed: 1, remaining: 0 };
-        self.damaged(index, size, next, error, (size, size))
+        self.handle_corruption(index, size, next, error, (size, size))
     }
 
     // Decides whether the corruption is a torn write, and plans to truncate it if so.
-    fn damaged(
+    fn handle_corruption(
         &mut self,
         index: usize,
         position: u64,
@@ -391,30 +406,30 @@ impl<S: Storage> Recovery<S> {
         (len, written): (u64, u64),
     ) -> Result<(), OpenError> {
         if !self.info.accept_damage
-            && let Some(detail) = self.no_torn_tail(index, position, next, len)?
+            && let Some(detail) = self.rule_out_torn_tail(index, position, next, len)?
         {
             let segment = self.segments[index].base();
             return Err(OpenError::Corrupt { segment, position, detail, source });
         }
         let base = self.segments[index].base();
         for later in self.segments.split_off(index + 1).iter().rev() {
-            self.steps.push(Step::SetAside(later.base()));
+            self.steps.push(RecoveryStep::QuarantineSegment(later.base()));
         }
         // The last batch may itself end in zeros, so quarantine some of them too.
-        let kept = len.min(written + 4096);
-        self.quarantine(base, position, kept);
-        self.cut_off(index, position);
+        let quarantine_end = len.min(written + 4096);
+        self.quarantine(base, position, quarantine_end);
+        self.plan_truncation(index, position);
         Ok(())
     }
 
-    fn cut_off(&mut self, index: usize, position: u64) {
+    fn plan_truncation(&mut self, index: usize, position: u64) {
         let segment = &mut self.segments[index];
         segment.set_unsynced(true);
-        self.names_unsynced = true;
-        self.steps.push(Step::Truncate { segment: segment.base(), to: position });
+        self.dir_unsynced = true;
+        self.steps.push(RecoveryStep::Truncate { segment: segment.base(), to: position });
     }
 
-    fn no_torn_tail(
+    fn rule_out_torn_tail(
         &mut self,
         index: usize,
         position: u64,
@@ -424,15 +439,15 @@ impl<S: Storage> Recovery<S> {
         if next < self.info.recovery_point {
             return Ok(Some(CorruptDetail::BeforeRecoveryPoint));
         }
-        let dir = self.home.dir.clone();
-        let fail = |source| disk(&dir, source);
-        let file = self.segments[index].file(&self.home).map_err(fail)?;
-        if find_batch_after(&*file, position + 1, len, next).map_err(fail)?.is_some() {
+        let dir = self.location.dir.clone();
+        let to_open_error = |source| disk_error(&dir, source);
+        let file = self.segments[index].file(&self.location).map_err(to_open_error)?;
+        if find_batch_after(&*file, position + 1, len, next).map_err(to_open_error)?.is_some() {
             return Ok(Some(CorruptDetail::BatchesFollow));
         }
         for later in self.segments.iter_mut().skip(index + 1) {
-            let file = later.file(&self.home).map_err(fail)?;
-            if find_batch_after(&*file, 0, later.size(), next).map_err(fail)?.is_some() {
+            let file = later.file(&self.location).map_err(to_open_error)?;
+            if find_batch_after(&*file, 0, later.size(), next).map_err(to_open_error)?.is_some() {
                 return Ok(Some(CorruptDetail::SegmentsFollow));
             }
         }
@@ -441,56 +456,67 @@ impl<S: Storage> Recovery<S> {
 
     fn quarantine(&mut self, segment: Offset, from: u64, to: u64) {
         if from < to {
-            self.steps.push(Step::Quarantine { segment, from, to });
+            self.steps.push(RecoveryStep::Quarantine { segment, from, to });
         }
     }
 
-    fn finish(mut self, topic_id: Option<TopicId>) -> Result<Plan<S>, OpenError> {
-        let dir = self.home.dir.clone();
-        let fail = |error| read_failed(&dir, error);
+    fn finish(mut self, topic_id: Option<TopicId>) -> Result<RecoveryPlan<S>, OpenError> {
+        let dir = self.location.dir.clone();
+        let to_open_error = |error| read_error(&dir, error);
         let first = self.segments.first().map(Segment::base);
         let log_start = first.map_or(self.info.log_start, |first| first.max(self.info.log_start));
-        let stopped_at = self.stopped_at();
-        let mut end = match stopped_at {
+        let clean_shutdown_end = self.clean_shutdown_end();
+        let mut end = match clean_shutdown_end {
             Some(end) => end,
-            None => self.end().map_err(fail)?,
+            None => self.end().map_err(to_open_error)?,
         };
         self.check_nothing_is_missing(end)?;
         self.report.ends_before = Some(self.info.recovery_point).filter(|point| end < *point);
         if self.segments.is_empty() || end < log_start {
             // All records are below the log start offset, so the log is fully truncated, as in Kafka. The records are
             // quarantined, because the checkpoint may belong to an earlier log with the same name.
-            let gone = std::mem::take(&mut self.segments);
-            self.steps.retain(|step| !matches!(step, Step::WriteIndexes(_)));
-            self.steps.extend(gone.iter().map(|gone| Step::SetAside(gone.base())));
-            self.steps.push(Step::CreateSegment(log_start));
+            let removed = std::mem::take(&mut self.segments);
+            self.steps.retain(|step| !matches!(step, RecoveryStep::WriteIndexes(_)));
+            self.steps.extend(
+                removed.iter().map(|removed| RecoveryStep::QuarantineSegment(removed.base())),
+            );
+            self.steps.push(RecoveryStep::CreateSegment(log_start));
             self.segments.push(Segment::new(log_start, self.info.now));
-            (end, self.names_unsynced) = (log_start, true);
+            (end, self.dir_unsynced) = (log_start, true);
         }
         if !self.epochs_known {
-            self.epochs = read_epochs(&self.home, &mut self.segments).map_err(fail)?;
+            self.epochs = read_epochs(&self.location, &mut self.segments).map_err(to_open_error)?;
         }
         self.epochs.truncate_from_end(end);
         self.epochs.truncate_from_start(log_start);
-        let Self { home, info, mut segments, mut snapshots, epochs, mut steps, report, .. } = self;
+        let Self { location, info, mut segments, mut snapshots, epochs, mut steps, report, .. } =
+            self;
         let stray = snapshots.iter().filter(|&&at| at > end);
-        steps.extend(stray.map(|&at| Step::Remove(dir.join(file_name(at, SNAPSHOT_SUFFIX)))));
+        steps.extend(
+            stray.map(|&at| RecoveryStep::Remove(dir.join(file_name(at, SNAPSHOT_SUFFIX)))),
+        );
         snapshots.retain(|&at| at <= end);
         let limits = &info.config.decompress_limits;
-        let replay = Replay { untold: self.untold, plain: &self.plain, end, limits };
-        let producers =
-            rebuild_producers(&home, &mut segments, &mut snapshots, replay).map_err(fail)?;
-        if let Some(untold) = self.untold {
-            let rebuilt = segments.iter().map(Segment::base).filter(|base| untold <= *base);
-            steps.extend(rebuilt.map(Step::WriteIndexes));
+        let replay = ProducerRebuild {
+            rebuild_txn_index_from: self.rebuild_txn_index_from,
+            without_producers: &self.without_producers,
+            end,
+            limits,
+        };
+        let producers = rebuild_producers(&location, &mut segments, &mut snapshots, replay)
+            .map_err(to_open_error)?;
+        if let Some(rebuild_txn_index_from) = self.rebuild_txn_index_from {
+            let rebuilt =
+                segments.iter().map(Segment::base).filter(|base| rebuild_txn_index_from <= *base);
+            steps.extend(rebuilt.map(RecoveryStep::WriteIndexes));
         }
         let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
         segments.shrink_to_fit();
         // A clean shutdown does not write a log that was never used, so it may never have been
         // synced.
         let unsynced = !info.clean || (end == Offset::ZERO && segments.len() == 1);
-        let parts = Parts {
-            home,
+        let parts = LogParts {
+            location,
             partition: info.partition,
             topic_id,
             config: info.config,
@@ -502,13 +528,13 @@ impl<S: Storage> Recovery<S> {
             epochs,
             producers,
             snapshots,
-            names_unsynced: self.names_unsynced || unsynced,
+            dir_unsynced: self.dir_unsynced || unsynced,
             // The crash may have happened before the first flush.
-            new: unsynced,
+            is_new_dir: unsynced,
             closed_at: info.clean.then_some(end),
-            end_unproven: stopped_at.is_some(),
+            end_unverified: clean_shutdown_end.is_some(),
         };
-        Ok(Plan { steps, parts, report })
+        Ok(RecoveryPlan { steps, parts, report })
     }
 
     // After a clean shutdown everything up to the recovery point was synced. Otherwise the checks
@@ -526,7 +552,7 @@ impl<S: Storage> Recovery<S> {
 
     // The log end offset recorded by a clean shutdown, if the snapshot and the recovery point agree on it. No segment
     // is read in that case.
-    fn stopped_at(&self) -> Option<Offset> {
+    fn clean_shutdown_end(&self) -> Option<Offset> {
         let end = self.info.recovery_point;
         let active = self.segments.last()?;
         let fits = if active.size() == 0 { active.base() == end } else { active.base() < end };
@@ -535,7 +561,7 @@ impl<S: Storage> Recovery<S> {
 
     fn end(&mut self) -> Result<Offset, ReadError> {
         let Some(active) = self.segments.last_mut() else { return Ok(self.info.log_start) };
-        let (segment, last) = (active.base(), active.last_batch(&self.home)?);
+        let (segment, last) = (active.base(), active.last_batch(&self.location)?);
         match last {
             None => Ok(segment),
             Some(last) if last.header.base_offset < segment => {
@@ -549,28 +575,28 @@ impl<S: Storage> Recovery<S> {
 
 /// Reads the leader epochs from the headers of all batches.
 pub(crate) fn read_epochs<S: Storage>(
-    home: &Home<S>,
+    location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
 ) -> Result<LeaderEpochs, ReadError> {
     let mut epochs = LeaderEpochs::default();
     for segment in segments.iter_mut().filter(|segment| segment.size() > 0) {
-        let file = segment.file(home)?;
-        let mut window = Window::default();
-        let mut walk = HeaderWalk::new(file, segment.base(), 0, segment.size(), &mut window);
-        while let Some(placed) = walk.next()? {
-            if let Some(epoch) = placed.header.leader_epoch {
-                epochs.assign(epoch, placed.header.base_offset);
+        let file = segment.file(location)?;
+        let mut window = ReadWindow::default();
+        let mut walk = HeaderScanner::new(file, segment.base(), 0, segment.size(), &mut window);
+        while let Some(located) = walk.next()? {
+            if let Some(epoch) = located.header.leader_epoch {
+                epochs.assign(epoch, located.header.base_offset);
             }
         }
     }
     Ok(epochs)
 }
 
-pub(crate) fn disk(path: &Path, source: io::Error) -> OpenError {
+pub(crate) fn disk_error(path: &Path, source: io::Error) -> OpenError {
     OpenError::Disk { path: path.to_path_buf(), source }
 }
 
-fn read_failed(dir: &Path, error: ReadError) -> OpenError {
+fn read_error(dir: &Path, error: ReadError) -> OpenError {
     match error {
         ReadError::Corrupt { segment, position, source } => OpenError::Corrupt {
             segment,
@@ -579,7 +605,7 @@ fn read_failed(dir: &Path, error: ReadError) -> OpenError {
             detail: CorruptDetail::BeforeRecoveryPoint,
             source,
         },
-        ReadError::Disk(source) => disk(dir, source),
-        other => disk(dir, io::Error::other(other)),
+        ReadError::Disk(source) => disk_error(dir, source),
+        other => disk_error(dir, io::Error::other(other)),
     }
 }

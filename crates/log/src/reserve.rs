@@ -15,7 +15,7 @@ use ottla_sys::threads::Mutex;
 
 use crate::format::RESERVE_FILE;
 use crate::storage::{
-    Shortage, Storage, StorageFile, if_exists, sync_file, sync_names, unless_shortage,
+    Shortage, Storage, StorageFile, if_exists, sync_dir_entries, sync_file, unless_shortage,
 };
 
 /// How much of the reserve a write may use.
@@ -58,20 +58,20 @@ pub struct Reserve<S> {
 }
 
 /// The reserve is this fraction of the file system, within the two limits below.
-const FRACTION: u64 = 32;
+const SIZE_DIVISOR: u64 = 32;
 /// Enough for days of an idle metadata log, and for the checkpoints of 100,000 partitions.
 const SIZE_MAX: u64 = 32 << 20;
 /// XFS needs a few hundred KiB free to create a file. Very small file systems reserve an eighth instead.
 const SIZE_MIN: u64 = 1 << 20;
 /// The first release for a write is this fraction of the reserve, and each further release doubles. Small steps limit
 /// how much another program on the same disk can take.
-const FIRST_STEP: u64 = 128;
+const FIRST_STEP_DIVISOR: u64 = 128;
 
 impl<S: Storage> Reserve<S> {
     /// Changes nothing on disk. Storage without a size limit has no reserve.
     pub(crate) fn new(storage: Arc<S>, dir: &Path) -> io::Result<Self> {
         let total = storage.space(dir)?.map_or(0, |space| space.total);
-        let size = (total / FRACTION).clamp(SIZE_MIN.min(total / 8), SIZE_MAX);
+        let size = (total / SIZE_DIVISOR).clamp(SIZE_MIN.min(total / 8), SIZE_MAX);
         let (remaining, full, scarce, resizing) = Default::default();
         Ok(Self { storage, dir: dir.to_path_buf(), size, remaining, full, scarce, resizing })
     }
@@ -161,7 +161,7 @@ impl<S: Storage> Reserve<S> {
     pub fn release(&self, priority: Priority, attempt: u32) -> bool {
         let _resizing = self.resizing.lock();
         self.full.store(true, Ordering::Release);
-        let step = (self.size / FIRST_STEP).max(1).saturating_mul(1 << attempt.min(16));
+        let step = (self.size / FIRST_STEP_DIVISOR).max(1).saturating_mul(1 << attempt.min(16));
         let shrunk = self.shrink(step, priority.floor(self.size));
         if priority != Priority::InternalTopic
             && self.remaining() < Priority::InternalTopic.floor(self.size)
@@ -228,7 +228,7 @@ impl<S: Storage> Reserve<S> {
         self.remaining.store(len, Ordering::Release);
         // Sync the reserve: it is needed most after a power failure, to replay the journal.
         sync_file(&file)?;
-        sync_names(&*self.storage, &self.dir)
+        sync_dir_entries(&*self.storage, &self.dir)
     }
 
     /// Releases up to `bytes`, but leaves `floor`; returns whether anything was released.

@@ -27,12 +27,12 @@ use crate::txn_index::AbortedTransaction;
 
 /// The storage and directory that hold a log's files.
 #[derive(Debug)]
-pub(crate) struct Home<S> {
+pub(crate) struct LogLocation<S> {
     pub(crate) storage: Arc<S>,
     pub(crate) dir: PathBuf,
 }
 
-impl<S> Clone for Home<S> {
+impl<S> Clone for LogLocation<S> {
     fn clone(&self) -> Self {
         Self { storage: Arc::clone(&self.storage), dir: self.dir.clone() }
     }
@@ -40,9 +40,9 @@ impl<S> Clone for Home<S> {
 
 /// A batch to be written: its final header, and its body.
 #[derive(Debug)]
-pub(crate) struct Outgoing<'a> {
+pub(crate) struct OutgoingBatch<'a> {
     pub(crate) header: BatchHeader,
-    pub(crate) head: &'a [u8],
+    pub(crate) header_bytes: &'a [u8],
     pub(crate) body: &'a [u8],
 }
 
@@ -53,19 +53,19 @@ pub(crate) struct Segment<F> {
     /// Total size of the complete batches; any bytes after them in the file are not part of the log.
     size: u64,
     /// End of the preallocated zeros; 0 if there are none.
-    reserved: u64,
-    kept: Option<Arc<F>>,
-    lent: Weak<F>,
+    preallocated_to: u64,
+    pinned_file: Option<Arc<F>>,
+    weak_file: Weak<F>,
     index: SparseIndex<OffsetEntry>,
     time_index: SparseIndex<TimeEntry>,
     aborted: SparseIndex<AbortedTransaction>,
-    since_index: u64,
+    bytes_since_index_entry: u64,
     // Outer `None`: not read from the time index yet.
     max_timestamp: Option<Option<TimeEntry>>,
     // Outer `None`: not read from the first batch yet.
     first_timestamp: Option<Option<Timestamp>>,
     /// Whether the time index is known to be correct, even for batches whose headers have wrong timestamps.
-    times_proven: bool,
+    times_verified: bool,
     created: WallTime,
     modified: WallTime,
     unsynced: bool,
@@ -74,12 +74,12 @@ pub(crate) struct Segment<F> {
 impl<F: StorageFile> Segment<F> {
     /// Creates the files of an empty segment, without keeping them open. They are durable once the directory is synced.
     pub(crate) fn create<S: Storage<File = F>>(
-        home: &Home<S>,
+        location: &LogLocation<S>,
         base: Offset,
         now: WallTime,
     ) -> io::Result<Self> {
         let mut segment = Self::new(base, now);
-        segment.create_files(home)?;
+        segment.create_files(location)?;
         Ok(segment)
     }
 
@@ -88,16 +88,16 @@ impl<F: StorageFile> Segment<F> {
         Self {
             base,
             size: 0,
-            reserved: 0,
-            lent: Weak::new(),
-            kept: None,
+            preallocated_to: 0,
+            weak_file: Weak::new(),
+            pinned_file: None,
             index: SparseIndex::empty(base, INDEX_SUFFIX),
             time_index: SparseIndex::empty(base, TIME_INDEX_SUFFIX),
             aborted: SparseIndex::empty(base, TXN_INDEX_SUFFIX),
-            since_index: 0,
+            bytes_since_index_entry: 0,
             max_timestamp: Some(None),
             first_timestamp: Some(None),
-            times_proven: true,
+            times_verified: true,
             created: now,
             modified: now,
             // The new files become durable when the directory is synced.
@@ -106,17 +106,20 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// Creates the files of a [new](Segment::new) segment. Fails if a non-empty log file with its name exists.
-    pub(crate) fn create_files<S: Storage<File = F>>(&mut self, home: &Home<S>) -> io::Result<()> {
-        let path = home.dir.join(file_name(self.base, LOG_SUFFIX));
-        if if_exists(home.storage.open(&path))?.map_or(Ok(0), |file| file.len())? != 0 {
+    pub(crate) fn create_files<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> io::Result<()> {
+        let path = location.dir.join(file_name(self.base, LOG_SUFFIX));
+        if if_exists(location.storage.open(&path))?.map_or(Ok(0), |file| file.len())? != 0 {
             let text = format!(
                 "cannot create a segment: {} already exists, is not empty and is not part of the log",
                 path.display()
             );
             return Err(io::Error::other(text));
         }
-        home.storage.create(&path)?;
-        self.persist_indexes(home)
+        location.storage.create(&path)?;
+        self.persist_indexes(location)
     }
 
     /// A segment whose files already exist; does not open them.
@@ -129,16 +132,16 @@ impl<F: StorageFile> Segment<F> {
         Self {
             base,
             size,
-            reserved: 0,
-            kept: None,
-            lent: Weak::new(),
+            preallocated_to: 0,
+            pinned_file: None,
+            weak_file: Weak::new(),
             index: SparseIndex::on_disk(base, INDEX_SUFFIX, index_len),
             time_index: SparseIndex::on_disk(base, TIME_INDEX_SUFFIX, time_index_len),
             aborted: SparseIndex::on_disk(base, TXN_INDEX_SUFFIX, txn_index_len),
-            since_index: 0,
+            bytes_since_index_entry: 0,
             max_timestamp: None,
             first_timestamp: None,
-            times_proven: false,
+            times_verified: false,
             created: modified,
             modified,
             unsynced: false,
@@ -148,42 +151,42 @@ impl<F: StorageFile> Segment<F> {
     /// A segment that compaction is writing: not yet part of a log, with `.cleaned` index files.
     pub(crate) fn cleaned(base: Offset, file: Arc<F>) -> Self {
         Self {
-            kept: Some(file),
+            pinned_file: Some(file),
             index: SparseIndex::empty(base, INDEX_CLEANED_SUFFIX),
             time_index: SparseIndex::empty(base, TIME_INDEX_CLEANED_SUFFIX),
             max_timestamp: Some(None),
             first_timestamp: Some(None),
-            times_proven: true,
+            times_verified: true,
             aborted: SparseIndex::empty(base, TXN_INDEX_CLEANED_SUFFIX),
             ..Self::existing(base, 0, [0; 3], WallTime::default())
         }
     }
 
-    /// Reads the selected indexes from their `.swap` files, until [`Segment::take_final_names`].
-    pub(crate) fn use_swap_names(&mut self, which: [bool; 3]) {
+    /// Reads the selected indexes from their `.swap` files, until [`Segment::use_final_names`].
+    pub(crate) fn use_swap_names(&mut self, is_swap: [bool; 3]) {
         let [index, time_index, aborted] = INDEX_SWAP_SUFFIXES;
-        if which[0] {
+        if is_swap[0] {
             self.index.set_suffix(index);
         }
-        if which[1] {
+        if is_swap[1] {
             self.time_index.set_suffix(time_index);
         }
-        if which[2] {
+        if is_swap[2] {
             self.aborted.set_suffix(aborted);
         }
     }
 
-    /// Reads the records from `file`, which still has its `.swap` name, until [`Segment::take_final_names`].
-    pub(crate) fn lend(&mut self, file: Arc<F>) {
-        self.kept = Some(file);
+    /// Reads the records from `file`, which still has its `.swap` name, until [`Segment::use_final_names`].
+    pub(crate) fn use_swap_file(&mut self, file: Arc<F>) {
+        self.pinned_file = Some(file);
     }
 
     /// Switches back to the regular file names, without the `.swap` suffix.
-    pub(crate) fn take_final_names(&mut self) {
+    pub(crate) fn use_final_names(&mut self) {
         self.index.set_suffix(INDEX_SUFFIX);
         self.time_index.set_suffix(TIME_INDEX_SUFFIX);
         self.aborted.set_suffix(TXN_INDEX_SUFFIX);
-        self.kept = None;
+        self.pinned_file = None;
     }
 
     pub(crate) fn base(&self) -> Offset {
@@ -219,43 +222,52 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// The open file. It is opened if necessary, and stays open while a reference exists.
-    pub(crate) fn file<S: Storage<File = F>>(&mut self, home: &Home<S>) -> io::Result<Arc<F>> {
-        if let Some(file) = self.kept.clone().or_else(|| self.lent.upgrade()) {
+    pub(crate) fn file<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> io::Result<Arc<F>> {
+        if let Some(file) = self.pinned_file.clone().or_else(|| self.weak_file.upgrade()) {
             return Ok(file);
         }
-        let file = home.storage.open(&home.dir.join(file_name(self.base, LOG_SUFFIX)))?;
+        let file = location.storage.open(&location.dir.join(file_name(self.base, LOG_SUFFIX)))?;
         let file = Arc::new(file);
-        self.lent = Arc::downgrade(&file);
+        self.weak_file = Arc::downgrade(&file);
         Ok(file)
     }
 
     /// Like [`Segment::file`], but keeps the file open until [`Segment::release`].
-    pub(crate) fn keep_open<S: Storage<File = F>>(&mut self, home: &Home<S>) -> io::Result<Arc<F>> {
-        let file = self.file(home)?;
-        self.kept = Some(Arc::clone(&file));
+    pub(crate) fn keep_open<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> io::Result<Arc<F>> {
+        let file = self.file(location)?;
+        self.pinned_file = Some(Arc::clone(&file));
         Ok(file)
     }
 
     /// Whether the file is kept open.
     pub(crate) fn is_open(&self) -> bool {
-        self.kept.is_some()
+        self.pinned_file.is_some()
     }
 
     /// Closes the file, and drops the indexes from memory.
-    pub(crate) fn release<S: Storage<File = F>>(&mut self, home: &Home<S>) -> io::Result<()> {
-        self.index.unload(&*home.storage, &home.dir)?;
-        self.time_index.unload(&*home.storage, &home.dir)?;
-        self.aborted.unload(&*home.storage, &home.dir)?;
-        self.kept = None;
+    pub(crate) fn release<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> io::Result<()> {
+        self.index.unload(&*location.storage, &location.dir)?;
+        self.time_index.unload(&*location.storage, &location.dir)?;
+        self.aborted.unload(&*location.storage, &location.dir)?;
+        self.pinned_file = None;
         Ok(())
     }
 
     /// Whether appending `bytes` bytes up to offset `last` requires a new segment (Kafka's `LogSegment.shouldRoll`).
     /// `timestamp` is the largest timestamp in the append.
-    pub(crate) fn must_roll<S: Storage<File = F>>(
+    pub(crate) fn should_roll<S: Storage<File = F>>(
         &mut self,
-        home: &Home<S>,
-        rules: &RollRules,
+        location: &LogLocation<S>,
+        params: &RollParams,
         bytes: u64,
         last: Offset,
         timestamp: Timestamp,
@@ -267,17 +279,17 @@ impl<F: StorageFile> Segment<F> {
         if self.size == 0 {
             return Ok(false);
         }
-        let full = self.size + bytes > rules.segment_bytes
-            || self.index.len() >= u64::from(rules.index_bytes) / 8
-            || self.time_index.len() >= u64::from(rules.index_bytes) / 12;
+        let full = self.size + bytes > params.segment_bytes
+            || self.index.len() >= u64::from(params.index_bytes) / 8
+            || self.time_index.len() >= u64::from(params.index_bytes) / 12;
         if full {
             return Ok(true);
         }
-        let waited = match self.first_timestamp(home)? {
+        let age = match self.first_timestamp(location)? {
             Some(first) if first.0 >= 0 => timestamp.0.saturating_sub(first.0),
             _ => now.as_millis().saturating_sub(self.created.as_millis()),
         };
-        Ok(waited > rules.age_max_ms)
+        Ok(age > params.age_max_ms)
     }
 
     /// Appends batches in one write.
@@ -285,27 +297,27 @@ impl<F: StorageFile> Segment<F> {
     /// After an error the segment has its old size, but the file may be longer.
     pub(crate) fn append<S: Storage<File = F>>(
         &mut self,
-        home: &Home<S>,
-        batches: &[Outgoing<'_>],
+        location: &LogLocation<S>,
+        batches: &[OutgoingBatch<'_>],
         index_interval: u32,
         now: WallTime,
     ) -> io::Result<()> {
-        let file = self.keep_open(home)?;
+        let file = self.keep_open(location)?;
         // Load the indexes first, because nothing may fail after the bytes are written.
-        self.index.load(&*home.storage, &home.dir)?;
-        self.time_index.load(&*home.storage, &home.dir)?;
-        self.aborted.load(&*home.storage, &home.dir)?;
-        self.max_timestamp(home)?;
+        self.index.load(&*location.storage, &location.dir)?;
+        self.time_index.load(&*location.storage, &location.dir)?;
+        self.aborted.load(&*location.storage, &location.dir)?;
+        self.max_timestamp(location)?;
         let mut parts: SmallVec<[&[u8]; 2]> = SmallVec::with_capacity(batches.len() * 2);
         for batch in batches {
-            parts.extend([batch.head, batch.body]);
+            parts.extend([batch.header_bytes, batch.body]);
         }
         self.unsynced = true;
         file.write_at(&parts, self.size)?;
         for batch in batches {
-            assert!(batch.head.len() == HEADER_LEN, "a batch begins with its header");
-            let len = (batch.head.len() + batch.body.len()) as u64;
-            self.note(&batch.header, len, index_interval);
+            assert!(batch.header_bytes.len() == HEADER_LEN, "a batch begins with its header");
+            let len = (batch.header_bytes.len() + batch.body.len()) as u64;
+            self.index_batch(&batch.header, len, index_interval);
         }
         self.modified = now;
         Ok(())
@@ -317,68 +329,71 @@ impl<F: StorageFile> Segment<F> {
     ///
     /// # Errors
     /// The zeros were partly written and could not be truncated.
-    pub(crate) fn reserve<S: Storage<File = F>>(
+    pub(crate) fn preallocate<S: Storage<File = F>>(
         &mut self,
-        home: &Home<S>,
+        location: &LogLocation<S>,
         bytes: u64,
         limit: u64,
     ) -> io::Result<()> {
         let next = self.size + bytes;
-        let end = (next + RESERVED_AT_ONCE).min(limit);
-        if next <= self.reserved || end <= next {
+        let end = (next + PREALLOCATE_BYTES).min(limit);
+        if next <= self.preallocated_to || end <= next {
             return Ok(());
         }
-        let file = self.keep_open(home)?;
+        let file = self.keep_open(location)?;
         self.unsynced = true;
         let len = usize::try_from(end - next).map_err(io::Error::other)?;
         let zeros = ZEROS.0.get(..len).unwrap_or(&ZEROS.0);
-        self.reserved = end;
+        self.preallocated_to = end;
         // There may still be enough space for the records.
-        file.write_at(&[zeros], next).or_else(|_| self.give_back(home))
+        file.write_at(&[zeros], next).or_else(|_| self.trim(location))
     }
 
     /// Truncates the file after the last batch.
-    pub(crate) fn give_back<S: Storage<File = F>>(&mut self, home: &Home<S>) -> io::Result<()> {
-        self.keep_open(home)?.set_len(self.size)?;
+    pub(crate) fn trim<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> io::Result<()> {
+        self.keep_open(location)?.set_len(self.size)?;
         self.unsynced = true;
-        self.reserved = 0;
+        self.preallocated_to = 0;
         Ok(())
     }
 
     /// Updates the size and the indexes for a batch of `len` bytes at the end of the segment. Its header must contain
     /// the actual maximum timestamp.
-    pub(crate) fn note(&mut self, header: &BatchHeader, len: u64, index_interval: u32) {
+    pub(crate) fn index_batch(&mut self, header: &BatchHeader, len: u64, index_interval: u32) {
         let last = header.last_offset();
         let mut newest = self.max_timestamp.flatten();
-        TimeEntry::grow(&mut newest, header);
+        TimeEntry::update_max(&mut newest, header);
         self.max_timestamp = Some(newest);
-        if self.since_index > index_interval.into()
+        if self.bytes_since_index_entry > index_interval.into()
             && let Ok(position) = u32::try_from(self.size)
         {
             self.index.push(OffsetEntry { offset: last, position });
             if let Some(entry) = self.max_timestamp.flatten() {
                 self.time_index.push(entry);
             }
-            self.since_index = 0;
+            self.bytes_since_index_entry = 0;
         }
         if self.size == 0 {
             self.first_timestamp = Some(Some(header.max_timestamp));
         }
         self.size += len;
-        self.since_index += len;
+        self.bytes_since_index_entry += len;
     }
 
     /// Adds a transaction whose abort marker was appended to the transaction index.
-    pub(crate) fn note_aborted(&mut self, aborted: AbortedTransaction) {
+    pub(crate) fn append_aborted_txn(&mut self, aborted: AbortedTransaction) {
         self.aborted.push(aborted);
     }
 
     /// Transactions whose abort markers are in the segment.
     pub(crate) fn aborted<S: Storage<File = F>>(
         &mut self,
-        home: &Home<S>,
+        location: &LogLocation<S>,
     ) -> io::Result<&[AbortedTransaction]> {
-        self.aborted.load(&*home.storage, &home.dir)?;
+        self.aborted.load(&*location.storage, &location.dir)?;
         Ok(self.aborted.entries())
     }
 
@@ -387,34 +402,37 @@ impl<F: StorageFile> Segment<F> {
         self.aborted.reset();
     }
 
-    /// Clears the offset and time indexes, so that [`Segment::note`] can rebuild them from the
+    /// Clears the offset and time indexes, so that [`Segment::index_batch`] can rebuild them from the
     /// first batch.
     pub(crate) fn reset(&mut self) {
         self.index.reset();
         self.time_index.reset();
-        (self.size, self.since_index) = (0, 0);
+        (self.size, self.bytes_since_index_entry) = (0, 0);
         self.max_timestamp = Some(None);
         self.first_timestamp = Some(None);
-        self.times_proven = true;
+        self.times_verified = true;
     }
 
     /// Completes the indexes of a segment that is being closed. As in Kafka, the last entry of the
     /// time index has the largest timestamp.
-    pub(crate) fn seal<S: Storage<File = F>>(&mut self, home: &Home<S>) -> io::Result<()> {
-        self.complete_times(home)?;
-        if self.reserved > self.size {
-            self.give_back(home)?;
+    pub(crate) fn seal<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> io::Result<()> {
+        self.complete_time_index(location)?;
+        if self.preallocated_to > self.size {
+            self.trim(location)?;
         }
-        self.persist_indexes(home)
+        self.persist_indexes(location)
     }
 
     /// Adds the last entry to the time index, in memory only.
-    pub(crate) fn complete_times<S: Storage<File = F>>(
+    pub(crate) fn complete_time_index<S: Storage<File = F>>(
         &mut self,
-        home: &Home<S>,
+        location: &LogLocation<S>,
     ) -> io::Result<()> {
-        if let Some(entry) = self.max_timestamp(home)? {
-            self.time_index.load(&*home.storage, &home.dir)?;
+        if let Some(entry) = self.max_timestamp(location)? {
+            self.time_index.load(&*location.storage, &location.dir)?;
             self.time_index.push(entry);
         }
         Ok(())
@@ -423,11 +441,11 @@ impl<F: StorageFile> Segment<F> {
     /// Writes the indexes to their files.
     pub(crate) fn persist_indexes<S: Storage<File = F>>(
         &mut self,
-        home: &Home<S>,
+        location: &LogLocation<S>,
     ) -> io::Result<()> {
-        self.index.persist(&*home.storage, &home.dir)?;
-        self.time_index.persist(&*home.storage, &home.dir)?;
-        self.aborted.persist(&*home.storage, &home.dir)
+        self.index.persist(&*location.storage, &location.dir)?;
+        self.time_index.persist(&*location.storage, &location.dir)?;
+        self.aborted.persist(&*location.storage, &location.dir)
     }
 
     /// Whether the index files lack entries.
@@ -436,35 +454,35 @@ impl<F: StorageFile> Segment<F> {
     }
 
     /// Paths of the three indexes; the transaction index may not exist.
-    pub(crate) fn index_paths<S>(&self, home: &Home<S>) -> [PathBuf; 3] {
-        let dir = &home.dir;
+    pub(crate) fn index_paths<S>(&self, location: &LogLocation<S>) -> [PathBuf; 3] {
+        let dir = &location.dir;
         [self.index.path(dir), self.time_index.path(dir), self.aborted.path(dir)]
     }
 
     /// Durably truncates the segment to `position`, the start of the batch with base offset `offset`.
     pub(crate) fn truncate<S: Storage<File = F>>(
         &mut self,
-        home: &Home<S>,
+        location: &LogLocation<S>,
         position: u64,
         offset: Offset,
     ) -> Result<(), ReadError> {
         assert!(position <= self.size, "a truncation cannot extend the segment");
-        let file = self.keep_open(home)?;
-        self.index.load(&*home.storage, &home.dir)?;
-        self.time_index.load(&*home.storage, &home.dir)?;
-        self.aborted.load(&*home.storage, &home.dir)?;
+        let file = self.keep_open(location)?;
+        self.index.load(&*location.storage, &location.dir)?;
+        self.time_index.load(&*location.storage, &location.dir)?;
+        self.aborted.load(&*location.storage, &location.dir)?;
         file.set_len(position)?;
         sync_file(&*file)?;
         self.unsynced = true;
         self.size = position;
-        self.reserved = 0;
-        self.since_index = 0;
+        self.preallocated_to = 0;
+        self.bytes_since_index_entry = 0;
         self.index.truncate_where(|entry| entry.offset < offset);
         self.time_index.truncate_where(|entry| entry.offset < offset);
         self.aborted.truncate_where(|entry| entry.last_offset < offset);
         // An active segment's indexes are rebuilt after a crash, so a resource shortage is tolerated here.
-        unless_shortage(self.persist_indexes(home))?;
-        self.refresh_max_timestamp(home)?;
+        unless_shortage(self.persist_indexes(location))?;
+        self.refresh_max_timestamp(location)?;
         if position == 0 {
             self.first_timestamp = Some(None);
         }
@@ -474,7 +492,7 @@ impl<F: StorageFile> Segment<F> {
 
 /// Number of zeros written at once with `preallocate`: small enough for low-traffic partitions, and large enough that
 /// few syncs also have to write the file length.
-const RESERVED_AT_ONCE: u64 = ZEROS_LEN as u64;
+const PREALLOCATE_BYTES: u64 = ZEROS_LEN as u64;
 const ZEROS_LEN: usize = 1 << 20;
 /// Aligned for direct I/O. The atomic places the static in `.bss`, which takes no space in the binary.
 #[repr(C, align(4096))]
@@ -483,7 +501,7 @@ pub(crate) static ZEROS: Zeros = Zeros([0; ZEROS_LEN], AtomicBool::new(false));
 
 /// The limits at which a segment is rolled.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RollRules {
+pub(crate) struct RollParams {
     pub(crate) segment_bytes: u64,
     pub(crate) index_bytes: u32,
     pub(crate) age_max_ms: i64,

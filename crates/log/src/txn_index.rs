@@ -24,7 +24,7 @@ pub struct AbortedTransaction {
 
 impl AbortedTransaction {
     /// Whether the transaction overlaps the range `from..end`.
-    pub(crate) fn touches(&self, from: Offset, end: Offset) -> bool {
+    pub(crate) fn overlaps(&self, from: Offset, end: Offset) -> bool {
         from <= self.last_offset && self.first_offset < end
     }
 }
@@ -33,7 +33,7 @@ const VERSION: i16 = 0;
 
 impl Entry for AbortedTransaction {
     const LEN: usize = TXN_ENTRY_LEN;
-    const NEEDED: bool = false;
+    const REQUIRED: bool = false;
 
     fn decode(_base: Offset, bytes: &[u8]) -> Option<Self> {
         let (version, rest) = bytes.split_first_chunk()?;

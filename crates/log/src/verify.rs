@@ -23,7 +23,7 @@ use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::producer::decode;
 use crate::storage::{DirEntry, Storage};
 use crate::txn_index::AbortedTransaction;
-use crate::walk::{CheckedWalk, find_batch_after, written_end};
+use crate::walk::{VerifyingScanner, find_batch_after, written_end};
 
 /// Result of [`verify`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,13 +46,13 @@ pub struct Verified {
 impl Verified {
     /// Whether the checkpointed leader epochs differ from the batches' epochs.
     pub fn has_wrong_epochs(&self) -> bool {
-        self.findings.iter().any(|one| one.path.ends_with(EPOCHS_FILE))
+        self.findings.iter().any(|finding| finding.path.ends_with(EPOCHS_FILE))
     }
 
     /// Maximum number of findings for one partition.
     pub const MOST_FINDINGS: usize = 100;
 
-    fn note(&mut self, path: PathBuf, position: u64, problem: Problem) {
+    fn add_finding(&mut self, path: PathBuf, position: u64, problem: Problem) {
         if self.findings.len() < Self::MOST_FINDINGS {
             self.findings.push(Finding { path, position, problem });
         }
@@ -108,9 +108,11 @@ pub enum Problem {
 impl Verified {
     /// Base offset of the first segment with lost records that another replica may have.
     pub fn lost_from(&self) -> Option<Offset> {
-        let lost = self.findings.iter().filter(|one| one.problem.remedy() == Remedy::Replica);
-        let base =
-            |one: &Finding| offset_in_name(&one.path.file_name()?.to_string_lossy(), LOG_SUFFIX);
+        let lost =
+            self.findings.iter().filter(|finding| finding.problem.remedy() == Remedy::Replica);
+        let base = |finding: &Finding| {
+            offset_in_name(&finding.path.file_name()?.to_string_lossy(), LOG_SUFFIX)
+        };
         lost.filter_map(base).min()
     }
 }
@@ -144,39 +146,44 @@ impl Problem {
 /// The disk failed. Corrupt files are findings, not errors.
 pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: Pace<'_>) -> io::Result<Verified> {
     let entries = storage.list(dir)?;
-    let of = |suffix: &str| -> BTreeMap<Offset, &DirEntry> {
+    let files_with_suffix = |suffix: &str| -> BTreeMap<Offset, &DirEntry> {
         let files = entries.iter().filter(|entry| !entry.is_dir);
         files.filter_map(|e| Some((offset_in_name(&e.name, suffix)?, e))).collect()
     };
-    let logs: Vec<_> = of(LOG_SUFFIX).into_iter().map(|(base, entry)| (base, entry.len)).collect();
-    let mut seen = Verified::default();
-    let epochs = read_epochs(storage, dir, &mut seen)?;
-    let all = Segments { files: &logs, followed_by: None, epochs: epochs.as_ref() };
-    let end = verify_segments(storage, dir, &all, &mut seen, pace)?;
-    if seen.stopped {
-        return Ok(seen);
+    let logs: Vec<_> =
+        files_with_suffix(LOG_SUFFIX).into_iter().map(|(base, entry)| (base, entry.len)).collect();
+    let mut verified = Verified::default();
+    let epochs = read_epochs(storage, dir, &mut verified)?;
+    let all = SegmentList { files: &logs, next_base: None, epochs: epochs.as_ref() };
+    let end = verify_segments(storage, dir, &all, &mut verified, pace)?;
+    if verified.stopped {
+        return Ok(verified);
     }
-    for (at, entry) in of(SNAPSHOT_SUFFIX) {
+    for (at, entry) in files_with_suffix(SNAPSHOT_SUFFIX) {
         let content = storage.read_small(&entry.path)?.unwrap_or_default();
         if decode(content.into()).is_err() {
-            seen.note(entry.path.clone(), 0, Problem::Derived("invalid producer snapshot"));
+            verified.add_finding(
+                entry.path.clone(),
+                0,
+                Problem::Derived("invalid producer snapshot"),
+            );
         } else if end < at {
-            seen.note(
+            verified.add_finding(
                 entry.path.clone(),
                 0,
                 Problem::Derived("producer snapshot is beyond the log end offset"),
             );
         }
     }
-    Ok(seen)
+    Ok(verified)
 }
 
 /// The segments to verify, in order.
-pub(crate) struct Segments<'a> {
+pub(crate) struct SegmentList<'a> {
     /// Base offsets and lengths.
     pub(crate) files: &'a [(Offset, u64)],
     /// Base offset of the next segment, if there is one.
-    pub(crate) followed_by: Option<Offset>,
+    pub(crate) next_base: Option<Offset>,
     pub(crate) epochs: Option<&'a LeaderEpochs>,
 }
 
@@ -185,52 +192,52 @@ pub(crate) struct Segments<'a> {
 pub(crate) fn verify_segments<S: Storage>(
     storage: &S,
     dir: &Path,
-    segments: &Segments<'_>,
-    seen: &mut Verified,
+    segments: &SegmentList<'_>,
+    verified: &mut Verified,
     pace: Pace<'_>,
 ) -> io::Result<Offset> {
-    let mut before = Before { end: Offset::ZERO, epoch: None };
+    let mut state = ScanState { end: Offset::ZERO, epoch: None };
     for (at, (base, len)) in segments.files.iter().enumerate() {
         let later = segments.files.get(at + 1..).unwrap_or_default();
-        let next = later.first().map(|(base, _)| *base).or(segments.followed_by);
+        let next = later.first().map(|(base, _)| *base).or(segments.next_base);
         let epochs = segments.epochs;
-        let segment = Segment { storage, dir, base: *base, len: *len, later, next, epochs };
-        match segment.verify(&mut before, seen, pace) {
-            Ok(ControlFlow::Continue(())) => seen.segments += 1,
+        let segment = SegmentVerifier { storage, dir, base: *base, len: *len, later, next, epochs };
+        match segment.verify(&mut state, verified, pace) {
+            Ok(ControlFlow::Continue(())) => verified.segments += 1,
             Ok(ControlFlow::Break(())) => {
-                seen.stopped = true;
+                verified.stopped = true;
                 break;
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(before.end)
+    Ok(state.end)
 }
 
 fn read_epochs<S: Storage>(
     storage: &S,
     dir: &Path,
-    seen: &mut Verified,
+    verified: &mut Verified,
 ) -> io::Result<Option<LeaderEpochs>> {
     let path = dir.join(EPOCHS_FILE);
     let Some(text) = storage.read_small(&path)? else { return Ok(None) };
     match LeaderEpochs::parse(&String::from_utf8_lossy(&text)) {
         Ok(epochs) => Ok(Some(epochs)),
         Err(_) => {
-            seen.note(path, 0, Problem::Derived("invalid leader epoch checkpoint"));
+            verified.add_finding(path, 0, Problem::Derived("invalid leader epoch checkpoint"));
             Ok(None)
         }
     }
 }
 
 /// The log's end offset and leader epoch before the current segment.
-struct Before {
+struct ScanState {
     end: Offset,
     epoch: Option<LeaderEpoch>,
 }
 
-struct Segment<'a, S> {
+struct SegmentVerifier<'a, S> {
     storage: &'a S,
     dir: &'a Path,
     base: Offset,
@@ -242,58 +249,61 @@ struct Segment<'a, S> {
     epochs: Option<&'a LeaderEpochs>,
 }
 
-impl<S: Storage> Segment<'_, S> {
+impl<S: Storage> SegmentVerifier<'_, S> {
     fn verify(
         &self,
-        before: &mut Before,
-        seen: &mut Verified,
+        state: &mut ScanState,
+        verified: &mut Verified,
         pace: Pace<'_>,
     ) -> io::Result<ControlFlow<()>> {
         let path = self.path(LOG_SUFFIX);
-        if self.base < before.end {
-            seen.note(path.clone(), 0, Problem::Overlap { end: before.end });
+        if self.base < state.end {
+            verified.add_finding(path.clone(), 0, Problem::Overlap { end: state.end });
         }
-        let mut indexes = Indexes::read(self)?;
+        let mut indexes = IndexVerifier::read(self)?;
         let file = self.storage.open(&path)?;
-        let mut walk = CheckedWalk::new(&file, self.base, self.len);
-        let (mut max_timestamp, mut whole, mut end) = (Timestamp(-1), true, self.base);
+        let mut walk = VerifyingScanner::new(&file, self.base, self.len);
+        let (mut max_timestamp, mut is_intact, mut end) = (Timestamp(-1), true, self.base);
         loop {
             let position = walk.position();
             match walk.next()? {
                 None => break,
-                Some(Err(_)) if self.is_room(&file, position, walk.next_offset())? => {
-                    seen.reserved += self.len - position;
+                Some(Err(_))
+                    if self.is_preallocated_tail(&file, position, walk.next_offset())? =>
+                {
+                    verified.reserved += self.len - position;
                     break;
                 }
                 Some(Err(error)) => {
-                    let problem = self.damage(&file, position, walk.next_offset(), error)?;
-                    seen.note(path, position, problem);
-                    whole = false;
+                    let problem =
+                        self.classify_corruption(&file, position, walk.next_offset(), error)?;
+                    verified.add_finding(path, position, problem);
+                    is_intact = false;
                     break;
                 }
                 // The base offset is not covered by the checksum, so it can only be compared with
                 // the adjacent segments.
                 Some(Ok(header)) if self.next.is_some_and(|next| next < header.next_offset()) => {
                     let error = BatchError::BaseOffset(header.base_offset.to_wire());
-                    seen.note(path, position, Problem::Batch(error));
-                    whole = false;
+                    verified.add_finding(path, position, Problem::Batch(error));
+                    is_intact = false;
                     break;
                 }
                 Some(Ok(header)) => {
                     end = header.next_offset();
                     max_timestamp = max_timestamp.max(walk.with_true_time(header).max_timestamp);
-                    self.check_epoch(&header, position, before, seen);
+                    self.check_epoch(&header, position, state, verified);
                     indexes.check(&header, position, max_timestamp);
-                    seen.batches += 1;
-                    seen.bytes += header.total_len() as u64;
+                    verified.batches += 1;
+                    verified.bytes += header.total_len() as u64;
                     if pace(header.total_len()).is_break() {
                         return Ok(ControlFlow::Break(()));
                     }
                 }
             }
         }
-        before.end = before.end.max(end);
-        indexes.finish(seen, whole);
+        state.end = state.end.max(end);
+        indexes.finish(verified, is_intact);
         Ok(ControlFlow::Continue(()))
     }
 
@@ -301,34 +311,39 @@ impl<S: Storage> Segment<'_, S> {
         &self,
         header: &BatchHeader,
         position: u64,
-        before: &mut Before,
-        seen: &mut Verified,
+        before: &mut ScanState,
+        verified: &mut Verified,
     ) {
         let Some(found) = header.leader_epoch else { return };
         if let Some(before) = before.epoch.filter(|before| found < *before) {
             let problem = Problem::EpochFalls { found, before };
-            seen.note(self.path(LOG_SUFFIX), position, problem);
+            verified.add_finding(self.path(LOG_SUFFIX), position, problem);
         }
         if before.epoch.is_none_or(|before| before < found) {
             // The leader epoch cache has no entry for offsets below the log start offset.
-            let told = self.epochs.and_then(|epochs| epochs.epoch_at(header.base_offset));
-            if told.is_some_and(|told| told != found) {
+            let checkpointed = self.epochs.and_then(|epochs| epochs.epoch_at(header.base_offset));
+            if checkpointed.is_some_and(|checkpointed| checkpointed != found) {
                 let problem =
                     Problem::Derived("the leader epoch checkpoint does not match the batches");
-                seen.note(self.dir.join(EPOCHS_FILE), 0, problem);
+                verified.add_finding(self.dir.join(EPOCHS_FILE), 0, problem);
             }
             before.epoch = Some(found);
         }
     }
 
     /// Whether only preallocated zeros follow, and no record is missing.
-    fn is_room(&self, file: &S::File, position: u64, next: Offset) -> io::Result<bool> {
+    fn is_preallocated_tail(
+        &self,
+        file: &S::File,
+        position: u64,
+        next: Offset,
+    ) -> io::Result<bool> {
         let follows = self.later.first().is_none_or(|(base, _)| *base == next);
         Ok(follows && written_end(file, position, self.len)? == position)
     }
 
     /// Classifies corruption: it is a torn tail if no intact batch follows, in this file or a later one.
-    fn damage(
+    fn classify_corruption(
         &self,
         file: &S::File,
         position: u64,
@@ -353,71 +368,73 @@ impl<S: Storage> Segment<'_, S> {
 }
 
 /// A segment's index entries that have not been compared with a batch yet.
-struct Indexes {
-    offsets: Entries<OffsetEntry>,
-    times: Entries<TimeEntry>,
-    aborted: Entries<AbortedTransaction>,
+struct IndexVerifier {
+    offsets: IndexEntries<OffsetEntry>,
+    times: IndexEntries<TimeEntry>,
+    aborted: IndexEntries<AbortedTransaction>,
     end: Offset,
 }
 
-struct Entries<E> {
+struct IndexEntries<E> {
     path: PathBuf,
     /// `None` for entries that cannot be read or are out of order.
     entries: Vec<Option<E>>,
     next: usize,
-    wrong: Option<(usize, &'static str)>,
+    first_error: Option<(usize, &'static str)>,
 }
 
-impl Indexes {
-    fn read<S: Storage>(segment: &Segment<'_, S>) -> io::Result<Self> {
+impl IndexVerifier {
+    fn read<S: Storage>(segment: &SegmentVerifier<'_, S>) -> io::Result<Self> {
         Ok(Self {
-            offsets: Entries::read(segment, INDEX_SUFFIX)?,
-            times: Entries::read(segment, TIME_INDEX_SUFFIX)?,
-            aborted: Entries::read(segment, TXN_INDEX_SUFFIX)?,
+            offsets: IndexEntries::read(segment, INDEX_SUFFIX)?,
+            times: IndexEntries::read(segment, TIME_INDEX_SUFFIX)?,
+            aborted: IndexEntries::read(segment, TXN_INDEX_SUFFIX)?,
             end: segment.base,
         })
     }
 
     fn check(&mut self, header: &BatchHeader, position: u64, max_timestamp: Timestamp) {
         let (first, last) = (header.base_offset, header.last_offset());
-        self.offsets.pass(|entry| {
+        self.offsets.check_entries(|entry| {
             let at = u64::from(entry.position);
-            let leads_here = at == position && (first..=last).contains(&entry.offset);
-            (at <= position).then_some(leads_here)
+            let points_at_batch = at == position && (first..=last).contains(&entry.offset);
+            (at <= position).then_some(points_at_batch)
         });
         // No record up to the entry's offset may have a later timestamp; the batch ends at that
         // offset or after it.
-        self.times.pass(|entry| (entry.offset <= last).then_some(max_timestamp <= entry.timestamp));
+        self.times.check_entries(|entry| {
+            (entry.offset <= last).then_some(max_timestamp <= entry.timestamp)
+        });
         self.end = header.next_offset();
     }
 
-    fn finish(mut self, seen: &mut Verified, whole: bool) {
-        if whole {
+    fn finish(mut self, verified: &mut Verified, is_intact: bool) {
+        if is_intact {
             // The remaining entries are wrong, because there are no more batches.
-            self.offsets.pass(|_| Some(false));
-            self.times.pass(|_| Some(false));
+            self.offsets.check_entries(|_| Some(false));
+            self.times.check_entries(|_| Some(false));
             let end = self.end;
-            let fits = |one: &AbortedTransaction| one.first_offset <= one.last_offset;
-            self.aborted.pass(|one| Some(fits(one) && one.last_offset < end));
+            let fits = |txn: &AbortedTransaction| txn.first_offset <= txn.last_offset;
+            self.aborted.check_entries(|txn| Some(fits(txn) && txn.last_offset < end));
         }
         let Self { offsets, times, aborted, .. } = self;
-        let wrongs = [offsets.wrong(), times.wrong(), aborted.wrong()];
-        for (path, position, problem) in wrongs.into_iter().flatten() {
-            seen.note(path, position, problem);
+        let errors = [offsets.first_error(), times.first_error(), aborted.first_error()];
+        for (path, position, problem) in errors.into_iter().flatten() {
+            verified.add_finding(path, position, problem);
         }
     }
 }
 
-impl<E: Entry> Entries<E> {
-    fn read<S: Storage>(segment: &Segment<'_, S>, suffix: &str) -> io::Result<Self> {
+impl<E: Entry> IndexEntries<E> {
+    fn read<S: Storage>(segment: &SegmentVerifier<'_, S>, suffix: &str) -> io::Result<Self> {
         let path = segment.path(suffix);
         let content = segment.storage.read_small(&path)?;
         let bytes = content.as_deref().unwrap_or_default();
         let mut entries: Vec<Option<E>> = Vec::with_capacity(bytes.len() / E::LEN);
         for raw in bytes.chunks_exact(E::LEN) {
             // Kafka preallocates index files; the unused part is zeros.
-            let more = !entries.is_empty() || bytes.len() > E::LEN;
-            if more && raw.iter().all(|byte| *byte == 0) {
+            let may_be_padding = !entries.is_empty() || bytes.len() > E::LEN;
+            if may_be_padding && raw.iter().all(|byte| *byte == 0) {
                 break;
             }
             let entry = E::decode(segment.base, raw);
@@ -425,32 +442,33 @@ impl<E: Entry> Entries<E> {
             let follows = |entry: &E| last.is_none_or(|last| entry.follows(last));
             entries.push(entry.filter(follows));
         }
-        let mut read = Self { path, entries, next: 0, wrong: None };
-        if content.is_none() && E::NEEDED && segment.len > 0 && !segment.later.is_empty() {
-            read.wrong = Some((0, "the index is missing"));
+        let mut read = Self { path, entries, next: 0, first_error: None };
+        if content.is_none() && E::REQUIRED && segment.len > 0 && !segment.later.is_empty() {
+            read.first_error = Some((0, "the index is missing"));
         } else if bytes.len() % E::LEN != 0 {
-            read.wrong = Some((read.entries.len(), "partial entry at the end of the index"));
+            read.first_error = Some((read.entries.len(), "partial entry at the end of the index"));
         }
         Ok(read)
     }
 
     /// Checks entries until `check` returns `None`.
-    fn pass(&mut self, holds: impl Fn(&E) -> Option<bool>) {
+    fn check_entries(&mut self, check: impl Fn(&E) -> Option<bool>) {
         while let Some(entry) = self.entries.get(self.next) {
             let verdict = match entry {
-                Some(entry) => holds(entry),
+                Some(entry) => check(entry),
                 None => Some(false),
             };
-            let Some(right) = verdict else { return };
-            if !right {
-                self.wrong.get_or_insert((self.next, "index entry does not match the batches"));
+            let Some(is_valid) = verdict else { return };
+            if !is_valid {
+                self.first_error
+                    .get_or_insert((self.next, "index entry does not match the batches"));
             }
             self.next += 1;
         }
     }
 
-    fn wrong(self) -> Option<(PathBuf, u64, Problem)> {
-        let (entry, what) = self.wrong?;
-        Some((self.path, (entry * E::LEN) as u64, Problem::Derived(what)))
+    fn first_error(self) -> Option<(PathBuf, u64, Problem)> {
+        let (entry, message) = self.first_error?;
+        Some((self.path, (entry * E::LEN) as u64, Problem::Derived(message)))
     }
 }

@@ -10,21 +10,21 @@ use ottla_types::Offset;
 
 use crate::error::ReadError;
 use crate::storage::{StorageFile, read_full};
-use crate::window::Window;
+use crate::window::ReadWindow;
 
 // Every byte is read, so large reads are most efficient.
 const CHECK_CHUNK: usize = 256 << 10;
 
 /// A batch with its position in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Placed {
+pub(crate) struct LocatedBatch {
     /// The position of the batch's first byte.
     pub(crate) position: u64,
     /// The batch header.
     pub(crate) header: BatchHeader,
 }
 
-impl Placed {
+impl LocatedBatch {
     /// The position after the batch's last byte.
     pub(crate) fn end(&self) -> u64 {
         self.position + self.header.total_len() as u64
@@ -33,33 +33,33 @@ impl Placed {
 
 /// Iterates over batch headers. Bodies are not read, unless the window happens to cover them.
 #[derive(Debug)]
-pub(crate) struct HeaderWalk<'w, F> {
+pub(crate) struct HeaderScanner<'w, F> {
     file: Arc<F>,
     segment: Offset,
     position: u64,
     end: u64,
-    window: &'w mut Window,
+    window: &'w mut ReadWindow,
 }
 
-impl<'w, F: StorageFile> HeaderWalk<'w, F> {
+impl<'w, F: StorageFile> HeaderScanner<'w, F> {
     /// Starts with the batch at `position`, and stops at `end`.
     pub(crate) fn new(
         file: Arc<F>,
         segment: Offset,
         position: u64,
         end: u64,
-        window: &'w mut Window,
+        window: &'w mut ReadWindow,
     ) -> Self {
         Self { file, segment, position, end, window }
     }
 
     /// Restarts the iteration at the batch at `position`.
-    pub(crate) fn again_from(self, position: u64) -> Self {
+    pub(crate) fn restart_at(self, position: u64) -> Self {
         Self { position, ..self }
     }
 
     /// The next batch, or `None` at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<Placed>, ReadError> {
+    pub(crate) fn next(&mut self) -> Result<Option<LocatedBatch>, ReadError> {
         if self.position >= self.end {
             return Ok(None);
         }
@@ -67,14 +67,14 @@ impl<'w, F: StorageFile> HeaderWalk<'w, F> {
             |source| ReadError::Corrupt { segment: self.segment, position: self.position, source };
         let bytes = self.window.header_at((self.segment, &*self.file), self.position, self.end)?;
         let header = BatchHeader::parse(bytes).map_err(corrupt)?;
-        let placed = Placed { position: self.position, header };
-        if placed.end() > self.end {
+        let located = LocatedBatch { position: self.position, header };
+        if located.end() > self.end {
             let remaining = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
             let needed = header.total_len();
             return Err(corrupt(BatchError::Truncated { needed, remaining }));
         }
-        self.position = placed.end();
-        Ok(Some(placed))
+        self.position = located.end();
+        Ok(Some(located))
     }
 }
 
@@ -82,12 +82,12 @@ impl<'w, F: StorageFile> HeaderWalk<'w, F> {
 pub(crate) fn read_batch<F: StorageFile>(
     file: &F,
     segment: Offset,
-    placed: &Placed,
+    located: &LocatedBatch,
 ) -> Result<Batch, ReadError> {
-    let bytes = read_range(file, placed.position, placed.header.total_len())?;
+    let bytes = read_range(file, located.position, located.header.total_len())?;
     Batch::parse_checked(bytes).map_err(|source| ReadError::Corrupt {
         segment,
-        position: placed.position,
+        position: located.position,
         source,
     })
 }
@@ -97,15 +97,15 @@ pub(crate) fn read_batch<F: StorageFile>(
 pub(crate) fn with_true_time<F: StorageFile>(
     file: &F,
     segment: Offset,
-    placed: &Placed,
+    located: &LocatedBatch,
 ) -> std::io::Result<BatchHeader> {
-    if placed.header.is_time_plausible() {
-        return Ok(placed.header);
+    if located.header.is_time_plausible() {
+        return Ok(located.header);
     }
-    match read_batch(file, segment, placed) {
-        Ok(batch) => Ok(placed.header.with_true_time(batch.bytes(), &DecompressLimits::default())),
+    match read_batch(file, segment, located) {
+        Ok(batch) => Ok(located.header.with_true_time(batch.bytes(), &DecompressLimits::default())),
         Err(ReadError::Disk(error)) => Err(error),
-        Err(_) => Ok(placed.header),
+        Err(_) => Ok(located.header),
     }
 }
 
@@ -128,25 +128,25 @@ pub(crate) struct Boundary {
     /// Offset of the next batch.
     pub(crate) next_offset: Offset,
     /// The next batch, if its header was read.
-    pub(crate) batch: Option<Placed>,
+    pub(crate) batch: Option<LocatedBatch>,
 }
 
 impl Boundary {
     /// The end of a batch.
-    pub(crate) fn behind(placed: Placed) -> Self {
-        Self { position: placed.end(), next_offset: placed.header.next_offset(), batch: None }
+    pub(crate) fn after(located: LocatedBatch) -> Self {
+        Self { position: located.end(), next_offset: located.header.next_offset(), batch: None }
     }
 
     /// The start of a batch.
-    pub(crate) fn before(placed: Placed) -> Self {
-        let next_offset = placed.header.base_offset;
-        Self { position: placed.position, next_offset, batch: Some(placed) }
+    pub(crate) fn before(located: LocatedBatch) -> Self {
+        let next_offset = located.header.base_offset;
+        Self { position: located.position, next_offset, batch: Some(located) }
     }
 }
 
 /// Iterates over a file's batches, reading every byte and verifying every checksum, for recovery.
 #[derive(Debug)]
-pub(crate) struct CheckedWalk<'a, F> {
+pub(crate) struct VerifyingScanner<'a, F> {
     file: &'a F,
     position: u64,
     end: u64,
@@ -161,7 +161,7 @@ pub(crate) struct CheckedWalk<'a, F> {
     chunk: usize,
 }
 
-impl<'a, F: StorageFile> CheckedWalk<'a, F> {
+impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
     /// Starts at the first byte of the segment whose base offset is `base`.
     pub(crate) fn new(file: &'a F, base: Offset, len: u64) -> Self {
         let offset_limit = base.plus(i32::MAX.unsigned_abs().into());
@@ -180,12 +180,12 @@ impl<'a, F: StorageFile> CheckedWalk<'a, F> {
     }
 
     /// Sets the read size.
-    pub(crate) fn by(self, chunk: usize) -> Self {
+    pub(crate) fn with_chunk_size(self, chunk: usize) -> Self {
         Self { chunk, ..self }
     }
 
     /// Starts at the batch at `position` instead, whose base offset must be at least `next_offset`.
-    pub(crate) fn from(self, position: u64, next_offset: Offset) -> Self {
+    pub(crate) fn starting_at(self, position: u64, next_offset: Offset) -> Self {
         Self { position, next_offset, ..self }
     }
 
@@ -194,7 +194,7 @@ impl<'a, F: StorageFile> CheckedWalk<'a, F> {
         header.with_true_time(self.batch(), &DecompressLimits::default())
     }
 
-    /// The last batch returned by [`CheckedWalk::next`].
+    /// The last batch returned by [`VerifyingScanner::next`].
     pub(crate) fn batch(&self) -> &[u8] {
         self.buffer.get(self.used - self.batch_len..self.used).unwrap_or_default()
     }
@@ -210,13 +210,13 @@ impl<'a, F: StorageFile> CheckedWalk<'a, F> {
     }
 
     /// Verifies the next batch's checksum and returns its header; `None` at the end. The inner error reports corruption
-    /// at [`CheckedWalk::position`].
+    /// at [`VerifyingScanner::position`].
     pub(crate) fn next(&mut self) -> std::io::Result<Option<Result<BatchHeader, BatchError>>> {
         if self.position >= self.end {
             return Ok(None);
         }
         self.fill(PREFIX_LEN)?;
-        let len = match batch_len(self.ahead()) {
+        let len = match batch_len(self.buffered()) {
             Ok(len) => len,
             Err(error) => return Ok(Some(Err(error))),
         };
@@ -225,7 +225,7 @@ impl<'a, F: StorageFile> CheckedWalk<'a, F> {
             return Ok(Some(Err(BatchError::Truncated { needed: len, remaining })));
         }
         self.fill(len)?;
-        let header = match checked_header(self.ahead().get(..len).unwrap_or_default()) {
+        let header = match checked_header(self.buffered().get(..len).unwrap_or_default()) {
             Ok(header) => header,
             Err(error) => return Ok(Some(Err(error))),
         };
@@ -239,27 +239,27 @@ impl<'a, F: StorageFile> CheckedWalk<'a, F> {
         Ok(Some(Ok(header)))
     }
 
-    fn ahead(&self) -> &[u8] {
+    fn buffered(&self) -> &[u8] {
         self.buffer.get(self.used..self.filled).unwrap_or_default()
     }
 
     // Reads at least `len` bytes into the buffer, or up to the end of the file.
     fn fill(&mut self, len: usize) -> std::io::Result<()> {
-        let have = self.ahead().len();
-        if have >= len {
+        let buffered_len = self.buffered().len();
+        if buffered_len >= len {
             return Ok(());
         }
         self.buffer.copy_within(self.used..self.filled, 0);
         (self.used, self.batch_len) = (0, 0);
-        let from = self.position + have as u64;
+        let from = self.position + buffered_len as u64;
         let rest = usize::try_from(self.end.saturating_sub(from)).unwrap_or(usize::MAX);
-        let want = len.saturating_sub(have).max(self.chunk).min(rest);
+        let to_read = len.saturating_sub(buffered_len).max(self.chunk).min(rest);
         // The buffer never shrinks, so that reused bytes need not be cleared.
-        if self.buffer.len() < have + want {
-            self.buffer.resize(have + want, 0);
+        if self.buffer.len() < buffered_len + to_read {
+            self.buffer.resize(buffered_len + to_read, 0);
         }
-        self.filled = have;
-        let slot = self.buffer.get_mut(have..have + want).unwrap_or_default();
+        self.filled = buffered_len;
+        let slot = self.buffer.get_mut(buffered_len..buffered_len + to_read).unwrap_or_default();
         self.filled += read_full(self.file, slot, from)?;
         Ok(())
     }
@@ -271,7 +271,7 @@ fn checked_header(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     BatchHeader::parse(batch)
 }
 
-/// Searches byte by byte for an intact batch after `from` with an offset of at least `at_least`. If there is one, the
+/// Searches byte by byte for an intact batch after `starting_at` with an offset of at least `at_least`. If there is one, the
 /// corruption before it is not a torn write.
 pub(crate) fn find_batch_after<F: StorageFile>(
     file: &F,

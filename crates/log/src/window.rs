@@ -19,30 +19,30 @@ const HEADER_CHUNK: usize = 4 << 10;
 // The read size for one header; it also covers the following headers if batches are small.
 const FIRST_CHUNK: usize = 512;
 // Up to this size, copying is as fast as sending from the file, and saves two system calls.
-const SMALL: usize = 32 << 10;
-const BUFFER_LEN: usize = SMALL + HEADER_LEN;
+const SMALL_READ_MAX: usize = 32 << 10;
+const BUFFER_LEN: usize = SMALL_READ_MAX + HEADER_LEN;
 
 /// A bounded pool of buffers for small reads.
 #[derive(Debug)]
 pub struct ReadBuffers {
-    kept: Mutex<Vec<Box<[u8]>>>,
-    lent: AtomicUsize,
-    most: usize,
+    free_list: Mutex<Vec<Box<[u8]>>>,
+    in_use: AtomicUsize,
+    max: usize,
 }
 
 impl ReadBuffers {
     /// Creates an empty pool that grows to at most `max` buffers.
-    pub fn new(most: usize) -> Self {
-        Self { kept: Mutex::default(), lent: AtomicUsize::new(0), most }
+    pub fn new(max: usize) -> Self {
+        Self { free_list: Mutex::default(), in_use: AtomicUsize::new(0), max }
     }
 
     /// Takes a buffer; `None` if all are in use.
     pub fn take(self: &Arc<Self>) -> Option<ReadBuffer> {
-        let free = |lent: usize| (lent < self.most).then_some(lent + 1);
-        self.lent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free).ok()?;
-        let kept = self.kept.lock().pop();
-        let memory = kept.unwrap_or_else(|| vec![0; BUFFER_LEN].into_boxed_slice());
-        Some(ReadBuffer { memory, home: Arc::clone(self) })
+        let free = |in_use: usize| (in_use < self.max).then_some(in_use + 1);
+        self.in_use.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free).ok()?;
+        let reused = self.free_list.lock().pop();
+        let memory = reused.unwrap_or_else(|| vec![0; BUFFER_LEN].into_boxed_slice());
+        Some(ReadBuffer { memory, pool: Arc::clone(self) })
     }
 }
 
@@ -50,7 +50,7 @@ impl ReadBuffers {
 #[derive(Debug)]
 pub struct ReadBuffer {
     memory: Box<[u8]>,
-    home: Arc<ReadBuffers>,
+    pool: Arc<ReadBuffers>,
 }
 
 impl AsRef<[u8]> for ReadBuffer {
@@ -61,8 +61,8 @@ impl AsRef<[u8]> for ReadBuffer {
 
 impl Drop for ReadBuffer {
     fn drop(&mut self) {
-        self.home.kept.lock().push(std::mem::take(&mut self.memory));
-        self.home.lent.fetch_sub(1, Ordering::Relaxed);
+        self.pool.free_list.lock().push(std::mem::take(&mut self.memory));
+        self.pool.in_use.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -70,34 +70,34 @@ impl Drop for ReadBuffer {
 ///
 /// The window lives on the stack, so reading headers needs no allocation.
 #[derive(Debug)]
-pub(crate) struct Window {
-    own: [u8; HEADER_CHUNK],
-    lent: Option<ReadBuffer>,
+pub(crate) struct ReadWindow {
+    inline: [u8; HEADER_CHUNK],
+    pooled: Option<ReadBuffer>,
     segment: Offset,
     at: u64,
     len: usize,
     /// Number of bytes to read at once, starting with a header.
-    wanted: usize,
+    read_len: usize,
 }
 
-impl Default for Window {
+impl Default for ReadWindow {
     fn default() -> Self {
         let segment = Offset::default();
-        Self { own: [0; HEADER_CHUNK], lent: None, segment, at: 0, len: 0, wanted: 0 }
+        Self { inline: [0; HEADER_CHUNK], pooled: None, segment, at: 0, len: 0, read_len: 0 }
     }
 }
 
-impl Window {
+impl ReadWindow {
     /// A window backed by `buffer`, for a read of at most `read_len` bytes of batches.
-    pub(crate) fn new(buffer: ReadBuffer, wanted: usize) -> Self {
+    pub(crate) fn new(buffer: ReadBuffer, read_len: usize) -> Self {
         // Include the header after the last batch, which shows that the batch fits.
-        let wanted = wanted.saturating_add(HEADER_LEN);
-        Self { lent: Some(buffer), wanted, ..Self::default() }
+        let read_len = read_len.saturating_add(HEADER_LEN);
+        Self { pooled: Some(buffer), read_len, ..Self::default() }
     }
 
     /// Whether a complete header at `position` is in memory.
-    pub(crate) fn holds(&self, segment: Offset, position: u64) -> bool {
-        segment == self.segment && HEADER_LEN <= self.held(position).len()
+    pub(crate) fn has_header(&self, segment: Offset, position: u64) -> bool {
+        segment == self.segment && HEADER_LEN <= self.buffered(position).len()
     }
 
     /// The bytes from `position` on, with a complete header unless the file ends earlier.
@@ -107,38 +107,38 @@ impl Window {
         position: u64,
         end: u64,
     ) -> io::Result<&[u8]> {
-        if !self.holds(segment, position) {
+        if !self.has_header(segment, position) {
             let rest = usize::try_from(end - position).unwrap_or(usize::MAX);
-            let worth = rest.min(self.wanted);
+            let useful_len = rest.min(self.read_len);
             let near = segment == self.segment
                 && self.len > 0
                 && position.wrapping_sub(self.at) <= HEADER_CHUNK as u64;
             let ahead = if near { HEADER_CHUNK } else { FIRST_CHUNK };
-            let len = if worth <= BUFFER_LEN { worth } else { 0 };
+            let len = if useful_len <= BUFFER_LEN { useful_len } else { 0 };
             let len = len.max(rest.min(ahead));
-            let into = match &mut self.lent {
+            let into = match &mut self.pooled {
                 Some(buffer) => &mut *buffer.memory,
-                None => self.own.as_mut_slice(),
+                None => self.inline.as_mut_slice(),
             };
             let into = into.get_mut(..len).unwrap_or_default();
             self.len = 0;
             let read = read_full(file, into, position)?;
             (self.segment, self.at, self.len) = (segment, position, read);
         }
-        Ok(self.held(position))
+        Ok(self.buffered(position))
     }
 
-    fn held(&self, position: u64) -> &[u8] {
-        let bytes = self.lent.as_ref().map_or(self.own.as_slice(), |buffer| &buffer.memory);
+    fn buffered(&self, position: u64) -> &[u8] {
+        let bytes = self.pooled.as_ref().map_or(self.inline.as_slice(), |buffer| &buffer.memory);
         let ahead = usize::try_from(position.wrapping_sub(self.at)).unwrap_or(usize::MAX);
-        bytes.get(..self.len).and_then(|held| held.get(ahead..)).unwrap_or_default()
+        bytes.get(..self.len).and_then(|buffered| buffered.get(ahead..)).unwrap_or_default()
     }
 
     /// A range of the most recently read file, if all of it is in a buffer from [`ReadBuffers`].
     pub(crate) fn into_bytes(mut self, position: u64, len: usize) -> Option<Bytes> {
         let from = usize::try_from(position.checked_sub(self.at)?).ok()?;
         let until = from.checked_add(len).filter(|until| *until <= self.len)?;
-        Some(Bytes::from_owner(self.lent.take()?).slice(from..until))
+        Some(Bytes::from_owner(self.pooled.take()?).slice(from..until))
     }
 }
 
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buffers_are_bounded_and_come_back() {
+    fn buffer_pool_is_bounded_and_reuses_buffers() {
         let buffers = Arc::new(ReadBuffers::new(2));
         let (first, second) = (buffers.take().unwrap(), buffers.take().unwrap());
         assert!(buffers.take().is_none());
@@ -156,6 +156,6 @@ mod tests {
         let again = buffers.take().unwrap();
         assert!(buffers.take().is_none(), "the slice keeps the first buffer in use");
         drop((slice, again));
-        assert_eq!(buffers.kept.lock().len(), 2);
+        assert_eq!(buffers.free_list.lock().len(), 2);
     }
 }

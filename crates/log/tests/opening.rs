@@ -7,36 +7,36 @@ mod common;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use common::{DIR, at, client, config, create, partition, reopen, try_open, values};
+use common::{DIR, at, client_batch, config, create, partition, reopen, try_open, values};
 use ottla_log::storage::{Fault, Operation, SimStorage};
 use ottla_log::{
     AppendError, CorruptDetail, FsStorage, LogConfig, OpenError, OpenInfo, PartitionLog,
     SegmentCheck, Storage, StorageFile, UnrecoveredLog,
 };
-use ottla_testkit::{Folder, Memory};
+use ottla_testkit::{CountingAllocator, TempDir};
 use ottla_types::{LeaderEpoch, Offset, TopicPartition};
 
 #[global_allocator]
-static MEMORY: Memory = Memory;
+static MEMORY: CountingAllocator = CountingAllocator;
 
-fn small() -> LogConfig {
+fn small_segments() -> LogConfig {
     LogConfig { segment_bytes: 300, ..config() }
 }
 
 /// A closed log with several segments.
-fn closed() -> (Arc<SimStorage>, Arc<LogConfig>, Offset) {
-    let (storage, mut log) = create(small());
+fn closed_log() -> (Arc<SimStorage>, Arc<LogConfig>, Offset) {
+    let (storage, mut log) = create(small_segments());
     for text in ["a", "b", "c", "d", "e", "f", "g", "h"] {
-        log.append(&client(&log, &[text, "x"]), LeaderEpoch(0), at(5)).expect("appends");
+        log.append(&client_batch(&log, &[text, "x"]), LeaderEpoch(0), at(5)).expect("appends");
     }
     assert!(log.segment_count() > 2);
     log.close().expect("closes");
-    (storage, Arc::new(small()), log.end_offset())
+    (storage, Arc::new(small_segments()), log.end_offset())
 }
 
 #[test]
-fn a_clean_start_looks_at_no_batch() {
-    let (storage, config, end) = closed();
+fn open_after_clean_shutdown_reads_no_batch() {
+    let (storage, config, end) = closed_log();
     for operation in [Operation::Open, Operation::Read] {
         let found = storage.crash(ottla_log::storage::CrashMode::Everything);
         found.inject(Fault::on(operation).path_ending(".log").from_then_on());
@@ -46,45 +46,45 @@ fn a_clean_start_looks_at_no_batch() {
         assert!(try_open(&found, &config, true, 0, false).is_err(), "{operation:?}");
     }
     let (mut log, _) = reopen(&storage, &config, true, end.0);
-    log.append(&client(&log, &["i"]), LeaderEpoch(0), at(5)).expect("appends after opening");
+    log.append(&client_batch(&log, &["i"]), LeaderEpoch(0), at(5)).expect("appends after opening");
     assert_eq!(values(&mut log).last().map(String::as_str), Some("i"));
 }
 
 #[test]
-fn files_that_changed_since_the_stop_take_no_append() {
-    let (storage, config, end) = closed();
+fn append_fails_if_the_segment_changed_after_shutdown() {
+    let (storage, config, end) = closed_log();
     let logs = storage.list(Path::new(DIR)).expect("lists").into_iter();
     let last = logs.filter(|entry| entry.name.ends_with(".log")).max_by_key(|e| e.name.clone());
     let last = last.expect("segment exists");
     let file = storage.open(&last.path).expect("opens");
     let batch_len = u64::try_from(common::batch(&["a", "x"]).len()).expect("small");
-    let spoils: [(&str, u64); 2] = [("cut", last.len - batch_len), ("torn", last.len - 1)];
-    for (what, len) in spoils {
+    let truncations: [(&str, u64); 2] = [("cut", last.len - batch_len), ("torn", last.len - 1)];
+    for (label, len) in truncations {
         file.set_len(len).expect("cuts");
         let (mut log, _) = reopen(&storage, &config, true, end.0);
-        let refused = log.append(&client(&log, &["i"]), LeaderEpoch(0), at(5));
-        assert!(matches!(refused, Err(AppendError::WrongEnd { .. })), "{what}: {refused:?}");
-        let again = log.append(&client(&log, &["i"]), LeaderEpoch(0), at(5));
-        assert!(matches!(again, Err(AppendError::Failed)), "{what}: {again:?}");
+        let result = log.append(&client_batch(&log, &["i"]), LeaderEpoch(0), at(5));
+        assert!(matches!(result, Err(AppendError::WrongEnd { .. })), "{label}: {result:?}");
+        let retry = log.append(&client_batch(&log, &["i"]), LeaderEpoch(0), at(5));
+        assert!(matches!(retry, Err(AppendError::Failed)), "{label}: {retry:?}");
     }
     // With its last segment emptied, the log ends before the recovery point.
     file.set_len(0).expect("cuts");
-    let refused = try_open(&storage, &config, true, end.0, false);
+    let result = try_open(&storage, &config, true, end.0, false);
     let detail = CorruptDetail::BeforeRecoveryPoint;
-    let corrupt =
+    let is_corrupt =
         |error: &OpenError| matches!(error, OpenError::Corrupt { detail: d, .. } if *d == detail);
-    assert!(refused.as_ref().err().is_some_and(corrupt), "{refused:?}");
+    assert!(result.as_ref().err().is_some_and(is_corrupt), "{result:?}");
     let (log, _) = try_open(&storage, &config, true, end.0, true).expect("accepted");
     assert!(log.end_offset() < end);
 }
 
 /// A log with many segments and a torn last batch, as after a crash.
-fn torn() -> SimStorage {
-    let (storage, mut log) = create(small());
+fn torn_log() -> SimStorage {
+    let (storage, mut log) = create(small_segments());
     for number in 0..120_u32 {
         let text = number.to_string();
         let epoch = LeaderEpoch(number / 30);
-        log.append(&client(&log, &[&text, "x"]), epoch, at(5)).expect("appends");
+        log.append(&client_batch(&log, &[&text, "x"]), epoch, at(5)).expect("appends");
     }
     assert!(log.segment_count() > 32, "{}", log.segment_count());
     let active = format!("{:020}.log", log.active_segment_base().0);
@@ -95,9 +95,9 @@ fn torn() -> SimStorage {
 }
 
 #[test]
-fn threads_change_nothing_about_a_recovery() {
-    type Run = fn(&mut [SegmentCheck<SimStorage>]);
-    let runs: [Run; 4] = [
+fn recovery_result_is_independent_of_check_order_and_threads() {
+    type CheckRunner = fn(&mut [SegmentCheck<SimStorage>]);
+    let runners: [CheckRunner; 4] = [
         |checks| checks.iter_mut().for_each(SegmentCheck::run),
         |checks| checks.iter_mut().rev().for_each(SegmentCheck::run),
         |checks| {
@@ -110,24 +110,24 @@ fn threads_change_nothing_about_a_recovery() {
         // Recovery runs any checks that the caller has not run.
         |checks| assert!(checks.len() <= 16),
     ];
-    let outcomes = runs.map(|run| {
-        let storage = torn();
+    let outcomes = runners.map(|runner| {
+        let storage = torn_log();
         let info = OpenInfo {
             partition: partition(),
             topic_id: None,
             clean: false,
             recovery_point: Offset(0),
             log_start: Offset(0),
-            config: Arc::new(small()),
+            config: Arc::new(small_segments()),
             accept_damage: false,
             now: at(0),
         };
         let log = UnrecoveredLog::open(Arc::new(storage.clone()), PathBuf::from(DIR), info);
-        let (mut log, report) = log.expect("opens").recover_with(run).expect("recovers");
+        let (mut log, report) = log.expect("opens").recover_with(runner).expect("recovers");
         let values = values(&mut log);
         let epochs: Vec<_> = (0..5).map(|n| log.end_offset_for_epoch(LeaderEpoch(n))).collect();
         log.close().expect("closes");
-        let files = common::names(&storage).into_iter().map(|name| {
+        let files = common::file_names(&storage).into_iter().map(|name| {
             let content = storage.read_small(&Path::new(DIR).join(&name)).expect("reads");
             (name, content)
         });
@@ -139,17 +139,17 @@ fn threads_change_nothing_about_a_recovery() {
 }
 
 #[test]
-fn an_idle_partition_takes_less_than_a_kibibyte() {
-    const MANY: usize = 100;
-    let folder = Folder::new("idle").expect("temporary directory");
+fn idle_partition_uses_at_most_one_kib() {
+    const PARTITIONS: usize = 100;
+    let temp_dir = TempDir::new("idle").expect("temporary directory");
     let storage = Arc::new(FsStorage::default());
     let config = Arc::new(config());
     let name =
         |number| TopicPartition::parse(&format!("orders-{number}")).expect("valid partition name");
-    for number in 0..MANY {
+    for number in 0..PARTITIONS {
         let log = PartitionLog::create(
             storage.clone(),
-            folder.path(),
+            temp_dir.path(),
             name(number),
             None,
             Offset(0),
@@ -157,7 +157,7 @@ fn an_idle_partition_takes_less_than_a_kibibyte() {
             at(0),
         );
         let mut log = log.expect("created");
-        log.append(&client_of(&config), LeaderEpoch(0), at(5)).expect("appends");
+        log.append(&prepared_batch(&config), LeaderEpoch(0), at(5)).expect("appends");
         log.close().expect("closes");
     }
     let open = |number| {
@@ -171,28 +171,28 @@ fn an_idle_partition_takes_less_than_a_kibibyte() {
             accept_damage: false,
             now: at(0),
         };
-        let dir: PathBuf = folder.path().join(name(number).to_string());
+        let dir: PathBuf = temp_dir.path().join(name(number).to_string());
         let log = UnrecoveredLog::open(storage.clone(), dir, info).expect("opens");
         let mut log = log.recover().expect("recovers").0;
         // Use each log once, and release it.
-        log.append(&client_of(&config), LeaderEpoch(0), at(5)).expect("appends");
+        log.append(&prepared_batch(&config), LeaderEpoch(0), at(5)).expect("appends");
         log.read_bytes(Offset(0), 1 << 20, Offset(2)).expect("reads");
         log.flush().expect("flushes");
         log.release().expect("releases");
         log
     };
-    let mut logs: Vec<PartitionLog<FsStorage>> = Vec::with_capacity(MANY);
-    let (held, taken) = Memory::measure(|| {
-        logs.extend((0..MANY).map(open));
+    let mut logs: Vec<PartitionLog<FsStorage>> = Vec::with_capacity(PARTITIONS);
+    let (count, memory) = CountingAllocator::measure(|| {
+        logs.extend((0..PARTITIONS).map(open));
         logs.len()
     });
-    assert_eq!(held, MANY);
-    let each = taken.peak / MANY + size_of::<PartitionLog<FsStorage>>();
-    assert!((100..=1024).contains(&each), "{each} bytes each");
+    assert_eq!(count, PARTITIONS);
+    let bytes_each = memory.peak / PARTITIONS + size_of::<PartitionLog<FsStorage>>();
+    assert!((100..=1024).contains(&bytes_each), "{bytes_each} bytes each");
     let _ = partition();
 }
 
-fn client_of(config: &LogConfig) -> ottla_log::PreparedAppend {
+fn prepared_batch(config: &LogConfig) -> ottla_log::PreparedAppend {
     let origin = ottla_log::AppendOrigin::Client;
     config.prepare(common::batch(&["a"]), origin, at(5)).expect("acceptable")
 }

@@ -55,14 +55,14 @@ pub enum BootstrapError {
 }
 
 impl Bootstrap {
-    /// Determines the feature levels. `chosen` holds the levels that the operator specified, `release` is the release
+    /// Determines the feature levels. `specified` holds the levels that the operator specified, `release` is the release
     /// version, if any, and `dynamic_quorum` is true if the voter set is stored in the log.
     pub fn new(
         release: Option<MetadataVersion>,
-        chosen: &BTreeMap<String, i16>,
+        specified: &BTreeMap<String, i16>,
         dynamic_quorum: bool,
     ) -> Result<Self, BootstrapError> {
-        let version = match (release, chosen.get(METADATA_VERSION).copied()) {
+        let version = match (release, specified.get(METADATA_VERSION).copied()) {
             (Some(_), Some(_)) => return Err(BootstrapError::VersionTwice),
             (None, Some(level)) => {
                 MetadataVersion::from_level(level).ok_or(BootstrapError::NoSuchVersion(level))?
@@ -74,7 +74,7 @@ impl Bootstrap {
             return Err(BootstrapError::NotStable(version));
         }
         let mut levels = BTreeMap::from([(METADATA_VERSION.to_owned(), version.level())]);
-        for name in chosen.keys().filter(|name| *name != METADATA_VERSION) {
+        for name in specified.keys().filter(|name| *name != METADATA_VERSION) {
             if Feature::from_name(name).is_none() {
                 let mut names: Vec<&str> = Feature::ALL.iter().map(|f| f.name()).collect();
                 names.sort_unstable();
@@ -82,10 +82,10 @@ impl Bootstrap {
             }
         }
         for feature in Feature::ALL.iter().copied() {
-            let asked = chosen.get(feature.name()).copied();
+            let requested = specified.get(feature.name()).copied();
             let level = match feature {
-                Feature::Kraft => kraft_level(asked, dynamic_quorum)?,
-                _ => asked.unwrap_or_else(|| feature.default_level(version)),
+                Feature::Kraft => kraft_level(requested, dynamic_quorum)?,
+                _ => requested.unwrap_or_else(|| feature.default_level(version)),
             };
             levels.insert(feature.name().to_owned(), level);
         }
@@ -150,8 +150,8 @@ impl Bootstrap {
     }
 }
 
-fn kraft_level(asked: Option<i16>, dynamic_quorum: bool) -> Result<i16, BootstrapError> {
-    match (asked, dynamic_quorum) {
+fn kraft_level(requested: Option<i16>, dynamic_quorum: bool) -> Result<i16, BootstrapError> {
+    match (requested, dynamic_quorum) {
         (Some(0), true) => Err(BootstrapError::KraftTooLow),
         (Some(level), false) if level > 0 => Err(BootstrapError::KraftTooHigh(level)),
         (Some(level), _) => Ok(level),

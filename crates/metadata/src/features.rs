@@ -10,21 +10,26 @@ use std::fmt;
 pub const METADATA_VERSION: &str = "metadata.version";
 
 /// One row of the metadata version table.
-struct Row {
+struct VersionInfo {
     level: i16,
     release: &'static str,
     name: &'static str,
     /// Whether this version changed record formats, so that a downgrade below it could lose data.
-    changed: bool,
+    changes_metadata: bool,
 }
 
-const fn row(level: i16, release: &'static str, name: &'static str, changed: bool) -> Row {
-    Row { level, release, name, changed }
+const fn row(
+    level: i16,
+    release: &'static str,
+    name: &'static str,
+    changes_metadata: bool,
+) -> VersionInfo {
+    VersionInfo { level, release, name, changes_metadata }
 }
 
 /// Kafka's `MetadataVersion`, level 7 and up.
 #[rustfmt::skip] // one level per line
-const TABLE: &[Row] = &[
+const VERSIONS: &[VersionInfo] = &[
     row(7, "3.3", "3.3-IV3", true),
     row(8, "3.4", "3.4-IV0", true),
     row(9, "3.5", "3.5-IV0", false),
@@ -66,25 +71,25 @@ impl MetadataVersion {
 
     /// The version with this level; `None` if there is none.
     pub fn from_level(level: i16) -> Option<Self> {
-        TABLE.iter().any(|row| row.level == level).then_some(Self(level))
+        VERSIONS.iter().any(|row| row.level == level).then_some(Self(level))
     }
 
     /// Parses a version such as `4.3-IV0`, or a release such as `4.3` or `4.3.1`, which means that release's highest
     /// level.
     pub fn parse(text: &str) -> Option<Self> {
-        if let Some(row) = TABLE.iter().find(|row| row.name == text) {
+        if let Some(row) = VERSIONS.iter().find(|row| row.name == text) {
             return Some(Self(row.level));
         }
         let mut parts = text.split('.');
         let release = format!("{}.{}", parts.next()?, parts.next()?);
         let patch_is_a_number = parts.all(|part| part.bytes().all(|b| b.is_ascii_digit()));
-        let row = TABLE.iter().rev().find(|row| row.release == release)?;
+        let row = VERSIONS.iter().rev().find(|row| row.release == release)?;
         patch_is_a_number.then_some(Self(row.level))
     }
 
     /// All supported levels, ascending.
     pub fn supported() -> impl Iterator<Item = Self> {
-        TABLE.iter().map(|row| Self(row.level)).filter(|version| *version <= Self::LATEST)
+        VERSIONS.iter().map(|row| Self(row.level)).filter(|version| *version <= Self::LATEST)
     }
 
     /// The number that is written to the log.
@@ -92,8 +97,8 @@ impl MetadataVersion {
         self.0
     }
 
-    fn row(self) -> &'static Row {
-        let found = TABLE.iter().find(|row| row.level == self.0);
+    fn row(self) -> &'static VersionInfo {
+        let found = VERSIONS.iter().find(|row| row.level == self.0);
         found.expect("a metadata version is only built from the table")
     }
 
@@ -110,7 +115,7 @@ impl MetadataVersion {
     /// Whether the two versions differ in record formats; the order does not matter.
     pub fn formats_differ(self, other: Self) -> bool {
         let (low, high) = if self < other { (self, other) } else { (other, self) };
-        TABLE.iter().any(|row| row.changed && low.0 < row.level && row.level <= high.0)
+        VERSIONS.iter().any(|row| row.changes_metadata && low.0 < row.level && row.level <= high.0)
     }
 
     /// Whether SCRAM credentials can be stored.
@@ -302,18 +307,30 @@ impl Feature {
     }
 
     /// Checks that the level exists and that `proposed` (name to level) satisfies its dependencies.
-    pub fn check(self, wanted: i16, proposed: &BTreeMap<String, i16>) -> Result<(), FeatureError> {
-        let found = self.levels().iter().find(|level| level.level == wanted);
+    pub fn check(
+        self,
+        requested: i16,
+        proposed: &BTreeMap<String, i16>,
+    ) -> Result<(), FeatureError> {
+        let found = self.levels().iter().find(|level| level.level == requested);
         let Some(found) = found else {
-            return Err(FeatureError::NoSuchLevel { feature: self.name(), level: wanted });
+            return Err(FeatureError::NoSuchLevel { feature: self.name(), level: requested });
         };
         let metadata = proposed.get(METADATA_VERSION).copied().unwrap_or(0);
-        if wanted >= 1 && metadata < MetadataVersion::MINIMUM.0 {
-            return Err(FeatureError::NeedsMetadataVersion { feature: self.name(), level: wanted });
+        if requested >= 1 && metadata < MetadataVersion::MINIMUM.0 {
+            return Err(FeatureError::NeedsMetadataVersion {
+                feature: self.name(),
+                level: requested,
+            });
         }
         for (needs, at) in found.needs.iter().copied() {
             if proposed.get(needs).copied().unwrap_or(0) < at {
-                return Err(FeatureError::Needs { feature: self.name(), level: wanted, needs, at });
+                return Err(FeatureError::Needs {
+                    feature: self.name(),
+                    level: requested,
+                    needs,
+                    at,
+                });
             }
         }
         Ok(())
@@ -379,8 +396,8 @@ pub struct UnsupportedLevel {
 
 /// Checks that this release can run in a cluster with this level.
 pub fn check_supported(feature: &str, level: i16) -> Result<(), UnsupportedLevel> {
-    let known = supported().find(|(name, _)| *name == feature);
-    let supported = known.map_or(VersionRange::DISABLED, |(_, range)| range);
+    let entry = supported().find(|(name, _)| *name == feature);
+    let supported = entry.map_or(VersionRange::DISABLED, |(_, range)| range);
     if supported.contains(level) {
         Ok(())
     } else {

@@ -22,15 +22,15 @@ pub struct Record {
 
 impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Record");
+        let mut debug = f.debug_struct("Record");
         match &self.message {
-            MetadataRecord::UserScramCredential(record) => shown
+            MetadataRecord::UserScramCredential(record) => debug
                 .field("user", &record.name)
                 .field("mechanism", &record.mechanism)
                 .field("iterations", &record.iterations),
-            message => shown.field("message", message),
+            message => debug.field("message", message),
         };
-        shown.field("version", &self.version).finish()
+        debug.field("version", &self.version).finish()
     }
 }
 
@@ -70,23 +70,23 @@ impl Record {
     /// version, and on trailing bytes.
     pub fn decode(value: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(value);
-        let frame = number(&mut reader, "frame version")?;
+        let frame = read_i16_varint(&mut reader, "frame version")?;
         if frame != FRAME_VERSION {
             return Err(unsupported("frame version", frame));
         }
-        let key = number(&mut reader, "record id")?;
-        let version = number(&mut reader, "record version")?;
+        let key = read_i16_varint(&mut reader, "record id")?;
+        let version = read_i16_varint(&mut reader, "record version")?;
         let message = MetadataRecord::decode(key, version, &mut reader)?;
         match reader.remaining() {
             0 => Ok(Self { message, version }),
-            left => {
-                Err(DecodeError { field: "record", kind: DecodeErrorKind::TrailingBytes(left) })
+            trailing => {
+                Err(DecodeError { field: "record", kind: DecodeErrorKind::TrailingBytes(trailing) })
             }
         }
     }
 }
 
-fn number(reader: &mut Reader, field: &'static str) -> Result<i16, DecodeError> {
+fn read_i16_varint(reader: &mut Reader, field: &'static str) -> Result<i16, DecodeError> {
     let raw = reader.uvarint(field)?;
     i16::try_from(raw).map_err(|_| unsupported(field, i16::MAX))
 }

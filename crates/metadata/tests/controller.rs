@@ -7,10 +7,10 @@ mod script;
 
 use std::collections::BTreeMap;
 
-use script::World;
+use script::ScriptRunner;
 
 #[test]
-fn bootstrap_writes_what_a_fresh_kafka_writes() {
+fn bootstrap_records_match_kafka() {
     assert_eq!(
         run("activate 1"),
         "\
@@ -29,45 +29,45 @@ activate 1
 }
 
 #[test]
-fn broker_life() {
-    check("broker_life", &run(include_str!("testdata/broker_life.script")));
+fn broker_lifecycle() {
+    check_golden("broker_life", &run(include_str!("testdata/broker_life.script")));
 }
 
 #[test]
 fn topics() {
-    check("topics", &run(include_str!("testdata/topics.script")));
+    check_golden("topics", &run(include_str!("testdata/topics.script")));
 }
 
 #[test]
 fn mutation_quota() {
-    check("mutation_quota", &run(include_str!("testdata/mutation_quota.script")));
+    check_golden("mutation_quota", &run(include_str!("testdata/mutation_quota.script")));
 }
 
 #[test]
 fn elections_with_elr() {
-    check("elections_with_elr", &run(include_str!("testdata/elections_with_elr.script")));
+    check_golden("elections_with_elr", &run(include_str!("testdata/elections_with_elr.script")));
 }
 
 #[test]
 fn elections_without_elr() {
     let levels = BTreeMap::from([("eligible.leader.replicas.version".to_owned(), 0)]);
     let script = include_str!("testdata/elections_without_elr.script");
-    check("elections_without_elr", &run_with(script, &levels));
+    check_golden("elections_without_elr", &run_with(script, &levels));
 }
 
 #[test]
 fn reassignments() {
-    check("reassignments", &run(include_str!("testdata/reassignments.script")));
+    check_golden("reassignments", &run(include_str!("testdata/reassignments.script")));
 }
 
 #[test]
 fn periodic_elections() {
-    check("periodic_elections", &run(include_str!("testdata/periodic_elections.script")));
+    check_golden("periodic_elections", &run(include_str!("testdata/periodic_elections.script")));
 }
 
 #[test]
-fn the_last_replica_in_sync_loses_power() {
-    check("last_replica", &run(include_str!("testdata/last_replica.script")));
+fn last_in_sync_replica_loses_power() {
+    check_golden("last_replica", &run(include_str!("testdata/last_replica.script")));
 }
 
 /// All three brokers restart uncleanly, and broker 3 was the last leader of every topic.
@@ -82,39 +82,39 @@ fn the_last_replica_in_sync_loses_power() {
 /// - `silent`: only the incomplete replica reports. The operator's election prefers a replica that has not reported.
 #[test]
 fn the_longest_log_is_elected_when_no_replica_is_eligible() {
-    check("longest_log", &run(include_str!("testdata/longest_log.script")));
+    check_golden("longest_log", &run(include_str!("testdata/longest_log.script")));
 }
 
 /// A cancelled reassignment has removed the last known leader from the replicas. Kafka would still
 /// elect it.
 #[test]
-fn the_last_known_leader_is_no_replica_any_more() {
-    check("moved_last_leader", &run(include_str!("testdata/moved_last_leader.script")));
+fn removed_last_known_leader_is_not_elected() {
+    check_golden("moved_last_leader", &run(include_str!("testdata/moved_last_leader.script")));
 }
 
 #[test]
-fn a_broker_stops_in_order() {
-    check("controlled_shutdown", &run(include_str!("testdata/controlled_shutdown.script")));
+fn controlled_shutdown() {
+    check_golden("controlled_shutdown", &run(include_str!("testdata/controlled_shutdown.script")));
 }
 
 #[test]
-fn configs_quotas_features_and_ids() {
-    check("configs", &run(include_str!("testdata/configs.script")));
+fn configs_quotas_features_and_producer_ids() {
+    check_golden("configs", &run(include_str!("testdata/configs.script")));
 }
 
 #[test]
 fn acls() {
-    check("acls", &run(include_str!("testdata/acls.script")));
+    check_golden("acls", &run(include_str!("testdata/acls.script")));
 }
 
 #[test]
 fn scram_credentials() {
-    check("scram", &run(include_str!("testdata/scram.script")));
+    check_golden("scram", &run(include_str!("testdata/scram.script")));
 }
 
 #[test]
 fn delegation_tokens() {
-    check("tokens", &run(include_str!("testdata/tokens.script")));
+    check_golden("tokens", &run(include_str!("testdata/tokens.script")));
 }
 
 /// Kafka 3.4 supports neither SCRAM credentials nor delegation tokens; 3.5 supports no tokens.
@@ -124,21 +124,24 @@ fn old_clusters_have_no_credentials_and_no_tokens() {
         "tokens\nactivate 1\nscram +ada/1/4096 -bob/9\ntoken+ User:ada\ntoken- User:ada token=0";
     for level in [10, 13] {
         let levels = BTreeMap::from([("metadata.version".to_owned(), level)]);
-        check(&format!("security_at_{level}"), &run_with(script, &levels));
+        check_golden(&format!("security_at_{level}"), &run_with(script, &levels));
     }
 }
 
 /// Upgrades a Kafka 3.6 cluster: brokers report their directories once the controller can store them, and no feature
 /// level is raised until every controller has registered its support.
 #[test]
-fn an_old_cluster_is_upgraded() {
+fn upgrade_from_old_metadata_version() {
     let script = include_str!("testdata/upgrade.script");
-    check("upgrade", &run_with(script, &BTreeMap::from([("metadata.version".to_owned(), 14)])));
+    check_golden(
+        "upgrade",
+        &run_with(script, &BTreeMap::from([("metadata.version".to_owned(), 14)])),
+    );
 }
 
 #[test]
 fn leadership_and_commits() {
-    check("leadership", &run(include_str!("testdata/leadership.script")));
+    check_golden("leadership", &run(include_str!("testdata/leadership.script")));
 }
 
 /// Runs a script; returns its lines, each followed by its results.
@@ -148,15 +151,15 @@ fn run(script: &str) -> String {
 
 /// Like `run`, with non-default feature levels.
 fn run_with(script: &str, levels: &BTreeMap<String, i16>) -> String {
-    let mut world = World::new(levels);
+    let mut runner = ScriptRunner::new(levels);
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        world.line(line);
+        runner.run_line(line);
     }
-    world.text
+    runner.transcript
 }
 
 /// Compares with a golden file; `UPDATE_EXPECT=1` rewrites it.
-fn check(name: &str, got: &str) {
+fn check_golden(name: &str, got: &str) {
     let path = format!("{}/tests/testdata/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, got).unwrap();

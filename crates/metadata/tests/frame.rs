@@ -11,12 +11,12 @@ use ottla_metadata::controller::*;
 use ottla_metadata::features::*;
 use ottla_metadata::generated::{FeatureLevelRecord, NoOpRecord, TopicRecord};
 use ottla_metadata::*;
-use ottla_testkit::{Form, check_example, hex_dump};
+use ottla_testkit::{FieldEncoding, check_example, hex_dump};
 use ottla_types::*;
-use script::{FewConfigs, World};
+use script::{ScriptRunner, TestConfigRules};
 
 #[test]
-fn a_value_is_framed_as_kafka_frames_it() {
+fn record_framing_matches_kafka() {
     // KIP-631: frame version 1, record id 12, record version 0, then the flexible message: a
     // compact string of length 16 + 1, the level, no tags.
     let record =
@@ -30,22 +30,22 @@ fn a_value_is_framed_as_kafka_frames_it() {
 }
 
 #[test]
-fn the_page_shows_a_record() {
+fn documented_example_matches_encoding() {
     let topic_id = Uuid::from_parts(0x1234_5678_9abc_4def, 0x8123_4567_89ab_cdef);
     let record = Record::new(TopicRecord { name: "orders".into(), topic_id });
     let fields = [
-        ("frame version", Form::Uvarint),
-        ("record id", Form::Uvarint),
-        ("record version", Form::Uvarint),
-        ("name", Form::CompactString),
-        ("topicId", Form::Bytes(16)),
-        ("tagged fields", Form::Uvarint),
+        ("frame version", FieldEncoding::Uvarint),
+        ("record id", FieldEncoding::Uvarint),
+        ("record version", FieldEncoding::Uvarint),
+        ("name", FieldEncoding::CompactString),
+        ("topicId", FieldEncoding::Bytes(16)),
+        ("tagged fields", FieldEncoding::Uvarint),
     ];
     check_example("metadata.md", "topic", &hex_dump(&record.encode().unwrap(), &fields));
 }
 
 #[test]
-fn foreign_frames_are_refused() {
+fn invalid_frames_are_rejected() {
     for bad in [
         vec![],
         vec![2, 12, 0],
@@ -59,8 +59,8 @@ fn foreign_frames_are_refused() {
     }
 }
 
-fn active(config: ControllerConfig) -> Controller {
-    let mut controller = Controller::new(config, Box::new(FewConfigs));
+fn active_controller(config: ControllerConfig) -> Controller {
+    let mut controller = Controller::new(config, Box::new(TestConfigRules));
     controller.activate(
         MonoTime::ZERO,
         Activation {
@@ -86,7 +86,7 @@ fn proposals(controller: &mut Controller) -> Vec<Proposal> {
 
 #[test]
 fn waiting_requests_share_one_batch() {
-    let mut controller = active(ControllerConfig::new(NodeId(1), "c", [1; 4]));
+    let mut controller = active_controller(ControllerConfig::new(NodeId(1), "c", [1; 4]));
     for name in ["a", "b", "c"] {
         controller.handle(
             MonoTime::ZERO,
@@ -111,8 +111,8 @@ fn waiting_requests_share_one_batch() {
 }
 
 #[test]
-fn a_refusal_waits_for_what_the_controller_decided_by_itself() {
-    let mut controller = active(ControllerConfig::new(NodeId(1), "c", [1; 4]));
+fn rejection_waits_for_internal_records_to_commit() {
+    let mut controller = active_controller(ControllerConfig::new(NodeId(1), "c", [1; 4]));
     let end = controller.next_offset().unwrap();
     controller.committed(end);
     controller.handle_timeout(MonoTime::from_millis(500));
@@ -127,8 +127,8 @@ fn a_refusal_waits_for_what_the_controller_decided_by_itself() {
 }
 
 #[test]
-fn idle_records_keep_readers_informed() {
-    let mut controller = active(ControllerConfig::new(NodeId(1), "c", [1; 4]));
+fn idle_controller_writes_no_op_records() {
+    let mut controller = active_controller(ControllerConfig::new(NodeId(1), "c", [1; 4]));
     assert_eq!(proposals(&mut controller).len(), 1);
     assert_eq!(controller.poll_timeout(), Some(MonoTime::from_millis(500)));
     controller.handle_timeout(MonoTime::from_millis(499));
@@ -141,15 +141,15 @@ fn idle_records_keep_readers_informed() {
 }
 
 #[test]
-fn a_fenced_brokers_partitions_are_split_over_batches() {
-    let mut world = World::new(&BTreeMap::new());
+fn unregistering_broker_splits_changes_across_batches() {
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
     for line in ["activate 1", "register 1", "heartbeat 1", "create a partitions=9000"] {
-        world.line(line);
+        runner.run_line(line);
     }
-    world.line("create b partitions=9000");
-    world.controller.handle(MonoTime::from_millis(2_000), Request::UnregisterBroker(NodeId(1)));
-    let before = Offset(world.log.len() as u64);
-    let batches = proposals(&mut world.controller);
+    runner.run_line("create b partitions=9000");
+    runner.controller.handle(MonoTime::from_millis(2_000), Request::UnregisterBroker(NodeId(1)));
+    let before = Offset(runner.log.len() as u64);
+    let batches = proposals(&mut runner.controller);
     let sizes: Vec<usize> = batches.iter().map(|batch| batch.values.len()).collect();
     assert_eq!(sizes, [10_000, 8_001], "one record per partition, then one for the broker");
     let mut next = before;
@@ -157,44 +157,44 @@ fn a_fenced_brokers_partitions_are_split_over_batches() {
         assert_eq!(batch.base_offset, next);
         next = next.plus(batch.values.len() as u64);
     }
-    assert_eq!(world.controller.next_offset(), Some(next));
+    assert_eq!(runner.controller.next_offset(), Some(next));
 }
 
 #[test]
-fn what_a_person_asks_for_is_whole_or_not_at_all() {
-    let mut world = World::new(&BTreeMap::new());
+fn oversized_admin_request_is_rejected_atomically() {
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
     for line in ["activate 1", "register 1", "heartbeat 1"] {
-        world.line(line);
+        runner.run_line(line);
     }
     for name in ["a", "b"] {
-        world.line(&format!("create {name} partitions=9000"));
+        runner.run_line(&format!("create {name} partitions=9000"));
     }
-    let before = world.committed.clone();
+    let before = runner.committed.clone();
     let topics = ["a", "b"].map(|name| {
         let targets = (0..9_000).map(|partition| (partition, Some(vec![2, 1]))).collect();
         (name.to_owned(), targets)
     });
-    world.line("register 2");
+    runner.run_line("register 2");
     let request = AlterReassignments { topics: topics.into(), factor_may_change: true };
-    world.controller.handle(MonoTime::from_millis(2_000), Request::AlterReassignments(request));
-    world.text.clear();
-    world.drain();
+    runner.controller.handle(MonoTime::from_millis(2_000), Request::AlterReassignments(request));
+    runner.transcript.clear();
+    runner.drain();
     assert_eq!(
-        world.text,
+        runner.transcript,
         "  -> POLICY_VIOLATION: Unable to perform excessively large batch operation.\n"
     );
-    assert!(world.committed.topics() == before.topics());
+    assert!(runner.committed.topics() == before.topics());
 }
 
 #[test]
-fn ten_thousand_partitions_are_one_transaction() {
-    let mut world = World::new(&BTreeMap::new());
+fn large_topic_creation_uses_one_transaction() {
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
     for line in ["activate 1", "register 1", "heartbeat 1"] {
-        world.line(line);
+        runner.run_line(line);
     }
-    let before = world.committed.clone();
-    world.controller.handle(MonoTime::from_millis(2_000), create("a"));
-    let batches = proposals(&mut world.controller);
+    let before = runner.committed.clone();
+    runner.controller.handle(MonoTime::from_millis(2_000), create_large_topic("a"));
+    let batches = proposals(&mut runner.controller);
     let sizes: Vec<usize> = batches.iter().map(|batch| batch.values.len()).collect();
     assert_eq!(
         sizes,
@@ -210,50 +210,54 @@ fn ten_thousand_partitions_are_one_transaction() {
     }
     assert!(!reader.in_transaction());
     assert_eq!(reader.topic("a").unwrap().partitions.len(), 10_000);
-    assert_eq!(Some(&reader), world.controller.image());
-    assert_eq!(world.controller.next_offset(), Some(reader.end()));
+    assert_eq!(Some(&reader), runner.controller.image());
+    assert_eq!(runner.controller.next_offset(), Some(reader.end()));
 }
 
 #[test]
-fn half_a_transaction_is_undone_by_the_next_leader() {
-    let mut world = World::new(&BTreeMap::new());
+fn partial_topic_creation_is_aborted_by_next_leader() {
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
     for line in ["activate 1", "register 1", "heartbeat 1"] {
-        world.line(line);
+        runner.run_line(line);
     }
-    let before = world.committed.clone();
-    world.controller.handle(MonoTime::from_millis(2_000), create("a"));
-    let first = proposals(&mut world.controller).remove(0);
-    world.controller.resign();
+    let before = runner.committed.clone();
+    runner.controller.handle(MonoTime::from_millis(2_000), create_large_topic("a"));
+    let first = proposals(&mut runner.controller).remove(0);
+    runner.controller.resign();
     let records = first.values.iter().map(|value| Record::decode(value.clone()).unwrap());
-    world.log.extend(records);
-    let own = &world.log[usize::try_from(first.base_offset.0).unwrap()..];
-    world.committed.apply_batch(first.base_offset, first.epoch, own).unwrap();
-    assert!(world.committed.topic("a").is_some());
-    assert!(*world.committed.stable() == before);
-    world.line("activate 2");
-    assert!(world.committed == before);
-    world.text.clear();
-    world.line("create a partitions=1 rf=1");
-    assert!(world.text.ends_with("a partitions=1 rf=1 configs=0\n"), "{}", world.text);
+    runner.log.extend(records);
+    let appended = &runner.log[usize::try_from(first.base_offset.0).unwrap()..];
+    runner.committed.apply_batch(first.base_offset, first.epoch, appended).unwrap();
+    assert!(runner.committed.topic("a").is_some());
+    assert!(*runner.committed.stable() == before);
+    runner.run_line("activate 2");
+    assert!(runner.committed == before);
+    runner.transcript.clear();
+    runner.run_line("create a partitions=1 rf=1");
+    assert!(
+        runner.transcript.ends_with("a partitions=1 rf=1 configs=0\n"),
+        "{}",
+        runner.transcript
+    );
 }
 
 #[test]
 fn old_metadata_versions_have_no_transactions() {
-    let mut world = World::new(&BTreeMap::from([("metadata.version".to_owned(), 12)]));
+    let mut runner = ScriptRunner::new(&BTreeMap::from([("metadata.version".to_owned(), 12)]));
     for line in ["activate 1", "register 1", "heartbeat 1"] {
-        world.line(line);
+        runner.run_line(line);
     }
-    world.text.clear();
-    world.line("create a partitions=10000");
+    runner.transcript.clear();
+    runner.run_line("create a partitions=10000");
     assert_eq!(
-        world.text.lines().last(),
+        runner.transcript.lines().last(),
         Some("  -> POLICY_VIOLATION: Unable to perform excessively large batch operation.")
     );
-    assert!(world.committed.topics().is_empty());
+    assert!(runner.committed.topics().is_empty());
 }
 
 /// A request that creates a topic with 10,000 partitions.
-fn create(name: &str) -> Request {
+fn create_large_topic(name: &str) -> Request {
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: 10_000,
@@ -265,31 +269,31 @@ fn create(name: &str) -> Request {
 
 #[test]
 fn an_open_transaction_is_aborted_by_the_next_leader() {
-    let mut world = World::new(&BTreeMap::new());
-    world.line("activate 1");
-    let before = world.committed.clone();
-    world.controller.resign();
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
+    runner.run_line("activate 1");
+    let before = runner.committed.clone();
+    runner.controller.resign();
     let begin = Record::new(generated::BeginTransactionRecord { name: None });
     let quota = Record::new(generated::ClientQuotaRecord {
         key: "producer_byte_rate".into(),
         value: 1.0,
         ..Default::default()
     });
-    let base = Offset(world.log.len() as u64);
-    world.log.extend([begin.clone(), quota.clone()]);
-    world.committed.apply_batch(base, LeaderEpoch(1), &[begin, quota]).unwrap();
-    assert!(world.committed.in_transaction());
-    assert!(world.committed != before);
-    assert!(*world.committed.stable() == before);
-    world.text.clear();
-    world.line("activate 2");
-    assert_eq!(world.text, "activate 2\n  13 AbortTransactionRecord\n");
-    assert!(world.committed == before);
+    let base = Offset(runner.log.len() as u64);
+    runner.log.extend([begin.clone(), quota.clone()]);
+    runner.committed.apply_batch(base, LeaderEpoch(1), &[begin, quota]).unwrap();
+    assert!(runner.committed.in_transaction());
+    assert!(runner.committed != before);
+    assert!(*runner.committed.stable() == before);
+    runner.transcript.clear();
+    runner.run_line("activate 2");
+    assert_eq!(runner.transcript, "activate 2\n  13 AbortTransactionRecord\n");
+    assert!(runner.committed == before);
 }
 
 #[test]
-fn views_show_what_a_listener_can_reach() {
-    let mut world = World::new(&BTreeMap::new());
+fn partition_view_reflects_listener_reachability() {
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
     for line in [
         "activate 1",
         "register 1",
@@ -299,9 +303,9 @@ fn views_show_what_a_listener_can_reach() {
         "create a assign=1,2",
         "heartbeat 2 fence",
     ] {
-        world.line(line);
+        runner.run_line(line);
     }
-    let image = &world.committed;
+    let image = &runner.committed;
     let state = image.partition("a", PartitionIndex(0)).unwrap();
     let view = image.partition_view(PartitionIndex(0), state, "PLAINTEXT");
     assert_eq!(view.leader, Ok(NodeId(1)));
@@ -317,7 +321,7 @@ fn views_show_what_a_listener_can_reach() {
 }
 
 #[test]
-fn features_follow_kafkas_table() {
+fn feature_levels_match_kafka() {
     let version = |text| MetadataVersion::parse(text).unwrap();
     assert_eq!(version("4.3-IV0"), MetadataVersion::LATEST);
     assert_eq!(version("4.3.1"), MetadataVersion::LATEST);
@@ -329,8 +333,8 @@ fn features_follow_kafkas_table() {
     assert!(!version("4.2-IV1").formats_differ(version("4.0-IV1")));
     assert!(version("4.0-IV0").formats_differ(version("4.0-IV1")));
     let defaults = |text| {
-        let of = |feature: &Feature| feature.default_level(version(text));
-        Feature::ALL.iter().map(of).collect::<Vec<_>>()
+        let default_level = |feature: &Feature| feature.default_level(version(text));
+        Feature::ALL.iter().map(default_level).collect::<Vec<_>>()
     };
     assert_eq!(defaults("4.3-IV0"), [1, 2, 1, 1, 1, 1]);
     assert_eq!(defaults("4.0-IV3"), [1, 2, 1, 0, 0, 0]);
@@ -339,19 +343,28 @@ fn features_follow_kafkas_table() {
 }
 
 #[test]
-fn bootstrap_refuses_what_the_format_tool_refuses() {
+fn bootstrap_validation_matches_kafka_storage_tool() {
     let none = BTreeMap::new();
     let with = |name: &str, level| BTreeMap::from([(name.to_owned(), level)]);
-    let refused = |levels: &BTreeMap<String, i16>, dynamic| {
+    let bootstrap_error = |levels: &BTreeMap<String, i16>, dynamic| {
         Bootstrap::new(None, levels, dynamic).unwrap_err()
     };
-    assert_eq!(refused(&with("kraft.version", 0), true), BootstrapError::KraftTooLow);
-    assert_eq!(refused(&with("kraft.version", 1), false), BootstrapError::KraftTooHigh(1));
-    assert_eq!(refused(&with("metadata.version", 99), false), BootstrapError::NoSuchVersion(99));
+    assert_eq!(bootstrap_error(&with("kraft.version", 0), true), BootstrapError::KraftTooLow);
+    assert_eq!(bootstrap_error(&with("kraft.version", 1), false), BootstrapError::KraftTooHigh(1));
+    assert_eq!(
+        bootstrap_error(&with("metadata.version", 99), false),
+        BootstrapError::NoSuchVersion(99)
+    );
     let unstable = MetadataVersion::from_level(33).unwrap();
-    assert_eq!(refused(&with("metadata.version", 33), false), BootstrapError::NotStable(unstable));
-    assert!(matches!(refused(&with("x", 1), false), BootstrapError::NoSuchFeature(..)));
-    assert!(matches!(refused(&with("group.version", 9), false), BootstrapError::Feature(_)));
+    assert_eq!(
+        bootstrap_error(&with("metadata.version", 33), false),
+        BootstrapError::NotStable(unstable)
+    );
+    assert!(matches!(bootstrap_error(&with("x", 1), false), BootstrapError::NoSuchFeature(..)));
+    assert!(matches!(
+        bootstrap_error(&with("group.version", 9), false),
+        BootstrapError::Feature(_)
+    ));
     let old = MetadataVersion::parse("3.9-IV0");
     let elr = with("eligible.leader.replicas.version", 1);
     let error = Bootstrap::new(old, &elr, false).unwrap_err();
@@ -373,12 +386,12 @@ fn bootstrap_refuses_what_the_format_tool_refuses() {
 #[test]
 fn old_metadata_versions_get_old_record_versions() {
     let levels = BTreeMap::from([("metadata.version".to_owned(), 7)]);
-    let mut world = World::new(&levels);
+    let mut runner = ScriptRunner::new(&levels);
     for line in ["activate 1", "register 1", "heartbeat 1", "create a", "heartbeat 1 fence"] {
-        world.line(line);
+        runner.run_line(line);
     }
     assert_eq!(
-        world.text,
+        runner.transcript,
         "\
 activate 1
   1 FeatureLevel metadata.version=7
@@ -403,7 +416,7 @@ heartbeat 1 fence
 }
 
 #[test]
-fn snapshots_are_due_by_size_and_by_age_of_news() {
+fn snapshot_is_due_by_size_or_by_age_with_new_records() {
     let at = MonoTime::from_millis;
     let mut trigger = SnapshotTrigger::new(100, Some(Duration::from_secs(1)), at(0));
     assert!(!trigger.is_due(at(5_000)), "nothing was applied since the last snapshot");
@@ -417,7 +430,7 @@ fn snapshots_are_due_by_size_and_by_age_of_news() {
 }
 
 /// Handles a request, commits everything, and returns the response.
-fn answer(controller: &mut Controller, request: Request) -> Response {
+fn handle_and_commit(controller: &mut Controller, request: Request) -> Response {
     controller.handle(MonoTime::ZERO, request);
     controller.committed(controller.next_offset().unwrap());
     let outputs = std::iter::from_fn(|| controller.poll_output());
@@ -429,8 +442,8 @@ fn answer(controller: &mut Controller, request: Request) -> Response {
 }
 
 #[test]
-fn a_request_creates_and_deletes_ten_thousand_acls_at_most() {
-    let mut controller = active(ControllerConfig::new(NodeId(1), "c", [1; 4]));
+fn acl_requests_are_limited_to_ten_thousand_records() {
+    let mut controller = active_controller(ControllerConfig::new(NodeId(1), "c", [1; 4]));
     let acls = |from: usize, to: usize| {
         let acl = |number: usize| Acl {
             resource_type: 2,
@@ -443,23 +456,25 @@ fn a_request_creates_and_deletes_ten_thousand_acls_at_most() {
         };
         Request::CreateAcls((from..to).map(acl).collect())
     };
-    let Response::Refused(refused) = answer(&mut controller, acls(0, 10_001)) else { panic!() };
-    assert_eq!(refused.code, ErrorCode::PolicyViolation);
+    let Response::Refused(rejected) = handle_and_commit(&mut controller, acls(0, 10_001)) else {
+        panic!()
+    };
+    assert_eq!(rejected.code, ErrorCode::PolicyViolation);
     assert!(controller.image().unwrap().acls().is_empty(), "all or nothing");
-    answer(&mut controller, acls(0, 10_000));
-    answer(&mut controller, acls(10_000, 10_001));
+    handle_and_commit(&mut controller, acls(0, 10_000));
+    handle_and_commit(&mut controller, acls(10_000, 10_001));
     let all = || Request::DeleteAcls(vec![AclFilter::ALL]);
-    let Response::Refused(refused) = answer(&mut controller, all()) else { panic!() };
+    let Response::Refused(rejected) = handle_and_commit(&mut controller, all()) else { panic!() };
     let text = "Cannot remove more than 10000 acls in a single delete operation.";
-    assert_eq!(refused, ApiError::new(ErrorCode::InvalidRequest, text));
+    assert_eq!(rejected, ApiError::new(ErrorCode::InvalidRequest, text));
     let one = AclFilter { resource_name: Some("7".to_owned()), ..AclFilter::ALL };
-    answer(&mut controller, Request::DeleteAcls(vec![one]));
-    answer(&mut controller, all());
+    handle_and_commit(&mut controller, Request::DeleteAcls(vec![one]));
+    handle_and_commit(&mut controller, all());
     assert!(controller.image().unwrap().acls().is_empty());
 }
 
 #[test]
-fn expired_tokens_are_removed_in_parts() {
+fn expired_tokens_are_removed_in_batches() {
     let mut config = ControllerConfig::new(NodeId(1), "c", [1; 4]);
     let (short, hour) = (Duration::from_millis(10), Duration::from_secs(3_600));
     let key = TokenKey::new(&Secret::from("a-secret"));
@@ -468,7 +483,7 @@ fn expired_tokens_are_removed_in_parts() {
     config.unclean_interval = 10 * hour;
     config.tokens =
         Some(TokenRules { key, max_lifetime: short, renew_period: short, check_interval: hour });
-    let mut controller = active(config);
+    let mut controller = active_controller(config);
     let create = CreateToken {
         requester: "User:ada".to_owned(),
         owner: None,
@@ -476,15 +491,15 @@ fn expired_tokens_are_removed_in_parts() {
         max_lifetime_ms: 0,
     };
     for _ in 0..1_001 {
-        answer(&mut controller, Request::CreateToken(create.clone()));
+        handle_and_commit(&mut controller, Request::CreateToken(create.clone()));
     }
     controller.set_wall_time(WallTime::from_millis(11));
-    let mut left = Vec::new();
+    let mut remaining = Vec::new();
     for _ in 0..2 {
         let due = controller.poll_timeout().unwrap();
         controller.handle_timeout(due);
-        left.push((due.as_millis(), controller.image().unwrap().delegation_tokens().len()));
+        remaining.push((due.as_millis(), controller.image().unwrap().delegation_tokens().len()));
     }
-    assert_eq!(left, [(3_600_000, 1), (3_600_010, 0)]);
+    assert_eq!(remaining, [(3_600_000, 1), (3_600_010, 0)]);
     assert_eq!(controller.poll_timeout(), Some(MonoTime::from_millis(7_200_010)));
 }

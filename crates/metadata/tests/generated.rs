@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 use ottla_codec::{Message, Reader, decode_exact, encode_to_bytes};
-use ottla_testkit::Memory;
-use ottla_testkit::codec::{Codec, Recoded, Table};
+use ottla_testkit::CountingAllocator;
+use ottla_testkit::codec::{Codec, CodecTable, Recoded};
 
 #[global_allocator]
-static MEMORY: Memory = Memory;
+static MEMORY: CountingAllocator = CountingAllocator;
 
 const TABLES: &[&str] = &[include_str!("../schemas/metadata.schema")];
 
@@ -22,13 +22,13 @@ fn decodes<M: Message>(bytes: Bytes, version: i16) -> bool {
     M::decode(&mut Reader::new(bytes), version).is_ok()
 }
 
-fn table() -> Table {
+fn table() -> CodecTable {
     macro_rules! codecs {
         ($($name:ident)*) => {
             [$(codec::<ottla_metadata::generated::$name>(),)*]
         };
     }
-    Table::new(TABLES, &ottla_metadata::for_each_message!(codecs))
+    CodecTable::new(TABLES, &ottla_metadata::for_each_message!(codecs))
 }
 
 fn codec<M: Message + std::fmt::Debug>() -> Codec {
@@ -41,18 +41,18 @@ fn every_message_survives_a_round_trip() {
 }
 
 #[test]
-fn kafkas_bytes_are_ours() {
+fn encoding_matches_kafka_golden_bytes() {
     // New in Kafka 4.4; the golden bytes are from 4.3.1.
     let absent = ["UnregisterControllerRecord"];
     table().check_golden(include_str!("golden/generated.txt"), &absent);
 }
 
 #[test]
-fn versions_that_do_not_exist_are_errors() {
-    table().check_foreign_versions();
+fn unknown_versions_are_rejected() {
+    table().check_unsupported_versions();
 }
 
 #[test]
-fn damaged_bytes_take_little_memory_and_never_panic() {
-    table().check_damaged("ottla-metadata", 100_000, 1 << 20);
+fn corrupt_bytes_use_bounded_memory_and_never_panic() {
+    table().check_corrupt_input("ottla-metadata", 100_000, 1 << 20);
 }

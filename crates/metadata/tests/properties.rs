@@ -11,7 +11,7 @@ use ottla_metadata::controller::Output;
 use ottla_metadata::*;
 use ottla_types::*;
 use proptest::prelude::*;
-use script::World;
+use script::ScriptRunner;
 
 /// Generates a script line for three brokers and three topics.
 fn line() -> impl Strategy<Value = String> {
@@ -76,9 +76,9 @@ fn check_partition(image: &ClusterImage, name: &str, state: &PartitionState) {
     assert_eq!(state.directories.len(), state.replicas.len(), "{name}: {state:?}");
     assert!(state.isr.iter().all(|node| replicas.contains(node)), "{name}: {state:?}");
     assert!(state.elr.iter().all(|node| replicas.contains(node)), "{name}: {state:?}");
-    let moving: BTreeSet<_> = state.adding.iter().chain(&state.removing).collect();
-    assert_eq!(moving.len(), state.adding.len() + state.removing.len(), "{name}: {state:?}");
-    assert!(moving.is_subset(&replicas), "{name}: {state:?}");
+    let reassigning: BTreeSet<_> = state.adding.iter().chain(&state.removing).collect();
+    assert_eq!(reassigning.len(), state.adding.len() + state.removing.len(), "{name}: {state:?}");
+    assert!(reassigning.is_subset(&replicas), "{name}: {state:?}");
     assert!(!state.elr.iter().any(|node| state.isr.contains(node)), "{name}: {state:?}");
     if let Some(leader) = state.leader {
         assert!(state.isr.contains(&leader), "{name}: {state:?}");
@@ -95,17 +95,17 @@ fn check_epochs(old: &ClusterImage, new: &ClusterImage) {
     for (id, topic) in new.topics() {
         let Some(before) = old.topic_by_id(*id) else { continue };
         for (partition, state) in &topic.partitions {
-            let Some(was) = before.partitions.get(partition) else { continue };
-            assert!(was.leader_epoch <= state.leader_epoch);
-            assert!(was.partition_epoch <= state.partition_epoch);
-            if was.leader != state.leader {
-                assert!(was.leader_epoch < state.leader_epoch, "{was:?} {state:?}");
+            let Some(previous) = before.partitions.get(partition) else { continue };
+            assert!(previous.leader_epoch <= state.leader_epoch);
+            assert!(previous.partition_epoch <= state.partition_epoch);
+            if previous.leader != state.leader {
+                assert!(previous.leader_epoch < state.leader_epoch, "{previous:?} {state:?}");
             }
             // When the feature is disabled, eligible leader replicas are removed from the image
             // without a record.
-            let switched = !new.elr_enabled();
-            if was != state && !switched {
-                assert!(was.partition_epoch < state.partition_epoch, "{was:?} {state:?}");
+            let elr_disabled = !new.elr_enabled();
+            if previous != state && !elr_disabled {
+                assert!(previous.partition_epoch < state.partition_epoch, "{previous:?} {state:?}");
             }
         }
     }
@@ -123,14 +123,14 @@ fn check_delta(old: &ClusterImage, new: &ClusterImage) {
             })
             .collect()
     };
-    let mut now = partitions(old);
+    let mut replayed = partitions(old);
     for change in &delta.partitions {
         assert_ne!(change.state.old, change.state.new);
         let key = (change.topic.id, change.partition);
-        assert_eq!(now.remove(&key), change.state.old);
-        now.extend(change.state.new.clone().map(|state| (key, state)));
+        assert_eq!(replayed.remove(&key), change.state.old);
+        replayed.extend(change.state.new.clone().map(|state| (key, state)));
     }
-    assert_eq!(now, partitions(new));
+    assert_eq!(replayed, partitions(new));
     let mut brokers: BTreeMap<_, _> =
         old.brokers().iter().map(|(id, broker)| (*id, Arc::clone(broker))).collect();
     for (id, change) in &delta.brokers {
@@ -166,16 +166,16 @@ proptest! {
         elr in any::<bool>(),
         lines in prop::collection::vec(line(), 1..120),
     ) {
-        let mut world = World::new(&levels(elr));
-        world.line("activate 1");
+        let mut runner = ScriptRunner::new(&levels(elr));
+        runner.run_line("activate 1");
         for id in 1..4 {
-            world.line(&format!("register {id} dirs={0}0,{0}1", id));
-            world.line(&format!("heartbeat {id}"));
+            runner.run_line(&format!("register {id} dirs={0}0,{0}1", id));
+            runner.run_line(&format!("heartbeat {id}"));
         }
         for line in lines {
-            let before = world.committed.clone();
-            world.line(&line);
-            let image = &world.committed;
+            let before = runner.committed.clone();
+            runner.run_line(&line);
+            let image = &runner.committed;
             for topic in image.topics().values() {
                 for (partition, state) in &topic.partitions {
                     check_partition(image, &format!("{}-{partition}", topic.name), state);
@@ -184,54 +184,54 @@ proptest! {
             check_epochs(&before, image);
             check_delta(&before, image);
         }
-        check_snapshot(&world.committed);
+        check_snapshot(&runner.committed);
     }
 
     /// Uncommitted changes are dropped when leadership is lost.
     #[test]
-    fn a_lost_leadership_forgets_what_was_not_committed(
+    fn losing_leadership_drops_uncommitted_changes(
         before in prop::collection::vec(line(), 0..40),
         lost in prop::collection::vec(line(), 1..20),
         after in prop::collection::vec(line(), 1..20),
     ) {
-        let mut world = World::new(&levels(true));
-        world.line("activate 1");
+        let mut runner = ScriptRunner::new(&levels(true));
+        runner.run_line("activate 1");
         for id in 1..4 {
-            world.line(&format!("register {id} dirs={0}0,{0}1", id));
-            world.line(&format!("heartbeat {id}"));
+            runner.run_line(&format!("register {id} dirs={0}0,{0}1", id));
+            runner.run_line(&format!("heartbeat {id}"));
         }
         for line in &before {
-            world.line(line);
+            runner.run_line(line);
         }
-        let committed = world.committed.clone();
-        let asked = world.lose(&lost);
-        prop_assert_eq!(asked, lost.iter().filter(|line| !line.starts_with("at ")).count());
-        prop_assert!(world.committed == committed);
-        world.line("activate 2");
+        let committed = runner.committed.clone();
+        let responses = runner.send_then_resign(&lost);
+        prop_assert_eq!(responses, lost.iter().filter(|line| !line.starts_with("at ")).count());
+        prop_assert!(runner.committed == committed);
+        runner.run_line("activate 2");
         for line in &after {
-            world.line(line);
+            runner.run_line(line);
         }
-        check_snapshot(&world.committed);
+        check_snapshot(&runner.committed);
     }
 
     /// Corrupt bytes cause an error, not a panic.
     #[test]
-    fn damaged_records_do_not_panic(
+    fn corrupt_records_do_not_panic(
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),
         cut in any::<prop::sample::Index>(),
     ) {
-        let mut world = World::new(&levels(true));
+        let mut runner = ScriptRunner::new(&levels(true));
         for line in ["activate 1", "register 1 dirs=10,11", "heartbeat 1", "create a", "ids 1"] {
-            world.line(line);
+            runner.run_line(line);
         }
-        for record in &world.log {
+        for record in &runner.log {
             let good = record.encode().unwrap();
             let mut bad = good.to_vec();
             let position = at.index(bad.len());
             bad[position] = byte;
             if let Ok(record) = Record::decode(bad.into()) {
-                let mut image = world.committed.clone();
+                let mut image = runner.committed.clone();
                 let _ = image.apply(record.message(), Offset(1_000));
             }
             let _ = Record::decode(good.slice(..cut.index(good.len())));
@@ -239,23 +239,23 @@ proptest! {
     }
 }
 
-impl World {
+impl ScriptRunner {
     /// Sends all lines to a controller whose batches are never committed, then resigns; returns the number of
     /// responses.
-    fn lose(&mut self, lines: &[String]) -> usize {
-        let mut answers = 0;
-        let mut drain = |world: &mut Self| {
-            while let Some(output) = world.controller.poll_output() {
-                answers += usize::from(matches!(output, Output::Respond { .. }));
+    fn send_then_resign(&mut self, lines: &[String]) -> usize {
+        let mut responses = 0;
+        let mut drain = |runner: &mut Self| {
+            while let Some(output) = runner.controller.poll_output() {
+                responses += usize::from(matches!(output, Output::Respond { .. }));
             }
         };
         for line in lines {
-            self.ask(line);
+            self.send(line);
             drain(self);
         }
         self.controller.resign();
         drain(self);
         assert_eq!(self.controller.poll_timeout(), None);
-        answers
+        responses
     }
 }

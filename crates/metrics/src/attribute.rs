@@ -10,57 +10,63 @@ use crate::snapshot::{Reading, Series};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Scalar {
     /// An integer.
-    Whole(i64),
+    Integer(i64),
     /// A floating-point number.
-    Real(f64),
+    Float(f64),
     /// A string.
-    Word(Cow<'static, str>),
+    Text(Cow<'static, str>),
 }
 
 impl Series {
     /// The MBean attributes of a series. Usually just one if each attribute of the MBean is a separate series.
     pub(crate) fn attributes(&self) -> Vec<(&'static str, Scalar)> {
         let definition = self.definition;
-        let only = if definition.is_attribute { definition.name } else { "Value" };
+        let attribute_name = if definition.is_attribute { definition.name } else { "Value" };
         match &self.reading {
             Reading::Meter { count, rates } => {
-                let mut all = vec![("Count", Scalar::Whole(count.cast_signed()))];
-                all.extend(meter(rates, event_type(definition), "SECONDS"));
+                let mut all = vec![("Count", Scalar::Integer(count.cast_signed()))];
+                all.extend(meter_attributes(rates, event_type(definition), "SECONDS"));
                 all
             }
-            Reading::Histogram(seen) => {
-                let mut all = distribution(seen, definition.scale);
+            Reading::Histogram(snapshot) => {
+                let mut all = histogram_attributes(snapshot, definition.scale);
                 if let Some(rates) = &self.rates {
-                    all.extend(meter(rates, "calls", "SECONDS"));
-                    all.push(("LatencyUnit", Scalar::Word("MILLISECONDS".into())));
+                    all.extend(meter_attributes(rates, "calls", "SECONDS"));
+                    all.push(("LatencyUnit", Scalar::Text("MILLISECONDS".into())));
                 }
                 all
             }
-            Reading::Gauge(share) if definition.shape == Shape::Share => {
+            Reading::Gauge(ratio) if definition.shape == Shape::Share => {
                 let rates = Rates {
-                    mean: *share,
-                    one_minute: *share,
-                    five_minutes: *share,
-                    fifteen_minutes: *share,
+                    mean: *ratio,
+                    one_minute: *ratio,
+                    five_minutes: *ratio,
+                    fifteen_minutes: *ratio,
                 };
-                meter(&rates, "percent", "NANOSECONDS")
+                meter_attributes(&rates, "percent", "NANOSECONDS")
             }
             Reading::Counter(value)
                 if let (Some(name), Some(rates)) = (definition.rate, &self.rates) =>
             {
-                vec![(only, number(*value)), (name, Scalar::Real(rates.one_minute))]
+                vec![(attribute_name, number(*value)), (name, Scalar::Float(rates.one_minute))]
             }
-            Reading::Counter(value) | Reading::Gauge(value) => vec![(only, number(*value))],
-            Reading::State(word) => vec![(only, Scalar::Word(word.clone().into()))],
+            Reading::Counter(value) | Reading::Gauge(value) => {
+                vec![(attribute_name, number(*value))]
+            }
+            Reading::State(state) => vec![(attribute_name, Scalar::Text(state.clone().into()))],
         }
     }
 }
 
-fn meter(rates: &Rates, event: &'static str, unit: &'static str) -> Vec<(&'static str, Scalar)> {
+fn meter_attributes(
+    rates: &Rates,
+    event: &'static str,
+    unit: &'static str,
+) -> Vec<(&'static str, Scalar)> {
     let numbers = [rates.mean, rates.one_minute, rates.five_minutes, rates.fifteen_minutes];
-    let mut all: Vec<_> = RATES.into_iter().zip(numbers.map(Scalar::Real)).collect();
-    all.push(("EventType", Scalar::Word(event.into())));
-    all.push(("RateUnit", Scalar::Word(unit.into())));
+    let mut all: Vec<_> = RATES.into_iter().zip(numbers.map(Scalar::Float)).collect();
+    all.push(("EventType", Scalar::Text(event.into())));
+    all.push(("RateUnit", Scalar::Text(unit.into())));
     all
 }
 
@@ -74,33 +80,33 @@ const PERCENTILES: [&str; 6] = [
     "999thPercentile",
 ];
 
-fn distribution(seen: &Distribution, scale: f64) -> Vec<(&'static str, Scalar)> {
+fn histogram_attributes(snapshot: &Distribution, scale: f64) -> Vec<(&'static str, Scalar)> {
     // Round, because scale factors such as 0.001 introduce floating-point noise.
-    let shown = |value: f64| Scalar::Real((value * scale * 1e6).round() / 1e6);
-    let mean = if seen.count == 0 { 0.0 } else { seen.sum as f64 / seen.count as f64 };
+    let scaled = |value: f64| Scalar::Float((value * scale * 1e6).round() / 1e6);
+    let mean = if snapshot.count == 0 { 0.0 } else { snapshot.sum as f64 / snapshot.count as f64 };
     let mut all = vec![
-        ("Count", Scalar::Whole(seen.count.cast_signed())),
-        ("Min", shown(seen.min as f64)),
-        ("Max", shown(seen.max as f64)),
-        ("Mean", shown(mean)),
-        ("StdDev", shown(seen.deviation)),
+        ("Count", Scalar::Integer(snapshot.count.cast_signed())),
+        ("Min", scaled(snapshot.min as f64)),
+        ("Max", scaled(snapshot.max as f64)),
+        ("Mean", scaled(mean)),
+        ("StdDev", scaled(snapshot.deviation)),
     ];
-    all.extend(PERCENTILES.into_iter().zip(seen.quantiles.map(|value| shown(value as f64))));
+    all.extend(PERCENTILES.into_iter().zip(snapshot.quantiles.map(|value| scaled(value as f64))));
     all
 }
 
 /// Represents integral values as integers, as Java shows them.
 fn number(value: f64) -> Scalar {
     if value.fract() == 0.0 && value.abs() < 2_f64.powi(53) {
-        return Scalar::Whole(value as i64);
+        return Scalar::Integer(value as i64);
     }
-    Scalar::Real(value)
+    Scalar::Float(value)
 }
 
 /// The `EventType` attribute of Kafka's meters.
 fn event_type(definition: &Definition) -> &'static str {
     let name = definition.name;
-    let known = [
+    let event_types = [
         ("Bytes", "bytes"),
         ("Messages", "messages"),
         ("IsrShrinks", "shrinks"),
@@ -110,6 +116,6 @@ fn event_type(definition: &Definition) -> &'static str {
         ("Evictions", "evictions"),
         ("Failure", "failures"),
     ];
-    let found = known.iter().find(|(part, _)| name.contains(part));
+    let found = event_types.iter().find(|(part, _)| name.contains(part));
     found.map_or("requests", |(_, event)| event)
 }

@@ -71,7 +71,7 @@ impl Definition {
     /// Panics if the name is invalid. In a static, this is a compile error.
     pub const fn new(name: &'static str, shape: Shape) -> Self {
         assert!(
-            is_legal(name),
+            is_valid_name(name),
             "a metric name must consist of letters, digits and underscores, and must not start with a digit"
         );
         Self::of_object("", "", name, shape)
@@ -104,7 +104,7 @@ impl Definition {
             return self.name.to_owned();
         }
         let domain = self.domain.strip_prefix("kafka.").unwrap_or(self.domain);
-        let owner = match self.domain.starts_with("kafka.") {
+        let prefix = match self.domain.starts_with("kafka.") {
             true => "kafka_",
             false => "",
         };
@@ -124,7 +124,7 @@ impl Definition {
                 None => name.to_owned(),
             },
         };
-        format!("{owner}{domain}_{kind}_{name}").to_lowercase().replace(['-', '.'], "_")
+        format!("{prefix}{domain}_{kind}_{name}").to_lowercase().replace(['-', '.'], "_")
     }
 
     /// The Kafka object name of the series with these labels; empty for metrics that Kafka does not have.
@@ -133,9 +133,9 @@ impl Definition {
             return String::new();
         }
         let properties = self.properties(labels.iter().copied());
-        let texts: Vec<String> =
+        let pairs: Vec<String> =
             properties.map(|(name, value)| format!("{name}={value}")).collect();
-        format!("{}:{}", self.domain, texts.join(","))
+        format!("{}:{}", self.domain, pairs.join(","))
     }
 
     /// The object name properties of the series with these labels.
@@ -192,7 +192,7 @@ impl Definition {
 }
 
 /// Whether `name` is a valid Prometheus metric name.
-const fn is_legal(name: &str) -> bool {
+const fn is_valid_name(name: &str) -> bool {
     let mut rest = name.as_bytes();
     if matches!(rest, [] | [b'0'..=b'9', ..]) {
         return false;
@@ -208,8 +208,8 @@ const fn is_legal(name: &str) -> bool {
 
 /// Formats a value for an object name, quoting it if it contains special characters.
 fn quoted(value: &str) -> Cow<'_, str> {
-    let plain = |char: char| char.is_ascii_alphanumeric() || "-_.% \t".contains(char);
-    if value.chars().all(plain) {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_.% \t".contains(char);
+    if value.chars().all(is_plain) {
         return value.into();
     }
     let mut out = String::from("\"");
@@ -246,7 +246,7 @@ mod tests {
     use crate::table;
 
     #[test]
-    fn names_are_what_dashboards_ask_for() {
+    fn prometheus_names_match_strimzi_dashboards() {
         let check = |definition: &super::Definition| definition.prometheus_name();
         assert_eq!(check(&table::MESSAGES_IN), "kafka_server_brokertopicmetrics_messagesin_total");
         assert_eq!(
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn object_names_are_kafkas() {
+    fn object_names_match_kafka() {
         assert_eq!(
             table::MESSAGES_IN.object_name(&[("topic", "orders.v1")]),
             "kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec,topic=orders.v1"

@@ -21,8 +21,8 @@ pub fn page() -> String {
             let cells = [
                 format!("`{}`", definition.prometheus_name()),
                 definition.tags.join(", "),
-                kind(definition).to_owned(),
-                object(definition),
+                type_name(definition).to_owned(),
+                mbean_cell(definition),
                 definition.doc.to_owned(),
             ];
             let _ = writeln!(out, "| {} |", cells.join(" | "));
@@ -31,7 +31,7 @@ pub fn page() -> String {
     out
 }
 
-fn kind(definition: &Definition) -> &'static str {
+fn type_name(definition: &Definition) -> &'static str {
     match definition.shape {
         Shape::Meter => "meter",
         Shape::Counter => "counter",
@@ -41,7 +41,7 @@ fn kind(definition: &Definition) -> &'static str {
     }
 }
 
-fn object(definition: &Definition) -> String {
+fn mbean_cell(definition: &Definition) -> String {
     let name = definition.object_name(&[]);
     match (name.is_empty(), definition.is_attribute) {
         (true, _) => String::new(),
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_current() {
+    fn metrics_page_is_up_to_date() {
         // Set UPDATE_EXPECT=1 to regenerate the page.
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
         let current = page();
@@ -106,7 +106,7 @@ mod tests {
     }
 
     /// The metrics queried by Strimzi's Kafka, KRaft and Kafka Exporter dashboards.
-    const STRIMZI: &[&str] = &[
+    const STRIMZI_METRICS: &[&str] = &[
         "kafka_cluster_partition_atminisr",
         "kafka_cluster_partition_underminisr",
         "kafka_controller_controllerstats_uncleanleaderelections_total",
@@ -157,15 +157,16 @@ mod tests {
 
     /// A test in the server crate checks that every metric in the table is actually recorded.
     #[test]
-    fn strimzis_dashboards_find_their_names() {
+    fn table_covers_strimzi_dashboards() {
         let all = table::ALL.iter().flat_map(|area| area.metrics);
         let known: BTreeSet<String> = all.map(|definition| definition.prometheus_name()).collect();
-        let missing: Vec<_> = STRIMZI.iter().filter(|name| !known.contains(**name)).collect();
+        let missing: Vec<_> =
+            STRIMZI_METRICS.iter().filter(|name| !known.contains(**name)).collect();
         assert!(missing.is_empty(), "{missing:?}");
     }
 
     #[test]
-    fn every_metric_has_a_name_of_its_own() {
+    fn metric_names_are_unique_and_valid() {
         let all: Vec<_> = table::ALL.iter().flat_map(|area| area.metrics).collect();
         let names: BTreeSet<String> =
             all.iter().map(|definition| definition.prometheus_name()).collect();

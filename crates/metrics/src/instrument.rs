@@ -22,8 +22,8 @@ pub struct Counter {
 
 #[derive(Debug)]
 enum Cells {
-    One(AtomicU64),
-    Many(Box<[Padded; SHARDS]>),
+    Single(AtomicU64),
+    Sharded(Box<[Padded; SHARDS]>),
 }
 
 /// A cell on its own cache line, to avoid false sharing between cores.
@@ -34,19 +34,19 @@ struct Padded(AtomicU64);
 impl Counter {
     /// Creates an eight-byte counter, for rarely updated series.
     pub fn small() -> Self {
-        Self { cells: Cells::One(AtomicU64::new(0)) }
+        Self { cells: Cells::Single(AtomicU64::new(0)) }
     }
 
     /// Creates a counter sharded across threads, for series that every request updates.
     pub fn hot() -> Self {
-        Self { cells: Cells::Many(Box::default()) }
+        Self { cells: Cells::Sharded(Box::default()) }
     }
 
     /// Adds `amount` to the counter.
     pub fn add(&self, amount: u64) {
         match &self.cells {
-            Cells::One(cell) => cell,
-            Cells::Many(cells) => &cells[shard()].0,
+            Cells::Single(cell) => cell,
+            Cells::Sharded(cells) => &cells[shard()].0,
         }
         .fetch_add(amount, Relaxed);
     }
@@ -54,8 +54,8 @@ impl Counter {
     /// The current value.
     pub fn get(&self) -> u64 {
         match &self.cells {
-            Cells::One(cell) => cell.load(Relaxed),
-            Cells::Many(cells) => {
+            Cells::Single(cell) => cell.load(Relaxed),
+            Cells::Sharded(cells) => {
                 cells.iter().fold(0, |sum: u64, cell| sum.wrapping_add(cell.0.load(Relaxed)))
             }
         }
@@ -83,13 +83,13 @@ pub struct Meter {
 
 /// Moving average rates for a count that is stored elsewhere.
 #[derive(Debug, Default)]
-pub(crate) struct MovingRates(Mutex<Moving>);
+pub(crate) struct MovingRates(Mutex<RateState>);
 
 #[derive(Debug, Default)]
-struct Moving {
-    began: Option<Duration>,
-    ticked: Duration,
-    counted: u64,
+struct RateState {
+    start: Option<Duration>,
+    last_tick: Duration,
+    last_count: u64,
     per_second: Option<[f64; 3]>,
 }
 
@@ -133,27 +133,27 @@ impl MovingRates {
     /// The rates at `now`, given the total number of events.
     pub(crate) fn at(&self, now: Duration, count: u64) -> Rates {
         let mut moving = self.0.lock();
-        let began = *moving.began.get_or_insert(now);
-        if began == now {
-            moving.ticked = now;
-            moving.counted = count;
+        let start = *moving.start.get_or_insert(now);
+        if start == now {
+            moving.last_tick = now;
+            moving.last_count = count;
         }
-        let steps = now.saturating_sub(moving.ticked).as_secs() / STEP.as_secs();
+        let steps = now.saturating_sub(moving.last_tick).as_secs() / TICK_INTERVAL.as_secs();
         if 0 < steps {
-            let passed = STEP.as_secs_f64() * steps as f64;
-            let rate = count.saturating_sub(moving.counted) as f64 / passed;
+            let elapsed = TICK_INTERVAL.as_secs_f64() * steps as f64;
+            let rate = count.saturating_sub(moving.last_count) as f64 / elapsed;
             let before = moving.per_second;
             moving.per_second = Some([60.0, 300.0, 900.0].map(|_| rate));
             if let (Some(old), Some(new)) = (before, moving.per_second.as_mut()) {
                 for ((new, old), window) in new.iter_mut().zip(old).zip([60.0, 300.0, 900.0]) {
-                    let kept: f64 = (-passed / window).exp();
-                    *new = rate + (old - rate) * kept;
+                    let decay: f64 = (-elapsed / window).exp();
+                    *new = rate + (old - rate) * decay;
                 }
             }
-            moving.counted = count;
-            moving.ticked += STEP * u32::try_from(steps).unwrap_or(u32::MAX);
+            moving.last_count = count;
+            moving.last_tick += TICK_INTERVAL * u32::try_from(steps).unwrap_or(u32::MAX);
         }
-        let age = now.saturating_sub(began).as_secs_f64();
+        let age = now.saturating_sub(start).as_secs_f64();
         let mean = if 0.0 < age { count as f64 / age } else { 0.0 };
         let [one_minute, five_minutes, fifteen_minutes] = moving.per_second.unwrap_or_default();
         Rates { mean, one_minute, five_minutes, fifteen_minutes }
@@ -161,7 +161,7 @@ impl MovingRates {
 }
 
 /// Interval at which averages are updated.
-const STEP: Duration = Duration::from_secs(5);
+const TICK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A value that can go up and down.
 #[derive(Debug, Default)]
@@ -198,7 +198,7 @@ pub struct Histogram {
     sum: AtomicU64,
     min: OnceLock<AtomicU64>,
     max: AtomicU64,
-    turned: Mutex<Option<Duration>>,
+    rotated_at: Mutex<Option<Duration>>,
 }
 
 /// A snapshot of a histogram.
@@ -253,7 +253,7 @@ impl Histogram {
 
     /// Takes a snapshot at `now`, measured from any fixed origin.
     pub fn read(&self, now: Duration) -> Distribution {
-        self.turn(now);
+        self.rotate(now);
         let mut counts = vec![0_u64; BUCKETS];
         for window in self.windows.iter().filter_map(OnceLock::get) {
             for (sum, bucket) in counts.iter_mut().zip(window) {
@@ -271,26 +271,26 @@ impl Histogram {
     }
 
     /// Starts a new window if the active one has expired.
-    fn turn(&self, now: Duration) {
-        let mut turned = self.turned.lock();
-        let began = *turned.get_or_insert(now);
-        let age = now.saturating_sub(began);
+    fn rotate(&self, now: Duration) {
+        let mut rotated_at = self.rotated_at.lock();
+        let start = *rotated_at.get_or_insert(now);
+        let age = now.saturating_sub(start);
         if age < WINDOW {
             return;
         }
         let next = (self.active.load(Relaxed) + 1) % 2;
-        let empty = |window: usize| {
+        let clear = |window: usize| {
             for bucket in self.windows[window].get().into_iter().flatten() {
                 bucket.store(0, Relaxed);
             }
         };
-        empty(next);
+        clear(next);
         self.active.store(next, Relaxed);
         if WINDOW * 2 <= age {
             // The last read was so long ago that the other window has expired too.
-            empty(1 - next);
+            clear(1 - next);
         }
-        *turned = Some(now);
+        *rotated_at = Some(now);
     }
 }
 
@@ -303,7 +303,7 @@ pub struct Recent {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Sample {
-    began: Duration,
+    start: Duration,
     count: u64,
     sum: f64,
     max: f64,
@@ -313,17 +313,17 @@ impl Recent {
     /// Records a value at `now`, measured from any fixed origin.
     pub fn record(&self, now: Duration, value: f64) {
         let mut samples = self.samples.lock();
-        turn(&mut samples, now);
-        let [filled, _] = &mut *samples;
-        filled.count += 1;
-        filled.sum += value;
-        filled.max = filled.max.max(value);
+        rotate(&mut samples, now);
+        let [current, _] = &mut *samples;
+        current.count += 1;
+        current.sum += value;
+        current.max = current.max.max(value);
     }
 
     /// The mean and maximum at `now`; `None` if there are no recent values.
     pub fn read(&self, now: Duration) -> Option<(f64, f64)> {
         let mut samples = self.samples.lock();
-        turn(&mut samples, now);
+        rotate(&mut samples, now);
         let count: u64 = samples.iter().map(|sample| sample.count).sum();
         let sum: f64 = samples.iter().map(|sample| sample.sum).sum();
         let max = samples.iter().map(|sample| sample.max).fold(0.0, f64::max);
@@ -331,16 +331,16 @@ impl Recent {
     }
 }
 
-fn turn(samples: &mut [Sample; 2], now: Duration) {
-    let age = now.saturating_sub(samples[0].began);
-    if SAMPLE <= age {
-        let last = if age < SAMPLE * 2 { samples[0] } else { Sample::default() };
-        *samples = [Sample { began: now, ..Sample::default() }, last];
+fn rotate(samples: &mut [Sample; 2], now: Duration) {
+    let age = now.saturating_sub(samples[0].start);
+    if SAMPLE_WINDOW <= age {
+        let last = if age < SAMPLE_WINDOW * 2 { samples[0] } else { Sample::default() };
+        *samples = [Sample { start: now, ..Sample::default() }, last];
     }
 }
 
 /// Duration of one sample window.
-const SAMPLE: Duration = Duration::from_secs(30);
+const SAMPLE_WINDOW: Duration = Duration::from_secs(30);
 
 fn new_window() -> Box<[AtomicU32]> {
     (0..BUCKETS).map(|_| AtomicU32::new(0)).collect()
@@ -348,35 +348,35 @@ fn new_window() -> Box<[AtomicU32]> {
 
 /// The bucket index for a value: exact below 16, then 16 buckets per power of two.
 fn bucket(value: u64) -> usize {
-    let value = value.min(LARGEST);
-    if value < SUB {
+    let value = value.min(MAX_VALUE);
+    if value < SUB_BUCKETS {
         return value as usize;
     }
     let power = 63 - value.leading_zeros();
-    let shift = power - SUB_BITS;
-    let sub = (value >> shift) - SUB;
-    ((u64::from(shift) + 1) * SUB + sub) as usize
+    let shift = power - SUB_BUCKET_BITS;
+    let sub = (value >> shift) - SUB_BUCKETS;
+    ((u64::from(shift) + 1) * SUB_BUCKETS + sub) as usize
 }
 
 /// The midpoint of a bucket.
-fn middle(bucket: usize) -> u64 {
+fn midpoint(bucket: usize) -> u64 {
     let bucket = bucket as u64;
-    if bucket < SUB {
+    if bucket < SUB_BUCKETS {
         return bucket;
     }
-    let shift = bucket / SUB - 1;
-    let low = (SUB + bucket % SUB) << shift;
+    let shift = bucket / SUB_BUCKETS - 1;
+    let low = (SUB_BUCKETS + bucket % SUB_BUCKETS) << shift;
     low + ((1 << shift) >> 1)
 }
 
 fn value_at(counts: &[u64], quantile: f64) -> u64 {
     let total: u64 = counts.iter().sum();
-    let wanted = ((total as f64 * quantile).ceil() as u64).max(1);
-    let mut seen = 0;
+    let rank = ((total as f64 * quantile).ceil() as u64).max(1);
+    let mut cumulative = 0;
     for (at, count) in counts.iter().enumerate() {
-        seen += count;
-        if wanted <= seen {
-            return middle(at);
+        cumulative += count;
+        if rank <= cumulative {
+            return midpoint(at);
         }
     }
     0
@@ -385,8 +385,8 @@ fn value_at(counts: &[u64], quantile: f64) -> u64 {
 fn deviation(counts: &[u64]) -> f64 {
     let total = counts.iter().sum::<u64>() as f64;
     let sum_of = |value: &dyn Fn(f64) -> f64| -> f64 {
-        let each = counts.iter().enumerate().filter(|(_, count)| **count > 0);
-        each.map(|(at, count)| value(middle(at) as f64) * *count as f64).sum()
+        let non_empty = counts.iter().enumerate().filter(|(_, count)| **count > 0);
+        non_empty.map(|(at, count)| value(midpoint(at) as f64) * *count as f64).sum()
     };
     if total < 2.0 {
         return 0.0;
@@ -395,10 +395,10 @@ fn deviation(counts: &[u64]) -> f64 {
     (sum_of(&|value| (value - mean).powi(2)) / (total - 1.0)).sqrt()
 }
 
-const SUB_BITS: u32 = 4;
-const SUB: u64 = 1 << SUB_BITS;
-const LARGEST: u64 = (1 << 40) - 1;
-const BUCKETS: usize = (40 - SUB_BITS as usize + 1) * SUB as usize;
+const SUB_BUCKET_BITS: u32 = 4;
+const SUB_BUCKETS: u64 = 1 << SUB_BUCKET_BITS;
+const MAX_VALUE: u64 = (1 << 40) - 1;
+const BUCKETS: usize = (40 - SUB_BUCKET_BITS as usize + 1) * SUB_BUCKETS as usize;
 const WINDOW: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
@@ -408,7 +408,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_add_up_over_threads() {
+    fn counters_sum_across_threads() {
         for counter in [Counter::small(), Counter::hot()] {
             std::thread::scope(|scope| {
                 for _ in 0..4 {
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_move_with_the_time_that_is_passed_in() {
+    fn rates_decay_with_the_given_time() {
         let meter = Meter::new(Counter::small());
         let at = Duration::from_secs;
         assert_eq!(meter.rates(at(100)), Rates::default());
@@ -435,19 +435,22 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_close() {
+    fn quantile_error_is_bounded() {
         let histogram = Histogram::default();
         (1..=10_000).for_each(|value| histogram.record(value));
-        let seen = histogram.read(Duration::ZERO);
-        assert_eq!((seen.count, seen.min, seen.max, seen.sum), (10_000, 1, 10_000, 50_005_000));
-        for (quantile, value) in QUANTILES.iter().zip(seen.quantiles) {
+        let snapshot = histogram.read(Duration::ZERO);
+        assert_eq!(
+            (snapshot.count, snapshot.min, snapshot.max, snapshot.sum),
+            (10_000, 1, 10_000, 50_005_000)
+        );
+        for (quantile, value) in QUANTILES.iter().zip(snapshot.quantiles) {
             let exact = quantile * 10_000.0;
             assert!((value as f64 - exact).abs() <= exact * 0.033, "{quantile}: {value}");
         }
     }
 
     #[test]
-    fn recent_values_are_forgotten_after_a_minute() {
+    fn recent_values_expire_after_a_minute() {
         let recent = Recent::default();
         let at = Duration::from_secs;
         assert_eq!(recent.read(at(100)), None);
@@ -461,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn old_values_leave_the_window() {
+    fn old_histogram_values_expire() {
         let histogram = Histogram::default();
         let at = Duration::from_secs;
         histogram.record(1000);
@@ -478,15 +481,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_bucket_is_near_its_values(value in 0_u64..1 << 40) {
-            let near = middle(bucket(value));
+        fn bucket_midpoint_is_close_to_value(value in 0_u64..1 << 40) {
+            let near = midpoint(bucket(value));
             prop_assert!(near.abs_diff(value) <= value / 32 + 1);
             prop_assert!(bucket(value) < BUCKETS);
             prop_assert!(bucket(value) <= bucket(value + 1));
         }
 
         #[test]
-        fn no_value_is_too_large(value: u64) {
+        fn every_value_has_a_bucket(value: u64) {
             prop_assert!(bucket(value) < BUCKETS);
         }
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::object_name::Name;
+use crate::object_name::ObjectName;
 use crate::registry::Registry;
 use bean::{Bean, Beans};
 use options::Options;
@@ -40,27 +40,27 @@ pub struct Jolokia {
 }
 
 /// The Jolokia version whose responses are reproduced.
-const AGENT: &str = "2.5.0";
-const PROTOCOL: &str = "8.2";
+const AGENT_VERSION: &str = "2.5.0";
+const PROTOCOL_VERSION: &str = "8.2";
 /// Maximum number of requests in one POST.
-const MOST_REQUESTS: usize = 500;
+const MAX_BULK_REQUESTS: usize = 500;
 /// Maximum total size of the responses to one POST, in bytes.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// An error, reported as a Java exception.
-struct Failure {
+struct JavaException {
     kind: &'static str,
     message: String,
     status: u16,
 }
 
-impl Failure {
-    fn no_bean(name: impl Into<String>) -> Self {
+impl JavaException {
+    fn instance_not_found(name: impl Into<String>) -> Self {
         let kind = "javax.management.InstanceNotFoundException";
         Self { kind, message: name.into(), status: 404 }
     }
 
-    fn no_attribute(message: String) -> Self {
+    fn attribute_not_found(message: String) -> Self {
         Self { kind: "javax.management.AttributeNotFoundException", message, status: 404 }
     }
 
@@ -95,7 +95,10 @@ impl Jolokia {
         match request {
             Ok(request) => {
                 let beans = Beans::new(registry, now);
-                reply(request.options, self.answer(&request, &beans, since_epoch).to_string())
+                reply(
+                    request.options,
+                    self.handle_request(&request, &beans, since_epoch).to_string(),
+                )
             }
             Err(message) => bad_request(&message),
         }
@@ -128,40 +131,43 @@ impl Jolokia {
             return bad_request("Invalid JSON request");
         };
         let requests = body.as_array().map_or_else(|| std::slice::from_ref(&body), Vec::as_slice);
-        if MOST_REQUESTS < requests.len() {
+        if MAX_BULK_REQUESTS < requests.len() {
             return bad_request(&format!(
-                "A bulk request may contain at most {MOST_REQUESTS} requests"
+                "A bulk request may contain at most {MAX_BULK_REQUESTS} requests"
             ));
         }
         let beans = Beans::new(registry, now);
-        let mut answers = String::new();
+        let mut responses = String::new();
         for request in requests {
             let request = match Request::from_json(request, options) {
                 Ok(request) => request,
                 Err(message) => return bad_request(&message),
             };
-            if !answers.is_empty() {
-                answers.push(',');
+            if !responses.is_empty() {
+                responses.push(',');
             }
-            answers.push_str(&self.answer(&request, &beans, since_epoch).to_string());
-            if MOST_BYTES < answers.len() {
+            responses.push_str(&self.handle_request(&request, &beans, since_epoch).to_string());
+            if MAX_RESPONSE_BYTES < responses.len() {
                 return bad_request(
                     "The response is too large; split the request into smaller ones",
                 );
             }
         }
-        reply(options, if body.is_array() { format!("[{answers}]") } else { answers })
+        reply(options, if body.is_array() { format!("[{responses}]") } else { responses })
     }
 
-    fn answer(&self, request: &Request, beans: &Beans<'_>, since_epoch: Duration) -> Value {
+    fn handle_request(&self, request: &Request, beans: &Beans<'_>, since_epoch: Duration) -> Value {
         let mut fields = Map::new();
         let options = request.options;
         if options.includes_request() {
             fields.insert("request".into(), request.echo());
         }
-        match self.value(request, beans) {
+        match self.execute(request, beans) {
             Ok(value) => {
-                fields.insert("value".into(), options.limited(value, request.action.text_of()));
+                fields.insert(
+                    "value".into(),
+                    options.apply_limits(value, request.action.stringifier()),
+                );
                 fields.insert("status".into(), 200.into());
                 fields.insert("timestamp".into(), since_epoch.as_secs().into());
             }
@@ -173,41 +179,45 @@ impl Jolokia {
         Value::Object(fields)
     }
 
-    fn value(&self, request: &Request, beans: &Beans<'_>) -> Result<Value, Failure> {
+    fn execute(&self, request: &Request, beans: &Beans<'_>) -> Result<Value, JavaException> {
         let options = request.options;
         match &request.action {
             Action::Version => Ok(self.version()),
             Action::Search(name) => {
                 let found = beans.matching(name);
-                Ok(found.map(|bean| Value::from(bean.shown_name(options.canonical))).collect())
+                Ok(found.map(|bean| Value::from(bean.display_name(options.canonical))).collect())
             }
             Action::Read { name, attributes, path } => {
                 let value = read(beans, name, attributes.names(), options)?;
                 let value = match (attributes.single(), name.is_pattern()) {
-                    (Some(only), false) => value.get(only).cloned().unwrap_or_default(),
+                    (Some(attribute_name), false) => {
+                        value.get(attribute_name).cloned().unwrap_or_default()
+                    }
                     _ => value,
                 };
                 Ok(descend(value, path))
             }
             Action::List(path) => Ok(list(beans, path, options)),
             Action::Write { name, attribute } => {
-                beans.one(name).ok_or_else(|| Failure::no_bean(name.text()))?;
-                Err(Failure::no_attribute(format!("Can't write attribute: {attribute}")))
+                beans.get(name).ok_or_else(|| JavaException::instance_not_found(name.text()))?;
+                Err(JavaException::attribute_not_found(format!(
+                    "Can't write attribute: {attribute}"
+                )))
             }
             Action::Exec { name, operation } => {
-                beans.one(name).ok_or_else(|| Failure::no_bean(name.text()))?;
+                beans.get(name).ok_or_else(|| JavaException::instance_not_found(name.text()))?;
                 let kind = "java.lang.NoSuchMethodException";
-                Err(Failure { kind, message: operation.clone(), status: 500 })
+                Err(JavaException { kind, message: operation.clone(), status: 500 })
             }
         }
     }
 
     fn version(&self) -> Value {
         json!({
-            "agent": AGENT,
-            "protocol": PROTOCOL,
+            "agent": AGENT_VERSION,
+            "protocol": PROTOCOL_VERSION,
             "details": {
-                "agent_version": AGENT,
+                "agent_version": AGENT_VERSION,
                 "agent_id": self.agent_id,
                 "server_product": "ottla",
                 "server_vendor": "Ottla",
@@ -224,39 +234,45 @@ impl Jolokia {
 /// Reads the attributes of one MBean or, for a pattern, of every matching MBean that has any of them.
 fn read(
     beans: &Beans<'_>,
-    name: &Name,
+    name: &ObjectName,
     attributes: &[String],
     options: Options,
-) -> Result<Value, Failure> {
+) -> Result<Value, JavaException> {
     if !name.is_pattern() {
-        let bean = beans.one(name).ok_or_else(|| Failure::no_bean(name.text()))?;
-        return chosen(bean, attributes, options.ignores_errors);
+        let bean = beans.get(name).ok_or_else(|| JavaException::instance_not_found(name.text()))?;
+        return select_attributes(bean, attributes, options.ignores_errors);
     }
     let mut found = Map::new();
-    let mut any = false;
+    let mut has_match = false;
     for bean in beans.matching(name) {
-        any = true;
+        has_match = true;
         let mut values = bean.attributes();
         values.retain(|name, _| attributes.is_empty() || attributes.contains(name));
         if !values.is_empty() {
-            found.insert(bean.shown_name(options.canonical), Value::Object(values));
+            found.insert(bean.display_name(options.canonical), Value::Object(values));
         }
     }
-    if any {
+    if has_match {
         return Ok(Value::Object(found));
     }
     let text = name.text();
-    Err(Failure::no_bean(format!("No MBean with pattern {text} found for READ request")))
+    Err(JavaException::instance_not_found(format!(
+        "No MBean with pattern {text} found for READ request"
+    )))
 }
 
-fn chosen(bean: &Bean, wanted: &[String], ignores_errors: bool) -> Result<Value, Failure> {
+fn select_attributes(
+    bean: &Bean,
+    requested: &[String],
+    ignores_errors: bool,
+) -> Result<Value, JavaException> {
     let mut all = bean.attributes();
-    if wanted.is_empty() {
+    if requested.is_empty() {
         return Ok(Value::Object(all));
     }
     let mut found = Map::new();
-    for name in wanted {
-        let failure = || Failure::no_attribute(format!("No such attribute: {name}"));
+    for name in requested {
+        let failure = || JavaException::attribute_not_found(format!("No such attribute: {name}"));
         let value = match all.remove(name) {
             Some(value) => value,
             None if ignores_errors => Value::Object(failure().fields()),
@@ -285,8 +301,8 @@ fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
         return json!(1);
     }
     if let [domain, properties, rest @ ..] = path {
-        let name = Name::parse(&format!("{domain}:{properties}")).ok();
-        let bean = name.and_then(|name| beans.one(&name));
+        let name = ObjectName::parse(&format!("{domain}:{properties}")).ok();
+        let bean = name.and_then(|name| beans.get(&name));
         return bean.map_or_else(|| json!({}), |bean| descend(bean.description(), rest));
     }
     let mut tree = Map::new();
@@ -295,7 +311,7 @@ fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
         match path.first() {
             // As in Jolokia's agent, a truncated subtree is the number 1 here, but the string "1" when listing all
             // domains.
-            Some(only) if only == domain => {
+            Some(requested_domain) if requested_domain == domain => {
                 tree.insert(properties, if depth <= 2 { json!(1) } else { bean.description() });
             }
             Some(_) => {}
@@ -304,8 +320,8 @@ fn list(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
             }
             None => {
                 let inner = if depth == 2 { "1".into() } else { bean.description() };
-                let of_domain = tree.entry(domain.to_owned()).or_insert_with(|| json!({}));
-                of_domain.as_object_mut().map(|domain| domain.insert(properties, inner));
+                let domain_entry = tree.entry(domain.to_owned()).or_insert_with(|| json!({}));
+                domain_entry.as_object_mut().map(|domain| domain.insert(properties, inner));
             }
         }
     }

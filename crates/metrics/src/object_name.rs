@@ -3,47 +3,54 @@
 /// `domain:key=value,...`. The domain and the values may contain wildcards, and a `*` property matches any additional
 /// properties.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Name {
+pub(crate) struct ObjectName {
     domain: String,
     /// In their original order; values keep their quotes.
     properties: Vec<(String, String)>,
     /// Whether the name has a `*` property, which matches any additional properties.
-    open: bool,
+    is_property_pattern: bool,
 }
 
-impl Name {
+impl ObjectName {
     /// # Errors
     /// Returns a message if the name is malformed.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (domain, rest) = text.split_once(':').ok_or("Domain part must be specified")?;
-        let mut name = Self { domain: domain.to_owned(), properties: Vec::new(), open: false };
+        let mut name =
+            Self { domain: domain.to_owned(), properties: Vec::new(), is_property_pattern: false };
         for part in split(rest) {
             if part == "*" {
-                name.open = true;
+                name.is_property_pattern = true;
                 continue;
             }
             let (key, value) =
                 part.split_once('=').ok_or_else(|| format!("Invalid key property: {part}"))?;
             name.properties.push((key.to_owned(), value.to_owned()));
         }
-        if name.properties.is_empty() && !name.open {
+        if name.properties.is_empty() && !name.is_property_pattern {
             return Err("Key properties cannot be empty".to_owned());
         }
         Ok(name)
     }
 
     pub(crate) fn is_pattern(&self) -> bool {
-        let wild = |text: &str| pieces(text).iter().any(|piece| !matches!(piece, Piece::Is(_)));
-        self.open || wild(&self.domain) || self.properties.iter().any(|(_, value)| wild(value))
+        let has_wildcard =
+            |text: &str| tokenize(text).iter().any(|token| !matches!(token, GlobToken::Literal(_)));
+        self.is_property_pattern
+            || has_wildcard(&self.domain)
+            || self.properties.iter().any(|(_, value)| has_wildcard(value))
     }
 
     /// Whether `other`, which must not be a pattern, matches this name. Property order is ignored.
     pub(crate) fn matches(&self, other: &Self) -> bool {
-        let same = self.properties.len() == other.properties.len();
-        (same || (self.open && self.properties.len() < other.properties.len()))
-            && fits(&self.domain, &other.domain)
+        let same_count = self.properties.len() == other.properties.len();
+        (same_count || (self.is_property_pattern && self.properties.len() < other.properties.len()))
+            && glob_matches(&self.domain, &other.domain)
             && self.properties.iter().all(|(key, value)| {
-                other.properties.iter().any(|(other, found)| key == other && fits(value, found))
+                other
+                    .properties
+                    .iter()
+                    .any(|(other, found)| key == other && glob_matches(value, found))
             })
     }
 
@@ -58,7 +65,7 @@ impl Name {
         if canonical {
             parts.sort_unstable();
         }
-        parts.extend(self.open.then(|| "*".to_owned()));
+        parts.extend(self.is_property_pattern.then(|| "*".to_owned()));
         parts.join(",")
     }
 
@@ -72,62 +79,64 @@ impl Name {
 fn split(text: &str) -> impl Iterator<Item = &str> {
     let (mut quoted, mut escaped) = (false, false);
     let parts = text.split(move |char| {
-        let ends = char == ',' && !quoted;
+        let is_separator = char == ',' && !quoted;
         if char == '"' && !escaped {
             quoted = !quoted;
         }
         escaped = !escaped && char == '\\';
-        ends
+        is_separator
     });
     parts.filter(|part| !part.is_empty())
 }
 
 /// An element of a pattern.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Piece {
+enum GlobToken {
     Star,
-    Any,
-    Is(char),
+    AnyChar,
+    Literal(char),
 }
 
 /// Tokenizes a pattern. A backslash escapes the next character and is kept, because object names keep their
 /// backslashes.
-fn pieces(pattern: &str) -> Vec<Piece> {
+fn tokenize(pattern: &str) -> Vec<GlobToken> {
     let mut escaped = false;
-    let piece = |char| {
-        let piece = match char {
-            '*' if !escaped => Piece::Star,
-            '?' if !escaped => Piece::Any,
-            char => Piece::Is(char),
+    let token = |char| {
+        let token = match char {
+            '*' if !escaped => GlobToken::Star,
+            '?' if !escaped => GlobToken::AnyChar,
+            char => GlobToken::Literal(char),
         };
         escaped = !escaped && char == '\\';
-        piece
+        token
     };
-    pattern.chars().map(piece).collect()
+    pattern.chars().map(token).collect()
 }
 
-fn fits(pattern: &str, text: &str) -> bool {
-    let (pattern, text) = (pieces(pattern), text.chars().collect::<Vec<_>>());
-    let (mut at, mut seen) = (0, 0);
+fn glob_matches(pattern: &str, text: &str) -> bool {
+    let (pattern, text) = (tokenize(pattern), text.chars().collect::<Vec<_>>());
+    let (mut pattern_pos, mut text_pos) = (0, 0);
     // Backtracking point: where to resume if the last `*` has to match one more character.
-    let mut again = None;
-    while seen < text.len() {
-        match (pattern.get(at), again) {
-            (Some(Piece::Star), _) => {
-                again = Some((at + 1, seen));
-                at += 1;
+    let mut backtrack = None;
+    while text_pos < text.len() {
+        match (pattern.get(pattern_pos), backtrack) {
+            (Some(GlobToken::Star), _) => {
+                backtrack = Some((pattern_pos + 1, text_pos));
+                pattern_pos += 1;
             }
-            (Some(piece), _) if [Piece::Any, Piece::Is(text[seen])].contains(piece) => {
-                (at, seen) = (at + 1, seen + 1);
+            (Some(token), _)
+                if [GlobToken::AnyChar, GlobToken::Literal(text[text_pos])].contains(token) =>
+            {
+                (pattern_pos, text_pos) = (pattern_pos + 1, text_pos + 1);
             }
             (_, Some((after, from))) => {
-                again = Some((after, from + 1));
-                (at, seen) = (after, from + 1);
+                backtrack = Some((after, from + 1));
+                (pattern_pos, text_pos) = (after, from + 1);
             }
             (_, None) => return false,
         }
     }
-    pattern[at..].iter().all(|piece| *piece == Piece::Star)
+    pattern[pattern_pos..].iter().all(|token| *token == GlobToken::Star)
 }
 
 #[cfg(test)]
@@ -135,9 +144,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_fit_patterns() {
+    fn patterns_match_object_names() {
         let check = |pattern: &str, name: &str, expected: bool| {
-            let (pattern, name) = (Name::parse(pattern).unwrap(), Name::parse(name).unwrap());
+            let (pattern, name) =
+                (ObjectName::parse(pattern).unwrap(), ObjectName::parse(name).unwrap());
             assert_eq!(pattern.matches(&name), expected, "{pattern:?} {name:?}");
         };
         check("a:x=1,y=2", "a:y=2,x=1", true);
@@ -157,16 +167,16 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_known_and_shown_in_order() {
-        let check = |text: &str, is_pattern: bool, shown: &str| {
-            let name = Name::parse(text).unwrap();
-            assert_eq!((name.is_pattern(), name.text().as_str()), (is_pattern, shown));
+    fn patterns_are_detected_and_printed_in_canonical_order() {
+        let check = |text: &str, is_pattern: bool, expected_text: &str| {
+            let name = ObjectName::parse(text).unwrap();
+            assert_eq!((name.is_pattern(), name.text().as_str()), (is_pattern, expected_text));
         };
         check("a:type=b,name=c", false, "a:type=b,name=c");
         check("a:type=b,name=*", true, "a:name=*,type=b");
         check("a:type=b,*", true, "a:type=b,*");
         check("a:x=\"a\\*\"", false, "a:x=\"a\\*\"");
-        assert!(Name::parse("not a name").is_err());
-        assert_eq!(Name::parse("a:").unwrap_err(), "Key properties cannot be empty");
+        assert!(ObjectName::parse("not a name").is_err());
+        assert_eq!(ObjectName::parse("a:").unwrap_err(), "Key properties cannot be empty");
     }
 }

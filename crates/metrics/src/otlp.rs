@@ -4,7 +4,7 @@
 //! Clients send only plain numbers; for histograms, only the sum and count are read.
 
 mod messages;
-mod said;
+mod response;
 mod spans;
 mod write;
 
@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
-use crate::text::{Format, Kind, Text, labels};
+use crate::text::{Format, Kind, TextWriter, labels};
 use messages::{
     Data, Gauge, Histogram, HistogramPoint, KeyValue, MetricsData, Number, NumberPoint, Plain, Sum,
 };
 
-pub use said::collector_said;
+pub use response::collector_said;
 pub use spans::{Span, write_spans};
 pub use write::{write_otlp, write_otlp_parts, write_points};
 
@@ -37,13 +37,14 @@ pub struct Point {
 impl Point {
     /// Approximate memory usage in bytes.
     pub fn size(&self) -> usize {
-        let labels = self.labels.iter().map(|(name, value)| LABEL + name.len() + value.len());
+        let labels =
+            self.labels.iter().map(|(name, value)| LABEL_OVERHEAD + name.len() + value.len());
         size_of::<Self>() + self.name.len() + labels.sum::<usize>()
     }
 }
 
 /// Memory usage of a label, excluding the contents of its strings.
-const LABEL: usize = 2 * size_of::<String>();
+const LABEL_OVERHEAD: usize = 2 * size_of::<String>();
 
 /// The reason for rejecting a client's metrics push.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -69,12 +70,14 @@ pub fn read_otlp(bytes: &[u8], limit: usize) -> Result<Vec<Point>, OtlpError> {
     let mut points = Vec::new();
     let mut size = 0;
     for resource in MetricsData::decode(bytes)?.resource_metrics {
-        let about = resource.resource.map(|resource| resource.attributes).unwrap_or_default();
+        let resource_attributes =
+            resource.resource.map(|resource| resource.attributes).unwrap_or_default();
         for metric in resource.scope_metrics.into_iter().flat_map(|scope| scope.metrics) {
-            let name = prometheus_word(&metric.name);
+            let name = sanitize_name(&metric.name);
             let mut push = |suffix: &str, is_counter, labels: &[KeyValue], value| {
                 let name = format!("{name}{suffix}");
-                let labels = about.iter().chain(labels).filter_map(KeyValue::label).collect();
+                let labels =
+                    resource_attributes.iter().chain(labels).filter_map(KeyValue::label).collect();
                 let point = Point { name, is_counter, labels, value };
                 size += point.size();
                 points.push(point);
@@ -113,15 +116,17 @@ pub fn render_points<'a>(
     let mut families: BTreeMap<&str, Family> = BTreeMap::new();
     for (client, points) in clients {
         for point in points {
-            let own = client.iter().map(|(name, value)| (*name, value.as_str()));
-            let others = point.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-            let others = others.filter(|(name, _)| client.iter().all(|(own, _)| own != name));
-            let fresh = || Family { is_counter: point.is_counter, series: Vec::new() };
-            let family = families.entry(&point.name).or_insert_with(fresh);
-            family.series.push((labels(own.chain(others)), point.value));
+            let client_labels = client.iter().map(|(name, value)| (*name, value.as_str()));
+            let point_labels =
+                point.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+            let point_labels = point_labels
+                .filter(|(name, _)| client.iter().all(|(client_labels, _)| client_labels != name));
+            let new_family = || Family { is_counter: point.is_counter, series: Vec::new() };
+            let family = families.entry(&point.name).or_insert_with(new_family);
+            family.series.push((labels(client_labels.chain(point_labels)), point.value));
         }
     }
-    let mut text = Text::new(format);
+    let mut text = TextWriter::new(format);
     for (name, Family { is_counter, series }) in families {
         let kind = if is_counter { Kind::Counter } else { Kind::Gauge };
         text.family(name, kind, "Sent by clients.");
@@ -138,10 +143,14 @@ struct Family {
 }
 
 /// Converts a name to letters, digits and underscores, without a leading digit.
-fn prometheus_word(text: &str) -> String {
-    let fits = |char: char| if char.is_ascii_alphanumeric() { char } else { '_' };
-    let word: String = text.chars().map(fits).collect();
-    if word.starts_with(|first: char| first.is_ascii_digit()) { format!("_{word}") } else { word }
+fn sanitize_name(text: &str) -> String {
+    let sanitize = |char: char| if char.is_ascii_alphanumeric() { char } else { '_' };
+    let sanitized: String = text.chars().map(sanitize).collect();
+    if sanitized.starts_with(|first: char| first.is_ascii_digit()) {
+        format!("_{sanitized}")
+    } else {
+        sanitized
+    }
 }
 
 impl NumberPoint {
@@ -163,7 +172,7 @@ impl KeyValue {
             Plain::Int(value) => value.to_string(),
             Plain::Double(value) => value.to_string(),
         };
-        Some((prometheus_word(&self.key), text))
+        Some((sanitize_name(&self.key), text))
     }
 }
 
@@ -177,7 +186,7 @@ mod tests {
         KeyValue { key: key.to_owned(), value }
     }
 
-    fn pushed() -> Vec<u8> {
+    fn sample_payload() -> Vec<u8> {
         let point = |value, attributes| NumberPoint {
             value: Some(value),
             attributes,
@@ -218,8 +227,8 @@ mod tests {
     }
 
     #[test]
-    fn a_push_is_shown_as_prometheus_text() {
-        let points = read_otlp(&pushed(), 1 << 20).expect("the payload is valid");
+    fn client_push_is_rendered_as_prometheus_text() {
+        let points = read_otlp(&sample_payload(), 1 << 20).expect("the payload is valid");
         let client = [("client_id", "me".to_owned())];
         assert_eq!(
             render_points(Format::Prometheus, [(&client[..], &points[..])]),
@@ -241,17 +250,17 @@ took_sum{client_id="me",client_rack="r1"} 1.5
     }
 
     #[test]
-    fn what_is_no_push_is_refused() {
-        let pushed = pushed();
-        for len in 1..pushed.len() {
-            let _ = read_otlp(&pushed[..len], 1 << 20);
+    fn invalid_payload_is_rejected() {
+        let sample_payload = sample_payload();
+        for len in 1..sample_payload.len() {
+            let _ = read_otlp(&sample_payload[..len], 1 << 20);
         }
-        assert!(read_otlp(&pushed[..pushed.len() - 1], 1 << 20).is_err());
+        assert!(read_otlp(&sample_payload[..sample_payload.len() - 1], 1 << 20).is_err());
         assert!(read_otlp(b"# TYPE up gauge\nup 1\n", 1 << 20).is_err());
         assert_eq!(read_otlp(b"", 0), Ok(Vec::new()));
     }
     #[test]
-    fn a_long_attribute_is_not_repeated_without_end() {
+    fn repeated_resource_attribute_hits_size_limit() {
         let data_points = vec![NumberPoint::default(); 10_000];
         let metrics =
             vec![Metric { data: Some(Data::Gauge(Gauge { data_points })), ..Metric::default() }];

@@ -10,7 +10,7 @@ use crate::{
     instrument::QUANTILES,
     registry::Registry,
     snapshot::{Family, Reading, Series},
-    text::{Format, Kind, Text, labels},
+    text::{Format, Kind, TextWriter, labels},
 };
 
 /// The Content-Type header value for the output of [`render`].
@@ -32,7 +32,7 @@ impl Format {
         Pieces {
             families: registry.families(now),
             current: None,
-            writer: Some(Writer::new(Text::new(self))),
+            writer: Some(Writer::new(TextWriter::new(self))),
         }
     }
 }
@@ -47,18 +47,18 @@ pub struct Pieces {
 }
 
 /// Target chunk size in bytes.
-const PIECE: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Extra capacity for the last series of a chunk and its family header.
-const LINE: usize = 1 << 10;
+const CHUNK_HEADROOM: usize = 1 << 10;
 
 impl Iterator for Pieces {
     type Item = String;
 
     fn next(&mut self) -> Option<String> {
         let writer = self.writer.as_mut()?;
-        writer.text.reserve(PIECE + LINE);
+        writer.text.reserve(CHUNK_BYTES + CHUNK_HEADROOM);
         while let Some(family) = self.current.take().or_else(|| self.families.next()) {
-            if let Some(rest) = writer.add_some(family) {
+            if let Some(rest) = writer.fill_chunk(family) {
                 self.current = Some(rest);
                 return Some(writer.text.take());
             }
@@ -70,7 +70,7 @@ impl Iterator for Pieces {
 }
 
 /// Writes series. Series of the same family must be adjacent.
-pub(crate) fn write<'a>(text: Text, all: impl IntoIterator<Item = &'a Series>) -> Text {
+pub(crate) fn write<'a>(text: TextWriter, all: impl IntoIterator<Item = &'a Series>) -> TextWriter {
     let mut writer = Writer::new(text);
     all.into_iter().for_each(|series| writer.add(series));
     writer.text
@@ -79,32 +79,32 @@ pub(crate) fn write<'a>(text: Text, all: impl IntoIterator<Item = &'a Series>) -
 /// Writes series, with a header before each family.
 #[derive(Debug)]
 struct Writer {
-    text: Text,
+    text: TextWriter,
     /// The current family and its Prometheus name.
     family: Option<(&'static Definition, String)>,
 }
 
 impl Writer {
-    fn new(text: Text) -> Self {
+    fn new(text: TextWriter) -> Self {
         Self { text, family: None }
     }
 
     /// Writes series until the chunk is full. Returns the rest of the family in that case.
-    fn add_some(&mut self, mut family: Family) -> Option<Family> {
+    fn fill_chunk(&mut self, mut family: Family) -> Option<Family> {
         match &mut family {
             Family::Series(all) => {
                 for series in all {
                     self.add(&series);
-                    if PIECE <= self.text.len() {
+                    if CHUNK_BYTES <= self.text.len() {
                         return Some(family);
                     }
                 }
             }
             Family::Column(column) => {
-                let (text, name) = self.begin(column.definition);
+                let (text, name) = self.begin_family(column.definition);
                 while let Some((labels, value)) = column.next_text() {
                     text.series(name, labels, value);
-                    if PIECE <= text.len() {
+                    if CHUNK_BYTES <= text.len() {
                         return Some(family);
                     }
                 }
@@ -114,14 +114,14 @@ impl Writer {
     }
 
     fn add(&mut self, series: &Series) {
-        let (text, name) = self.begin(series.definition);
-        body(text, name, series);
+        let (text, name) = self.begin_family(series.definition);
+        write_series(text, name, series);
     }
 
     /// Writes the family's header unless it is the current family. Returns the output and the family's name.
-    fn begin(&mut self, definition: &'static Definition) -> (&mut Text, &str) {
-        let known = self.family.take().filter(|(last, _)| ptr::eq(*last, definition));
-        let (_, name) = self.family.insert(known.unwrap_or_else(|| {
+    fn begin_family(&mut self, definition: &'static Definition) -> (&mut TextWriter, &str) {
+        let current = self.family.take().filter(|(last, _)| ptr::eq(*last, definition));
+        let (_, name) = self.family.insert(current.unwrap_or_else(|| {
             let name = definition.prometheus_name();
             self.text.family(&name, kind(definition), definition.doc);
             (definition, name)
@@ -138,29 +138,29 @@ fn kind(definition: &Definition) -> Kind {
     }
 }
 
-fn body(text: &mut Text, name: &str, series: &Series) {
+fn write_series(text: &mut TextWriter, name: &str, series: &Series) {
     let scale = series.definition.scale;
     match &series.reading {
         Reading::Meter { count, .. } => text.series(name, &labels(series.labels()), *count as f64),
         Reading::Counter(value) | Reading::Gauge(value) => {
             text.series(name, &labels(series.labels()), *value);
         }
-        Reading::State(word) => {
+        Reading::State(state) => {
             text.series(
                 name,
-                &labels(series.labels().chain([(series.definition.name, word.as_str())])),
+                &labels(series.labels().chain([(series.definition.name, state.as_str())])),
                 1.0,
             );
         }
-        Reading::Histogram(seen) => {
-            for (quantile, value) in QUANTILES.iter().zip(seen.quantiles) {
+        Reading::Histogram(snapshot) => {
+            for (quantile, value) in QUANTILES.iter().zip(snapshot.quantiles) {
                 let quantile = quantile.to_string();
                 let labels = labels(series.labels().chain([("quantile", quantile.as_str())]));
                 text.series(name, &labels, value as f64 * scale);
             }
             let labels = labels(series.labels());
-            text.series(&format!("{name}_sum"), &labels, seen.sum as f64 * scale);
-            text.series(&format!("{name}_count"), &labels, seen.count as f64);
+            text.series(&format!("{name}_sum"), &labels, snapshot.sum as f64 * scale);
+            text.series(&format!("{name}_count"), &labels, snapshot.count as f64);
         }
     }
 }
@@ -176,7 +176,7 @@ mod tests {
     use crate::table;
 
     #[test]
-    fn every_shape_is_rendered() {
+    fn every_metric_type_is_rendered() {
         let registry = Registry::new(2);
         registry.meter(&table::MESSAGES_IN, &[]).mark(3);
         registry.meter(&table::MESSAGES_IN, &[("topic", "a\"\\\nb")]).mark(1);
@@ -258,7 +258,7 @@ ottla_metrics_dropped_series_total 0
     }
 
     #[test]
-    fn a_removed_topic_is_gone() {
+    fn removed_topic_is_not_rendered() {
         let registry = Registry::default();
         registry.meter(&table::BYTES_IN, &[("topic", "gone")]).mark(1);
         registry.meter(&table::BYTES_IN, &[("topic", "kept")]).mark(1);
@@ -269,19 +269,19 @@ ottla_metrics_dropped_series_total 0
     }
 
     #[test]
-    fn partitions_are_in_the_order_of_their_numbers() {
+    fn partitions_are_sorted_numerically() {
         let registry = Registry::default();
         for partition in ["10", "9", "0"] {
             let labels = [("topic", "a"), ("partition", partition)];
             registry.gauge(&table::LOG_SIZE, &labels).set(1);
         }
         let text = render(&registry, Duration::ZERO);
-        let places = ["\"0\"", "\"9\"", "\"10\""].map(|partition| text.find(partition));
-        assert!(places.iter().all(Option::is_some) && places.is_sorted(), "{text}");
+        let positions = ["\"0\"", "\"9\"", "\"10\""].map(|partition| text.find(partition));
+        assert!(positions.iter().all(Option::is_some) && positions.is_sorted(), "{text}");
     }
 
     #[test]
-    fn lists_are_as_long_as_they_are_when_read() {
+    fn listed_series_are_recomputed_on_each_read() {
         let registry = Registry::default();
         let partitions = Arc::new(AtomicU32::new(2));
         let counted = partitions.clone();
@@ -306,7 +306,7 @@ ottla_metrics_dropped_series_total 0
     }
 
     #[test]
-    fn odd_numbers_have_their_names() {
+    fn nan_and_infinities_are_rendered() {
         let registry = Registry::default();
         for (topic, value) in [("a", f64::NAN), ("b", f64::INFINITY), ("c", f64::NEG_INFINITY)] {
             let labels = [("topic", topic), ("partition", "0")];

@@ -18,12 +18,12 @@ use crate::{
 /// A set of metric series. Clones share the same series.
 #[derive(Clone)]
 pub struct Registry {
-    shared: Arc<Shared>,
+    shared: Arc<RegistryInner>,
 }
 
-struct Shared {
+struct RegistryInner {
     families: RwLock<BTreeMap<String, Family>>,
-    lists: RwLock<Vec<Arc<List>>>,
+    lists: RwLock<Vec<Arc<SeriesList>>>,
     series_max: usize,
     dropped: Arc<Counter>,
 }
@@ -37,17 +37,17 @@ struct Family {
 struct Slot {
     instrument: Instrument,
     /// Set for definitions that report a rate in addition to the instrument's value.
-    moving: Option<Arc<MovingRates>>,
+    moving_rates: Option<Arc<MovingRates>>,
 }
 
 /// Series that are computed when metrics are read.
-struct List {
+struct SeriesList {
     definitions: Vec<&'static Definition>,
     columns: Box<dyn Fn() -> Columns + Send + Sync>,
 }
 
 /// A family's name, definition and series.
-type Copied = (String, &'static Definition, Vec<(Labels, Slot)>);
+type FamilyCopy = (String, &'static Definition, Vec<(Labels, Slot)>);
 
 #[derive(Clone)]
 enum Instrument {
@@ -79,7 +79,7 @@ impl Registry {
     /// not exported; `ottla_metrics_dropped_series_total` counts them.
     pub fn new(series_max: usize) -> Self {
         let dropped = Arc::new(Counter::small());
-        let shared = Shared {
+        let shared = RegistryInner {
             families: RwLock::default(),
             lists: RwLock::default(),
             series_max,
@@ -97,12 +97,12 @@ impl Registry {
         labels: &[(&'static str, &str)],
     ) -> Arc<Meter> {
         assert_eq!(definition.shape, Shape::Meter, "{} is not a meter", definition.name);
-        let made = || {
+        let create = || {
             // A series without labels covers the whole node, so every request updates it.
             let count = if labels.is_empty() { Counter::hot() } else { Counter::small() };
             Instrument::Meter(Arc::new(Meter::new(count)))
         };
-        match self.get_or_put(definition, labels, made) {
+        match self.get_or_insert(definition, labels, create) {
             Instrument::Meter(meter) => meter,
             _ => unreachable!("a meter family contains only meters"),
         }
@@ -115,8 +115,8 @@ impl Registry {
         labels: &[(&'static str, &str)],
     ) -> Arc<Counter> {
         assert_eq!(definition.shape, Shape::Counter, "{} is not a counter", definition.name);
-        let made = || Instrument::Counter(Arc::new(Counter::small()));
-        match self.get_or_put(definition, labels, made) {
+        let create = || Instrument::Counter(Arc::new(Counter::small()));
+        match self.get_or_insert(definition, labels, create) {
             Instrument::Counter(counter) => counter,
             // The series is computed, so return a detached counter that is not exported.
             _ => Arc::new(Counter::small()),
@@ -130,8 +130,8 @@ impl Registry {
         labels: &[(&'static str, &str)],
     ) -> Arc<Gauge> {
         assert_eq!(definition.shape, Shape::Gauge, "{} is not a gauge", definition.name);
-        let made = || Instrument::Gauge(Arc::new(Gauge::default()));
-        match self.get_or_put(definition, labels, made) {
+        let create = || Instrument::Gauge(Arc::new(Gauge::default()));
+        match self.get_or_insert(definition, labels, create) {
             Instrument::Gauge(gauge) => gauge,
             // The series is computed, so return a detached gauge that is not exported.
             _ => Arc::new(Gauge::default()),
@@ -144,10 +144,10 @@ impl Registry {
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
     ) -> Arc<Histogram> {
-        let fits = matches!(definition.shape, Shape::Histogram | Shape::Timer);
-        assert!(fits, "{} is not a histogram", definition.name);
-        let made = || Instrument::Histogram(Arc::new(Histogram::default()));
-        match self.get_or_put(definition, labels, made) {
+        let has_valid_shape = matches!(definition.shape, Shape::Histogram | Shape::Timer);
+        assert!(has_valid_shape, "{} is not a histogram", definition.name);
+        let create = || Instrument::Histogram(Arc::new(Histogram::default()));
+        match self.get_or_insert(definition, labels, create) {
             Instrument::Histogram(histogram) => histogram,
             _ => unreachable!("a histogram family contains only histograms"),
         }
@@ -161,8 +161,9 @@ impl Registry {
         labels: &[(&'static str, &str)],
         compute: impl Fn() -> f64 + Send + Sync + 'static,
     ) {
-        let fits = matches!(definition.shape, Shape::Gauge | Shape::Share | Shape::Counter);
-        assert!(fits, "{} is not a gauge or a counter", definition.name);
+        let has_valid_shape =
+            matches!(definition.shape, Shape::Gauge | Shape::Share | Shape::Counter);
+        assert!(has_valid_shape, "{} is not a gauge or a counter", definition.name);
         self.put(definition, labels, Instrument::Computed(Arc::new(compute)));
     }
 
@@ -172,10 +173,10 @@ impl Registry {
         &self,
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
-        word: impl Fn() -> String + Send + Sync + 'static,
+        compute: impl Fn() -> String + Send + Sync + 'static,
     ) {
         assert_eq!(definition.shape, Shape::State, "{} is not a state", definition.name);
-        self.put(definition, labels, Instrument::State(Arc::new(word)));
+        self.put(definition, labels, Instrument::State(Arc::new(compute)));
     }
 
     /// Registers gauges for a changing set of objects, such as partitions, with one series per row and definition. They
@@ -188,20 +189,20 @@ impl Registry {
         for definition in definitions {
             assert_eq!(definition.shape, Shape::Gauge, "{} is not a gauge", definition.name);
         }
-        self.shared
-            .lists
-            .write()
-            .push(Arc::new(List { definitions: definitions.to_vec(), columns: Box::new(read) }));
+        self.shared.lists.write().push(Arc::new(SeriesList {
+            definitions: definitions.to_vec(),
+            columns: Box::new(read),
+        }));
     }
 
     /// Removes all series with this label, such as those of a deleted topic.
     pub fn remove(&self, tag: &str, value: &str) {
-        let has = |labels: &Labels| {
+        let has_label = |labels: &Labels| {
             labels.iter().any(|(other, text)| *other == tag && text.as_ref() == value)
         };
         let mut families = self.shared.families.write();
         for family in families.values_mut() {
-            family.series.retain(|labels, _| !has(labels));
+            family.series.retain(|labels, _| !has_label(labels));
         }
         families.retain(|_, family| !family.series.is_empty());
     }
@@ -213,24 +214,24 @@ impl Registry {
 
     /// Like [`read`](Self::read), but grouped by family.
     pub(crate) fn families(&self, now: Duration) -> vec::IntoIter<snapshot::Family> {
-        let copied: Vec<Copied> = {
+        let copied: Vec<FamilyCopy> = {
             let families = self.shared.families.read();
             let pairs = |family: &Family| {
                 family.series.iter().map(|(labels, it)| (labels.clone(), it.clone())).collect()
             };
-            let each = families.iter();
-            each.map(|(name, family)| (name.clone(), family.definition, pairs(family))).collect()
+            let entries = families.iter();
+            entries.map(|(name, family)| (name.clone(), family.definition, pairs(family))).collect()
         };
         let mut snapshot = Snapshot::default();
         for (name, definition, series) in copied {
-            let read = |(labels, Slot { instrument, moving }): (Labels, Slot)| {
+            let read = |(labels, Slot { instrument, moving_rates }): (Labels, Slot)| {
                 let reading = reading(definition, &instrument, now);
                 let count = match &reading {
                     Reading::Counter(value) => *value as u64,
-                    Reading::Histogram(seen) => seen.count,
+                    Reading::Histogram(distribution) => distribution.count,
                     _ => 0,
                 };
-                let rates = moving.map(|moving| Box::new(moving.at(now, count)));
+                let rates = moving_rates.map(|moving_rates| Box::new(moving_rates.at(now, count)));
                 Series::new(definition, labels, reading, rates)
             };
             snapshot.add(name, series.into_iter().map(read).collect());
@@ -242,14 +243,14 @@ impl Registry {
         snapshot.into_families()
     }
 
-    fn get_or_put(
+    fn get_or_insert(
         &self,
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
         make: impl FnOnce() -> Instrument,
     ) -> Instrument {
         let name = definition.prometheus_name();
-        let labels = owned(definition, labels);
+        let labels = sorted_labels(definition, labels);
         let found = |families: &BTreeMap<String, Family>| {
             let slot = families.get(&name).and_then(|family| family.series.get(&labels));
             slot.map(|slot| slot.instrument.clone())
@@ -272,7 +273,7 @@ impl Registry {
         labels: &[(&'static str, &str)],
         instrument: Instrument,
     ) {
-        let (name, labels) = (definition.prometheus_name(), owned(definition, labels));
+        let (name, labels) = (definition.prometheus_name(), sorted_labels(definition, labels));
         let mut families = self.shared.families.write();
         self.insert(&mut families, definition, name, labels, instrument);
     }
@@ -291,20 +292,23 @@ impl Registry {
             self.shared.dropped.add(1);
             return;
         }
-        let rated = definition.shape == Shape::Timer || definition.rate.is_some();
-        family.series.insert(labels, Slot { instrument, moving: rated.then(Arc::default) });
+        let has_rates = definition.shape == Shape::Timer || definition.rate.is_some();
+        family
+            .series
+            .insert(labels, Slot { instrument, moving_rates: has_rates.then(Arc::default) });
     }
 }
 
 /// Copies the labels in the definition's order, so that the caller's order cannot create duplicate series.
-fn owned(definition: &Definition, labels: &[(&'static str, &str)]) -> Labels {
+fn sorted_labels(definition: &Definition, labels: &[(&'static str, &str)]) -> Labels {
     for (tag, _) in labels {
         let known = definition.tags.contains(tag);
         assert!(known, "{} has no tag {tag}", definition.name);
     }
-    let mut owned: Labels = labels.iter().map(|(tag, value)| (*tag, Arc::from(*value))).collect();
-    owned.sort_by_key(|(tag, _)| definition.tags.iter().position(|known| known == tag));
-    owned
+    let mut sorted_labels: Labels =
+        labels.iter().map(|(tag, value)| (*tag, Arc::from(*value))).collect();
+    sorted_labels.sort_by_key(|(tag, _)| definition.tags.iter().position(|known| known == tag));
+    sorted_labels
 }
 
 fn reading(definition: &Definition, instrument: &Instrument, now: Duration) -> Reading {
@@ -320,6 +324,6 @@ fn reading(definition: &Definition, instrument: &Instrument, now: Duration) -> R
             Reading::Counter(compute() * definition.scale)
         }
         Instrument::Computed(compute) => Reading::Gauge(compute() * definition.scale),
-        Instrument::State(word) => Reading::State(word()),
+        Instrument::State(compute_state) => Reading::State(compute_state()),
     }
 }

@@ -119,17 +119,17 @@ impl OneRequest {
 
     /// Records the errors in a response under Kafka's error name, `NONE` for success.
     pub fn errors(&self, error: &'static str, count: u64) {
-        let fresh = || {
+        let create_meter = || {
             let labels = label::RequestError { request: self.name, error };
             self.registry.meter(&table::ERRORS_TOTAL, &labels.pairs())
         };
         if error == SUCCESS {
-            return self.successes.get_or_init(fresh).mark(count);
+            return self.successes.get_or_init(create_meter).mark(count);
         }
         if let Some(meter) = self.errors.read().get(error) {
             return meter.mark(count);
         }
-        let meter = fresh();
+        let meter = create_meter();
         meter.mark(count);
         self.errors.write().insert(error, meter);
     }
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_counts_in_every_phase() {
+    fn completed_request_is_recorded_in_every_phase() {
         let registry = Registry::default();
         let metrics = RequestMetrics::new(&registry);
         let ms = Duration::from_millis;

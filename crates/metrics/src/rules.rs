@@ -14,14 +14,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::attribute::Scalar;
-use crate::object_name::Name;
+use crate::object_name::ObjectName;
 use crate::prometheus;
 use crate::registry::Registry;
 use crate::snapshot::Series;
-use crate::text::{Format, Kind, Text, labels};
+use crate::text::{Format, Kind, TextWriter, labels};
 use config::{Config, RuleConfig};
-use customizer::{Added, Customizer, Extra};
-use rule::{Rule, Sample, Verdict};
+use customizer::{Customizer, Extra, ExtraLabels};
+use rule::{Rule, RuleMatch, Sample};
 
 /// The rules of a jmx_exporter configuration file, which map MBeans to metrics.
 ///
@@ -31,10 +31,10 @@ use rule::{Rule, Sample, Verdict};
 pub struct MetricsRules {
     rules: Vec<Rule>,
     customizers: Vec<Customizer>,
-    shown: Filter,
+    filter: Filter,
     ignored: Vec<String>,
     /// Cached rule results for the series of the previous scrape.
-    known: Mutex<HashMap<String, Vec<Outcome>>>,
+    cache: Mutex<HashMap<String, Vec<CachedResult>>>,
 }
 
 /// An error in a jmx_exporter configuration.
@@ -75,15 +75,15 @@ pub enum RulesError {
 /// Filters for MBeans and attributes.
 #[derive(Debug)]
 struct Filter {
-    included: Option<Vec<Name>>,
-    excluded: Vec<Name>,
-    included_attributes: Vec<(Name, Vec<String>)>,
-    excluded_attributes: Vec<(Name, Vec<String>)>,
+    included: Option<Vec<ObjectName>>,
+    excluded: Vec<ObjectName>,
+    included_attributes: Vec<(ObjectName, Vec<String>)>,
+    excluded_attributes: Vec<(ObjectName, Vec<String>)>,
 }
 
 /// The cached result for an attribute.
 #[derive(Debug)]
-struct Outcome {
+struct CachedResult {
     /// The attribute value for which the result is valid; `None` if the result does not depend on the value.
     value: Option<Box<str>>,
     sample: Option<Sample>,
@@ -144,30 +144,30 @@ impl MetricsRules {
             Rule::new(rule, &config).map_err(|reason| RulesError::Rule { number, pattern, reason })
         };
         let rules = rules.into_iter().enumerate().map(compile).collect::<Result<_, _>>()?;
-        let shown = Filter::new(config)?;
-        Ok(Self { rules, customizers, shown, ignored, known: Mutex::default() })
+        let filter = Filter::new(config)?;
+        Ok(Self { rules, customizers, filter, ignored, cache: Mutex::default() })
     }
 
     /// Renders all metrics. `now` is measured from any fixed origin. Metrics that do not exist in Kafka have no MBean,
     /// so the rules do not apply to them.
     pub fn render(&self, registry: &Registry, now: Duration, format: Format) -> String {
         let all: Vec<Series> = registry.read(now).collect();
-        let (of_kafka, own): (Vec<_>, Vec<_>) =
+        let (mbean_series, other_series): (Vec<_>, Vec<_>) =
             all.iter().partition(|series| !series.definition.domain.is_empty());
-        let added = customizer::labels(&self.customizers, &of_kafka, &self.shown);
-        let extras = self.extras(&of_kafka, &added);
-        let mut known = self.known.lock();
-        let mut beans = Vec::with_capacity(of_kafka.len());
-        for series in of_kafka {
+        let extra_labels = customizer::labels(&self.customizers, &mbean_series, &self.filter);
+        let extras = self.extras(&mbean_series, &extra_labels);
+        let mut cache = self.cache.lock();
+        let mut beans = Vec::with_capacity(mbean_series.len());
+        for series in mbean_series {
             let (key, length) = key(series);
             let attributes = series.attributes();
-            let (key, mut outcomes) = known.remove_entry(&key).unwrap_or((key, Vec::new()));
-            let bean = Bean::new(series, &key[..length], &added);
+            let (key, mut outcomes) = cache.remove_entry(&key).unwrap_or((key, Vec::new()));
+            let bean = Bean::new(series, &key[..length], &extra_labels);
             if !bean.labels.is_empty() {
                 // The labels may have changed.
                 outcomes.clear();
             }
-            self.judge(&bean, &attributes, &mut outcomes);
+            self.refresh_results(&bean, &attributes, &mut outcomes);
             beans.push((series, length, attributes, key, outcomes));
         }
         let mut families: BTreeMap<&str, Vec<Line<'_>>> = BTreeMap::new();
@@ -176,28 +176,28 @@ impl MetricsRules {
                 let Some(sample) = &outcome.sample else { continue };
                 let value = match (sample.value, value) {
                     (Some(value), _) => value * sample.factor,
-                    (None, Scalar::Real(value)) => *value * sample.factor,
-                    (None, Scalar::Whole(value)) => *value as f64 * sample.factor,
-                    (None, Scalar::Word(_)) => continue,
+                    (None, Scalar::Float(value)) => *value * sample.factor,
+                    (None, Scalar::Integer(value)) => *value as f64 * sample.factor,
+                    (None, Scalar::Text(_)) => continue,
                 };
-                let bean = Bean::new(series, &key[..*length], &added);
+                let bean = Bean::new(series, &key[..*length], &extra_labels);
                 let line = Line { bean, attribute, doc: series.definition.doc, sample, value };
                 families.entry(&sample.name).or_default().push(line);
             }
         }
         for (series, text, extra, sample) in &extras {
             let Some(value) = sample.value.or(extra.number) else { continue };
-            let bean = Bean::new(series, text, &added);
+            let bean = Bean::new(series, text, &extra_labels);
             let (attribute, doc, value) =
                 (extra.name.as_str(), extra.description.as_str(), value * sample.factor);
             let line = Line { bean, attribute, doc, sample, value };
             families.entry(&sample.name).or_default().push(line);
         }
-        let mut text = Text::new(format);
-        families.into_iter().for_each(|(name, lines)| write(&mut text, name, &lines));
-        let mut text = prometheus::write(text, own);
+        let mut text = TextWriter::new(format);
+        families.into_iter().for_each(|(name, lines)| write_family(&mut text, name, &lines));
+        let mut text = prometheus::write(text, other_series);
         // Evict the cached results of series that no longer exist.
-        *known = beans.into_iter().map(|(_, _, _, key, outcomes)| (key, outcomes)).collect();
+        *cache = beans.into_iter().map(|(_, _, _, key, outcomes)| (key, outcomes)).collect();
         text.end();
         text.take()
     }
@@ -206,19 +206,25 @@ impl MetricsRules {
     fn extras<'a>(
         &'a self,
         all: &[&'a Series],
-        added: &Added,
+        extra_labels: &ExtraLabels,
     ) -> Vec<(&'a Series, String, &'a Extra, Sample)> {
         let mut seen = HashSet::new();
         let mut extras = Vec::new();
         for series in all {
-            let Some(customizer) = customizer::of(&self.customizers, series) else { continue };
+            let Some(customizer) = customizer::find_for(&self.customizers, series) else {
+                continue;
+            };
             let (mut text, length) = key(series);
             text.truncate(length);
             if customizer.extras.is_empty() || !seen.insert(text.clone()) {
                 continue;
             }
             for extra in &customizer.extras {
-                let outcome = self.ask(&Bean::new(series, &text, added), &extra.name, &extra.text);
+                let outcome = self.apply_rules(
+                    &Bean::new(series, &text, extra_labels),
+                    &extra.name,
+                    &extra.text,
+                );
                 extras.extend(outcome.map(|sample| (*series, text.clone(), extra, sample)));
             }
         }
@@ -226,46 +232,46 @@ impl MetricsRules {
     }
 
     /// Applies the first matching rule to an attribute.
-    fn ask(&self, bean: &Bean<'_>, attribute: &str, value: &str) -> Option<Sample> {
+    fn apply_rules(&self, bean: &Bean<'_>, attribute: &str, value: &str) -> Option<Sample> {
         self.rules.iter().find_map(|rule| match rule.apply(bean, attribute, value) {
-            Verdict::Matched(sample) => Some(sample),
-            Verdict::Passed => None,
+            RuleMatch::Matched(sample) => Some(sample),
+            RuleMatch::NoMatch => None,
         })?
     }
 
     /// Updates the cached results of attributes that are new, or whose value has changed and may affect the result.
-    fn judge(
+    fn refresh_results(
         &self,
         bean: &Bean<'_>,
         attributes: &[(&'static str, Scalar)],
-        outcomes: &mut Vec<Outcome>,
+        outcomes: &mut Vec<CachedResult>,
     ) {
         for (at, (attribute, value)) in attributes.iter().enumerate() {
             match outcomes.get_mut(at) {
-                Some(Outcome { value: None, .. }) => {}
-                Some(known) => {
-                    if known.value.as_deref() != Some(&shown(value)) {
-                        *known = self.outcome(bean, attribute, value);
+                Some(CachedResult { value: None, .. }) => {}
+                Some(cached) => {
+                    if cached.value.as_deref() != Some(&format_value(value)) {
+                        *cached = self.evaluate(bean, attribute, value);
                     }
                 }
-                None => outcomes.push(self.outcome(bean, attribute, value)),
+                None => outcomes.push(self.evaluate(bean, attribute, value)),
             }
         }
     }
 
-    fn outcome(&self, bean: &Bean<'_>, attribute: &str, value: &Scalar) -> Outcome {
-        if !self.shown.has(bean.series, attribute) {
-            return Outcome { value: None, sample: None };
+    fn evaluate(&self, bean: &Bean<'_>, attribute: &str, value: &Scalar) -> CachedResult {
+        if !self.filter.includes(bean.series, attribute) {
+            return CachedResult { value: None, sample: None };
         }
-        let text = shown(value);
-        let mut reads_value = matches!(value, Scalar::Word(_));
+        let text = format_value(value);
+        let mut reads_value = matches!(value, Scalar::Text(_));
         for rule in &self.rules {
             reads_value = reads_value || rule.may_read_value(bean.text);
-            if let Verdict::Matched(sample) = rule.apply(bean, attribute, &text) {
-                return Outcome { value: reads_value.then(|| text.into()), sample };
+            if let RuleMatch::Matched(sample) = rule.apply(bean, attribute, &text) {
+                return CachedResult { value: reads_value.then(|| text.into()), sample };
             }
         }
-        Outcome { value: reads_value.then(|| text.into()), sample: None }
+        CachedResult { value: reads_value.then(|| text.into()), sample: None }
     }
 }
 
@@ -291,7 +297,7 @@ impl Filter {
     fn new(config: Config) -> Result<Self, RulesError> {
         let name = |text: String| {
             // An empty name matches all MBeans, as in Java.
-            let parsed = Name::parse(if text.is_empty() { "*:*" } else { &text });
+            let parsed = ObjectName::parse(if text.is_empty() { "*:*" } else { &text });
             parsed.map_err(|reason| RulesError::ObjectName { name: text, reason })
         };
         let names = |texts: Vec<String>| texts.into_iter().map(name).collect::<Result<_, _>>();
@@ -307,24 +313,24 @@ impl Filter {
         })
     }
 
-    fn has(&self, series: &Series, attribute: &str) -> bool {
-        let Ok(bean) = Name::parse(&series.object_name()) else { return false };
-        let any = |names: &[Name]| names.iter().any(|name| name.matches(&bean));
+    fn includes(&self, series: &Series, attribute: &str) -> bool {
+        let Ok(bean) = ObjectName::parse(&series.object_name()) else { return false };
+        let matches_any = |names: &[ObjectName]| names.iter().any(|name| name.matches(&bean));
         // These names are compared for equality, so a name with a wildcard never applies.
-        let lists = |entries: &[(Name, Vec<String>)]| {
-            let of_bean =
+        let is_listed = |entries: &[(ObjectName, Vec<String>)]| {
+            let bean_entries =
                 entries.iter().filter(|(name, _)| !name.is_pattern() && name.matches(&bean));
-            of_bean.flat_map(|(_, attributes)| attributes).any(|listed| listed == attribute)
+            bean_entries.flat_map(|(_, attributes)| attributes).any(|listed| listed == attribute)
         };
-        self.included.as_deref().is_none_or(any)
-            && !any(&self.excluded)
-            && (self.included_attributes.is_empty() || lists(&self.included_attributes))
-            && !lists(&self.excluded_attributes)
+        self.included.as_deref().is_none_or(matches_any)
+            && !matches_any(&self.excluded)
+            && (self.included_attributes.is_empty() || is_listed(&self.included_attributes))
+            && !is_listed(&self.excluded_attributes)
     }
 }
 
 /// Writes a family; `name` excludes the `_total` suffix of counters.
-fn write(text: &mut Text, name: &str, lines: &[Line<'_>]) {
+fn write_family(text: &mut TextWriter, name: &str, lines: &[Line<'_>]) {
     let [first, others @ ..] = lines else { return };
     let kind = first.sample.kind;
     let kind =
@@ -333,9 +339,9 @@ fn write(text: &mut Text, name: &str, lines: &[Line<'_>]) {
     let help = first.sample.help.as_deref().map(str::to_owned);
     text.family(&name, kind, &help.unwrap_or_else(|| first.bean.help(first.attribute, first.doc)));
     let mut seen = HashSet::with_capacity(lines.len());
-    let differ = lines.iter().all(|line| seen.insert(&line.sample.labels));
+    let labels_are_unique = lines.iter().all(|line| seen.insert(&line.sample.labels));
     for line in lines {
-        if differ {
+        if labels_are_unique {
             text.series(&name, &line.sample.labels, line.value);
             continue;
         }
@@ -370,12 +376,12 @@ fn key(series: &Series) -> (String, usize) {
 }
 
 /// Formats a value for matching by rules.
-fn shown(value: &Scalar) -> String {
+fn format_value(value: &Scalar) -> String {
     match value {
-        Scalar::Whole(value) => value.to_string(),
+        Scalar::Integer(value) => value.to_string(),
         // Always with a decimal point, as in Java.
-        Scalar::Real(value) => format!("{value:?}"),
-        Scalar::Word(word) => word.to_string(),
+        Scalar::Float(value) => format!("{value:?}"),
+        Scalar::Text(text) => text.to_string(),
     }
 }
 

@@ -50,7 +50,7 @@ pub enum Reading {
 pub struct Series {
     /// The definition of the series' family.
     pub definition: &'static Definition,
-    labels: Labelled,
+    labels: LabelStorage,
     /// The value of the series.
     pub reading: Reading,
     /// Events per second, for counters and timers that report rates.
@@ -59,8 +59,8 @@ pub struct Series {
 
 /// Where a series' labels are stored.
 #[derive(Clone, Debug)]
-enum Labelled {
-    Alone(Labels),
+enum LabelStorage {
+    Owned(Labels),
     /// In a row of a shared table.
     Row(Arc<LabelTable>, usize),
 }
@@ -72,7 +72,7 @@ impl Series {
         reading: Reading,
         rates: Option<Box<Rates>>,
     ) -> Self {
-        Self { definition, labels: Labelled::Alone(labels), reading, rates }
+        Self { definition, labels: LabelStorage::Owned(labels), reading, rates }
     }
 
     /// The Kafka object name of this series.
@@ -83,12 +83,12 @@ impl Series {
     /// The label names and values, in the order of the definition's tags.
     pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
         let count = match &self.labels {
-            Labelled::Alone(labels) => labels.len(),
-            Labelled::Row(table, row) => table.cells_of(*row).len(),
+            LabelStorage::Owned(labels) => labels.len(),
+            LabelStorage::Row(table, row) => table.cell_range(*row).len(),
         };
         (0..count).map(|at| match &self.labels {
-            Labelled::Alone(labels) => (labels[at].0, &*labels[at].1),
-            Labelled::Row(table, row) => table.cell(table.cells_of(*row).start + at),
+            LabelStorage::Owned(labels) => (labels[at].0, &*labels[at].1),
+            LabelStorage::Row(table, row) => table.cell(table.cell_range(*row).start + at),
         })
     }
 }
@@ -147,7 +147,7 @@ impl LabelTable {
         self.texts.take();
     }
 
-    fn cells_of(&self, row: usize) -> Range<usize> {
+    fn cell_range(&self, row: usize) -> Range<usize> {
         row.checked_sub(1).map_or(0, |last| self.rows[last])..self.rows[row]
     }
 
@@ -165,11 +165,11 @@ impl LabelTable {
 
     fn texts(&self) -> (String, Vec<usize>) {
         let mut all = String::with_capacity(self.values.len() * 4);
-        let one = |row| {
-            text::write_labels(&mut all, self.cells_of(row).map(|at| self.cell(at)));
+        let render_row = |row| {
+            text::write_labels(&mut all, self.cell_range(row).map(|at| self.cell(at)));
             all.len()
         };
-        let ends = (0..self.rows.len()).map(one).collect();
+        let ends = (0..self.rows.len()).map(render_row).collect();
         (all, ends)
     }
 }
@@ -191,7 +191,7 @@ impl FromIterator<Row> for Columns {
     /// Sorts the rows by their labels.
     fn from_iter<I: IntoIterator<Item = Row>>(rows: I) -> Self {
         let mut rows: Vec<Row> = rows.into_iter().collect();
-        rows.sort_by(|(one, _), (other, _)| in_order(pairs(one), pairs(other)));
+        rows.sort_by(|(one, _), (other, _)| compare_labels(pairs(one), pairs(other)));
         let columns = rows.first().map_or(0, |(_, values)| values.len());
         let mut values = Vec::with_capacity(columns * rows.len());
         for at in 0..columns {
@@ -199,8 +199,8 @@ impl FromIterator<Row> for Columns {
         }
         let mut table = LabelTable::default();
         for (labels, _) in &rows {
-            let shown = labels.iter().map(|(tag, value)| (*tag, value as &dyn Display));
-            table.push(&shown.collect::<Vec<_>>());
+            let displayed = labels.iter().map(|(tag, value)| (*tag, value as &dyn Display));
+            table.push(&displayed.collect::<Vec<_>>());
         }
         Self::new(Arc::new(table), values)
     }
@@ -225,13 +225,13 @@ impl Snapshot {
         }
     }
 
-    fn put(&mut self, name: String, more: Family) {
+    fn put(&mut self, name: String, added: Family) {
         let family = match self.families.remove(&name) {
-            None => more,
-            Some(known) => {
-                let mut both: Vec<Series> = known.chain(more).collect();
-                sort(&mut both);
-                Family::Series(both.into_iter())
+            None => added,
+            Some(existing) => {
+                let mut merged: Vec<Series> = existing.chain(added).collect();
+                sort(&mut merged);
+                Family::Series(merged.into_iter())
             }
         };
         self.families.insert(name, family);
@@ -246,11 +246,11 @@ impl Snapshot {
 impl Column {
     /// The next value, with its labels in Prometheus syntax.
     pub(crate) fn next_text(&mut self) -> Option<(&str, f64)> {
-        let (at, value) = self.step()?;
+        let (at, value) = self.advance()?;
         Some((self.columns.labels.text(at), value))
     }
 
-    fn step(&mut self) -> Option<(usize, f64)> {
+    fn advance(&mut self) -> Option<(usize, f64)> {
         let found = self.peek()?;
         self.next = found.0 + 1;
         Some(found)
@@ -259,9 +259,9 @@ impl Column {
     /// The next value that is not NaN, and its index.
     fn peek(&self) -> Option<(usize, f64)> {
         let rows = self.columns.labels.rows.len();
-        let mut left = self.next..rows;
+        let mut remaining = self.next..rows;
         let values = self.columns.values.get(self.at * rows..)?;
-        let at = left.find(|at| !values[*at].is_nan())?;
+        let at = remaining.find(|at| !values[*at].is_nan())?;
         Some((at, values[at] * self.definition.scale))
     }
 }
@@ -273,9 +273,9 @@ impl Iterator for Family {
         match self {
             Self::Series(series) => series.next(),
             Self::Column(column) => {
-                let (at, value) = column.step()?;
+                let (at, value) = column.advance()?;
                 let reading = Reading::Gauge(value);
-                let labels = Labelled::Row(column.columns.labels.clone(), at);
+                let labels = LabelStorage::Row(column.columns.labels.clone(), at);
                 Some(Series { definition: column.definition, labels, reading, rates: None })
             }
         }
@@ -283,7 +283,7 @@ impl Iterator for Family {
 }
 
 fn sort(family: &mut [Series]) {
-    family.sort_by(|one, other| in_order(one.labels(), other.labels()));
+    family.sort_by(|one, other| compare_labels(one.labels(), other.labels()));
 }
 
 fn pairs(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
@@ -291,7 +291,7 @@ fn pairs(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Compares label values, numerically where possible, so that partition 10 sorts after partition 9.
-fn in_order<'a, 'b>(
+fn compare_labels<'a, 'b>(
     one: impl Iterator<Item = (&'a str, &'a str)>,
     mut other: impl Iterator<Item = (&'b str, &'b str)>,
 ) -> Ordering {

@@ -18,7 +18,7 @@ pub enum Format {
 impl Format {
     /// Chooses the format from an Accept header. Defaults to Prometheus if the header names neither format.
     pub fn negotiate(accept: &str) -> Self {
-        let (mut best, mut most) = (Self::default(), 0.0);
+        let (mut best, mut best_quality) = (Self::default(), 0.0);
         for range in accept.split(',') {
             let mut parts = range.split(';').map(str::trim);
             let media = parts.next().unwrap_or_default().to_ascii_lowercase();
@@ -35,8 +35,8 @@ impl Format {
                 "text/plain" | "text/*" | "*/*" => Self::Prometheus,
                 _ => continue,
             };
-            if most < quality {
-                (best, most) = (format, quality);
+            if best_quality < quality {
+                (best, best_quality) = (format, quality);
             }
         }
         best
@@ -62,12 +62,12 @@ pub(crate) enum Kind {
 
 /// The output buffer. Writing to a String cannot fail.
 #[derive(Debug)]
-pub(crate) struct Text {
+pub(crate) struct TextWriter {
     out: String,
     format: Format,
 }
 
-impl Text {
+impl TextWriter {
     pub(crate) fn new(format: Format) -> Self {
         Self { out: String::new(), format }
     }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_get_what_they_prefer() {
+    fn format_follows_accept_header() {
         let check = |accept: &str, expected: Format| {
             assert_eq!(Format::negotiate(accept), expected, "{accept}");
         };

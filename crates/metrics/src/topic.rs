@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_count_for_topic_and_broker() {
+    fn events_update_topic_and_broker_meters() {
         let registry = Registry::default();
         let broker = TopicMetrics::of_broker(&registry);
         let topic = TopicMetrics::of_topic(&broker, "orders");
@@ -126,12 +126,12 @@ mod tests {
         broker.mark(TopicEvent::BytesIn, 1);
         assert_eq!(registry.meter(&table::BYTES_IN, &[]).count(), 8);
         assert_eq!(registry.meter(&table::BYTES_IN, &[("topic", "orders")]).count(), 7);
-        let of_topic = |series: &crate::Series| series.labels().next().is_some();
-        assert_eq!(registry.read(std::time::Duration::ZERO).filter(of_topic).count(), 1);
+        let has_topic_label = |series: &crate::Series| series.labels().next().is_some();
+        assert_eq!(registry.read(std::time::Duration::ZERO).filter(has_topic_label).count(), 1);
     }
 
     #[test]
-    fn events_are_in_the_order_of_their_definitions() {
+    fn event_order_matches_definitions() {
         assert_eq!(DEFINITIONS[TopicEvent::MessagesIn as usize].name, "MessagesInPerSec");
         assert_eq!(DEFINITIONS[TopicEvent::FailedFetch as usize].name, "FailedFetchRequestsPerSec");
         let last = DEFINITIONS[TopicEvent::ReassignmentBytesOut as usize];

@@ -74,32 +74,32 @@ fn measure(key: &str, settings: TlsSettings) {
     let session =
         || ClientConnection::new(Arc::clone(&config), "localhost".try_into().unwrap()).unwrap();
     let mut client = connect(address, session());
-    ask(&mut client);
-    let (mut calm, mut stormy, mut took) = (Vec::new(), Vec::new(), Duration::ZERO);
+    round_trip(&mut client);
+    let (mut baseline, mut during_storm, mut elapsed) = (Vec::new(), Vec::new(), Duration::ZERO);
     for _ in 0..ROUNDS {
-        calm.extend(ask_while(&mut client, |asked| asked < 500));
+        baseline.extend(measure_latencies(&mut client, |sent| sent < 500));
         let sessions = (0..HANDSHAKES).map(|_| session()).collect();
-        let begun = Instant::now();
+        let start = Instant::now();
         let others = std::thread::spawn(move || storm(address, sessions));
-        stormy.extend(ask_while(&mut client, |_| !others.is_finished()));
-        took += begun.elapsed();
+        during_storm.extend(measure_latencies(&mut client, |_| !others.is_finished()));
+        elapsed += start.elapsed();
         // Check on a sample that the responses were valid handshakes.
-        others.join().unwrap().iter_mut().step_by(50).for_each(ask);
+        others.join().unwrap().iter_mut().step_by(50).for_each(round_trip);
         while server.stats().snapshot().open > 1 {
-            ask(&mut client);
+            round_trip(&mut client);
         }
     }
     println!(
         "{key}: {:.0} handshakes per second",
-        (ROUNDS * HANDSHAKES) as f64 / took.as_secs_f64()
+        (ROUNDS * HANDSHAKES) as f64 / elapsed.as_secs_f64()
     );
-    for (what, mut times) in [("calm", calm), ("storm", stormy)] {
-        times.sort_unstable();
+    for (what, mut latencies) in [("calm", baseline), ("storm", during_storm)] {
+        latencies.sort_unstable();
         let [p50, p99, p999] =
-            [500, 990, 999].map(|rank| times[times.len() * rank / 1000].as_micros());
+            [500, 990, 999].map(|rank| latencies[latencies.len() * rank / 1000].as_micros());
         println!(
             "  {what:<6} p50 {p50:>6} µs   p99 {p99:>6} µs   p99.9 {p999:>6} µs   {} samples",
-            times.len()
+            latencies.len()
         );
     }
 }
@@ -111,20 +111,23 @@ fn connect(address: SocketAddr, session: ClientConnection) -> Client {
     StreamOwned::new(session, socket)
 }
 
-fn ask(client: &mut Client) {
+fn round_trip(client: &mut Client) {
     client.write_all(b"\0\0\0\x01x").unwrap();
     client.read_exact(&mut [0; 5]).unwrap();
 }
 
-fn ask_while(client: &mut Client, goes_on: impl Fn(usize) -> bool) -> Vec<Duration> {
-    let (mut times, mut due) = (Vec::new(), Instant::now());
-    while goes_on(times.len()) || due < Instant::now() {
+fn measure_latencies(
+    client: &mut Client,
+    should_continue: impl Fn(usize) -> bool,
+) -> Vec<Duration> {
+    let (mut latencies, mut due) = (Vec::new(), Instant::now());
+    while should_continue(latencies.len()) || due < Instant::now() {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
-        ask(client);
-        times.push(due.elapsed());
+        round_trip(client);
+        latencies.push(due.elapsed());
         due += Duration::from_millis(1);
     }
-    times
+    latencies
 }
 
 fn storm(address: SocketAddr, sessions: Vec<ClientConnection>) -> Vec<Client> {
@@ -132,13 +135,13 @@ fn storm(address: SocketAddr, sessions: Vec<ClientConnection>) -> Vec<Client> {
     assert!(
         Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status().unwrap().success()
     );
-    let mut all: Vec<Client> =
+    let mut clients: Vec<Client> =
         sessions.into_iter().map(|session| connect(address, session)).collect();
-    for client in &mut all {
+    for client in &mut clients {
         client.conn.write_tls(&mut client.sock).unwrap();
     }
-    for client in all.iter().rev() {
+    for client in clients.iter().rev() {
         client.sock.peek(&mut [0]).unwrap();
     }
-    all
+    clients
 }

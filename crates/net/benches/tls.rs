@@ -29,29 +29,29 @@ use ottla_tls::rustls::{ClientConnection, Connection, ServerConnection};
 use ottla_tls::{ServerTls, StoreType, TlsSettings, cipher_suite_name};
 
 /// The size of one response, which matches a consumer's per-partition fetch size.
-const ANSWER: usize = 1 << 20;
-const ANSWERS: usize = 4_000;
+const RESPONSE_LEN: usize = 1 << 20;
+const RESPONSE_COUNT: usize = 4_000;
 
 /// Sends the whole file for each frame, and records its thread's CPU time.
-struct Sender {
+struct FileService {
     file: Arc<File>,
-    busy: AtomicU64,
+    cpu_time: AtomicU64,
 }
 
-impl Service for Sender {
+impl Service for FileService {
     type Session = ();
 
     fn open(&self, _: &Arc<ConnectionContext>) {}
 
     fn call(&self, _: &mut (), _: &Arc<ConnectionContext>, _: Bytes) -> Handled {
-        self.busy.store(thread_time(), Relaxed);
-        let range = FileRange { file: Arc::clone(&self.file), position: 0, len: ANSWER };
+        self.cpu_time.store(thread_cpu_time(), Relaxed);
+        let range = FileRange { file: Arc::clone(&self.file), position: 0, len: RESPONSE_LEN };
         Answer::Send(Parts::from(vec![Part::File(range)])).into()
     }
 }
 
 /// The CPU time of this thread, in nanoseconds.
-fn thread_time() -> u64 {
+fn thread_cpu_time() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).unwrap()
 }
@@ -74,34 +74,34 @@ fn client() -> Connection {
 }
 
 fn main() {
-    half_open();
-    in_memory();
+    bench_half_open();
+    bench_in_memory();
     for encrypted in [false, true] {
-        over_tcp(encrypted);
+        bench_over_tcp(encrypted);
     }
 }
 
-fn report(what: &str, bytes: usize, elapsed: Duration, busy: u64) {
+fn report(what: &str, bytes: usize, elapsed: Duration, cpu_time: u64) {
     let gigabytes = bytes as f64 / 1e9;
     let speed = gigabytes / elapsed.as_secs_f64();
-    let cost = busy as f64 / 1e9 / gigabytes;
+    let cost = cpu_time as f64 / 1e9 / gigabytes;
     println!("{what:<32} {speed:>6.2} GB/s {cost:>7.3} CPU s/GB");
 }
 
 /// Encrypts the same bytes with rustls alone.
-fn in_memory() {
+fn bench_in_memory() {
     let mut client = client();
     let mut server: Connection =
         ServerConnection::new(settings().server_config().unwrap()).unwrap().into();
     server.set_buffer_limit(None);
     while client.wants_write() || server.wants_write() {
-        carry(&mut client, &mut server);
-        carry(&mut server, &mut client);
+        transfer(&mut client, &mut server);
+        transfer(&mut server, &mut client);
     }
     let data = vec![7; 128 << 10];
     let mut sink = vec![0; 256 << 10];
-    let (began, busy) = (Instant::now(), thread_time());
-    for _ in 0..ANSWERS * ANSWER / data.len() {
+    let (start, cpu_time) = (Instant::now(), thread_cpu_time());
+    for _ in 0..RESPONSE_COUNT * RESPONSE_LEN / data.len() {
         server.writer().write_all(&data).unwrap();
         while server.wants_write() {
             server.write_tls(&mut &mut sink[..]).unwrap();
@@ -109,10 +109,10 @@ fn in_memory() {
     }
     let suite = cipher_suite_name(server.negotiated_cipher_suite().unwrap().suite());
     let what = format!("rustls alone, {}", suite.trim_start_matches("TLS_"));
-    report(&what, ANSWERS * ANSWER, began.elapsed(), thread_time() - busy);
+    report(&what, RESPONSE_COUNT * RESPONSE_LEN, start.elapsed(), thread_cpu_time() - cpu_time);
 }
 
-fn carry(from: &mut Connection, to: &mut Connection) {
+fn transfer(from: &mut Connection, to: &mut Connection) {
     let mut bytes = Vec::new();
     while from.wants_write() {
         from.write_tls(&mut bytes).unwrap();
@@ -126,14 +126,14 @@ fn carry(from: &mut Connection, to: &mut Connection) {
 
 /// Measures the memory per connection with an incomplete handshake: the client has sent nothing, or only its
 /// ClientHello.
-fn half_open() {
+fn bench_half_open() {
     const CLIENTS: usize = 300;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut options = ListenerOptions::new("BENCH", "127.0.0.1", 0);
     options.tls = Some(Arc::new(ServerTls::server(settings()).unwrap()));
-    let service = Arc::new(Sender {
+    let service = Arc::new(FileService {
         file: Arc::new(File::open("/dev/null").unwrap()),
-        busy: AtomicU64::new(0),
+        cpu_time: AtomicU64::new(0),
     });
     runtime.block_on(async {
         let listener = BoundListener::bind(options).unwrap();
@@ -143,7 +143,7 @@ fn half_open() {
         client().write_tls(&mut hello).unwrap();
         let mut streams = Vec::new();
         for (what, sent) in [("silent", &[][..]), ("hello", &hello)] {
-            let before = resident();
+            let before = resident_bytes();
             for _ in 0..CLIENTS {
                 let mut stream = TcpStream::connect(address).unwrap();
                 stream.write_all(sent).unwrap();
@@ -151,7 +151,7 @@ fn half_open() {
                 // The listener's handshake threads respond in the meantime.
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
-            let cost = resident().saturating_sub(before) / CLIENTS;
+            let cost = resident_bytes().saturating_sub(before) / CLIENTS;
             println!("a half-open handshake, {what:<8} {cost:>7} bytes");
         }
         println!("{} connections are open", server.stats().snapshot().open);
@@ -159,37 +159,37 @@ fn half_open() {
 }
 
 /// The resident memory of this process, in bytes.
-fn resident() -> usize {
+fn resident_bytes() -> usize {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
     pages.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4096
 }
 
-fn over_tcp(encrypted: bool) {
+fn bench_over_tcp(encrypted: bool) {
     let path = std::env::temp_dir().join(format!("ottla-bench-tls-{}", std::process::id()));
-    std::fs::write(&path, vec![7; ANSWER]).unwrap();
+    std::fs::write(&path, vec![7; RESPONSE_LEN]).unwrap();
     let file = Arc::new(File::open(&path).unwrap());
     std::fs::remove_file(&path).unwrap();
-    let service = Arc::new(Sender { file, busy: AtomicU64::new(0) });
+    let service = Arc::new(FileService { file, cpu_time: AtomicU64::new(0) });
     let mut options = ListenerOptions::new("BENCH", "127.0.0.1", 0);
     options.tls = encrypted.then(|| Arc::new(ServerTls::server(settings()).unwrap()));
-    let (tell, told) = std::sync::mpsc::channel();
+    let (address_sender, address_receiver) = std::sync::mpsc::channel();
     let served = Arc::clone(&service);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let thread = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = BoundListener::bind(options).unwrap();
-            tell.send(listener.address()).unwrap();
+            address_sender.send(listener.address()).unwrap();
             let _server = Server::start(vec![listener], served, ServerOptions::default());
             let _ = stopped.await;
         });
     });
-    let mut stream = TcpStream::connect(told.recv().unwrap()).unwrap();
+    let mut stream = TcpStream::connect(address_receiver.recv().unwrap()).unwrap();
     let mut session = encrypted.then(client);
     if let Some(session) = &mut session {
         session.complete_io(&mut stream).unwrap();
     }
-    let mut ask = |stream: &mut TcpStream| match &mut session {
+    let mut send_request = |stream: &mut TcpStream| match &mut session {
         None => stream.write_all(b"\0\0\0\x01x").unwrap(),
         Some(session) => {
             session.writer().write_all(b"\0\0\0\x01x").unwrap();
@@ -197,23 +197,23 @@ fn over_tcp(encrypted: bool) {
         }
     };
     let mut buffer = vec![0; 1 << 20];
-    let (mut began, mut busy) = (Instant::now(), 0);
-    for at in 0..=ANSWERS {
-        ask(&mut stream);
-        let mut left = ANSWER;
+    let (mut start, mut cpu_time) = (Instant::now(), 0);
+    for at in 0..=RESPONSE_COUNT {
+        send_request(&mut stream);
+        let mut remaining = RESPONSE_LEN;
         // With TLS, slightly more bytes arrive; the surplus is counted towards the next response.
-        while left > 0 {
+        while remaining > 0 {
             let read = stream.read(&mut buffer).unwrap();
             assert!(read > 0);
-            left = left.saturating_sub(read);
+            remaining = remaining.saturating_sub(read);
         }
         if at == 0 {
-            (began, busy) = (Instant::now(), service.busy.load(Relaxed));
+            (start, cpu_time) = (Instant::now(), service.cpu_time.load(Relaxed));
         }
     }
     let what = if encrypted { "listener with TLS 1.3" } else { "listener without TLS" };
-    let spent = service.busy.load(Relaxed) - busy;
-    report(what, ANSWERS * ANSWER, began.elapsed(), spent);
+    let spent = service.cpu_time.load(Relaxed) - cpu_time;
+    report(what, RESPONSE_COUNT * RESPONSE_LEN, start.elapsed(), spent);
     drop(stream);
     let _ = stop.send(());
     thread.join().unwrap();

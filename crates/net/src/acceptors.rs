@@ -23,10 +23,10 @@ pub struct ListenersHandle {
 struct State {
     /// `None` once the server stops.
     start: Option<StartAcceptor>,
-    running: Vec<Running>,
+    running: Vec<RunningListener>,
 }
 
-struct Running {
+struct RunningListener {
     name: Arc<str>,
     address: SocketAddr,
     index: usize,
@@ -49,7 +49,7 @@ impl ListenersHandle {
         let mut state = self.state.lock();
         let (name, address) = (Arc::clone(&listener.name), listener.address);
         let task = state.start.as_ref().map(|start| start(listener, index));
-        state.running.extend(task.map(|task| Running { name, address, index, task }));
+        state.running.extend(task.map(|task| RunningListener { name, address, index, task }));
     }
 
     /// Closes the listeners with this name and, as Kafka does, their connections. Their ports are free afterwards.
@@ -57,7 +57,7 @@ impl ListenersHandle {
         let removed =
             Vec::from_iter(self.state.lock().running.extract_if(.., |it| *it.name == *name));
         removed.iter().for_each(|it| it.task.abort());
-        for Running { index, task, .. } in removed {
+        for RunningListener { index, task, .. } in removed {
             // Once the acceptor has exited, it cannot add another connection to the table.
             let _ = task.await;
             self.limits.close_connections_of(index);

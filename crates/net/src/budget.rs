@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
     common: Reserve,
-    short: Reserve,
+    small: Reserve,
 }
 
 #[derive(Clone, Debug)]
@@ -28,35 +28,37 @@ impl MemoryBudget {
     /// Creates a budget of `total` bytes, clamped to between one byte and 4 GiB, the largest single charge.
     pub fn new(total: usize) -> Self {
         let total = total.clamp(1, u32::MAX as usize);
-        let short = total / 8;
-        Self { common: Reserve::new(total - short), short: Reserve::new(short) }
+        let small = total / 8;
+        Self { common: Reserve::new(total - small), small: Reserve::new(small) }
     }
 
     /// The total budget, in bytes.
     pub fn total(&self) -> usize {
-        self.common.total + self.short.total
+        self.common.total + self.small.total
     }
 
     /// Bytes currently held by requests.
     pub fn used(&self) -> usize {
-        self.common.used() + self.short.used()
+        self.common.used() + self.small.used()
     }
 
     /// Acquires `bytes` if they are available now. A charge above the total is capped at the total.
     pub fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
-        let short = (bytes <= SHORT_MAX.min(self.short.total)).then_some(&self.short);
-        short.and_then(|reserve| reserve.take(bytes)).or_else(|| self.try_acquire_common(bytes))
+        let small = (bytes <= SMALL_REQUEST_MAX.min(self.small.total)).then_some(&self.small);
+        small
+            .and_then(|reserve| reserve.try_acquire(bytes))
+            .or_else(|| self.try_acquire_common(bytes))
     }
 
     /// Like [`Self::try_acquire`], but never uses the reserve for small requests, so that the permit can be merged.
     pub(crate) fn try_acquire_common(&self, bytes: usize) -> Option<MemoryPermit> {
-        self.common.take(bytes)
+        self.common.try_acquire(bytes)
     }
 
     /// Acquires `bytes` for an optional buffer, but only if more than half of the budget stays free.
     pub(crate) fn try_acquire_spare(&self, bytes: usize) -> Option<MemoryPermit> {
         let free = self.common.permits.available_permits();
-        (self.common.total / 2 + bytes <= free).then(|| self.common.take(bytes))?
+        (self.common.total / 2 + bytes <= free).then(|| self.common.try_acquire(bytes))?
     }
 
     /// Waits until `bytes` are available; callers are served in order.
@@ -77,7 +79,7 @@ impl Reserve {
         self.total - self.permits.available_permits().min(self.total)
     }
 
-    fn take(&self, bytes: usize) -> Option<MemoryPermit> {
+    fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
         let held = self.permits.clone().try_acquire_many_owned(self.charge(bytes)).ok()?;
         Some(MemoryPermit { held: Some(held), bytes })
     }
@@ -88,7 +90,7 @@ impl Reserve {
 }
 
 /// The largest request that may use the reserve for small requests.
-const SHORT_MAX: usize = 4 << 10;
+const SMALL_REQUEST_MAX: usize = 4 << 10;
 
 /// Bytes acquired from a [`MemoryBudget`]; they are released when the permit is dropped.
 #[derive(Debug)]
@@ -124,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn charges_and_gives_back() {
+    fn permits_merge_and_are_released_on_drop() {
         let budget = MemoryBudget::new(80_000);
         let mut first = budget.try_acquire(60_000).unwrap();
         assert!(budget.try_acquire(10_001).is_none());
@@ -135,19 +137,19 @@ mod tests {
     }
 
     #[test]
-    fn short_requests_pass_while_large_ones_wait() {
+    fn small_requests_proceed_while_large_requests_wait() {
         let budget = MemoryBudget::new(80_000);
         let all = budget.try_acquire(70_000).unwrap();
-        let short: Vec<_> = (0..10).map(|_| budget.try_acquire(1_000).unwrap()).collect();
+        let small: Vec<_> = (0..10).map(|_| budget.try_acquire(1_000).unwrap()).collect();
         assert!(budget.try_acquire(1).is_none());
         drop(all);
         assert!(budget.try_acquire(1_000).is_some());
         assert_eq!(budget.used(), 10_000);
-        drop(short);
+        drop(small);
     }
 
     #[test]
-    fn more_than_everything_counts_as_everything() {
+    fn charge_above_the_total_is_capped() {
         let budget = MemoryBudget::new(10);
         let all = budget.try_acquire(1_000).unwrap();
         assert_eq!(budget.used(), 9);

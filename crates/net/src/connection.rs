@@ -19,7 +19,7 @@ use tokio::time::{Instant, Sleep};
 
 use crate::budget::{MemoryBudget, MemoryPermit};
 use crate::buffer::BufferPool;
-use crate::frame::{FrameReader, Step};
+use crate::frame::{FrameReader, ReadStep};
 use crate::linger;
 use crate::output::Output;
 use crate::service::{Answer, AnswerFuture, ConnectionContext, Handled, Service};
@@ -46,7 +46,7 @@ pub(crate) struct Limits {
 
 /// Why a connection ended.
 #[derive(Debug)]
-pub(crate) enum End {
+pub(crate) enum CloseReason {
     /// The peer closed it between two frames.
     Peer,
     /// There was no traffic for too long.
@@ -56,7 +56,7 @@ pub(crate) enum End {
     /// The server is shutting down, and all responses have been sent.
     Drained,
     /// The frame or its request was malformed, or the service closed the connection.
-    Refused(String),
+    Rejected(String),
     /// The socket failed.
     Io(io::Error),
 }
@@ -64,14 +64,14 @@ pub(crate) enum End {
 /// The time of the last traffic on a connection; the server uses it to choose idle connections to close.
 #[derive(Debug)]
 pub(crate) struct Activity {
-    began: std::time::Instant,
+    origin: std::time::Instant,
     last_us: AtomicU64,
 }
 
 impl Activity {
-    pub(crate) fn new(began: std::time::Instant) -> Self {
-        let activity = Self { began, last_us: AtomicU64::new(0) };
-        activity.note(Instant::now());
+    pub(crate) fn new(origin: std::time::Instant) -> Self {
+        let activity = Self { origin, last_us: AtomicU64::new(0) };
+        activity.record(Instant::now());
         activity
     }
 
@@ -80,8 +80,8 @@ impl Activity {
         self.last_us.load(Relaxed)
     }
 
-    fn note(&self, now: Instant) {
-        let since = now.into_std().saturating_duration_since(self.began);
+    fn record(&self, now: Instant) {
+        let since = now.into_std().saturating_duration_since(self.origin);
         self.last_us.store(u64::try_from(since.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }
 }
@@ -105,10 +105,10 @@ pub(crate) struct Connection<S: Service> {
     last_progress: Instant,
     activity: Arc<Activity>,
     /// When an incomplete frame started to hold memory, and how many bytes have arrived since.
-    holding: Option<(Instant, usize)>,
+    partial_frame: Option<(Instant, usize)>,
     timer: Pin<Box<Sleep>>,
     /// The connection is muted until this timer fires, because the client is throttled.
-    pause: Option<Pin<Box<Sleep>>>,
+    throttle: Option<Pin<Box<Sleep>>>,
 }
 
 /// One in-flight request. Responses are written in slot order.
@@ -119,12 +119,12 @@ struct Slot {
 }
 
 enum SlotState {
-    Waits { answer: AnswerFuture, fresh: bool },
+    Pending { response: AnswerFuture, needs_poll: bool },
     Done(Answer),
 }
 
 /// Result of one attempt to read.
-enum Read {
+enum ReadOutcome {
     /// Frames were passed to the service, or a limit was reached: continue with the responses.
     Progress,
     /// Nothing to read now.
@@ -150,9 +150,9 @@ impl<S: Service> Connection<S> {
             drain: Some(drain),
             last_progress: now,
             activity,
-            holding: None,
+            partial_frame: None,
             timer: Box::pin(tokio::time::sleep_until(now + shared.limits.idle_max)),
-            pause: None,
+            throttle: None,
             shared,
             context,
             stream,
@@ -161,39 +161,44 @@ impl<S: Service> Connection<S> {
 
     /// Serves the connection until it closes, and logs the reason.
     pub(crate) async fn run(mut self) {
-        let end = std::future::poll_fn(|cx| self.poll(cx)).await;
+        let close_reason = std::future::poll_fn(|cx| self.poll(cx)).await;
         let (listener, peer) = (&self.context.listener, self.context.peer);
-        if matches!(end, End::Idle) {
+        if matches!(close_reason, CloseReason::Idle) {
             NetStats::add(&self.shared.stats.expired, 1);
         }
-        match &end {
-            End::Refused(reason) => {
+        match &close_reason {
+            CloseReason::Rejected(reason) => {
                 NetStats::add(&self.shared.stats.malformed, 1);
                 tracing::warn!(%listener, %peer, %reason, "connection closed");
             }
-            End::Stalled => {
+            CloseReason::Stalled => {
                 tracing::warn!(%listener, %peer, "connection closed: timed out receiving a request");
             }
-            End::Io(error) => tracing::debug!(%listener, %peer, %error, "connection lost"),
-            End::Peer | End::Idle | End::Drained => {
-                tracing::debug!(%listener, %peer, reason = ?end, "connection closed");
+            CloseReason::Io(error) => tracing::debug!(%listener, %peer, %error, "connection lost"),
+            CloseReason::Peer | CloseReason::Idle | CloseReason::Drained => {
+                tracing::debug!(%listener, %peer, reason = ?close_reason, "connection closed");
             }
         }
-        self.leave(&end).await;
+        self.close(&close_reason).await;
     }
 
     /// Releases all memory. If this side closes the connection, lingers so that the peer receives the last response.
-    async fn leave(&mut self, end: &End) {
+    async fn close(&mut self, close_reason: &CloseReason) {
         self.close_session();
         self.waiting_for_budget = None;
         self.reader = FrameReader::new(Arc::clone(&self.shared.pool));
-        self.stream.say_goodbye();
-        match (end, self.drain.take()) {
-            (End::Refused(_), Some(stopping)) => {
-                linger::until_closed(&mut self.stream, stopping).await;
+        self.stream.send_close_notify();
+        match (close_reason, self.drain.take()) {
+            (CloseReason::Rejected(_), Some(stopping)) => {
+                linger::wait_for_peer_close(&mut self.stream, stopping).await;
             }
-            (End::Refused(_) | End::Drained, _) => linger::in_a_hurry(&mut self.stream).await,
-            (End::Peer | End::Idle | End::Stalled | End::Io(_), _) => {}
+            (CloseReason::Rejected(_) | CloseReason::Drained, _) => {
+                linger::wait_briefly(&mut self.stream).await
+            }
+            (
+                CloseReason::Peer | CloseReason::Idle | CloseReason::Stalled | CloseReason::Io(_),
+                _,
+            ) => {}
         }
     }
 
@@ -206,19 +211,19 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        self.mark_all_fresh();
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+        self.mark_all_for_polling();
         for _ in 0..ROUNDS_MAX {
-            if let Some(end) = self.settle(cx) {
-                return Poll::Ready(end);
+            if let Some(close_reason) = self.write_responses(cx) {
+                return Poll::Ready(close_reason);
             }
             if !self.may_read(cx) {
-                return self.poll_clock(cx);
+                return self.poll_timeouts(cx);
             }
             match self.poll_read(cx) {
-                Err(end) => return Poll::Ready(self.last_words(cx, end)),
-                Ok(Read::Progress) => {}
-                Ok(Read::Blocked) => return self.poll_clock(cx),
+                Err(close_reason) => return Poll::Ready(self.final_flush(cx, close_reason)),
+                Ok(ReadOutcome::Progress) => {}
+                Ok(ReadOutcome::Blocked) => return self.poll_timeouts(cx),
             }
         }
         // Yield, so that other connections on this thread are served.
@@ -228,21 +233,21 @@ impl<S: Service> Connection<S> {
 
     /// Collects responses and writes as much as the socket accepts; returns the close reason if the connection has
     /// ended.
-    fn settle(&mut self, cx: &mut Context<'_>) -> Option<End> {
+    fn write_responses(&mut self, cx: &mut Context<'_>) -> Option<CloseReason> {
         self.poll_slots(cx);
-        if let Err(error) = self.collect() {
-            return Some(End::Io(error));
+        if let Err(error) = self.collect_responses() {
+            return Some(CloseReason::Io(error));
         }
         if let Poll::Ready(Err(error)) = self.flush(cx) {
-            return Some(End::Io(error));
+            return Some(CloseReason::Io(error));
         }
         if !self.output.is_empty() {
             return None;
         }
         if let Some(reason) = self.closing.take() {
-            return Some(End::Refused(reason));
+            return Some(CloseReason::Rejected(reason));
         }
-        (self.is_draining(cx) && self.slots.is_empty()).then_some(End::Drained)
+        (self.is_draining(cx) && self.slots.is_empty()).then_some(CloseReason::Drained)
     }
 
     fn flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -251,20 +256,20 @@ impl<S: Service> Connection<S> {
         if written > 0 {
             NetStats::add(&self.shared.stats.sent_bytes, written);
             NetStats::add(&self.context.sent_bytes, written);
-            self.moved();
+            self.record_progress();
         }
         flushed
     }
 
-    fn moved(&mut self) {
+    fn record_progress(&mut self) {
         self.last_progress = Instant::now();
-        self.activity.note(self.last_progress);
+        self.activity.record(self.last_progress);
     }
 
-    fn mark_all_fresh(&mut self) {
+    fn mark_all_for_polling(&mut self) {
         for slot in &mut self.slots {
-            if let SlotState::Waits { fresh, .. } = &mut slot.state {
-                *fresh = true;
+            if let SlotState::Pending { needs_poll, .. } = &mut slot.state {
+                *needs_poll = true;
             }
         }
     }
@@ -273,30 +278,30 @@ impl<S: Service> Connection<S> {
     /// not do, because they run concurrently.
     fn poll_slots(&mut self, cx: &mut Context<'_>) {
         for slot in &mut self.slots {
-            if let SlotState::Waits { answer, fresh } = &mut slot.state
-                && std::mem::take(fresh)
-                && let Poll::Ready(answer) = answer.as_mut().poll(cx)
+            if let SlotState::Pending { response, needs_poll } = &mut slot.state
+                && std::mem::take(needs_poll)
+                && let Poll::Ready(response) = response.as_mut().poll(cx)
             {
-                slot.state = SlotState::Done(answer);
+                slot.state = SlotState::Done(response);
             }
         }
     }
 
     /// Moves completed responses to the output, stopping at the first pending request to preserve request order.
-    fn collect(&mut self) -> io::Result<()> {
+    fn collect_responses(&mut self) -> io::Result<()> {
         while self.closing.is_none() {
             let Some(Slot { state: SlotState::Done(_), .. }) = self.slots.front() else {
                 return Ok(());
             };
-            let Some(Slot { state: SlotState::Done(answer), .. }) = self.slots.pop_front() else {
+            let Some(Slot { state: SlotState::Done(response), .. }) = self.slots.pop_front() else {
                 return Ok(());
             };
-            match answer {
-                Answer::Send(parts) => self.queue(parts)?,
+            match response {
+                Answer::Send(parts) => self.enqueue(parts)?,
                 Answer::Nothing => {}
                 Answer::Close(reason) => self.closing = Some(reason.into_owned()),
                 Answer::SendAndClose(parts, reason) => {
-                    self.queue(parts)?;
+                    self.enqueue(parts)?;
                     self.closing = Some(reason.into_owned());
                 }
             }
@@ -305,7 +310,7 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    fn queue(&mut self, parts: Parts) -> io::Result<()> {
+    fn enqueue(&mut self, parts: Parts) -> io::Result<()> {
         self.output.push_frame(parts)
     }
 
@@ -314,22 +319,22 @@ impl<S: Service> Connection<S> {
             && self.output.is_empty()
             && self.slots.len() < self.shared.limits.in_flight_max
             && !self.is_draining(cx)
-            && !self.is_paused(cx)
+            && !self.is_throttled(cx)
     }
 
-    fn is_paused(&mut self, cx: &mut Context<'_>) -> bool {
-        if 0 < self.context.pause_ms.load(Relaxed) {
-            let time = Duration::from_millis(self.context.pause_ms.swap(0, Relaxed).into());
-            let last = self.pause.as_ref().map(|pause| pause.deadline());
+    fn is_throttled(&mut self, cx: &mut Context<'_>) -> bool {
+        if 0 < self.context.throttle_ms.load(Relaxed) {
+            let time = Duration::from_millis(self.context.throttle_ms.swap(0, Relaxed).into());
+            let last = self.throttle.as_ref().map(|throttle| throttle.deadline());
             let until = last.into_iter().fold(Instant::now() + time, Instant::max);
-            self.pause = Some(Box::pin(tokio::time::sleep_until(until)));
+            self.throttle = Some(Box::pin(tokio::time::sleep_until(until)));
         }
-        let Some(pause) = &mut self.pause else { return false };
-        if pause.as_mut().poll(cx).is_ready() {
-            self.pause = None;
-            self.moved();
+        let Some(throttle) = &mut self.throttle else { return false };
+        if throttle.as_mut().poll(cx).is_ready() {
+            self.throttle = None;
+            self.record_progress();
         }
-        self.pause.is_some()
+        self.throttle.is_some()
     }
 
     fn is_draining(&mut self, cx: &mut Context<'_>) -> bool {
@@ -341,79 +346,81 @@ impl<S: Service> Connection<S> {
     }
 
     /// Passes complete frames to the service; if there is none, reads once.
-    fn poll_read(&mut self, cx: &mut Context<'_>) -> Result<Read, End> {
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
         if let Some(wait) = &mut self.waiting_for_budget {
-            let Poll::Ready(permit) = wait.as_mut().poll(cx) else { return Ok(Read::Blocked) };
+            let Poll::Ready(permit) = wait.as_mut().poll(cx) else {
+                return Ok(ReadOutcome::Blocked);
+            };
             self.waiting_for_budget = None;
             self.reader.grant(permit);
         }
-        let mut handed = 0;
+        let mut dispatched = 0;
         while self.slots.len() < self.shared.limits.in_flight_max
-            && self.context.pause_ms.load(Relaxed) == 0
+            && self.context.throttle_ms.load(Relaxed) == 0
         {
             let configured = self.shared.limits.frame_size_max;
-            let Some(session) = &self.session else { return Err(End::Drained) };
+            let Some(session) = &self.session else { return Err(CloseReason::Drained) };
             let limit = self.shared.service.frame_size_max(session, configured);
             match self.reader.next(limit, &self.shared.budget) {
                 Err(error) => {
                     // Requests before the malformed frame still get their responses.
-                    self.closing_after_slots(error.to_string());
-                    return Ok(Read::Progress);
+                    self.close_after_pending(error.to_string());
+                    return Ok(ReadOutcome::Progress);
                 }
-                Ok(Step::Frame(frame, memory)) => {
-                    handed += 1;
-                    if self.hand_over(limit, frame, memory) {
-                        return Ok(Read::Progress);
+                Ok(ReadStep::Frame(frame, memory)) => {
+                    dispatched += 1;
+                    if self.dispatch(limit, frame, memory) {
+                        return Ok(ReadOutcome::Progress);
                     }
                 }
-                Ok(Step::NeedBudget(bytes)) => {
+                Ok(ReadStep::NeedBudget(bytes)) => {
                     let wait = self.shared.budget.clone().acquire(bytes);
                     self.waiting_for_budget = Some(Box::pin(wait));
-                    return Ok(Read::Progress);
+                    return Ok(ReadOutcome::Progress);
                 }
-                Ok(Step::NeedBytes) if handed > 0 => return Ok(Read::Progress),
-                Ok(Step::NeedBytes) => return self.fill(cx),
+                Ok(ReadStep::NeedBytes) if dispatched > 0 => return Ok(ReadOutcome::Progress),
+                Ok(ReadStep::NeedBytes) => return self.fill(cx),
             }
         }
-        Ok(Read::Progress)
+        Ok(ReadOutcome::Progress)
     }
 
-    fn fill(&mut self, cx: &mut Context<'_>) -> Result<Read, End> {
+    fn fill(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
         match self.reader.poll_fill(cx, &mut self.stream, &self.shared.budget) {
-            Poll::Pending => Ok(Read::Blocked),
-            Poll::Ready(Ok(0)) => Err(End::Peer),
+            Poll::Pending => Ok(ReadOutcome::Blocked),
+            Poll::Ready(Ok(0)) => Err(CloseReason::Peer),
             Poll::Ready(Ok(bytes)) => {
                 NetStats::add(&self.shared.stats.received_bytes, bytes);
                 NetStats::add(&self.context.received_bytes, bytes);
-                self.moved();
-                if let Some((_, arrived)) = &mut self.holding {
+                self.record_progress();
+                if let Some((_, arrived)) = &mut self.partial_frame {
                     *arrived += bytes;
                 }
-                Ok(Read::Progress)
+                Ok(ReadOutcome::Progress)
             }
-            Poll::Ready(Err(error)) => Err(End::Io(error)),
+            Poll::Ready(Err(error)) => Err(CloseReason::Io(error)),
         }
     }
 
     /// Passes a frame to the service, along with any further buffered frames if the service accepts several. Returns
     /// true if no more frames may be read.
-    fn hand_over(&mut self, limit: usize, frame: bytes::Bytes, memory: MemoryPermit) -> bool {
+    fn dispatch(&mut self, limit: usize, frame: bytes::Bytes, memory: MemoryPermit) -> bool {
         let Some(session) = &mut self.session else { return true };
         let shared = &self.shared;
-        self.holding = None;
-        let gathers = shared.service.gathers(session);
-        let mut room = shared.limits.in_flight_max - self.slots.len() - 1;
+        self.partial_frame = None;
+        let accepts_many = shared.service.gathers(session);
+        let mut free_slots = shared.limits.in_flight_max - self.slots.len() - 1;
         let mut next = || {
-            room = room.checked_sub(1).filter(|_| gathers)?;
+            free_slots = free_slots.checked_sub(1).filter(|_| accepts_many)?;
             match self.reader.next(limit, &shared.budget) {
-                Ok(Step::Frame(frame, memory)) => Some((frame, memory)),
+                Ok(ReadStep::Frame(frame, memory)) => Some((frame, memory)),
                 _ => None,
             }
         };
         let Some(second) = next() else {
             NetStats::add(&shared.stats.requests, 1);
             let handled = shared.service.call(session, &self.context, frame);
-            return self.take_slot(handled, memory);
+            return self.push_slot(handled, memory);
         };
         let (mut frames, mut permits) = (vec![frame, second.0], vec![memory, second.1]);
         while let Some((frame, memory)) = next() {
@@ -421,52 +428,52 @@ impl<S: Service> Connection<S> {
             permits.push(memory);
         }
         NetStats::add(&shared.stats.requests, frames.len());
-        let run = shared.service.call_run(session, &self.context, frames);
-        run.into_iter().zip(permits).any(|(handled, memory)| self.take_slot(handled, memory))
+        let results = shared.service.call_run(session, &self.context, frames);
+        results.into_iter().zip(permits).any(|(handled, memory)| self.push_slot(handled, memory))
     }
 
     /// Stores the result of a frame; returns true if it closes the connection.
-    fn take_slot(&mut self, handled: Handled, memory: MemoryPermit) -> bool {
-        let last = handled.is_last();
+    fn push_slot(&mut self, handled: Handled, memory: MemoryPermit) -> bool {
+        let is_last = handled.is_last();
         let state = match handled {
-            Handled::Now(answer) => SlotState::Done(answer),
-            Handled::Later(answer) => SlotState::Waits { answer, fresh: true },
+            Handled::Now(response) => SlotState::Done(response),
+            Handled::Later(response) => SlotState::Pending { response, needs_poll: true },
         };
         self.slots.push_back(Slot { state, _memory: memory });
-        last
+        is_last
     }
 
-    fn closing_after_slots(&mut self, reason: String) {
+    fn close_after_pending(&mut self, reason: String) {
         let state = SlotState::Done(Answer::Close(reason.into()));
         let _memory = MemoryPermit::none();
         self.slots.push_back(Slot { state, _memory });
     }
 
     /// After the peer has closed its side, makes one last attempt to write the completed responses.
-    fn last_words(&mut self, cx: &mut Context<'_>, end: End) -> End {
-        if matches!(end, End::Peer) && self.collect().is_ok() {
+    fn final_flush(&mut self, cx: &mut Context<'_>, close_reason: CloseReason) -> CloseReason {
+        if matches!(close_reason, CloseReason::Peer) && self.collect_responses().is_ok() {
             let _ = self.flush(cx);
         }
-        end
+        close_reason
     }
 
     /// Checks the idle and stall timeouts. The timer is pushed back only when it fires, not after each transfer.
-    fn poll_clock(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+    fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         loop {
-            let holds_memory = self.pause.is_none()
+            let holds_memory = self.throttle.is_none()
                 && (self.reader.holds_budget() || self.waiting_for_budget.is_some());
             let limits = &self.shared.limits;
-            let patience =
+            let timeout =
                 if holds_memory { limits.stall_max.min(limits.idle_max) } else { limits.idle_max };
-            let mut deadline = self.last_progress + patience;
+            let mut deadline = self.last_progress + timeout;
             if !holds_memory || self.waiting_for_budget.is_some() {
-                self.holding = None;
+                self.partial_frame = None;
             } else {
                 // A trickle of bytes counts as progress, so a frame that holds memory must also arrive at a minimum
                 // rate.
-                let (since, arrived) = *self.holding.get_or_insert((self.last_progress, 0));
-                let due = Duration::from_millis(arrived as u64 * 1000 / SLOWEST);
-                deadline = deadline.min(since + limits.stall_max + due);
+                let (since, arrived) = *self.partial_frame.get_or_insert((self.last_progress, 0));
+                let allowance = Duration::from_millis(arrived as u64 * 1000 / MIN_BYTES_PER_SECOND);
+                deadline = deadline.min(since + limits.stall_max + allowance);
             }
             if deadline < self.timer.deadline() {
                 self.timer.as_mut().reset(deadline);
@@ -480,13 +487,13 @@ impl<S: Service> Connection<S> {
                 // A connection is not idle while the client is throttled, or while a request is pending, unless the
                 // peer has stopped reading responses.
                 if holds_memory {
-                    return Poll::Ready(End::Stalled);
+                    return Poll::Ready(CloseReason::Stalled);
                 }
-                if self.pause.is_none() && (self.slots.is_empty() || !self.output.is_empty()) {
-                    return Poll::Ready(End::Idle);
+                if self.throttle.is_none() && (self.slots.is_empty() || !self.output.is_empty()) {
+                    return Poll::Ready(CloseReason::Idle);
                 }
                 self.last_progress = now;
-                next = now + patience;
+                next = now + timeout;
             }
             self.timer.as_mut().reset(next);
         }
@@ -501,7 +508,7 @@ impl<S: Service> Drop for Connection<S> {
 }
 
 /// The minimum average receive rate of a frame that holds memory, in bytes per second.
-const SLOWEST: u64 = 1 << 10;
+const MIN_BYTES_PER_SECOND: u64 = 1 << 10;
 
 /// Loop iterations per wake-up before the task yields.
 const ROUNDS_MAX: usize = 32;

@@ -26,12 +26,12 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// request is thus retried soon, and a large CRL still arrives.
 const DOWNLOAD_TIMEOUT_MAX: Duration = Duration::from_secs(120);
 /// How many earlier CRLs are retained in addition to those in the last response.
-const KEPT_MAX: usize = 4;
+const RETAINED_CRLS_MAX: usize = 4;
 const CRL_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of cached URLs; the least recently fetched is evicted.
 const URLS_MAX: usize = 1_000;
 
-type Fetched = Result<Arc<[Crl]>, String>;
+type FetchResult = Result<Arc<[Crl]>, String>;
 
 static CACHE: Mutex<BTreeMap<String, Entry>> = Mutex::new(BTreeMap::new());
 static FETCH_ENDED: Condvar = Condvar::new();
@@ -46,14 +46,15 @@ struct Entry {
     /// Set while a fetch runs.
     started: Option<Instant>,
     /// How long the last fetch took.
-    took: Duration,
+    last_duration: Duration,
 }
 
 impl Entry {
     /// Whether the caller must start a fetch.
     fn begin_if_due(&mut self, now: Instant) -> bool {
-        let pause = if self.error.is_some() { RETRY_AFTER } else { FRESH_FOR };
-        let is_due = self.started.is_none() && self.ended.is_none_or(|ended| ended + pause <= now);
+        let interval = if self.error.is_some() { RETRY_AFTER } else { FRESH_FOR };
+        let is_due =
+            self.started.is_none() && self.ended.is_none_or(|ended| ended + interval <= now);
         if is_due {
             self.started = Some(now);
         }
@@ -66,23 +67,23 @@ impl Entry {
         (self.error.is_none() && now < deadline).then_some(deadline)
     }
 
-    fn end(&mut self, fetched: Fetched, now: Instant) {
-        self.took = self.started.map_or(Duration::ZERO, |started| now - started);
+    fn finish(&mut self, fetched: FetchResult, now: Instant) {
+        self.last_duration = self.started.map_or(Duration::ZERO, |started| now - started);
         (self.started, self.ended, self.error) = (None, Some(now), fetched.clone().err());
         self.crls = fetched.ok().or_else(|| self.crls.take());
     }
 
     fn download_timeout(&self) -> Duration {
-        (self.took * 2).clamp(WAIT_MAX, DOWNLOAD_TIMEOUT_MAX)
+        (self.last_duration * 2).clamp(WAIT_MAX, DOWNLOAD_TIMEOUT_MAX)
     }
 
-    fn result(&self) -> Fetched {
-        let slow = || format!("no response within {} s", WAIT_MAX.as_secs());
-        self.crls.clone().ok_or_else(|| self.error.clone().unwrap_or_else(slow))
+    fn result(&self) -> FetchResult {
+        let timed_out = || format!("no response within {} s", WAIT_MAX.as_secs());
+        self.crls.clone().ok_or_else(|| self.error.clone().unwrap_or_else(timed_out))
     }
 }
 
-fn get(url: &str) -> Fetched {
+fn get(url: &str) -> FetchResult {
     let mut cache = CACHE.lock();
     if URLS_MAX <= cache.len() && !cache.contains_key(url) {
         let oldest = cache.iter().min_by_key(|(_, entry)| entry.started.or(entry.ended));
@@ -91,11 +92,13 @@ fn get(url: &str) -> Fetched {
     }
     let entry = cache.entry(url.to_owned()).or_default();
     if entry.begin_if_due(Instant::now()) {
-        let (own, known, timeout) = (url.to_owned(), entry.crls.clone(), entry.download_timeout());
+        let (owned_url, cached, timeout) =
+            (url.to_owned(), entry.crls.clone(), entry.download_timeout());
         let thread = std::thread::Builder::new().name("crl-fetch".to_owned());
-        if let Err(error) = thread.spawn(move || refresh(own, &known.unwrap_or_default(), timeout))
+        if let Err(error) =
+            thread.spawn(move || refresh(owned_url, &cached.unwrap_or_default(), timeout))
         {
-            entry.end(Err(format!("failed to start a thread: {error}")), Instant::now());
+            entry.finish(Err(format!("failed to start a thread: {error}")), Instant::now());
         }
     }
     while let Some(deadline) = cache.get(url).and_then(|entry| entry.deadline(Instant::now())) {
@@ -105,8 +108,8 @@ fn get(url: &str) -> Fetched {
     result.map_err(|error| format!("failed to fetch {url:?}: {error}"))
 }
 
-fn refresh(url: String, known: &[Crl], timeout: Duration) {
-    let fetched = fetch(&url, timeout).map(|fetched| merged(&url, known, fetched));
+fn refresh(url: String, cached: &[Crl], timeout: Duration) {
+    let fetched = fetch(&url, timeout).map(|fetched| merge_crls(&url, cached, fetched));
     let mut cache = CACHE.lock();
     let entry = cache.entry(url.clone()).or_default();
     match (&fetched, &entry.error) {
@@ -118,25 +121,25 @@ fn refresh(url: String, known: &[Crl], timeout: Duration) {
         (Ok(_), Some(_)) => tracing::info!(?url, "fetched the CRL after an earlier failure"),
         _ => {}
     }
-    entry.end(fetched, Instant::now());
+    entry.finish(fetched, Instant::now());
     FETCH_ENDED.notify_all();
 }
 
 /// Returns the fetched CRLs, plus the cached CRLs that they do not supersede.
-fn merged(url: &str, known: &[Crl], mut fetched: Vec<Crl>) -> Arc<[Crl]> {
+fn merge_crls(url: &str, cached: &[Crl], mut fetched: Vec<Crl>) -> Arc<[Crl]> {
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let now = WallTime::from_millis(0).plus(since_epoch);
-    let mut kept = Vec::from_iter(
-        known.iter().filter(|it| it.outlasts(&fetched, now)).take(KEPT_MAX).cloned(),
+    let mut retained = Vec::from_iter(
+        cached.iter().filter(|it| it.outlasts(&fetched, now)).take(RETAINED_CRLS_MAX).cloned(),
     );
-    if !kept.is_empty() {
+    if !retained.is_empty() {
         tracing::warn!(
             ?url,
             "the fetched CRL is older than the cached one, unusable, or from another CA; keeping the cached CRL"
         );
     }
-    kept.append(&mut fetched);
-    kept.into()
+    retained.append(&mut fetched);
+    retained.into()
 }
 
 fn fetch(url: &str, timeout: Duration) -> Result<Vec<Crl>, String> {
@@ -163,17 +166,17 @@ mod tests {
         assert_eq!(entry.deadline(start), Some(start + WAIT_MAX));
         assert_eq!(entry.deadline(start + WAIT_MAX), None);
         assert_eq!(entry.result().unwrap_err(), "no response within 5 s");
-        entry.end(Ok(Arc::default()), start);
+        entry.finish(Ok(Arc::default()), start);
         assert!(!entry.begin_if_due(start + FRESH_FOR / 2));
 
         let stale = start + FRESH_FOR;
         assert!(entry.begin_if_due(stale) && entry.deadline(stale).is_some());
-        entry.end(Err("down".to_owned()), stale);
+        entry.finish(Err("down".to_owned()), stale);
         assert!(entry.result().is_ok(), "the cached CRL survives an outage");
         assert!(!entry.begin_if_due(stale) && entry.begin_if_due(stale + RETRY_AFTER));
         assert_eq!(entry.deadline(stale + RETRY_AFTER), None);
         assert_eq!(entry.download_timeout(), WAIT_MAX);
-        entry.end(Err("timed out".to_owned()), stale + RETRY_AFTER + WAIT_MAX);
+        entry.finish(Err("timed out".to_owned()), stale + RETRY_AFTER + WAIT_MAX);
         assert_eq!(entry.download_timeout(), WAIT_MAX * 2);
     }
 

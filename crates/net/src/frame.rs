@@ -51,7 +51,7 @@ fn other_protocol(size: usize) -> &'static str {
 
 /// A frame, or what the reader needs in order to continue.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum ReadStep {
     /// A complete frame, without its size field, and the permit for its memory.
     Frame(Bytes, MemoryPermit),
     /// Call [`FrameReader::poll_fill`].
@@ -66,15 +66,15 @@ pub(crate) struct FrameReader {
     pool: Arc<BufferPool>,
     chunk: BytesMut,
     /// Buffer for copies of small frames; it is reused once all of them are dropped.
-    short: BytesMut,
+    copies: BytesMut,
     large: Option<LargeFrame>,
     granted: Option<MemoryPermit>,
     /// Size of the largest frame received so far. The buffer for the next large frame starts at this size.
-    proven: usize,
+    largest_seen: usize,
     /// Whether the peer fills the standard buffer; a wide buffer receives several requests in one system call.
-    wide: bool,
+    wants_wide: bool,
     /// The permit for the wide buffer.
-    widened: Option<MemoryPermit>,
+    wide_permit: Option<MemoryPermit>,
 }
 
 #[derive(Debug)]
@@ -82,7 +82,7 @@ struct LargeFrame {
     size: usize,
     data: Vec<u8>,
     /// Bytes that `data` may hold before it must grow.
-    room: usize,
+    capacity: usize,
     permit: MemoryPermit,
 }
 
@@ -91,18 +91,18 @@ impl FrameReader {
         Self {
             pool,
             chunk: BytesMut::new(),
-            short: BytesMut::new(),
+            copies: BytesMut::new(),
             large: None,
             granted: None,
-            proven: 0,
-            wide: false,
-            widened: None,
+            largest_seen: 0,
+            wants_wide: false,
+            wide_permit: None,
         }
     }
 
     /// Whether an incomplete frame holds memory from the budget.
     pub(crate) fn holds_budget(&self) -> bool {
-        self.large.is_some() || self.granted.is_some() || self.widened.is_some()
+        self.large.is_some() || self.granted.is_some() || self.wide_permit.is_some()
     }
 
     /// Whether a frame has been partially received.
@@ -111,28 +111,32 @@ impl FrameReader {
         self.large.is_some() || !self.chunk.is_empty()
     }
 
-    /// Supplies the permit that [`Step::NeedBudget`] requested.
+    /// Supplies the permit that [`ReadStep::NeedBudget`] requested.
     pub(crate) fn grant(&mut self, permit: MemoryPermit) {
         self.granted = Some(permit);
     }
 
     /// The next frame, or what is needed to continue.
-    pub(crate) fn next(&mut self, limit: usize, budget: &MemoryBudget) -> Result<Step, FrameError> {
+    pub(crate) fn next(
+        &mut self,
+        limit: usize,
+        budget: &MemoryBudget,
+    ) -> Result<ReadStep, FrameError> {
         if self.large.is_some() {
             return Ok(self.next_large(budget));
         }
         let Some(size) = self.declared_size(limit)? else {
-            return Ok(Step::NeedBytes);
+            return Ok(ReadStep::NeedBytes);
         };
-        let whole = SIZE_LEN + size;
-        if whole <= self.chunk.len() {
+        let total_len = SIZE_LEN + size;
+        if total_len <= self.chunk.len() {
             let Some(permit) = self.granted(size).or_else(|| budget.try_acquire(size)) else {
-                return Ok(Step::NeedBudget(size));
+                return Ok(ReadStep::NeedBudget(size));
             };
-            return Ok(Step::Frame(self.take_small(size), permit));
+            return Ok(ReadStep::Frame(self.take_small(size), permit));
         }
-        if whole <= self.chunk_limit() {
-            return Ok(Step::NeedBytes);
+        if total_len <= self.chunk_limit() {
+            return Ok(ReadStep::NeedBytes);
         }
         Ok(self.begin_large(size, budget))
     }
@@ -149,43 +153,43 @@ impl FrameReader {
         }
     }
 
-    fn begin_large(&mut self, size: usize, budget: &MemoryBudget) -> Step {
-        let room = size.min(self.proven.max(LARGE_START).max(self.chunk.len()));
-        let Some(permit) = self.charge(room, budget) else {
-            return Step::NeedBudget(room);
+    fn begin_large(&mut self, size: usize, budget: &MemoryBudget) -> ReadStep {
+        let capacity = size.min(self.largest_seen.max(LARGE_INITIAL_LEN).max(self.chunk.len()));
+        let Some(permit) = self.charge(capacity, budget) else {
+            return ReadStep::NeedBudget(capacity);
         };
-        let mut data = self.pool.take(room);
+        let mut data = self.pool.take(capacity);
         self.chunk.advance(SIZE_LEN);
         data.extend_from_slice(&self.chunk);
-        self.pool.give_chunk(std::mem::take(&mut self.chunk));
-        self.widened = None;
-        self.large = Some(LargeFrame { size, data, room, permit });
-        Step::NeedBytes
+        self.pool.put_back_chunk(std::mem::take(&mut self.chunk));
+        self.wide_permit = None;
+        self.large = Some(LargeFrame { size, data, capacity, permit });
+        ReadStep::NeedBytes
     }
 
-    fn next_large(&mut self, budget: &MemoryBudget) -> Step {
+    fn next_large(&mut self, budget: &MemoryBudget) -> ReadStep {
         let Some(mut large) = self.large.take() else {
-            return Step::NeedBytes;
+            return ReadStep::NeedBytes;
         };
         if large.data.len() == large.size {
-            self.proven = self.proven.max(large.size.min(PROVEN_MAX));
-            return Step::Frame(self.pool.freeze(large.data), large.permit);
+            self.largest_seen = self.largest_seen.max(large.size.min(PREALLOCATION_MAX));
+            return ReadStep::Frame(self.pool.freeze(large.data), large.permit);
         }
-        if large.data.len() == large.room {
-            let room = large.size.min(large.room.saturating_mul(GROWTH));
-            let Some(more) = self.charge(room - large.room, budget) else {
-                let missing = room - large.room;
+        if large.data.len() == large.capacity {
+            let capacity = large.size.min(large.capacity.saturating_mul(GROWTH_FACTOR));
+            let Some(more) = self.charge(capacity - large.capacity, budget) else {
+                let missing = capacity - large.capacity;
                 self.large = Some(large);
-                return Step::NeedBudget(missing);
+                return ReadStep::NeedBudget(missing);
             };
-            let mut grown = self.pool.take(room);
+            let mut grown = self.pool.take(capacity);
             grown.extend_from_slice(&large.data);
-            self.pool.give(std::mem::replace(&mut large.data, grown));
+            self.pool.put_back(std::mem::replace(&mut large.data, grown));
             large.permit.merge(more);
-            large.room = room;
+            large.capacity = capacity;
         }
         self.large = Some(large);
-        Step::NeedBytes
+        ReadStep::NeedBytes
     }
 
     /// Uses the granted permit, or acquires one if the budget allows it now.
@@ -202,9 +206,9 @@ impl FrameReader {
     fn take_small(&mut self, size: usize) -> Bytes {
         self.chunk.advance(SIZE_LEN);
         if size <= COPIED_MAX {
-            self.short.extend_from_slice(self.chunk.get(..size).unwrap_or_default());
+            self.copies.extend_from_slice(self.chunk.get(..size).unwrap_or_default());
             self.chunk.advance(size);
-            return self.short.split().freeze();
+            return self.copies.split().freeze();
         }
         self.chunk.split_to(size).freeze()
     }
@@ -217,18 +221,18 @@ impl FrameReader {
         budget: &MemoryBudget,
     ) -> Poll<io::Result<usize>> {
         if let Some(large) = &mut self.large {
-            let free = large.room - large.data.len();
+            let free = large.capacity - large.data.len();
             let mut into = (&mut large.data).limit(free);
             return pin!(stream.read_buf(&mut into)).poll(cx);
         }
         self.make_room(budget);
         let filled = pin!(stream.read_buf(&mut self.chunk)).poll(cx);
         if filled.is_pending() && self.chunk.is_empty() {
-            self.pool.give_chunk(std::mem::take(&mut self.chunk));
-            self.widened = None;
+            self.pool.put_back_chunk(std::mem::take(&mut self.chunk));
+            self.wide_permit = None;
         } else if let Poll::Ready(Ok(read)) = &filled {
             let full = self.chunk.len() == self.chunk.capacity();
-            self.wide = full || (self.wide && CHUNK_LEN / 2 < *read);
+            self.wants_wide = full || (self.wants_wide && CHUNK_LEN / 2 < *read);
         }
         filled
     }
@@ -237,20 +241,20 @@ impl FrameReader {
     /// reused or replaced by a wide one. Otherwise the next buffer has the standard size, so that a few request bytes
     /// never pin much memory.
     fn make_room(&mut self, budget: &MemoryBudget) {
-        if self.wide && self.widened.is_none() {
-            self.widened = budget.try_acquire_spare(WIDE_CHUNK_LEN);
+        if self.wants_wide && self.wide_permit.is_none() {
+            self.wide_permit = budget.try_acquire_spare(WIDE_CHUNK_LEN);
         }
         let len = self.chunk_limit();
-        let room = len - self.chunk.len().min(len);
+        let needed = len - self.chunk.len().min(len);
         let free = self.chunk.capacity() - self.chunk.len();
-        if room <= free || self.chunk.try_reclaim(room) {
+        if needed <= free || self.chunk.try_reclaim(needed) {
             return;
         }
         let unshared = self.chunk.capacity() == 0 || self.chunk.try_reclaim(free + 1);
         if unshared {
-            let usual = self.widened.is_none();
+            let is_standard = self.wide_permit.is_none();
             let mut chunk =
-                if usual { self.pool.take_chunk() } else { BytesMut::with_capacity(len) };
+                if is_standard { self.pool.take_chunk() } else { BytesMut::with_capacity(len) };
             chunk.extend_from_slice(&self.chunk);
             self.chunk = chunk;
         } else if free < CHUNK_LEN / 2 {
@@ -260,7 +264,7 @@ impl FrameReader {
 
     /// The largest frame, including its size field, that is received in the read buffer.
     fn chunk_limit(&self) -> usize {
-        if self.widened.is_some() { WIDE_CHUNK_LEN } else { CHUNK_LEN }
+        if self.wide_permit.is_some() { WIDE_CHUNK_LEN } else { CHUNK_LEN }
     }
 }
 
@@ -271,11 +275,11 @@ const WIDE_CHUNK_LEN: usize = 256 << 10;
 /// Frames up to this size are copied out of the read buffer.
 const COPIED_MAX: usize = 1 << 10;
 /// Initial size of a large frame's buffer.
-const LARGE_START: usize = 64 << 10;
+const LARGE_INITIAL_LEN: usize = 64 << 10;
 /// A large frame's buffer grows by this factor when it is full.
-const GROWTH: usize = 4;
+const GROWTH_FACTOR: usize = 4;
 /// Upper bound on the initial buffer size that earlier frames can justify.
-const PROVEN_MAX: usize = 4 << 20;
+const PREALLOCATION_MAX: usize = 4 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -298,11 +302,11 @@ mod tests {
         let mut source: &[u8] = &[];
         loop {
             match reader.next(LIMIT, &budget) {
-                Ok(Step::Frame(frame, permit)) => {
+                Ok(ReadStep::Frame(frame, permit)) => {
                     assert_eq!(permit.bytes(), frame.len());
                     out.push(format!("{} {:?}", frame.len(), frame.first()));
                 }
-                Ok(Step::NeedBytes) => {
+                Ok(ReadStep::NeedBytes) => {
                     if source.is_empty() {
                         let Some(next) = pieces.next() else { break };
                         source = next;
@@ -312,7 +316,7 @@ mod tests {
                         Poll::Ready(Ok(_))
                     ));
                 }
-                Ok(Step::NeedBudget(bytes)) => out.push(format!("budget {bytes}")),
+                Ok(ReadStep::NeedBudget(bytes)) => out.push(format!("budget {bytes}")),
                 Err(error) => {
                     out.push(error.to_string());
                     break;
@@ -333,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn any_cutting_gives_the_same_frames() {
+    fn frames_are_independent_of_read_boundaries() {
         let input = frames(&[1, 40_000, 300_000, 7, 32_764, 32_765, 900_000, 2]);
         let expected = run(&input, usize::MAX);
         assert_eq!(
@@ -356,66 +360,66 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_checked_before_memory_is_taken() {
+    fn size_is_validated_before_allocation() {
         let bad = |size: i32| run(&size.to_be_bytes(), 4).remove(0);
         assert_eq!(bad(0), "frame size 0 is not positive");
         assert_eq!(bad(-1), "frame size -1 is not positive");
         assert_eq!(bad(i32::MIN), "frame size -2147483648 is not positive");
         assert_eq!(bad(LIMIT_SIZE + 1), "frame size 1048577 is above the limit of 1048576 bytes");
-        for (begins, protocol) in [(*b"GET ", "HTTP"), ([0x16, 3, 1, 2], "TLS")] {
-            let said = bad(i32::from_be_bytes(begins));
+        for (prefix, protocol) in [(*b"GET ", "HTTP"), ([0x16, 3, 1, 2], "TLS")] {
+            let message = bad(i32::from_be_bytes(prefix));
             assert!(
-                said.ends_with(&format!("speaks {protocol}, and this listener does not")),
-                "{said}"
+                message.ends_with(&format!("speaks {protocol}, and this listener does not")),
+                "{message}"
             );
         }
         assert_eq!(run(&frames(&[LIMIT]), 50_000).remove(0), "1048576 Some(0)");
     }
 
     #[test]
-    fn an_announced_frame_costs_what_has_arrived() {
+    fn announced_frame_is_charged_only_for_its_initial_buffer() {
         let budget = MemoryBudget::new(10 << 20);
         let mut reader = reader();
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut source: &[u8] = &LIMIT_SIZE.to_be_bytes();
         let _ = reader.poll_fill(&mut cx, &mut source, &budget);
-        assert!(matches!(reader.next(LIMIT, &budget), Ok(Step::NeedBytes)));
-        assert_eq!(budget.used(), LARGE_START);
+        assert!(matches!(reader.next(LIMIT, &budget), Ok(ReadStep::NeedBytes)));
+        assert_eq!(budget.used(), LARGE_INITIAL_LEN);
         assert!(reader.holds_budget());
         drop(reader);
         assert_eq!(budget.used(), 0);
     }
 
     #[test]
-    fn without_budget_the_frame_waits_and_then_goes_on() {
+    fn frame_waits_for_budget_and_resumes() {
         let budget = MemoryBudget::new(1_000);
         let other = (budget.try_acquire(870).unwrap(), budget.try_acquire(125).unwrap());
         let mut reader = reader();
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut source: &[u8] = &frames(&[6]);
         let _ = reader.poll_fill(&mut cx, &mut source, &budget);
-        assert!(matches!(reader.next(LIMIT, &budget), Ok(Step::NeedBudget(6))));
+        assert!(matches!(reader.next(LIMIT, &budget), Ok(ReadStep::NeedBudget(6))));
         drop(other);
         reader.grant(budget.try_acquire(6).unwrap());
-        assert!(matches!(reader.next(LIMIT, &budget), Ok(Step::Frame(f, _)) if f.len() == 6));
+        assert!(matches!(reader.next(LIMIT, &budget), Ok(ReadStep::Frame(f, _)) if f.len() == 6));
         assert!(!reader.holds_budget());
     }
 
     #[test]
-    fn a_peer_that_fills_the_chunk_gets_a_wide_one() {
+    fn read_buffer_widens_when_the_peer_fills_it() {
         let fills = |budget: &MemoryBudget, sizes: &[usize]| {
             let mut reader = reader();
             let mut cx = Context::from_waker(std::task::Waker::noop());
             let input = frames(sizes);
-            let (mut source, mut fills, mut got) = (&input[..], 0, 0);
-            while got < sizes.len() {
+            let (mut source, mut fills, mut received) = (&input[..], 0, 0);
+            while received < sizes.len() {
                 match reader.next(LIMIT, budget).unwrap() {
-                    Step::Frame(..) => got += 1,
-                    Step::NeedBytes => {
+                    ReadStep::Frame(..) => received += 1,
+                    ReadStep::NeedBytes => {
                         let _ = reader.poll_fill(&mut cx, &mut source, budget);
                         fills += 1;
                     }
-                    Step::NeedBudget(_) => panic!("the budget is large enough"),
+                    ReadStep::NeedBudget(_) => panic!("the budget is large enough"),
                 }
             }
             (fills, budget.used())
@@ -434,8 +438,8 @@ mod tests {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut source: &[u8] = &frames(&[6]);
         let _ = reader.poll_fill(&mut cx, &mut source, &budget);
-        let Ok(Step::Frame(frame, _)) = reader.next(LIMIT, &budget) else { panic!("no frame") };
-        assert!(matches!(reader.next(LIMIT, &budget), Ok(Step::NeedBytes)));
+        let Ok(ReadStep::Frame(frame, _)) = reader.next(LIMIT, &budget) else { panic!("no frame") };
+        assert!(matches!(reader.next(LIMIT, &budget), Ok(ReadStep::NeedBytes)));
         let (mut near, _far) = tokio::io::duplex(8);
         assert!(reader.poll_fill(&mut cx, &mut near, &budget).is_pending());
         assert_eq!((reader.chunk.capacity(), &frame[..]), (0, &[0u8; 6][..]));

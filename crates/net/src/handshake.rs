@@ -10,15 +10,15 @@ use ottla_tls::{
 };
 use tokio::net::TcpStream;
 
-use crate::transport::Socket;
+use crate::transport::NonBlockingSocket;
 
 /// The maximum bytes that a client may send during the handshake. rustls buffers them, so its buffer stays within 16
 /// KiB. The client certificate chain is the largest part; most chains need less than half of the limit.
-const FROM_CLIENT_MAX: usize = 12 << 10;
+const CLIENT_HANDSHAKE_BYTES_MAX: usize = 12 << 10;
 /// The same limit for a server, which may also send up to 64 KiB of trusted CA names.
-const FROM_SERVER_MAX: usize = 128 << 10;
+const SERVER_HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 /// Large enough for a ClientHello, even with a post-quantum key share.
-const HELLO_LEN: usize = 4 << 10;
+const CLIENT_HELLO_LEN: usize = 4 << 10;
 
 /// A connection's TLS parameters and the client's certificate.
 #[derive(Clone, PartialEq, Eq)]
@@ -41,14 +41,14 @@ impl fmt::Debug for TlsPeer {
 }
 
 impl TlsPeer {
-    pub(crate) fn of(session: &rustls::Connection) -> Self {
+    pub(crate) fn from_session(session: &rustls::Connection) -> Self {
         let certificates = session.peer_certificates().unwrap_or_default().to_vec();
         Self {
             protocol: session.protocol_version().map_or("unknown", protocol_name),
             cipher_suite: session
                 .negotiated_cipher_suite()
                 .map_or("unknown", |suite| cipher_suite_name(suite.suite())),
-            name: certificates.first().and_then(|own| distinguished_name(own)),
+            name: certificates.first().and_then(|leaf| distinguished_name(leaf)),
             certificates,
         }
     }
@@ -58,33 +58,33 @@ impl TlsPeer {
 #[derive(Debug)]
 pub(crate) enum HandshakeError {
     /// One side rejected the other, or the handshake exceeded a limit.
-    Refused(String),
+    Rejected(String),
     /// The peer closed the connection, or the network failed. This does not indicate a certificate problem.
-    Lost(io::Error),
+    ConnectionLost(io::Error),
 }
 
 impl fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(reason) => f.write_str(reason),
-            Self::Lost(error) => error.fmt(f),
+            Self::Rejected(reason) => f.write_str(reason),
+            Self::ConnectionLost(error) => error.fmt(f),
         }
     }
 }
 
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
-        Self::Lost(error)
+        Self::ConnectionLost(error)
     }
 }
 
 /// Runs a handshake to completion, including sending this side's final message.
-pub(crate) async fn shake_hands(
+pub(crate) async fn complete_handshake(
     stream: &TcpStream,
     session: &mut rustls::Connection,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), HandshakeError> {
-    within(patience, exchange(stream, session)).await
+    with_timeout(timeout, exchange(stream, session)).await
 }
 
 /// The server side of a handshake. The session is created only once the client sends data, so a silent client uses
@@ -92,32 +92,33 @@ pub(crate) async fn shake_hands(
 pub(crate) async fn accept(
     stream: &TcpStream,
     tls: &ServerTls,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Box<rustls::Connection>, HandshakeError> {
     let handshake = async {
         stream.readable().await?;
         let config = {
-            let mut hello = vec![0; HELLO_LEN];
+            let mut hello = vec![0; CLIENT_HELLO_LEN];
             let len = stream.peek(&mut hello).await?;
             tls.config_for(hello.get(..len).unwrap_or_default())
         };
         let session = rustls::ServerConnection::new(config)
             .map(|session| Box::new(rustls::Connection::from(session)));
-        let mut session = session.map_err(|error| HandshakeError::Refused(explain(&error)))?;
+        let mut session =
+            session.map_err(|error| HandshakeError::Rejected(describe_error(&error)))?;
         exchange(stream, &mut session).await?;
         Ok(session)
     };
-    within(patience, handshake).await
+    with_timeout(timeout, handshake).await
 }
 
-async fn within<T>(
-    patience: Duration,
+async fn with_timeout<T>(
+    timeout: Duration,
     handshake: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
-    let late = || {
-        HandshakeError::Refused(format!("handshake timed out after {} ms", patience.as_millis()))
+    let timed_out = || {
+        HandshakeError::Rejected(format!("handshake timed out after {} ms", timeout.as_millis()))
     };
-    tokio::time::timeout(patience, handshake).await.unwrap_or_else(|_| Err(late()))
+    tokio::time::timeout(timeout, handshake).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
 async fn exchange(
@@ -125,35 +126,38 @@ async fn exchange(
     session: &mut rustls::Connection,
 ) -> Result<(), HandshakeError> {
     let is_server = matches!(session, rustls::Connection::Server(_));
-    let (mut received, most) = (0, if is_server { FROM_CLIENT_MAX } else { FROM_SERVER_MAX });
+    let (mut received, limit) =
+        (0, if is_server { CLIENT_HANDSHAKE_BYTES_MAX } else { SERVER_HANDSHAKE_BYTES_MAX });
     loop {
         while session.wants_write() {
             stream.writable().await?;
-            passed(session.write_tls(&mut Socket(stream)))?;
+            ignore_not_ready(session.write_tls(&mut NonBlockingSocket(stream)))?;
         }
         if !session.is_handshaking() {
             return Ok(());
         }
         stream.readable().await?;
-        match passed(session.read_tls(&mut Socket(stream)))? {
-            Some(0) => return Err(HandshakeError::Lost(io::ErrorKind::UnexpectedEof.into())),
-            Some(more) => received += more,
+        match ignore_not_ready(session.read_tls(&mut NonBlockingSocket(stream)))? {
+            Some(0) => {
+                return Err(HandshakeError::ConnectionLost(io::ErrorKind::UnexpectedEof.into()));
+            }
+            Some(len) => received += len,
             None => continue,
         }
         if let Err(error) = session.process_new_packets() {
             // Send the alert to the peer, on a best-effort basis.
-            let _ = session.write_tls(&mut Socket(stream));
-            return Err(HandshakeError::Refused(explain(&error)));
+            let _ = session.write_tls(&mut NonBlockingSocket(stream));
+            return Err(HandshakeError::Rejected(describe_error(&error)));
         }
-        if session.is_handshaking() && received > most {
-            let reason = format!("the handshake exceeds {most} bytes");
-            return Err(HandshakeError::Refused(reason));
+        if session.is_handshaking() && received > limit {
+            let reason = format!("the handshake exceeds {limit} bytes");
+            return Err(HandshakeError::Rejected(reason));
         }
     }
 }
 
 /// Returns `None` if the socket was not ready after all.
-fn passed(result: io::Result<usize>) -> io::Result<Option<usize>> {
+fn ignore_not_ready(result: io::Result<usize>) -> io::Result<Option<usize>> {
     match result {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) => match error.kind() {
@@ -163,7 +167,7 @@ fn passed(result: io::Result<usize>) -> io::Result<Option<usize>> {
     }
 }
 
-fn explain(error: &rustls::Error) -> String {
+fn describe_error(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => {
             "the peer does not speak TLS".to_owned()

@@ -19,7 +19,7 @@ use crate::handshake::{HandshakeError, accept};
 #[derive(Debug)]
 pub(crate) struct HandshakePool {
     tls: Arc<ServerTls>,
-    patience: Duration,
+    timeout: Duration,
     handle: Handle,
     /// `None` only during `drop`.
     runtime: Option<Runtime>,
@@ -30,35 +30,35 @@ const THREADS_MAX: usize = 8;
 
 impl HandshakePool {
     /// Starts threads for half of the cores, leaving the other half for requests.
-    pub(crate) fn start(tls: Arc<ServerTls>, patience: Duration) -> io::Result<Self> {
+    pub(crate) fn start(tls: Arc<ServerTls>, timeout: Duration) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let runtime = Builder::new_multi_thread()
             .worker_threads((cores / 2).clamp(1, THREADS_MAX))
             .thread_name("handshakes")
             .enable_all()
             .build()?;
-        Ok(Self { tls, patience, handle: runtime.handle().clone(), runtime: Some(runtime) })
+        Ok(Self { tls, timeout, handle: runtime.handle().clone(), runtime: Some(runtime) })
     }
 
     /// Runs a handshake on the pool, and moves the socket back to the caller's runtime. Dropping the future closes the
     /// socket.
-    pub(crate) async fn shake_hands(
+    pub(crate) async fn run_handshake(
         &self,
         stream: TcpStream,
     ) -> Result<(TcpStream, Box<rustls::Connection>), HandshakeError> {
         // The socket moves to the pool's runtime too, so that its events do not wake request threads.
         let stream = stream.into_std()?;
-        let (tls, patience) = (Arc::clone(&self.tls), self.patience);
+        let (tls, timeout) = (Arc::clone(&self.tls), self.timeout);
         let handshake = async move {
             let stream = TcpStream::from_std(stream)?;
-            let session = accept(&stream, &tls, patience).await?;
+            let session = accept(&stream, &tls, timeout).await?;
             Ok::<_, HandshakeError>((stream.into_std()?, session))
         };
         // A `JoinSet` aborts its task when dropped.
         let mut task = JoinSet::new();
         task.spawn_on(handshake, &self.handle);
-        let ended = task.join_next().await.and_then(Result::ok);
-        let (stream, session) = ended
+        let result = task.join_next().await.and_then(Result::ok);
+        let (stream, session) = result
             .ok_or_else(|| io::Error::other("the handshake task was cancelled or panicked"))??;
         Ok((TcpStream::from_std(stream)?, session))
     }

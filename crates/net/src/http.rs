@@ -21,7 +21,7 @@ use hyper_util::rt::TokioIo;
 use ottla_tls::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::outbound::{ConnectError, connect_any, encrypt};
+use crate::outbound::{ConnectError, connect_any, start_tls};
 use crate::transport::{Transport, split};
 
 /// The default size limit of a document, in bytes.
@@ -30,7 +30,7 @@ const DOCUMENT_MAX: usize = 1 << 20;
 /// A document's location and the options for fetching it.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    place: Place,
+    location: Location,
     /// For `https`: the trusted certificates, and optionally a client certificate.
     pub tls: Option<Arc<ClientTls>>,
     /// The connect timeout.
@@ -42,7 +42,7 @@ pub struct Endpoint {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Location {
     File(PathBuf),
     Http {
         is_encrypted: bool,
@@ -114,9 +114,9 @@ impl fmt::Debug for HttpAnswer {
 /// Omits the query, which may be long.
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.place {
-            Place::File(path) => write!(f, "{}", path.display()),
-            Place::Http { is_encrypted, authority, path, .. } => {
+        match &self.location {
+            Location::File(path) => write!(f, "{}", path.display()),
+            Location::Http { is_encrypted, authority, path, .. } => {
                 let scheme = if *is_encrypted { "https" } else { "http" };
                 let path = path.split('?').next().unwrap_or_default();
                 write!(f, "{scheme}://{authority}{path}")
@@ -132,23 +132,25 @@ impl Endpoint {
     /// Fails if the URL is malformed or has another scheme.
     pub fn parse(url: &str) -> Result<Self, InvalidUrl> {
         let url = url.trim();
-        let place = match url.split_once(':') {
-            Some((scheme, path)) if scheme.eq_ignore_ascii_case("file") => Place::file(path),
-            Some(_) => Place::http(url),
+        let location = match url.split_once(':') {
+            Some((scheme, path)) if scheme.eq_ignore_ascii_case("file") => Location::file(path),
+            Some(_) => Location::http(url),
             None => Err("missing scheme, such as https:"),
         };
-        place.map(Self::at).map_err(|reason| InvalidUrl { url: url.to_owned(), reason })
+        location
+            .map(Self::with_location)
+            .map_err(|reason| InvalidUrl { url: url.to_owned(), reason })
     }
 
     /// Creates an endpoint for a file path.
     pub fn file(path: impl Into<PathBuf>) -> Self {
-        Self::at(Place::File(path.into()))
+        Self::with_location(Location::File(path.into()))
     }
 
-    fn at(place: Place) -> Self {
+    fn with_location(location: Location) -> Self {
         let timeout = Duration::from_secs(10);
         Self {
-            place,
+            location,
             tls: None,
             connect_timeout: timeout,
             answer_timeout: timeout,
@@ -158,17 +160,17 @@ impl Endpoint {
 
     /// Whether the endpoint is a local file.
     pub fn is_file(&self) -> bool {
-        matches!(self.place, Place::File(_))
+        matches!(self.location, Location::File(_))
     }
 
     /// Whether the endpoint uses TLS.
     pub fn is_encrypted(&self) -> bool {
-        matches!(self.place, Place::Http { is_encrypted: true, .. })
+        matches!(self.location, Location::Http { is_encrypted: true, .. })
     }
 
     /// Whether the endpoint is remote and does not use TLS, so that responses can be read or altered in transit.
     pub fn is_exposed(&self) -> bool {
-        let Place::Http { is_encrypted: false, host, .. } = &self.place else { return false };
+        let Location::Http { is_encrypted: false, host, .. } = &self.location else { return false };
         let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
         host != "localhost" && !address.is_ok_and(|address| address.is_loopback())
     }
@@ -178,13 +180,17 @@ impl Endpoint {
     /// # Errors
     /// See [`FetchError`].
     pub async fn get(&self) -> Result<Bytes, FetchError> {
-        if let Place::File(path) = &self.place {
+        if let Location::File(path) = &self.location {
             let (path, max) = (path.clone(), self.answer_max);
             let read = tokio::task::spawn_blocking(move || read_file(&path, max)).await;
             return read.unwrap_or_else(|error| Err(FetchError::File(error.into())));
         }
-        let answer = self.exchange(Request::get(self.path()), Bytes::new()).await?;
-        if answer.status == 200 { Ok(answer.body) } else { Err(FetchError::Status(answer.status)) }
+        let response = self.exchange(Request::get(self.path()), Bytes::new()).await?;
+        if response.status == 200 {
+            Ok(response.body)
+        } else {
+            Err(FetchError::Status(response.status))
+        }
     }
 
     /// Posts a form, and returns the response regardless of its status.
@@ -232,9 +238,9 @@ impl Endpoint {
     }
 
     fn path(&self) -> &str {
-        match &self.place {
-            Place::Http { path, .. } => path,
-            Place::File(_) => "/",
+        match &self.location {
+            Location::Http { path, .. } => path,
+            Location::File(_) => "/",
         }
     }
 
@@ -243,7 +249,7 @@ impl Endpoint {
         request: http::request::Builder,
         body: Bytes,
     ) -> Result<HttpAnswer, FetchError> {
-        let Place::Http { host, port, authority, is_encrypted, .. } = &self.place else {
+        let Location::Http { host, port, authority, is_encrypted, .. } = &self.location else {
             return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
         };
         let request = request
@@ -253,13 +259,16 @@ impl Endpoint {
             .body(Full::new(body))
             .map_err(|error| FetchError::Http(error.to_string()))?;
         let limit = self.connect_timeout;
-        let late = || ConnectError::TimedOut { host: host.clone(), port: *port, timeout: limit };
+        let timed_out =
+            || ConnectError::TimedOut { host: host.clone(), port: *port, timeout: limit };
         let stream = tokio::time::timeout(limit, self.connect(host, *port, *is_encrypted)).await;
-        let stream = stream.map_err(|_| late())??;
-        let answer =
-            tokio::time::timeout(self.answer_timeout, converse(stream, request, self.answer_max))
-                .await;
-        answer.unwrap_or(Err(FetchError::TimedOut(self.answer_timeout)))
+        let stream = stream.map_err(|_| timed_out())??;
+        let response = tokio::time::timeout(
+            self.answer_timeout,
+            send_request(stream, request, self.answer_max),
+        )
+        .await;
+        response.unwrap_or(Err(FetchError::TimedOut(self.answer_timeout)))
     }
 
     async fn connect(
@@ -277,12 +286,12 @@ impl Endpoint {
             reason: "TLS is not configured".to_owned(),
         };
         let tls = self.tls.as_ref().ok_or_else(no_settings)?;
-        let session = encrypt(&stream, host, tls, self.connect_timeout).await?;
+        let session = start_tls(&stream, host, tls, self.connect_timeout).await?;
         Ok(Stream(Transport::Tls(Box::new(split(stream, session, &Arc::default())))))
     }
 }
 
-impl Place {
+impl Location {
     fn file(path: &str) -> Result<Self, &'static str> {
         let path = match path.strip_prefix("//") {
             Some(rest) => rest.strip_prefix("localhost").unwrap_or(rest),
@@ -320,14 +329,14 @@ fn read_file(path: &std::path::Path, max: usize) -> Result<Bytes, FetchError> {
     }
 }
 
-async fn converse(
+async fn send_request(
     stream: Stream,
     request: Request<Full<Bytes>>,
     max: usize,
 ) -> Result<HttpAnswer, FetchError> {
     let failed = |error: hyper::Error| FetchError::Http(error.to_string());
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    let answer = async {
+    let response = async {
         let (head, body) = sender.send_request(request).await.map_err(failed)?.into_parts();
         let body = Limited::new(body, max).collect().await;
         let body = body.map_err(|error| match error.downcast::<hyper::Error>() {
@@ -337,13 +346,13 @@ async fn converse(
         Ok(HttpAnswer { status: head.status.as_u16(), body: body.to_bytes() })
     };
     // Connection errors also surface through the response future.
-    let carried = async {
+    let drive_connection = async {
         let _ = connection.await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        answer = answer => answer,
-        () = carried => Err(FetchError::Http("the connection was closed".to_owned())),
+        response = response => response,
+        () = drive_connection => Err(FetchError::Http("the connection was closed".to_owned())),
     }
 }
 
@@ -371,7 +380,7 @@ impl AsyncWrite for Stream {
             Transport::Tls(halves) => {
                 // Encrypt at most one write ahead of the socket.
                 ready!(halves.1.poll_send(cx))?;
-                Poll::Ready(halves.1.seal(&[IoSlice::new(bytes)]))
+                Poll::Ready(halves.1.encrypt(&[IoSlice::new(bytes)]))
             }
         }
     }
@@ -384,7 +393,7 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.say_goodbye();
+        self.0.send_close_notify();
         match &mut self.0 {
             Transport::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
             // The socket is closed on drop.
@@ -404,15 +413,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_read_as_by_kafka() {
-        for (url, shown) in [
+    fn urls_are_parsed_as_in_kafka() {
+        for (url, displayed) in [
             ("file:///etc/keys.json", "/etc/keys.json"),
             ("file:/etc/keys.json", "/etc/keys.json"),
             (" https://login/keys?v=2 ", "https://login/keys"),
             ("HTTP://login:81", "http://login:81/"),
             ("http://[::1]:81/a", "http://[::1]:81/a"),
         ] {
-            assert_eq!(Endpoint::parse(url).unwrap().to_string(), shown, "{url}");
+            assert_eq!(Endpoint::parse(url).unwrap().to_string(), displayed, "{url}");
         }
         for url in ["", "login/keys", "ftp://login/keys", "file:keys.json", "https://", "http:a b"]
         {
@@ -426,7 +435,7 @@ mod tests {
     }
 
     /// Serves one request with the given response; returns the request and the client's result.
-    async fn exchange(answer: &str) -> (String, Result<HttpAnswer, FetchError>) {
+    async fn exchange(response: &str) -> (String, Result<HttpAnswer, FetchError>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/token?a=b", listener.local_addr().unwrap());
         let mut endpoint = Endpoint::parse(&url).unwrap();
@@ -438,25 +447,26 @@ mod tests {
             while !read[..len].ends_with(b"END") {
                 len += stream.read(&mut read[len..]).await.unwrap();
             }
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(response.as_bytes()).await.unwrap();
             String::from_utf8(read[..len].to_vec()).unwrap()
         };
         tokio::join!(serve, endpoint.post("Basic hush", "form END".to_owned()))
     }
 
     #[tokio::test]
-    async fn a_form_is_sent_and_its_answer_returned() {
-        let (request, answer) = exchange("HTTP/1.1 400 Bad\r\ncontent-length: 4\r\n\r\nhush").await;
+    async fn post_sends_the_form_and_returns_the_response() {
+        let (request, response) =
+            exchange("HTTP/1.1 400 Bad\r\ncontent-length: 4\r\n\r\nhush").await;
         assert!(request.starts_with("POST /token?a=b HTTP/1.1\r\n"), "{request}");
         assert!(request.contains("host: 127.0.0.1:"), "{request}");
         assert!(request.contains("authorization: Basic hush\r\n"), "{request}");
-        let answer = answer.unwrap();
-        assert_eq!((answer.status, &answer.body[..]), (400, &b"hush"[..]));
-        assert!(!format!("{answer:?}").contains("hush"));
+        let response = response.unwrap();
+        assert_eq!((response.status, &response.body[..]), (400, &b"hush"[..]));
+        assert!(!format!("{response:?}").contains("hush"));
     }
 
     #[tokio::test]
-    async fn what_is_no_answer_is_told() {
+    async fn missing_or_invalid_response_is_an_error() {
         let (_, silent) = exchange("").await;
         assert!(matches!(silent, Err(FetchError::Http(_) | FetchError::TimedOut(_))), "{silent:?}");
         let (_, other) = exchange("SSH-2.0-OpenSSH\r\n\r\n").await;
@@ -473,16 +483,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_document_comes_over_tls_from_a_trusted_host_only() {
-        let mut own = TlsSettings::default();
-        (own.key_store, own.key_store_type) = (store("server.p12"), StoreType::Pkcs12);
-        own.key_store_password = Some("secret".into());
-        let own = own.server_config().unwrap();
+    async fn https_fetch_requires_a_trusted_certificate() {
+        let mut server_tls = TlsSettings::default();
+        (server_tls.key_store, server_tls.key_store_type) =
+            (store("server.p12"), StoreType::Pkcs12);
+        server_tls.key_store_password = Some("secret".into());
+        let server_tls = server_tls.server_config().unwrap();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("https://localhost:{}/keys", listener.local_addr().unwrap().port());
-        let served = std::thread::spawn(move || {
+        let server = std::thread::spawn(move || {
             for stream in listener.incoming().take(2) {
-                let session = rustls::ServerConnection::new(Arc::clone(&own)).unwrap();
+                let session = rustls::ServerConnection::new(Arc::clone(&server_tls)).unwrap();
                 let mut stream = rustls::StreamOwned::new(session, stream.unwrap());
                 let mut read = [0; 1_000];
                 // The second client does not trust this server, and disconnects.
@@ -505,6 +516,6 @@ mod tests {
         endpoint.tls = Some(Arc::new(ClientTls::client(other).unwrap()));
         let error = endpoint.get().await.unwrap_err();
         assert!(matches!(error, FetchError::Connect(ConnectError::Insecure { .. })), "{error}");
-        served.join().unwrap();
+        server.join().unwrap();
     }
 }

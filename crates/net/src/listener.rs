@@ -97,7 +97,7 @@ pub struct BoundListener {
     pub(crate) name: Arc<str>,
     socket: TcpListener,
     /// The socket for the same port in the other address family.
-    also: Option<TcpListener>,
+    secondary: Option<TcpListener>,
     pub(crate) address: SocketAddr,
     pub(crate) options: ListenerOptions,
     /// Present only for a TLS listener.
@@ -136,9 +136,9 @@ impl BoundListener {
         });
         match opened {
             Ok((socket, address, handshakes)) => {
-                let also = other_family(&options, address)?;
+                let secondary = bind_ipv6_localhost(&options, address)?;
                 let name = Arc::from(options.name.as_str());
-                Ok(Self { name, socket, also, address, options, handshakes })
+                Ok(Self { name, socket, secondary, address, options, handshakes })
             }
             Err(source) => Err(BindError::Refused { listener: options.name, address, source }),
         }
@@ -150,11 +150,11 @@ impl BoundListener {
     /// # Errors
     /// Fails like `accept(2)`: the connection is already closed, or the process is out of file descriptors.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let accepted = match &self.also {
+        let accepted = match &self.secondary {
             None => self.socket.accept().await,
-            Some(also) => {
+            Some(secondary) => {
                 poll_fn(|cx| match self.socket.poll_accept(cx) {
-                    Poll::Pending => also.poll_accept(cx),
+                    Poll::Pending => secondary.poll_accept(cx),
                     accepted @ Poll::Ready(_) => accepted,
                 })
                 .await
@@ -183,23 +183,23 @@ fn resolve(options: &ListenerOptions) -> Result<SocketAddr, BindError> {
         source,
     };
     let mut found = (host, options.port).to_socket_addrs().map_err(unresolved)?;
-    let none = || unresolved(io::Error::new(io::ErrorKind::NotFound, "no address"));
+    let no_address = || unresolved(io::Error::new(io::ErrorKind::NotFound, "no address"));
     // A name such as localhost may resolve to both families. Prefer IPv4, because every client tries it.
     let all: Vec<SocketAddr> = found.by_ref().collect();
     let found = all.iter().find(|a| a.is_ipv4()).or_else(|| all.first()).copied();
-    found.map(canonical).ok_or_else(none)
+    found.map(canonical).ok_or_else(no_address)
 }
 
 /// For `localhost`, also binds ::1 in addition to 127.0.0.1: clients may try either first, and librdkafka tries ::1. A
 /// machine may lack one of the two. It is an error if another process holds the port on ::1, unless the configured port
 /// is 0.
-fn other_family(
+fn bind_ipv6_localhost(
     options: &ListenerOptions,
     address: SocketAddr,
 ) -> Result<Option<TcpListener>, BindError> {
-    let by_name = options.host.eq_ignore_ascii_case("localhost");
+    let is_localhost = options.host.eq_ignore_ascii_case("localhost");
     let other = SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
-    if !by_name || address.is_ipv6() {
+    if !is_localhost || address.is_ipv6() {
         return Ok(None);
     }
     let opened = new_socket(options, other, Some(true))
@@ -214,8 +214,8 @@ fn other_family(
 }
 
 fn open(options: &ListenerOptions, address: SocketAddr) -> io::Result<TcpListener> {
-    let everywhere = address.ip().is_unspecified() && !options.one_family;
-    let socket = if everywhere {
+    let is_dual_stack = address.ip().is_unspecified() && !options.one_family;
+    let socket = if is_dual_stack {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
         match new_socket(options, both, Some(false)) {
             // A machine without IPv6 can still use all IPv4 interfaces. A port that is in use remains an error.
@@ -254,7 +254,7 @@ fn new_socket(
 }
 
 /// Sets the options of an accepted socket.
-pub(crate) fn tune(stream: &TcpStream, options: &ListenerOptions) -> io::Result<()> {
+pub(crate) fn configure_socket(stream: &TcpStream, options: &ListenerOptions) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     socket.set_keepalive(true)?;
@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     /// The peer address that the listener sees for a client on a loopback address; `None` if the client cannot connect.
-    async fn seen_from(listener: &BoundListener, from: IpAddr) -> Option<IpAddr> {
+    async fn observed_peer_ip(listener: &BoundListener, from: IpAddr) -> Option<IpAddr> {
         let port = listener.address().port();
         let client = std::net::TcpStream::connect((from, port)).ok()?;
         let (_stream, peer) = listener.accept().await.unwrap();
@@ -306,20 +306,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_address_is_that_of_both_families() {
+    async fn wildcard_address_binds_both_families() {
         let (v4, v6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
         let has_v6 = std::net::TcpListener::bind((v6, 0)).is_ok();
-        for (host, shown) in
+        for (host, displayed) in
             [("", "[::]"), ("0.0.0.0", "0.0.0.0"), ("::", "[::]"), ("[::]", "[::]")]
         {
             let listener = BoundListener::bind(ListenerOptions::new("A", host, 0)).unwrap();
             let port = listener.address().port();
             assert!(
-                !has_v6 || listener.address().to_string() == format!("{shown}:{port}"),
+                !has_v6 || listener.address().to_string() == format!("{displayed}:{port}"),
                 "{host}"
             );
-            assert_eq!(seen_from(&listener, v4).await, Some(v4), "{host}");
-            assert_eq!(seen_from(&listener, v6).await, has_v6.then_some(v6), "{host}");
+            assert_eq!(observed_peer_ip(&listener, v4).await, Some(v4), "{host}");
+            assert_eq!(observed_peer_ip(&listener, v6).await, has_v6.then_some(v6), "{host}");
             // The port must be free in both families.
             for taken in ["", "0.0.0.0", "::"] {
                 let error =
@@ -343,12 +343,12 @@ mod tests {
         };
         let first = bind("0.0.0.0", 0);
         let second = bind("::", first.address().port());
-        assert_eq!(seen_from(&first, v4).await, Some(v4));
-        assert_eq!(seen_from(&second, v6).await, Some(v6));
+        assert_eq!(observed_peer_ip(&first, v4).await, Some(v4));
+        assert_eq!(observed_peer_ip(&second, v6).await, Some(v6));
     }
 
     #[test]
-    fn addresses_are_printed_as_java_does() {
+    fn addresses_are_formatted_as_in_java() {
         let text = |address: &str| java_text(SocketAddr::new(address.parse().unwrap(), 9092));
         assert_eq!(text("127.0.0.1"), "127.0.0.1");
         assert_eq!(text("::ffff:10.1.2.3"), "10.1.2.3");
@@ -359,19 +359,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_backlog_has_room_for_many_who_come_at_once() {
+    async fn backlog_holds_a_burst_of_connections() {
         let mut options = ListenerOptions::new("A", "127.0.0.1", 0);
         options.backlog = 300;
         let listener = BoundListener::bind(options).unwrap();
         // Nothing accepts these connections. A connection that finds the backlog full is only retried after a second.
-        let moment = Duration::from_millis(900);
-        let connect = |_| std::net::TcpStream::connect_timeout(&listener.address(), moment);
+        let timeout = Duration::from_millis(900);
+        let connect = |_| std::net::TcpStream::connect_timeout(&listener.address(), timeout);
         let waiting: Result<Vec<_>, _> = (0..300).map(connect).collect();
         assert_eq!(waiting.unwrap().len(), 300);
     }
 
     #[tokio::test]
-    async fn an_address_that_cannot_be_had_is_named_with_its_cause() {
+    async fn bind_error_includes_the_address_and_cause() {
         let first = BoundListener::bind(ListenerOptions::new("A", "127.0.0.1", 0)).unwrap();
         let port = first.address().port();
         for (host, port, kind) in [
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn localhost_is_refused_if_somebody_else_has_its_other_address() {
+    async fn binding_localhost_fails_if_its_ipv6_port_is_in_use() {
         let Ok(other) = std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) else { return };
         let taken = other.local_addr().unwrap();
         let bind = |port| BoundListener::bind(ListenerOptions::new("A", "localhost", port));
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unknown_host_is_named() {
+    async fn resolve_error_includes_the_host() {
         let error = BoundListener::bind(ListenerOptions::new("A", "no such host", 1)).unwrap_err();
         assert!(error.to_string().contains("failed to resolve host \"no such host\""), "{error}");
     }

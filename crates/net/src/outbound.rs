@@ -24,8 +24,8 @@ use tokio::task::JoinHandle;
 
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
-use crate::frame::{FrameReader, Step};
-use crate::handshake::{HandshakeError, shake_hands};
+use crate::frame::{FrameReader, ReadStep};
+use crate::handshake::{HandshakeError, complete_handshake};
 use crate::listener::canonical;
 use crate::output::Output;
 use crate::transport::{TlsWriter, split};
@@ -150,7 +150,7 @@ pub struct Outbound {
 
 struct Inner {
     peer: SocketAddr,
-    correlation: AtomicI32,
+    next_correlation_id: AtomicI32,
     sender: mpsc::Sender<Request>,
     state: Arc<State>,
     tasks: [JoinHandle<()>; 2],
@@ -159,9 +159,9 @@ struct Inner {
 /// State that the two tasks and the callers share.
 #[derive(Debug, Default)]
 struct State {
-    pending: Mutex<VecDeque<Pending>>,
+    pending: Mutex<VecDeque<PendingRequest>>,
     closed: AtomicBool,
-    ended: Notify,
+    on_close: Notify,
     failure: Mutex<Option<Failure>>,
 }
 
@@ -173,15 +173,15 @@ enum Failure {
 }
 
 #[derive(Debug)]
-struct Pending {
-    correlation: i32,
-    answer: oneshot::Sender<Bytes>,
+struct PendingRequest {
+    correlation_id: i32,
+    response_sender: oneshot::Sender<Bytes>,
 }
 
 struct Request {
-    correlation: i32,
+    correlation_id: i32,
     parts: Parts,
-    answer: Option<oneshot::Sender<Bytes>>,
+    response_sender: Option<oneshot::Sender<Bytes>>,
 }
 
 impl fmt::Debug for Outbound {
@@ -225,8 +225,8 @@ impl Outbound {
         options: &OutboundOptions,
     ) -> Result<Self, ConnectError> {
         let Some(tls) = &options.tls else { return Ok(Self::from_stream(stream, options)) };
-        let session = encrypt(&stream, host, tls, options.connect_timeout).await?;
-        let peer = tune(&stream, options);
+        let session = start_tls(&stream, host, tls, options.connect_timeout).await?;
+        let peer = configure_socket(&stream, options);
         let (reader, writer) = split(stream, session, &Arc::default());
         Ok(Self::start(peer, reader, Writer::Tls(writer), options))
     }
@@ -234,7 +234,7 @@ impl Outbound {
     /// Takes over a connected stream without TLS, ignoring the `tls` option; see [`Self::over`]. Must be called inside
     /// a tokio runtime.
     pub fn from_stream(stream: TcpStream, options: &OutboundOptions) -> Self {
-        let peer = tune(&stream, options);
+        let peer = configure_socket(&stream, options);
         let (reader, writer) = stream.into_split();
         Self::start(peer, reader, Writer::Plain(writer), options)
     }
@@ -251,8 +251,16 @@ impl Outbound {
             tokio::spawn(write_requests(writer, receiver, Arc::clone(&state))),
             tokio::spawn(read_responses(reader, options.response_size_max, Arc::clone(&state))),
         ];
-        let correlation = AtomicI32::new(0);
-        Self { inner: Arc::new(Inner { peer, correlation, sender, state, tasks }) }
+        let correlation_id = AtomicI32::new(0);
+        Self {
+            inner: Arc::new(Inner {
+                peer,
+                next_correlation_id: correlation_id,
+                sender,
+                state,
+                tasks,
+            }),
+        }
     }
 
     /// The peer's address.
@@ -267,9 +275,9 @@ impl Outbound {
 
     /// Completes when the connection has become unusable.
     pub async fn closed(&self) {
-        let ended = self.inner.state.ended.notified();
+        let on_close = self.inner.state.on_close.notified();
         if !self.is_closed() {
-            ended.await;
+            on_close.await;
         }
     }
 
@@ -283,13 +291,13 @@ impl Outbound {
         timeout: Duration,
         encode: impl FnOnce(i32) -> Result<Parts, E>,
     ) -> Result<Bytes, CallError> {
-        let (answer, answered) = oneshot::channel();
+        let (response_sender, response_receiver) = oneshot::channel();
         let exchange = async {
-            self.send(encode, Some(answer)).await?;
-            answered.await.map_err(|_| self.failure())
+            self.send(encode, Some(response_sender)).await?;
+            response_receiver.await.map_err(|_| self.failure())
         };
         match tokio::time::timeout(timeout, exchange).await {
-            Ok(done) => done,
+            Ok(result) => result,
             Err(_) => {
                 self.close();
                 Err(CallError::TimedOut { peer: self.inner.peer, timeout })
@@ -317,15 +325,15 @@ impl Outbound {
     async fn send<E: fmt::Display>(
         &self,
         encode: impl FnOnce(i32) -> Result<Parts, E>,
-        answer: Option<oneshot::Sender<Bytes>>,
+        response_sender: Option<oneshot::Sender<Bytes>>,
     ) -> Result<(), CallError> {
         if self.is_closed() {
             return Err(self.failure());
         }
         // Wraps around at i32::MAX; like Kafka's clients, this one uses only non-negative ids.
-        let correlation = self.inner.correlation.fetch_add(1, Relaxed) & i32::MAX;
-        let parts = encode(correlation).map_err(|error| CallError::Encode(error.to_string()))?;
-        let request = Request { correlation, parts, answer };
+        let correlation_id = self.inner.next_correlation_id.fetch_add(1, Relaxed) & i32::MAX;
+        let parts = encode(correlation_id).map_err(|error| CallError::Encode(error.to_string()))?;
+        let request = Request { correlation_id, parts, response_sender };
         self.inner.sender.send(request).await.map_err(|_| self.failure())
     }
 
@@ -344,18 +352,18 @@ impl State {
     fn fail(&self, failure: Failure) {
         self.failure.lock().get_or_insert(failure);
         self.closed.store(true, Relaxed);
-        self.ended.notify_waiters();
+        self.on_close.notify_waiters();
         self.pending.lock().clear();
     }
 }
 
 /// Sets the options of a connected socket, and returns the peer's address.
-fn tune(stream: &TcpStream, options: &OutboundOptions) -> SocketAddr {
+fn configure_socket(stream: &TcpStream, options: &OutboundOptions) -> SocketAddr {
     // Disable Nagle's algorithm, so that small requests are not delayed. A failure here only costs latency.
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
-    if let Some(most) = options.unacknowledged_max {
-        let _ = socket2::SockRef::from(stream).set_tcp_user_timeout(Some(most));
+    if let Some(timeout) = options.unacknowledged_max {
+        let _ = socket2::SockRef::from(stream).set_tcp_user_timeout(Some(timeout));
     }
     let peer = stream.peer_addr().unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], 0)));
     canonical(peer)
@@ -372,30 +380,30 @@ impl Writer {
         let mut written = 0;
         std::future::poll_fn(|cx| match self {
             Self::Plain(stream) => output.poll_flush(cx, stream.as_ref(), &mut written),
-            Self::Tls(writer) => output.poll_seal(cx, writer, &mut written),
+            Self::Tls(writer) => output.poll_flush_tls(cx, writer, &mut written),
         })
         .await
     }
 }
 
 /// Starts TLS on a stream that is connected to `host`.
-pub(crate) async fn encrypt(
+pub(crate) async fn start_tls(
     stream: &TcpStream,
     host: &str,
     tls: &ClientTls,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<rustls::Connection, ConnectError> {
-    let insecure = |reason| ConnectError::Insecure { host: host.to_owned(), reason };
+    let tls_error = |reason| ConnectError::Insecure { host: host.to_owned(), reason };
     let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let name = name.try_into().map_err(|_| insecure("invalid host name".to_owned()))?;
+    let name = name.try_into().map_err(|_| tls_error("invalid host name".to_owned()))?;
     let session = ClientConnection::new(tls.config(), name);
     let mut session: rustls::Connection =
-        session.map_err(|error| insecure(error.to_string()))?.into();
-    let shaken = shake_hands(stream, &mut session, patience).await;
-    if let Err(HandshakeError::Refused(reason)) = &shaken {
+        session.map_err(|error| tls_error(error.to_string()))?.into();
+    let result = complete_handshake(stream, &mut session, timeout).await;
+    if let Err(HandshakeError::Rejected(reason)) = &result {
         log_failed_handshake(host, reason);
     }
-    shaken.map_err(|error| insecure(error.to_string()))?;
+    result.map_err(|error| tls_error(error.to_string()))?;
     Ok(session)
 }
 
@@ -422,17 +430,17 @@ pub(crate) async fn connect_any(
     let host_only = host.trim_start_matches('[').trim_end_matches(']');
     let found = tokio::net::lookup_host((host_only, port)).await.map_err(unresolved)?;
     let found: Vec<SocketAddr> = found.collect();
-    let share = timeout / u32::try_from(found.len()).unwrap_or(u32::MAX).max(1);
-    let mut last = None;
+    let per_address = timeout / u32::try_from(found.len()).unwrap_or(u32::MAX).max(1);
+    let mut last_error = None;
     for address in found {
-        last = match tokio::time::timeout(share, TcpStream::connect(address)).await {
+        last_error = match tokio::time::timeout(per_address, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(source)) => Some(ConnectError::Refused { address, source }),
             Err(_) => Some(ConnectError::TimedOut { host: host.to_owned(), port, timeout }),
         };
     }
-    let none = || unresolved(io::Error::new(io::ErrorKind::NotFound, "no address"));
-    Err(last.unwrap_or_else(none))
+    let no_address = || unresolved(io::Error::new(io::ErrorKind::NotFound, "no address"));
+    Err(last_error.unwrap_or_else(no_address))
 }
 
 async fn write_requests(writer: Writer, mut requests: mpsc::Receiver<Request>, state: Arc<State>) {
@@ -440,9 +448,9 @@ async fn write_requests(writer: Writer, mut requests: mpsc::Receiver<Request>, s
     while let Some(request) = requests.recv().await {
         let mut next = Some(request);
         // Requests that were queued in the meantime are sent with the same write.
-        while let Some(Request { correlation, parts, answer }) = next {
-            if let Some(answer) = answer {
-                state.pending.lock().push_back(Pending { correlation, answer });
+        while let Some(Request { correlation_id, parts, response_sender }) = next {
+            if let Some(response_sender) = response_sender {
+                state.pending.lock().push_back(PendingRequest { correlation_id, response_sender });
             }
             if let Err(error) = output.push_frame(parts) {
                 return state.fail(Failure::Io(error.to_string()));
@@ -466,13 +474,13 @@ async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, st
     loop {
         match reader.next(size_max, &budget) {
             Err(error) => return state.fail(Failure::Protocol(error.to_string())),
-            Ok(Step::Frame(frame, _)) => {
+            Ok(ReadStep::Frame(frame, _)) => {
                 if let Err(reason) = deliver(&state, frame) {
                     return state.fail(Failure::Protocol(reason));
                 }
             }
-            Ok(Step::NeedBudget(bytes)) => reader.grant(budget.clone().acquire(bytes).await),
-            Ok(Step::NeedBytes) => {
+            Ok(ReadStep::NeedBudget(bytes)) => reader.grant(budget.clone().acquire(bytes).await),
+            Ok(ReadStep::NeedBytes) => {
                 let filled =
                     std::future::poll_fn(|cx| reader.poll_fill(cx, &mut stream, &budget)).await;
                 match filled {
@@ -487,18 +495,18 @@ async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, st
 
 /// Kafka responds in request order, so the response belongs to the oldest request.
 fn deliver(state: &State, frame: Bytes) -> Result<(), String> {
-    let correlation = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
-    let Some(correlation) = correlation else {
+    let correlation_id = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
+    let Some(correlation_id) = correlation_id else {
         return Err("response without a correlation id".to_owned());
     };
     let Some(oldest) = state.pending.lock().pop_front() else {
-        return Err(format!("unsolicited response with correlation id {correlation}"));
+        return Err(format!("unsolicited response with correlation id {correlation_id}"));
     };
-    if oldest.correlation != correlation {
-        let expected = oldest.correlation;
-        return Err(format!("response has correlation id {correlation}, expected {expected}"));
+    if oldest.correlation_id != correlation_id {
+        let expected = oldest.correlation_id;
+        return Err(format!("response has correlation id {correlation_id}, expected {expected}"));
     }
     // The caller may have stopped waiting.
-    let _ = oldest.answer.send(frame);
+    let _ = oldest.response_sender.send(frame);
     Ok(())
 }

@@ -15,7 +15,7 @@ use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use crate::buffer::PIECE_LEN;
+use crate::buffer::SCRATCH_LEN;
 use crate::transport::TlsWriter;
 
 /// Queued parts.
@@ -23,7 +23,7 @@ use crate::transport::TlsWriter;
 pub(crate) struct Output {
     queue: VecDeque<Item>,
     /// Bytes at the front of the queue that are encrypted but not yet sent.
-    sealed: usize,
+    encrypted_len: usize,
 }
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl Output {
 
     /// Like [`Self::poll_flush`], with TLS. Each chunk is encrypted only after the previous one is sent, so that a
     /// client that does not read costs at most one chunk.
-    pub(crate) fn poll_seal(
+    pub(crate) fn poll_flush_tls(
         &mut self,
         cx: &mut Context<'_>,
         writer: &TlsWriter,
@@ -87,20 +87,20 @@ impl Output {
     ) -> Poll<io::Result<()>> {
         loop {
             ready!(writer.poll_send(cx))?;
-            let sent = std::mem::take(&mut self.sealed);
+            let sent = std::mem::take(&mut self.encrypted_len);
             *written += sent;
             self.advance(sent);
             if self.queue.is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            self.sealed = self.seal_next(writer)?;
+            self.encrypted_len = self.encrypt_next(writer)?;
         }
     }
 
-    /// Encrypts up to [`PIECE_LEN`] bytes: the queued bytes before the first file range, and the start of that range.
-    fn seal_next(&self, writer: &TlsWriter) -> io::Result<usize> {
+    /// Encrypts up to [`SCRATCH_LEN`] bytes: the queued bytes before the first file range, and the start of that range.
+    fn encrypt_next(&self, writer: &TlsWriter) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let (mut used, mut room) = (0, PIECE_LEN);
+        let (mut used, mut remaining) = (0, SCRATCH_LEN);
         let mut range = None;
         for (slot, item) in slices.iter_mut().zip(&self.queue) {
             let bytes: &[u8] = match item {
@@ -111,27 +111,27 @@ impl Output {
                     break;
                 }
             };
-            let bytes = bytes.get(..room).unwrap_or(bytes);
+            let bytes = bytes.get(..remaining).unwrap_or(bytes);
             *slot = IoSlice::new(bytes);
-            room -= bytes.len();
+            remaining -= bytes.len();
             used += 1;
-            if room == 0 {
+            if remaining == 0 {
                 break;
             }
         }
-        let Some(file) = range else { return writer.seal(slices.get(..used).unwrap_or(&[])) };
-        writer.pool().with_piece(|piece| {
-            let wanted = file.len.min(room);
-            let piece = piece.get_mut(..wanted).unwrap_or_default();
-            let read = file.file.read_at(piece, file.position)?;
+        let Some(file) = range else { return writer.encrypt(slices.get(..used).unwrap_or(&[])) };
+        writer.pool().with_scratch(|scratch| {
+            let len = file.len.min(remaining);
+            let scratch = scratch.get_mut(..len).unwrap_or_default();
+            let read = file.file.read_at(scratch, file.position)?;
             if read == 0 {
                 return Err(truncated());
             }
             let mut with_file = slices;
             if let Some(slot) = with_file.get_mut(used) {
-                *slot = IoSlice::new(piece.get(..read).unwrap_or_default());
+                *slot = IoSlice::new(scratch.get(..read).unwrap_or_default());
             }
-            writer.seal(with_file.get(..=used).unwrap_or(&[]))
+            writer.encrypt(with_file.get(..=used).unwrap_or(&[]))
         })
     }
 
@@ -141,31 +141,31 @@ impl Output {
         }
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut used = 0;
-        let mut more = false;
+        let mut has_more = false;
         for (slot, item) in slices.iter_mut().zip(&self.queue) {
             *slot = match item {
                 Item::Size { prefix, sent } => IoSlice::new(prefix.get(*sent..).unwrap_or(&[])),
                 Item::Bytes(bytes) => IoSlice::new(bytes),
                 Item::File(_) => {
-                    more = true;
+                    has_more = true;
                     break;
                 }
             };
             used += 1;
         }
         let slices = slices.get(..used).unwrap_or(&[]);
-        SockRef::from(stream).send_vectored_with_flags(slices, send_flags(more))
+        SockRef::from(stream).send_vectored_with_flags(slices, send_flags(has_more))
     }
 
     fn advance(&mut self, mut sent: usize) {
         while let Some(item) = self.queue.front_mut() {
-            let left = match item {
+            let remaining = match item {
                 Item::Size { prefix, sent } => prefix.len() - *sent,
                 Item::Bytes(bytes) => bytes.len(),
                 Item::File(range) => range.len,
             };
-            if left <= sent {
-                sent -= left;
+            if remaining <= sent {
+                sent -= remaining;
                 self.queue.pop_front();
                 continue;
             }
@@ -185,7 +185,12 @@ impl Output {
 
 /// Sends a file range without copying it through this process, where the platform supports it.
 fn send_file(stream: &TcpStream, range: &FileRange) -> io::Result<usize> {
-    match ottla_sys::sendfile(stream, &range.file, range.position, range.len.min(FILE_STEP))? {
+    match ottla_sys::sendfile(
+        stream,
+        &range.file,
+        range.position,
+        range.len.min(SENDFILE_BYTES_MAX),
+    )? {
         0 if range.len > 0 => Err(truncated()),
         sent => Ok(sent),
     }
@@ -198,10 +203,10 @@ fn truncated() -> io::Error {
 }
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
-fn send_flags(more: bool) -> i32 {
+fn send_flags(has_more: bool) -> i32 {
     const MSG_NOSIGNAL: i32 = 0x4000;
     const MSG_MORE: i32 = 0x8000;
-    if more { MSG_NOSIGNAL | MSG_MORE } else { MSG_NOSIGNAL }
+    if has_more { MSG_NOSIGNAL | MSG_MORE } else { MSG_NOSIGNAL }
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
@@ -212,4 +217,4 @@ fn send_flags(_more: bool) -> i32 {
 /// Maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
 /// Maximum file bytes per system call, so that one response does not occupy its thread for long.
-const FILE_STEP: usize = 1 << 20;
+const SENDFILE_BYTES_MAX: usize = 1 << 20;

@@ -19,8 +19,8 @@ use crate::buffer::BufferPool;
 use crate::connection::{Activity, Connection, DrainSignal, Limits, Shared};
 use crate::handshake::{HandshakeError, TlsPeer};
 use crate::handshake_pool::HandshakePool;
-use crate::listener::{BoundListener, canonical, tune};
-use crate::quota::{Arrival, ConnectionLimits, Entry, Gate, Quota};
+use crate::listener::{BoundListener, canonical, configure_socket};
+use crate::quota::{ConnectionLimits, ConnectionQuotas, CountDecision, ListenerInfo, RateDecision};
 use crate::service::{ConnectionContext, Service};
 use crate::stats::NetStats;
 use crate::transport::{Transport, split};
@@ -165,22 +165,22 @@ impl Server {
     }
 
     /// Stops accepting and reading, waits for the in-flight requests to complete, and closes the remaining connections
-    /// after `patience`.
-    pub async fn shutdown(self, patience: Duration) -> DrainReport {
+    /// after `timeout`.
+    pub async fn shutdown(self, timeout: Duration) -> DrainReport {
         self.draining.send_replace(true);
         for acceptor in self.listeners.stop() {
             // The port is free once the task that owns the socket has exited.
             let _ = acceptor.await;
         }
-        let _ = tokio::time::timeout(patience, self.open.none_left()).await;
-        DrainReport { cut: self.open.cut_all() }
+        let _ = tokio::time::timeout(timeout, self.open.wait_until_empty()).await;
+        DrainReport { cut: self.open.abort_all() }
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
         self.listeners.stop();
-        self.open.cut_all();
+        self.open.abort_all();
     }
 }
 
@@ -191,12 +191,12 @@ pub struct LimitsHandle(Arc<OpenConnections>);
 impl LimitsHandle {
     /// Creates the limits for a server that has not started yet; see [`Server::start_within`].
     pub fn new(listeners: &[BoundListener], limits: ConnectionLimits) -> Self {
-        Self(Arc::new(OpenConnections::new(limits, listeners.iter().map(gate).collect())))
+        Self(Arc::new(OpenConnections::new(limits, listeners.iter().map(listener_info).collect())))
     }
 
     /// The index under which the connections of an added listener are counted.
     pub(crate) fn index_of(&self, listener: &BoundListener) -> usize {
-        self.0.table.lock().quota.add_gate(gate(listener))
+        self.0.table.lock().quota.add_listener(listener_info(listener))
     }
 
     pub(crate) fn close_connections_of(&self, index: usize) {
@@ -211,59 +211,60 @@ impl LimitsHandle {
         let mut table = self.0.table.lock();
         table.quota.set_limits(limits);
         for (group, excess) in table.quota.excess() {
-            table.close_quiet(group, excess);
+            table.close_least_recently_used(group, excess);
         }
         drop(table);
         self.0.changed.notify_waiters();
     }
 }
 
-fn gate(listener: &BoundListener) -> Gate {
+fn listener_info(listener: &BoundListener) -> ListenerInfo {
     let options = &listener.options;
-    Gate { name: options.name.clone(), group: options.group, protected: options.protected }
+    ListenerInfo { name: options.name.clone(), group: options.group, protected: options.protected }
 }
 
 /// Open connections and their limits.
 #[derive(Debug)]
 struct OpenConnections {
-    table: Mutex<Table>,
+    table: Mutex<ConnectionTable>,
     changed: Notify,
     /// The origin of the times that are passed to the quotas.
-    began: Instant,
+    origin: Instant,
     /// Permits for rejected connections that are closed after a delay.
-    turned_away: Arc<Semaphore>,
+    delayed_closes: Arc<Semaphore>,
 }
 
 /// Maximum number of rejected connections that are open at once, across all listeners.
-const TURNED_AWAY_MAX: usize = 1_000;
+const DELAYED_CLOSES_MAX: usize = 1_000;
 
 #[derive(Debug)]
-struct Table {
-    quota: Quota,
-    open: HashMap<u64, Open>,
+struct ConnectionTable {
+    quota: ConnectionQuotas,
+    open: HashMap<u64, OpenConnection>,
 }
 
 /// One open connection.
 #[derive(Debug)]
-struct Open {
+struct OpenConnection {
     task: Option<JoinHandle<()>>,
     activity: Arc<Activity>,
 }
 
-impl Table {
+impl ConnectionTable {
     /// Closes `count` connections of the group, least recently active first.
-    fn close_quiet(&mut self, group: u8, count: usize) {
+    fn close_least_recently_used(&mut self, group: u8, count: usize) {
         // The common case, whose cost must not grow with the number of open connections.
         if count == 0 {
             return;
         }
         let started = self.open.iter().filter(|(_, open)| open.task.is_some());
-        let mut all: Vec<_> = started.map(|(id, open)| (open.activity.last(), *id)).collect();
-        all.retain(|(_, id)| self.quota.may_go(*id, group));
-        all.sort_unstable();
-        for (_, id) in all.into_iter().take(count) {
+        let mut candidates: Vec<_> =
+            started.map(|(id, open)| (open.activity.last(), *id)).collect();
+        candidates.retain(|(_, id)| self.quota.is_evictable(*id, group));
+        candidates.sort_unstable();
+        for (_, id) in candidates.into_iter().take(count) {
             // Removed from the counts now, because its task may take a moment to exit.
-            self.quota.leave(id);
+            self.quota.release(id);
             if let Some(task) = self.open.get(&id).and_then(|open| open.task.as_ref()) {
                 tracing::debug!(
                     connection = id,
@@ -276,13 +277,16 @@ impl Table {
 }
 
 impl OpenConnections {
-    fn new(limits: ConnectionLimits, gates: Vec<Gate>) -> Self {
-        let table = Table { quota: Quota::new(limits, gates), open: HashMap::new() };
+    fn new(limits: ConnectionLimits, listeners: Vec<ListenerInfo>) -> Self {
+        let table = ConnectionTable {
+            quota: ConnectionQuotas::new(limits, listeners),
+            open: HashMap::new(),
+        };
         Self {
             table: Mutex::new(table),
             changed: Notify::new(),
-            began: Instant::now(),
-            turned_away: Arc::new(Semaphore::new(TURNED_AWAY_MAX)),
+            origin: Instant::now(),
+            delayed_closes: Arc::new(Semaphore::new(DELAYED_CLOSES_MAX)),
         }
     }
 
@@ -291,15 +295,16 @@ impl OpenConnections {
     async fn admit(
         self: &Arc<Self>,
         id: u64,
-        gate: usize,
+        listener_index: usize,
         group: u8,
         ip: IpAddr,
     ) -> Result<Admission, Duration> {
-        let arrival = self.table.lock().quota.arrived(gate, ip, self.began.elapsed());
-        match arrival {
-            Arrival::Closed(pause) => return Err(pause),
-            Arrival::After(Duration::ZERO) => {}
-            Arrival::After(pause) => tokio::time::sleep(pause).await,
+        let decision =
+            self.table.lock().quota.check_rate(listener_index, ip, self.origin.elapsed());
+        match decision {
+            RateDecision::Reject(delay) => return Err(delay),
+            RateDecision::Accept(Duration::ZERO) => {}
+            RateDecision::Accept(delay) => tokio::time::sleep(delay).await,
         }
         loop {
             let changed = self.changed.notified();
@@ -307,13 +312,13 @@ impl OpenConnections {
             changed.as_mut().enable();
             {
                 let mut table = self.table.lock();
-                match table.quota.enter(id, gate, ip) {
-                    Entry::Refused => return Err(Duration::ZERO),
-                    Entry::Full => {}
-                    Entry::Open { excess } => {
-                        table.close_quiet(group, excess);
-                        let activity = Arc::new(Activity::new(self.began));
-                        let open = Open { task: None, activity: Arc::clone(&activity) };
+                match table.quota.try_admit(id, listener_index, ip) {
+                    CountDecision::Rejected => return Err(Duration::ZERO),
+                    CountDecision::Full => {}
+                    CountDecision::Admitted { excess } => {
+                        table.close_least_recently_used(group, excess);
+                        let activity = Arc::new(Activity::new(self.origin));
+                        let open = OpenConnection { task: None, activity: Arc::clone(&activity) };
                         table.open.insert(id, open);
                         return Ok(Admission { open: Arc::clone(self), id, activity });
                     }
@@ -330,7 +335,7 @@ impl OpenConnections {
         }
     }
 
-    async fn none_left(&self) {
+    async fn wait_until_empty(&self) {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
@@ -342,7 +347,7 @@ impl OpenConnections {
         }
     }
 
-    fn cut_all(&self) -> usize {
+    fn abort_all(&self) -> usize {
         let mut table = self.table.lock();
         let tasks: Vec<_> = table.open.values_mut().filter_map(|open| open.task.take()).collect();
         drop(table);
@@ -361,10 +366,10 @@ struct Admission {
 impl Drop for Admission {
     fn drop(&mut self) {
         let mut table = self.open.table.lock();
-        let gone = table.open.remove(&self.id);
-        table.quota.leave(self.id);
+        let removed = table.open.remove(&self.id);
+        table.quota.release(self.id);
         drop(table);
-        drop(gone);
+        drop(removed);
         self.open.changed.notify_waiters();
     }
 }
@@ -380,7 +385,7 @@ struct Acceptor<S: Service> {
 
 impl<S: Service> Acceptor<S> {
     async fn run(self) {
-        let mut logged: Option<Instant> = None;
+        let mut last_logged: Option<Instant> = None;
         loop {
             let accepted = match crate::is_near_open_files_max() {
                 true => Err(io::Error::other("nearly all file descriptors are in use")),
@@ -388,24 +393,24 @@ impl<S: Service> Acceptor<S> {
             };
             match accepted {
                 Ok((stream, peer)) => {
-                    if logged.take_if(|at| ACCEPT_LOG_INTERVAL < at.elapsed()).is_some() {
+                    if last_logged.take_if(|at| ACCEPT_LOG_INTERVAL < at.elapsed()).is_some() {
                         tracing::info!(listener = %self.listener.name, "accepting connections again");
                     }
-                    self.accepted(stream, peer).await;
+                    self.serve(stream, peer).await;
                     // Yield, so that a long backlog does not delay the requests of connected clients.
                     tokio::task::yield_now().await;
                 }
-                Err(error) if is_about_one_connection(&error) => {}
+                Err(error) if is_per_connection_error(&error) => {}
                 Err(error) => {
                     // The process is out of file descriptors or memory. Retrying immediately will not help; connections
                     // must close first.
-                    if logged.is_none_or(|at| ACCEPT_LOG_INTERVAL < at.elapsed()) {
-                        logged = Some(Instant::now());
+                    if last_logged.is_none_or(|at| ACCEPT_LOG_INTERVAL < at.elapsed()) {
+                        last_logged = Some(Instant::now());
                         let listener = &self.listener.name;
                         tracing::error!(%listener, %error, "failed to accept a connection; new connections wait in the backlog; raise the open \
                              file limit (ulimit -n, LimitNOFILE=)");
                     }
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -413,30 +418,31 @@ impl<S: Service> Acceptor<S> {
 
     /// Serves a connection once the limits allow it. As in Kafka, the listener's later connections wait in the backlog
     /// until then.
-    async fn accepted(&self, stream: TcpStream, peer: SocketAddr) {
+    async fn serve(&self, stream: TcpStream, peer: SocketAddr) {
         let ip = peer.ip();
         let id = self.ids.fetch_add(1, Relaxed);
         let group = self.listener.options.group;
         let admission = match self.open.admit(id, self.index, group, ip).await {
             Ok(admission) => admission,
-            Err(pause) => {
+            Err(delay) => {
                 NetStats::add(&self.shared.stats.refused, 1);
                 tracing::debug!(listener = %self.listener.name, %peer, "rejected connection: per-IP connection limit or creation rate exceeded");
                 // A client reconnects as soon as its connection is closed, so delay the close. The number of such
                 // connections is limited, because each uses a file descriptor.
-                if !pause.is_zero()
-                    && let Ok(place) = Arc::clone(&self.open.turned_away).try_acquire_owned()
+                if !delay.is_zero()
+                    && let Ok(permit) = Arc::clone(&self.open.delayed_closes).try_acquire_owned()
                 {
                     tokio::spawn(async move {
-                        tokio::time::sleep(pause).await;
-                        drop((stream, place));
+                        tokio::time::sleep(delay).await;
+                        drop((stream, permit));
                     });
                 }
                 return;
             }
         };
-        let tuned = tune(&stream, &self.listener.options).and_then(|()| stream.local_addr());
-        let Ok(local) = tuned.map(canonical) else { return };
+        let configured =
+            configure_socket(&stream, &self.listener.options).and_then(|()| stream.local_addr());
+        let Ok(local) = configured.map(canonical) else { return };
         let mut context = ConnectionContext {
             id,
             listener: Arc::clone(&self.listener.name),
@@ -446,7 +452,7 @@ impl<S: Service> Acceptor<S> {
             tls: None,
             received_bytes: AtomicU64::default(),
             sent_bytes: AtomicU64::default(),
-            pause_ms: AtomicU32::default(),
+            throttle_ms: AtomicU32::default(),
         };
         NetStats::add(&self.shared.stats.accepted, 1);
         let shared = Arc::clone(&self.shared);
@@ -459,14 +465,14 @@ impl<S: Service> Acceptor<S> {
         let task = tokio::spawn(async move {
             // Dropped when the task ends, even if it is aborted or panics.
             let _admission = admission;
-            let _closed = CountClosed(Arc::clone(&shared.stats));
+            let _closed = CloseCounter(Arc::clone(&shared.stats));
             let stream = match handshakes {
                 None => Transport::Plain(stream),
                 Some(pool) => {
                     // Boxed, so that plaintext connections do not pay for the handshake future's memory.
-                    let secured =
-                        Box::pin(secure(&shared, &mut context, stream, &pool, &mut drain));
-                    let Some(stream) = secured.await else { return };
+                    let handshake =
+                        Box::pin(accept_tls(&shared, &mut context, stream, &pool, &mut drain));
+                    let Some(stream) = handshake.await else { return };
                     stream
                 }
             };
@@ -477,7 +483,7 @@ impl<S: Service> Acceptor<S> {
 }
 
 /// The server side of a TLS handshake; `None` if it fails or the server stops.
-async fn secure<S: Service>(
+async fn accept_tls<S: Service>(
     shared: &Shared<S>,
     context: &mut ConnectionContext,
     stream: TcpStream,
@@ -485,42 +491,42 @@ async fn secure<S: Service>(
     stopping: &mut DrainSignal,
 ) -> Option<Transport> {
     let (listener, peer) = (&context.listener, context.peer);
-    let done = tokio::select! {
-        done = pool.shake_hands(stream) => done,
+    let result = tokio::select! {
+        result = pool.run_handshake(stream) => result,
         () = stopping => return None,
     };
-    match done {
+    match result {
         Ok((stream, session)) => {
             NetStats::add(&shared.stats.handshakes, 1);
-            context.tls = Some(TlsPeer::of(&session));
+            context.tls = Some(TlsPeer::from_session(&session));
             Some(Transport::Tls(Box::new(split(stream, *session, &shared.pool))))
         }
-        Err(HandshakeError::Refused(reason)) => {
+        Err(HandshakeError::Rejected(reason)) => {
             NetStats::add(&shared.stats.failed_handshakes, 1);
             shared.service.handshake_failed(listener);
             tracing::info!(%listener, %peer, %reason, "TLS handshake failed");
             None
         }
-        Err(HandshakeError::Lost(error)) => {
+        Err(HandshakeError::ConnectionLost(error)) => {
             tracing::debug!(%listener, %peer, %error, "connection lost during the TLS handshake");
             None
         }
     }
 }
 
-struct CountClosed(Arc<NetStats>);
+struct CloseCounter(Arc<NetStats>);
 
-impl Drop for CountClosed {
+impl Drop for CloseCounter {
     fn drop(&mut self) {
         NetStats::add(&self.0.closed, 1);
     }
 }
 
-fn is_about_one_connection(error: &io::Error) -> bool {
+fn is_per_connection_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted)
 }
 
 /// Backoff after an error on the listening socket itself (Kafka's acceptor retries immediately).
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 const ACCEPT_LOG_INTERVAL: Duration = Duration::from_secs(10);

@@ -103,7 +103,7 @@ impl Handled {
     /// Waits for the response.
     pub async fn answer(self) -> Answer {
         match self {
-            Self::Now(answer) => answer,
+            Self::Now(response) => response,
             Self::Later(wait) => wait.await,
         }
     }
@@ -115,8 +115,8 @@ impl Handled {
 }
 
 impl From<Answer> for Handled {
-    fn from(answer: Answer) -> Self {
-        Self::Now(answer)
+    fn from(response: Answer) -> Self {
+        Self::Now(response)
     }
 }
 
@@ -154,13 +154,13 @@ pub struct ConnectionContext {
     /// Bytes written to the client.
     pub sent_bytes: AtomicU64,
     /// Milliseconds for which the connection will be muted after the next response.
-    pub(crate) pause_ms: AtomicU32,
+    pub(crate) throttle_ms: AtomicU32,
 }
 
 impl ConnectionContext {
     /// A context without a socket, for tests of a service.
     pub fn detached(id: u64, listener: &str, local: SocketAddr, peer: SocketAddr) -> Self {
-        let (received_bytes, sent_bytes, pause_ms) = Default::default();
+        let (received_bytes, sent_bytes, throttle_ms) = Default::default();
         let listener = Arc::from(listener);
         Self {
             id,
@@ -171,13 +171,14 @@ impl ConnectionContext {
             tls: None,
             received_bytes,
             sent_bytes,
-            pause_ms,
+            throttle_ms,
         }
     }
 
     /// Throttles the client after the next response (KIP-219): the connection is muted for this long. If called several
     /// times, the longest duration applies.
-    pub fn pause(&self, time: Duration) {
-        self.pause_ms.fetch_max(u32::try_from(time.as_millis()).unwrap_or(u32::MAX), Relaxed);
+    pub fn pause(&self, duration: Duration) {
+        self.throttle_ms
+            .fetch_max(u32::try_from(duration.as_millis()).unwrap_or(u32::MAX), Relaxed);
     }
 }

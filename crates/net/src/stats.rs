@@ -62,7 +62,7 @@ impl NetStats {
         }
     }
 
-    pub(crate) fn add(counter: &AtomicU64, more: usize) {
-        counter.fetch_add(more as u64, Relaxed);
+    pub(crate) fn add(counter: &AtomicU64, amount: usize) {
+        counter.fetch_add(amount as u64, Relaxed);
     }
 }

@@ -11,7 +11,7 @@ use ottla_tls::{ClientTls, ServerTls};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::handshake::{accept, shake_hands};
+use crate::handshake::{accept, complete_handshake};
 use crate::transport::{TlsReader, TlsWriter, split};
 
 /// A TLS connection over TCP, after the handshake.
@@ -30,16 +30,12 @@ impl TlsStream {
     /// Runs the server side of the handshake on an accepted connection.
     ///
     /// # Errors
-    /// Fails if the handshake fails or takes longer than `patience`; the error message gives the reason.
-    pub async fn accept(
-        stream: TcpStream,
-        tls: &ServerTls,
-        patience: Duration,
-    ) -> io::Result<Self> {
-        let session = accept(&stream, tls, patience)
+    /// Fails if the handshake fails or takes longer than `timeout`; the error message gives the reason.
+    pub async fn accept(stream: TcpStream, tls: &ServerTls, timeout: Duration) -> io::Result<Self> {
+        let session = accept(&stream, tls, timeout)
             .await
             .map_err(|error| io::Error::other(error.to_string()))?;
-        Ok(Self::of(stream, *session))
+        Ok(Self::from_session(stream, *session))
     }
 
     /// Runs the client side of the handshake on a connection to `host`.
@@ -50,18 +46,18 @@ impl TlsStream {
         stream: TcpStream,
         tls: &ClientTls,
         host: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Self> {
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = name.try_into().map_err(io::Error::other)?;
         let session = ClientConnection::new(tls.config(), name).map_err(io::Error::other)?;
         let mut session = session.into();
-        let shaken = shake_hands(&stream, &mut session, patience).await;
-        shaken.map_err(|error| io::Error::other(error.to_string()))?;
-        Ok(Self::of(stream, session))
+        let result = complete_handshake(&stream, &mut session, timeout).await;
+        result.map_err(|error| io::Error::other(error.to_string()))?;
+        Ok(Self::from_session(stream, session))
     }
 
-    fn of(stream: TcpStream, session: rustls::Connection) -> Self {
+    fn from_session(stream: TcpStream, session: rustls::Connection) -> Self {
         let (reader, writer) = split(stream, session, &Arc::default());
         Self { reader, writer }
     }
@@ -85,10 +81,10 @@ impl AsyncWrite for TlsStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.writer.poll_send(cx))?;
-        let taken = self.writer.seal(&[IoSlice::new(bytes)])?;
+        let written = self.writer.encrypt(&[IoSlice::new(bytes)])?;
         // Bytes that do not fit the socket buffer now are sent by the next write or flush.
         let _: Poll<()> = self.writer.poll_send(cx)?.map(drop);
-        Poll::Ready(Ok(taken))
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -96,7 +92,7 @@ impl AsyncWrite for TlsStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.writer.say_goodbye();
+        self.writer.send_close_notify();
         ready!(self.writer.poll_send(cx))?;
         self.writer.poll_shutdown(cx)
     }

@@ -42,15 +42,15 @@ impl Transport {
     ) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(stream) => output.poll_flush(cx, stream, written),
-            Self::Tls(halves) => output.poll_seal(cx, &halves.1, written),
+            Self::Tls(halves) => output.poll_flush_tls(cx, &halves.1, written),
         }
     }
 
     /// Sends a TLS close_notify alert, if TLS is used. Does not wait for it to be sent, since not every peer waits for
     /// it.
-    pub(crate) fn say_goodbye(&self) {
+    pub(crate) fn send_close_notify(&self) {
         if let Self::Tls(halves) = self {
-            halves.1.say_goodbye();
+            halves.1.send_close_notify();
         }
     }
 
@@ -107,7 +107,7 @@ pub(crate) struct TlsReader {
 
 impl TlsReader {
     /// Decrypts the buffered input; returns true at the end of the stream.
-    fn open(&mut self, into: &mut ReadBuf<'_>) -> io::Result<bool> {
+    fn decrypt(&mut self, into: &mut ReadBuf<'_>) -> io::Result<bool> {
         let mut session = self.session.lock();
         loop {
             match session.reader().fill_buf() {
@@ -130,8 +130,8 @@ impl TlsReader {
             if self.input.is_empty() {
                 return Ok(false);
             }
-            let taken = session.read_tls(&mut &self.input[..])?;
-            self.input.advance(taken);
+            let consumed = session.read_tls(&mut &self.input[..])?;
+            self.input.advance(consumed);
             session.process_new_packets().map_err(io::Error::other)?;
         }
     }
@@ -146,7 +146,7 @@ impl AsyncRead for TlsReader {
         let this = self.get_mut();
         let before = into.filled().len();
         loop {
-            if this.open(into)? || into.filled().len() > before || into.remaining() == 0 {
+            if this.decrypt(into)? || into.filled().len() > before || into.remaining() == 0 {
                 return Poll::Ready(Ok(()));
             }
             // The buffer is empty here, so its memory is reused from the start.
@@ -157,7 +157,7 @@ impl AsyncRead for TlsReader {
             match read.poll(cx) {
                 Poll::Pending => {
                     // An idle connection holds no buffer.
-                    this.pool.give_chunk(std::mem::take(&mut this.input));
+                    this.pool.put_back_chunk(std::mem::take(&mut this.input));
                     return Poll::Pending;
                 }
                 Poll::Ready(read) => {
@@ -183,10 +183,10 @@ impl TlsWriter {
     }
 
     /// Sends a close_notify alert, as far as the socket accepts it without waiting.
-    pub(crate) fn say_goodbye(&self) {
+    pub(crate) fn send_close_notify(&self) {
         let mut session = self.session.lock();
         session.send_close_notify();
-        let _ = session.write_tls(&mut Socket(self.socket.as_ref()));
+        let _ = session.write_tls(&mut NonBlockingSocket(self.socket.as_ref()));
     }
 
     /// Shuts down the write direction (FIN).
@@ -195,7 +195,7 @@ impl TlsWriter {
     }
 
     /// Encrypts all slices, coalesced into TLS records that are as large as possible.
-    pub(crate) fn seal(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(crate) fn encrypt(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         self.session.lock().writer().write_vectored(parts)
     }
 
@@ -208,7 +208,7 @@ impl TlsWriter {
                 return Poll::Ready(Ok(()));
             }
             ready!(socket.poll_write_ready(cx))?;
-            match session.write_tls(&mut Socket(socket)) {
+            match session.write_tls(&mut NonBlockingSocket(socket)) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -220,15 +220,15 @@ impl TlsWriter {
 }
 
 /// Adapts a socket for rustls: an operation that would block returns `WouldBlock`.
-pub(crate) struct Socket<'a>(pub(crate) &'a TcpStream);
+pub(crate) struct NonBlockingSocket<'a>(pub(crate) &'a TcpStream);
 
-impl io::Read for Socket<'_> {
+impl io::Read for NonBlockingSocket<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.0.try_read(into)
     }
 }
 
-impl Write for Socket<'_> {
+impl Write for NonBlockingSocket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }

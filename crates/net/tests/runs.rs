@@ -14,18 +14,18 @@ use ottla_net::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Responds to each frame with its position among the frames passed in the same call; `x` closes the connection.
-struct Places;
+struct PositionService;
 
-impl Service for Places {
+impl Service for PositionService {
     type Session = ();
 
     fn open(&self, _: &Arc<ConnectionContext>) {}
 
     fn call(&self, (): &mut (), _: &Arc<ConnectionContext>, frame: Bytes) -> Handled {
-        answer(&frame, 1, 1)
+        respond(&frame, 1, 1)
     }
 
     fn gathers(&self, (): &()) -> bool {
@@ -39,15 +39,15 @@ impl Service for Places {
         frames: Vec<Bytes>,
     ) -> Vec<Handled> {
         let count = frames.len();
-        frames.iter().enumerate().map(|(at, frame)| answer(frame, at + 1, count)).collect()
+        frames.iter().enumerate().map(|(at, frame)| respond(frame, at + 1, count)).collect()
     }
 }
 
-fn answer(frame: &Bytes, place: usize, count: usize) -> Handled {
+fn respond(frame: &Bytes, position: usize, count: usize) -> Handled {
     if frame.ends_with(b"x") {
         return Answer::Close("closed by the test script".into()).into();
     }
-    let text = format!("{place}/{count}");
+    let text = format!("{position}/{count}");
     Answer::Send(vec![Part::Bytes(frame.slice(..4)), Part::Bytes(text.into())].into()).into()
 }
 
@@ -57,7 +57,7 @@ async fn check(in_flight_max: usize, frames: &[&str], expected: &[&str]) {
     options.in_flight_max = in_flight_max;
     let listener = BoundListener::bind(ListenerOptions::new("TEST", "127.0.0.1", 0)).unwrap();
     let port = listener.address().port();
-    let _server = Server::start(vec![listener], Arc::new(Places), options);
+    let _server = Server::start(vec![listener], Arc::new(PositionService), options);
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let mut bytes = Vec::new();
     for frame in frames {
@@ -73,22 +73,22 @@ async fn check(in_flight_max: usize, frames: &[&str], expected: &[&str]) {
             stream.read_exact(&mut frame).await.ok()?;
             Some(String::from_utf8(frame.split_off(4)).unwrap())
         };
-        let got = tokio::time::timeout(PATIENCE, read).await.unwrap();
-        assert_eq!(got.as_deref().unwrap_or("closed"), *expected);
+        let actual = tokio::time::timeout(TIMEOUT, read).await.unwrap();
+        assert_eq!(actual.as_deref().unwrap_or("closed"), *expected);
     }
 }
 
 #[tokio::test]
-async fn what_arrived_together_is_handed_over_together() {
+async fn frames_that_arrive_together_are_passed_in_one_call() {
     check(10, &["a", "b", "c"], &["1/3", "2/3", "3/3"]).await;
 }
 
 #[tokio::test]
-async fn a_run_is_no_longer_than_the_window() {
+async fn frames_per_call_are_capped_by_the_in_flight_limit() {
     check(2, &["a", "b", "c"], &["1/2", "2/2", "1/1"]).await;
 }
 
 #[tokio::test]
-async fn what_stands_behind_an_end_is_not_answered() {
+async fn frames_after_a_close_get_no_response() {
     check(10, &["a", "x", "c"], &["1/3", "closed"]).await;
 }

@@ -21,16 +21,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Executes the command in each frame, and reports it to the test.
-struct Script {
-    asked: mpsc::UnboundedSender<String>,
+struct ScriptedService {
+    events: mpsc::UnboundedSender<String>,
     gates: Mutex<HashMap<String, oneshot::Receiver<()>>>,
     file: Arc<File>,
 }
 
-impl Service for Script {
+impl Service for ScriptedService {
     type Session = ();
 
     fn open(&self, connection: &Arc<ConnectionContext>) {
@@ -40,12 +40,12 @@ impl Service for Script {
     fn call(&self, _: &mut (), connection: &Arc<ConnectionContext>, frame: Bytes) -> Handled {
         let id = frame.slice(..4);
         let command = String::from_utf8_lossy(&frame[4..]).trim_end().to_owned();
-        let _ = self.asked.send(command.clone());
-        let words: Vec<&str> = command.split(' ').collect();
+        let _ = self.events.send(command.clone());
+        let args: Vec<&str> = command.split(' ').collect();
         let echo = vec![Part::Bytes(id.clone()), Part::Bytes(frame.slice(4..))];
-        match words[0] {
+        match args[0] {
             "wait" => {
-                let gate = self.gates.lock().unwrap().remove(words[1]).unwrap();
+                let gate = self.gates.lock().unwrap().remove(args[1]).unwrap();
                 Handled::later(async move {
                     let _ = gate.await;
                     Answer::Send(echo.into())
@@ -53,20 +53,20 @@ impl Service for Script {
             }
             "nothing" => Answer::Nothing.into(),
             "pause" => {
-                connection.pause(Duration::from_millis(words[1].parse().unwrap()));
+                connection.pause(Duration::from_millis(args[1].parse().unwrap()));
                 Answer::Send(echo.into()).into()
             }
             "bad" => Answer::Close("closed by the test script".into()).into(),
             "last" => Answer::SendAndClose(echo.into(), "closed by the test script".into()).into(),
             "big" => {
-                let body = Bytes::from(vec![7; words[1].parse().unwrap()]);
+                let body = Bytes::from(vec![7; args[1].parse().unwrap()]);
                 Answer::Send(vec![Part::Bytes(id), Part::Bytes(body)].into()).into()
             }
             "file" => {
                 let range = |position, len| {
                     Part::File(FileRange { file: Arc::clone(&self.file), position, len })
                 };
-                let len = words[1].parse().unwrap();
+                let len = args[1].parse().unwrap();
                 let tail = Part::Bytes(Bytes::from_static(b"tail"));
                 Answer::Send(vec![Part::Bytes(id), range(10, len), tail, range(0, 1)].into()).into()
             }
@@ -75,35 +75,36 @@ impl Service for Script {
     }
 
     fn closed(&self, (): (), _: &Arc<ConnectionContext>) {
-        let _ = self.asked.send("closed".to_owned());
+        let _ = self.events.send("closed".to_owned());
     }
 }
 
-struct World {
+struct TestServer {
     server: Server,
     port: u16,
-    asked: mpsc::UnboundedReceiver<String>,
+    events: mpsc::UnboundedReceiver<String>,
     gates: HashMap<&'static str, oneshot::Sender<()>>,
 }
 
 const FILE_LEN: usize = 600_000;
 
-fn world(gates: &[&'static str], options: ServerOptions) -> World {
+fn start_server(gates: &[&'static str], options: ServerOptions) -> TestServer {
     let mut file = tempfile();
     let content: Vec<u8> = (0..FILE_LEN).map(|at| u8::try_from(at % 251).unwrap()).collect();
     file.write_all(&content).unwrap();
-    let (asked_sender, asked) = mpsc::unbounded_channel();
+    let (event_sender, events) = mpsc::unbounded_channel();
     let (mut open, mut waits) = (HashMap::new(), HashMap::new());
     for gate in gates {
         let (sender, receiver) = oneshot::channel();
         open.insert(*gate, sender);
         waits.insert((*gate).to_owned(), receiver);
     }
-    let service = Script { asked: asked_sender, gates: Mutex::new(waits), file: Arc::new(file) };
+    let service =
+        ScriptedService { events: event_sender, gates: Mutex::new(waits), file: Arc::new(file) };
     let listener = BoundListener::bind(ListenerOptions::new("TEST", "127.0.0.1", 0)).unwrap();
     let port = listener.address().port();
     let server = Server::start(vec![listener], Arc::new(service), options);
-    World { server, port, asked, gates: open }
+    TestServer { server, port, events, gates: open }
 }
 
 /// A file that is deleted as soon as it is open.
@@ -116,9 +117,9 @@ fn tempfile() -> File {
     file
 }
 
-impl World {
-    async fn asked(&mut self) -> String {
-        tokio::time::timeout(PATIENCE, self.asked.recv()).await.unwrap().unwrap()
+impl TestServer {
+    async fn next_event(&mut self) -> String {
+        tokio::time::timeout(TIMEOUT, self.events.recv()).await.unwrap().unwrap()
     }
 
     fn release(&mut self, gate: &str) {
@@ -138,7 +139,7 @@ impl World {
 struct Peer(TcpStream);
 
 impl Peer {
-    async fn ask(&mut self, commands: &[&str]) {
+    async fn send(&mut self, commands: &[&str]) {
         let mut bytes = Vec::new();
         for command in commands {
             let size = i32::try_from(4 + command.len()).unwrap();
@@ -156,147 +157,156 @@ impl Peer {
             self.0.read_exact(&mut frame).await.ok()?;
             Some(frame)
         };
-        tokio::time::timeout(PATIENCE, read).await.unwrap()
+        tokio::time::timeout(TIMEOUT, read).await.unwrap()
     }
 
-    async fn answer(&mut self) -> Option<String> {
+    async fn read_response(&mut self) -> Option<String> {
         self.frame().await.map(|frame| String::from_utf8_lossy(&frame[4..]).trim_end().to_owned())
     }
 }
 
 #[tokio::test]
-async fn answers_leave_in_request_order_while_waits_overlap() {
-    let mut world = world(&["a", "b"], ServerOptions::default());
-    let mut peer = world.peer().await;
-    peer.ask(&["wait a", "wait b", "nothing", "now c"]).await;
+async fn responses_are_sent_in_request_order_while_requests_overlap() {
+    let mut fixture = start_server(&["a", "b"], ServerOptions::default());
+    let mut peer = fixture.peer().await;
+    peer.send(&["wait a", "wait b", "nothing", "now c"]).await;
     for started in ["wait a", "wait b", "nothing", "now c"] {
-        assert_eq!(world.asked().await, started);
+        assert_eq!(fixture.next_event().await, started);
     }
-    world.release("b");
-    world.release("a");
-    for answered in ["wait a", "wait b", "now c"] {
-        assert_eq!(peer.answer().await.unwrap(), answered);
+    fixture.release("b");
+    fixture.release("a");
+    for expected in ["wait a", "wait b", "now c"] {
+        assert_eq!(peer.read_response().await.unwrap(), expected);
     }
 }
 
 #[tokio::test]
-async fn a_full_window_is_not_read_beyond() {
+async fn reading_stops_at_the_in_flight_limit() {
     let options = options(|o| o.in_flight_max = 2);
-    let mut world = world(&["a", "b"], options);
-    let mut peer = world.peer().await;
-    peer.ask(&["wait a", "wait b", "now c"]).await;
-    assert_eq!(world.asked().await, "wait a");
-    assert_eq!(world.asked().await, "wait b");
+    let mut fixture = start_server(&["a", "b"], options);
+    let mut peer = fixture.peer().await;
+    peer.send(&["wait a", "wait b", "now c"]).await;
+    assert_eq!(fixture.next_event().await, "wait a");
+    assert_eq!(fixture.next_event().await, "wait b");
     // A second connection is served, while the third request of the first one is not read yet.
-    let mut other = world.peer().await;
-    other.ask(&["now d"]).await;
-    assert_eq!(other.answer().await.unwrap(), "now d");
-    assert_eq!(world.asked().await, "now d");
-    world.release("a");
-    assert_eq!(peer.answer().await.unwrap(), "wait a");
-    assert_eq!(world.asked().await, "now c");
-    world.release("b");
-    assert_eq!(peer.answer().await.unwrap(), "wait b");
-    assert_eq!(peer.answer().await.unwrap(), "now c");
+    let mut other = fixture.peer().await;
+    other.send(&["now d"]).await;
+    assert_eq!(other.read_response().await.unwrap(), "now d");
+    assert_eq!(fixture.next_event().await, "now d");
+    fixture.release("a");
+    assert_eq!(peer.read_response().await.unwrap(), "wait a");
+    assert_eq!(fixture.next_event().await, "now c");
+    fixture.release("b");
+    assert_eq!(peer.read_response().await.unwrap(), "wait b");
+    assert_eq!(peer.read_response().await.unwrap(), "now c");
 }
 
 #[tokio::test]
-async fn a_used_up_budget_stops_reading_until_an_answer_leaves() {
+async fn exhausted_budget_stops_reading_until_a_response_is_sent() {
     let options = options(|o| o.budget = MemoryBudget::new(100_000));
-    let mut world = world(&["a"], options);
+    let mut fixture = start_server(&["a"], options);
     let large = |command: &str| format!("{command:60000}");
-    let mut first = world.peer().await;
-    first.ask(&[&large("wait a")]).await;
-    assert_eq!(world.asked().await, "wait a");
-    assert_eq!(world.server.budget().used(), 60_004);
-    let mut second = world.peer().await;
-    second.ask(&[&large("now b")]).await;
+    let mut first = fixture.peer().await;
+    first.send(&[&large("wait a")]).await;
+    assert_eq!(fixture.next_event().await, "wait a");
+    assert_eq!(fixture.server.budget().used(), 60_004);
+    let mut second = fixture.peer().await;
+    second.send(&[&large("now b")]).await;
     // A request that fits the remaining budget proceeds.
-    let mut third = world.peer().await;
-    third.ask(&["now c"]).await;
-    assert_eq!(world.asked().await, "now c");
-    world.release("a");
-    assert_eq!(world.asked().await, "now b");
-    assert_eq!(second.answer().await.unwrap(), "now b");
-    assert_eq!(first.answer().await.unwrap(), "wait a");
+    let mut third = fixture.peer().await;
+    third.send(&["now c"]).await;
+    assert_eq!(fixture.next_event().await, "now c");
+    fixture.release("a");
+    assert_eq!(fixture.next_event().await, "now b");
+    assert_eq!(second.read_response().await.unwrap(), "now b");
+    assert_eq!(first.read_response().await.unwrap(), "wait a");
 }
 
 #[tokio::test]
-async fn a_malformed_frame_closes_its_connection_after_what_was_asked_before() {
-    let mut world = world(&["a"], options(|o| o.frame_size_max = 1_000));
-    let mut peer = world.peer().await;
-    peer.ask(&["now", "wait a"]).await;
+async fn malformed_frame_closes_the_connection_after_earlier_responses() {
+    let mut fixture = start_server(&["a"], options(|o| o.frame_size_max = 1_000));
+    let mut peer = fixture.peer().await;
+    peer.send(&["now", "wait a"]).await;
     peer.0.write_all(&1_001_i32.to_be_bytes()).await.unwrap();
-    assert_eq!(peer.answer().await.unwrap(), "now");
-    assert_eq!((world.asked().await, world.asked().await), ("now".into(), "wait a".into()));
-    world.release("a");
-    assert_eq!(peer.answer().await.unwrap(), "wait a");
-    assert_eq!(peer.answer().await, None);
-    assert_eq!(world.asked().await, "closed");
-    assert_eq!(world.server.stats().snapshot().malformed, 1);
+    assert_eq!(peer.read_response().await.unwrap(), "now");
+    assert_eq!(
+        (fixture.next_event().await, fixture.next_event().await),
+        ("now".into(), "wait a".into())
+    );
+    fixture.release("a");
+    assert_eq!(peer.read_response().await.unwrap(), "wait a");
+    assert_eq!(peer.read_response().await, None);
+    assert_eq!(fixture.next_event().await, "closed");
+    assert_eq!(fixture.server.stats().snapshot().malformed, 1);
 }
 
 #[tokio::test]
-async fn a_service_may_end_a_connection_with_or_without_an_answer() {
-    let mut world = world(&[], ServerOptions::default());
-    let mut peer = world.peer().await;
-    peer.ask(&["now a", "bad", "now b"]).await;
-    assert_eq!(peer.answer().await.unwrap(), "now a");
-    assert_eq!(peer.answer().await, None);
-    let mut peer = world.peer().await;
-    peer.ask(&["last", "now b"]).await;
-    assert_eq!(peer.answer().await.unwrap(), "last");
-    assert_eq!(peer.answer().await, None);
-    for asked in ["now a", "bad", "closed", "last", "closed"] {
-        assert_eq!(world.asked().await, asked);
+async fn service_can_close_a_connection_with_or_without_a_response() {
+    let mut fixture = start_server(&[], ServerOptions::default());
+    let mut peer = fixture.peer().await;
+    peer.send(&["now a", "bad", "now b"]).await;
+    assert_eq!(peer.read_response().await.unwrap(), "now a");
+    assert_eq!(peer.read_response().await, None);
+    let mut peer = fixture.peer().await;
+    peer.send(&["last", "now b"]).await;
+    assert_eq!(peer.read_response().await.unwrap(), "last");
+    assert_eq!(peer.read_response().await, None);
+    for event in ["now a", "bad", "closed", "last", "closed"] {
+        assert_eq!(fixture.next_event().await, event);
     }
 }
 
 #[tokio::test]
-async fn a_last_answer_arrives_though_more_was_sent_than_is_read() {
-    let mut world = world(&[], ServerOptions::default());
+async fn last_response_arrives_despite_unread_input() {
+    let mut fixture = start_server(&[], ServerOptions::default());
     // The response is larger than the socket buffers, so part of it stays on the server until the peer reads.
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(8 << 10).unwrap();
-    let address = ([127, 0, 0, 1], world.port).into();
+    let address = ([127, 0, 0, 1], fixture.port).into();
     let mut peer = Peer(socket.connect(address).await.unwrap());
     let last = format!("last {}", "x".repeat(400_000));
     let more = format!("now {}", "y".repeat(1_000_000));
-    peer.ask(&[&last, &more, &more, &more]).await;
-    assert_eq!(world.asked().await, last);
-    assert_eq!(peer.answer().await.unwrap(), last);
-    assert_eq!(peer.answer().await, None);
+    peer.send(&[&last, &more, &more, &more]).await;
+    assert_eq!(fixture.next_event().await, last);
+    assert_eq!(peer.read_response().await.unwrap(), last);
+    assert_eq!(peer.read_response().await, None);
     // The service is notified of the close immediately, even if the peer does nothing.
-    assert_eq!(world.asked().await, "closed");
+    assert_eq!(fixture.next_event().await, "closed");
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_stop_sending_is_cut() {
-    let mut world = world(&[], ServerOptions::default());
-    let mut peer = world.peer().await;
-    peer.ask(&["bad"]).await;
-    assert_eq!((world.asked().await, world.asked().await), ("bad".into(), "closed".into()));
+async fn peer_that_keeps_sending_after_close_is_reset() {
+    let mut fixture = start_server(&[], ServerOptions::default());
+    let mut peer = fixture.peer().await;
+    peer.send(&["bad"]).await;
+    assert_eq!(
+        (fixture.next_event().await, fixture.next_event().await),
+        ("bad".into(), "closed".into())
+    );
     let flood = vec![0; 1 << 20];
     let endless = async { while peer.0.write_all(&flood).await.is_ok() {} };
-    tokio::time::timeout(PATIENCE, endless).await.unwrap();
+    tokio::time::timeout(TIMEOUT, endless).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_stop_does_not_wait_for_peers_that_were_refused() {
-    let mut world = world(&[], ServerOptions::default());
-    let mut peer = world.peer().await;
-    peer.ask(&["bad"]).await;
-    assert_eq!((world.asked().await, world.asked().await), ("bad".into(), "closed".into()));
-    assert_eq!(world.server.shutdown(Duration::from_secs(1)).await.cut, 0);
-    assert_eq!(peer.answer().await, None);
+async fn shutdown_does_not_wait_for_rejected_peers() {
+    let mut fixture = start_server(&[], ServerOptions::default());
+    let mut peer = fixture.peer().await;
+    peer.send(&["bad"]).await;
+    assert_eq!(
+        (fixture.next_event().await, fixture.next_event().await),
+        ("bad".into(), "closed".into())
+    );
+    assert_eq!(fixture.server.shutdown(Duration::from_secs(1)).await.cut, 0);
+    assert_eq!(peer.read_response().await, None);
 }
 
 #[tokio::test]
-async fn file_ranges_and_bytes_mix() {
-    let world = world(&[], ServerOptions::default());
-    let mut peer = world.peer().await;
+async fn response_can_mix_file_ranges_and_bytes() {
+    let fixture = start_server(&[], ServerOptions::default());
+    let mut peer = fixture.peer().await;
     for len in [0, 1, 5_000, FILE_LEN - 10] {
-        peer.ask(&[&format!("file {len}")]).await;
+        peer.send(&[&format!("file {len}")]).await;
         let frame = peer.frame().await.unwrap();
         let range = (10..10 + len).map(|at| u8::try_from(at % 251).unwrap());
         let expected: Vec<u8> = b"0001".iter().copied().chain(range).collect();
@@ -304,57 +314,57 @@ async fn file_ranges_and_bytes_mix() {
         assert_eq!(&frame[4 + len..], b"tail\0");
     }
     // A file that is shorter than the range closes the connection.
-    peer.ask(&[&format!("file {FILE_LEN}")]).await;
+    peer.send(&[&format!("file {FILE_LEN}")]).await;
     assert_eq!(peer.frame().await, None);
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_costs_no_more_than_one_answer() {
-    let mut world = world(&[], options(|o| o.idle_max = Duration::from_millis(200)));
-    let mut slow = world.peer().await;
+async fn client_that_does_not_read_holds_at_most_one_response() {
+    let mut fixture = start_server(&[], options(|o| o.idle_max = Duration::from_millis(200)));
+    let mut slow = fixture.peer().await;
     let big = format!("big {}", 32 << 20);
-    slow.ask(&[&big]).await;
-    assert_eq!(world.asked().await, big);
-    slow.ask(&["now never"]).await;
-    let mut quick = world.peer().await;
-    quick.ask(&["now"]).await;
-    assert_eq!(quick.answer().await.unwrap(), "now");
-    assert_eq!(world.asked().await, "now");
+    slow.send(&[&big]).await;
+    assert_eq!(fixture.next_event().await, big);
+    slow.send(&["now never"]).await;
+    let mut quick = fixture.peer().await;
+    quick.send(&["now"]).await;
+    assert_eq!(quick.read_response().await.unwrap(), "now");
+    assert_eq!(fixture.next_event().await, "now");
     // The slow client's next request is never read, and its connection is eventually closed.
     drop(quick);
-    assert_eq!(world.asked().await, "closed");
-    assert_eq!(world.asked().await, "closed");
+    assert_eq!(fixture.next_event().await, "closed");
+    assert_eq!(fixture.next_event().await, "closed");
 }
 
 #[tokio::test]
-async fn silence_ends_a_connection_and_waiting_does_not() {
-    let mut world = world(&["a"], options(|o| o.idle_max = Duration::from_millis(50)));
-    let mut waiting = world.peer().await;
-    waiting.ask(&["wait a"]).await;
-    assert_eq!(world.asked().await, "wait a");
-    let mut silent = world.peer().await;
-    assert_eq!(silent.answer().await, None);
-    assert_eq!(world.asked().await, "closed");
-    world.release("a");
-    assert_eq!(waiting.answer().await.unwrap(), "wait a");
+async fn idle_timeout_spares_connections_with_pending_requests() {
+    let mut fixture = start_server(&["a"], options(|o| o.idle_max = Duration::from_millis(50)));
+    let mut waiting = fixture.peer().await;
+    waiting.send(&["wait a"]).await;
+    assert_eq!(fixture.next_event().await, "wait a");
+    let mut silent = fixture.peer().await;
+    assert_eq!(silent.read_response().await, None);
+    assert_eq!(fixture.next_event().await, "closed");
+    fixture.release("a");
+    assert_eq!(waiting.read_response().await.unwrap(), "wait a");
 }
 
 #[tokio::test]
-async fn a_frame_that_stands_still_gives_its_memory_back() {
-    let mut world = world(&[], options(|o| o.stall_max = Duration::from_millis(50)));
-    let mut peer = world.peer().await;
+async fn stalled_frame_releases_its_memory() {
+    let mut fixture = start_server(&[], options(|o| o.stall_max = Duration::from_millis(50)));
+    let mut peer = fixture.peer().await;
     let mut bytes = 1_000_000_i32.to_be_bytes().to_vec();
     bytes.resize(1_000, 0);
     peer.0.write_all(&bytes).await.unwrap();
-    assert_eq!(peer.answer().await, None);
-    assert_eq!(world.asked().await, "closed");
-    assert_eq!(world.server.budget().used(), 0);
+    assert_eq!(peer.read_response().await, None);
+    assert_eq!(fixture.next_event().await, "closed");
+    assert_eq!(fixture.server.budget().used(), 0);
 }
 
 #[tokio::test]
-async fn a_frame_that_trickles_gives_its_memory_back() {
-    let world = world(&[], options(|o| o.stall_max = Duration::from_millis(100)));
-    let mut peer = world.peer().await;
+async fn trickling_frame_releases_its_memory() {
+    let fixture = start_server(&[], options(|o| o.stall_max = Duration::from_millis(100)));
+    let mut peer = fixture.peer().await;
     peer.0.write_all(&1_000_000_i32.to_be_bytes()).await.unwrap();
     let mut tick = tokio::time::interval(Duration::from_millis(5));
     let trickle = async {
@@ -362,79 +372,85 @@ async fn a_frame_that_trickles_gives_its_memory_back() {
             tick.tick().await;
         }
     };
-    tokio::time::timeout(PATIENCE, trickle).await.unwrap();
-    assert_eq!(world.server.budget().used(), 0);
+    tokio::time::timeout(TIMEOUT, trickle).await.unwrap();
+    assert_eq!(fixture.server.budget().used(), 0);
 }
 
 #[tokio::test]
-async fn connections_of_one_address_are_limited() {
-    let mut world = world(&[], options(|o| o.connections.per_ip_max = 1));
-    let mut first = world.peer().await;
-    first.ask(&["now"]).await;
-    assert_eq!(first.answer().await.unwrap(), "now");
-    let mut second = world.peer().await;
-    assert_eq!(second.answer().await, None);
-    assert_eq!(world.server.stats().snapshot().refused, 1);
+async fn connections_per_ip_are_limited() {
+    let mut fixture = start_server(&[], options(|o| o.connections.per_ip_max = 1));
+    let mut first = fixture.peer().await;
+    first.send(&["now"]).await;
+    assert_eq!(first.read_response().await.unwrap(), "now");
+    let mut second = fixture.peer().await;
+    assert_eq!(second.read_response().await, None);
+    assert_eq!(fixture.server.stats().snapshot().refused, 1);
     drop(first);
-    assert_eq!((world.asked().await, world.asked().await), ("now".into(), "closed".into()));
+    assert_eq!(
+        (fixture.next_event().await, fixture.next_event().await),
+        ("now".into(), "closed".into())
+    );
 }
 
 #[tokio::test]
 async fn connections_beyond_the_limit_wait_for_one_to_close() {
-    let mut world = world(&[], options(|o| o.connections.total_max = 1));
-    let mut first = world.peer().await;
-    first.ask(&["now a"]).await;
-    assert_eq!(world.asked().await, "now a");
-    let mut second = world.peer().await;
-    second.ask(&["now b"]).await;
-    assert_eq!(first.answer().await.unwrap(), "now a");
-    first.ask(&["now c"]).await;
-    assert_eq!(first.answer().await.unwrap(), "now c");
+    let mut fixture = start_server(&[], options(|o| o.connections.total_max = 1));
+    let mut first = fixture.peer().await;
+    first.send(&["now a"]).await;
+    assert_eq!(fixture.next_event().await, "now a");
+    let mut second = fixture.peer().await;
+    second.send(&["now b"]).await;
+    assert_eq!(first.read_response().await.unwrap(), "now a");
+    first.send(&["now c"]).await;
+    assert_eq!(first.read_response().await.unwrap(), "now c");
     drop(first);
-    assert_eq!(second.answer().await.unwrap(), "now b");
-    for asked in ["now c", "closed", "now b"] {
-        assert_eq!(world.asked().await, asked);
+    assert_eq!(second.read_response().await.unwrap(), "now b");
+    for event in ["now c", "closed", "now b"] {
+        assert_eq!(fixture.next_event().await, event);
     }
 }
 
 #[tokio::test]
-async fn shutdown_finishes_what_is_in_flight_and_takes_nothing_new() {
-    let mut world = world(&["a"], ServerOptions::default());
-    let mut idle = world.peer().await;
-    idle.ask(&["now"]).await;
-    assert_eq!(idle.answer().await.unwrap(), "now");
-    let mut busy = world.peer().await;
-    busy.ask(&["wait a"]).await;
-    assert_eq!((world.asked().await, world.asked().await), ("now".into(), "wait a".into()));
-    let down = tokio::spawn(world.server.shutdown(PATIENCE));
-    assert_eq!(idle.answer().await, None);
-    world.gates.remove("a").unwrap().send(()).unwrap();
-    assert_eq!(busy.answer().await.unwrap(), "wait a");
-    assert_eq!(busy.answer().await, None);
-    assert_eq!(down.await.unwrap().cut, 0);
-    assert!(TcpStream::connect(("127.0.0.1", world.port)).await.is_err());
+async fn shutdown_completes_in_flight_requests_and_stops_accepting() {
+    let mut fixture = start_server(&["a"], ServerOptions::default());
+    let mut idle = fixture.peer().await;
+    idle.send(&["now"]).await;
+    assert_eq!(idle.read_response().await.unwrap(), "now");
+    let mut busy = fixture.peer().await;
+    busy.send(&["wait a"]).await;
+    assert_eq!(
+        (fixture.next_event().await, fixture.next_event().await),
+        ("now".into(), "wait a".into())
+    );
+    let shutdown = tokio::spawn(fixture.server.shutdown(TIMEOUT));
+    assert_eq!(idle.read_response().await, None);
+    fixture.gates.remove("a").unwrap().send(()).unwrap();
+    assert_eq!(busy.read_response().await.unwrap(), "wait a");
+    assert_eq!(busy.read_response().await, None);
+    assert_eq!(shutdown.await.unwrap().cut, 0);
+    assert!(TcpStream::connect(("127.0.0.1", fixture.port)).await.is_err());
 }
 
 #[tokio::test]
-async fn shutdown_cuts_what_is_not_done_in_time() {
-    let mut world = world(&["a"], ServerOptions::default());
-    let mut busy = world.peer().await;
-    busy.ask(&["wait a"]).await;
-    assert_eq!(world.asked().await, "wait a");
-    assert_eq!(world.server.shutdown(Duration::from_millis(20)).await.cut, 1);
-    assert_eq!(busy.answer().await, None);
-    assert_eq!(world.asked.recv().await.unwrap(), "closed");
+async fn shutdown_aborts_requests_after_the_timeout() {
+    let mut fixture = start_server(&["a"], ServerOptions::default());
+    let mut busy = fixture.peer().await;
+    busy.send(&["wait a"]).await;
+    assert_eq!(fixture.next_event().await, "wait a");
+    assert_eq!(fixture.server.shutdown(Duration::from_millis(20)).await.cut, 1);
+    assert_eq!(busy.read_response().await, None);
+    assert_eq!(fixture.events.recv().await.unwrap(), "closed");
 }
 
 #[tokio::test]
-async fn outbound_pipelines_and_matches() {
-    let mut world = world(&["a"], ServerOptions::default());
-    let peer = world.outbound().await;
+async fn outbound_pipelines_requests_and_matches_responses() {
+    let mut fixture = start_server(&["a"], ServerOptions::default());
+    let peer = fixture.outbound().await;
     let slow = tokio::spawn(call(peer.clone(), "wait a"));
-    assert_eq!(world.asked().await, "wait a");
+    assert_eq!(fixture.next_event().await, "wait a");
     let quick = tokio::spawn(call(peer.clone(), "now b"));
-    assert_eq!(world.asked().await, "now b");
-    world.release("a");
+    assert_eq!(fixture.next_event().await, "now b");
+    fixture.release("a");
     assert_eq!(slow.await.unwrap().unwrap(), "wait a");
     assert_eq!(quick.await.unwrap().unwrap(), "now b");
     // This also works for a response that is larger than every buffer.
@@ -442,26 +458,28 @@ async fn outbound_pipelines_and_matches() {
 }
 
 #[tokio::test]
-async fn outbound_tells_closed_from_late_from_nonsense() {
-    let world = world(&["a"], ServerOptions::default());
-    let closed = call(world.outbound().await, "bad").await.unwrap_err();
+async fn outbound_distinguishes_close_timeout_and_protocol_errors() {
+    let fixture = start_server(&["a"], ServerOptions::default());
+    let closed = call(fixture.outbound().await, "bad").await.unwrap_err();
     assert!(matches!(closed, CallError::Closed { .. }), "{closed}");
 
-    let peer = world.outbound().await;
+    let peer = fixture.outbound().await;
     let timeout = Duration::from_millis(20);
-    let late = peer.call(timeout, |id| Ok::<_, String>(request(id, "wait a"))).await.unwrap_err();
-    assert!(matches!(late, CallError::TimedOut { .. }), "{late}");
+    let timed_out =
+        peer.call(timeout, |id| Ok::<_, String>(request(id, "wait a"))).await.unwrap_err();
+    assert!(matches!(timed_out, CallError::TimedOut { .. }), "{timed_out}");
     assert!(peer.is_closed());
     let after = call(peer, "now").await.unwrap_err();
     assert!(matches!(after, CallError::Closed { .. }), "{after}");
 
-    let nonsense = world.outbound().await;
-    let wrong = nonsense.call(PATIENCE, |_| Ok::<_, String>(request(99, "now"))).await.unwrap_err();
-    assert!(wrong.to_string().ends_with("correlation id 99, expected 0"), "{wrong}");
+    let mismatched = fixture.outbound().await;
+    let error =
+        mismatched.call(TIMEOUT, |_| Ok::<_, String>(request(99, "now"))).await.unwrap_err();
+    assert!(error.to_string().ends_with("correlation id 99, expected 0"), "{error}");
 }
 
 async fn call(peer: Outbound, command: &str) -> Result<String, CallError> {
-    let response = peer.call(PATIENCE, |id| Ok::<_, String>(request(id, command))).await?;
+    let response = peer.call(TIMEOUT, |id| Ok::<_, String>(request(id, command))).await?;
     Ok(String::from_utf8_lossy(&response[4..]).into_owned())
 }
 
@@ -471,45 +489,47 @@ fn request(id: i32, command: &str) -> Parts {
 }
 
 #[tokio::test]
-async fn who_did_too_much_has_an_answer_and_is_then_not_heard() {
+async fn throttled_client_gets_its_response_and_is_then_muted() {
     // Shorter than the throttle time: a throttled client is considered neither idle nor stalled.
     let short = Duration::from_millis(100);
-    let mut world =
-        world(&[], options(|options| (options.idle_max, options.stall_max) = (short, short)));
-    let mut peer = world.peer().await;
-    let began = std::time::Instant::now();
-    peer.ask(&["pause 400", "next"]).await;
-    assert_eq!(peer.answer().await.unwrap(), "pause 400");
-    assert_eq!(world.asked.recv().await.unwrap(), "pause 400");
-    assert!(world.asked.try_recv().is_err());
-    assert_eq!(peer.answer().await.unwrap(), "next");
-    assert!(Duration::from_millis(400) <= began.elapsed());
+    let mut fixture = start_server(
+        &[],
+        options(|options| (options.idle_max, options.stall_max) = (short, short)),
+    );
+    let mut peer = fixture.peer().await;
+    let start = std::time::Instant::now();
+    peer.send(&["pause 400", "next"]).await;
+    assert_eq!(peer.read_response().await.unwrap(), "pause 400");
+    assert_eq!(fixture.events.recv().await.unwrap(), "pause 400");
+    assert!(fixture.events.try_recv().is_err());
+    assert_eq!(peer.read_response().await.unwrap(), "next");
+    assert!(Duration::from_millis(400) <= start.elapsed());
 }
 
 #[tokio::test]
-async fn a_smaller_limit_closes_the_connection_that_was_quiet_longest() {
-    let world = world(&[], ServerOptions::default());
+async fn lowering_the_limit_closes_the_least_recently_used_connection() {
+    let fixture = start_server(&[], ServerOptions::default());
     let mut peers = Vec::new();
     for name in ["a", "b"] {
-        let mut peer = world.peer().await;
-        peer.ask(&[name]).await;
-        assert_eq!(peer.answer().await.unwrap(), name);
+        let mut peer = fixture.peer().await;
+        peer.send(&[name]).await;
+        assert_eq!(peer.read_response().await.unwrap(), name);
         peers.push(peer);
     }
     let [mut first, mut second] = <[Peer; 2]>::try_from(peers).ok().unwrap();
-    first.ask(&["again"]).await;
-    assert_eq!(first.answer().await.unwrap(), "again");
+    first.send(&["again"]).await;
+    assert_eq!(first.read_response().await.unwrap(), "again");
     let mut limits = ConnectionLimits::default();
     limits.total_max = 1;
-    world.server.limits().set(limits);
-    assert_eq!(second.answer().await, None);
-    first.ask(&["still"]).await;
-    assert_eq!(first.answer().await.unwrap(), "still");
+    fixture.server.limits().set(limits);
+    assert_eq!(second.read_response().await, None);
+    first.send(&["still"]).await;
+    assert_eq!(first.read_response().await.unwrap(), "still");
     // A higher limit admits the waiting connections.
-    let mut third = world.peer().await;
-    third.ask(&["late"]).await;
-    world.server.limits().set(ConnectionLimits::default());
-    assert_eq!(third.answer().await.unwrap(), "late");
+    let mut third = fixture.peer().await;
+    third.send(&["late"]).await;
+    fixture.server.limits().set(ConnectionLimits::default());
+    assert_eq!(third.read_response().await.unwrap(), "late");
 }
 
 fn options(change: impl FnOnce(&mut ServerOptions)) -> ServerOptions {

@@ -20,14 +20,14 @@ use ottla_types::WallTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const FILE_LEN: usize = 600_000;
 const NOW: WallTime = WallTime::from_millis(1_798_761_600_000);
 
 /// Responds to `who` with the client's TLS details and to `file N` with a file range; echoes everything else.
-struct Script(Arc<File>);
+struct ScriptedService(Arc<File>);
 
-impl Service for Script {
+impl Service for ScriptedService {
     type Session = ();
 
     fn open(&self, _: &Arc<ConnectionContext>) {}
@@ -74,13 +74,13 @@ fn client(trust: &str, keys: Option<&str>) -> OutboundOptions {
     options
 }
 
-struct World {
+struct TestServer {
     server: Server,
     port: u16,
     tls: Arc<ServerTls>,
 }
 
-fn world(settings: TlsSettings, handshake_max: Duration) -> World {
+fn start_server(settings: TlsSettings, handshake_max: Duration) -> TestServer {
     let path = std::env::temp_dir().join(format!(
         "ottla-net-tls-{}-{:?}",
         std::process::id(),
@@ -96,108 +96,114 @@ fn world(settings: TlsSettings, handshake_max: Duration) -> World {
     options.handshake_max = handshake_max;
     let listener = BoundListener::bind(options).unwrap();
     let port = listener.address().port();
-    let service = Arc::new(Script(Arc::new(file)));
-    World { server: Server::start(vec![listener], service, ServerOptions::default()), port, tls }
+    let service = Arc::new(ScriptedService(Arc::new(file)));
+    TestServer {
+        server: Server::start(vec![listener], service, ServerOptions::default()),
+        port,
+        tls,
+    }
 }
 
 fn content(from: usize, len: usize) -> Vec<u8> {
     (from..from + len).map(|at| u8::try_from(at % 251).unwrap()).collect()
 }
 
-impl World {
+impl TestServer {
     async fn connect(&self, options: &OutboundOptions) -> Result<Outbound, ConnectError> {
         Outbound::connect("127.0.0.1", self.port, options).await
     }
 }
 
-async fn ask(peer: &Outbound, command: &[u8]) -> Bytes {
+async fn round_trip(peer: &Outbound, command: &[u8]) -> Bytes {
     let request = |id: i32| {
         let frame = [&id.to_be_bytes()[..], command].concat();
         Ok::<_, String>(Parts::from(vec![Part::Bytes(frame.into())]))
     };
-    peer.call(PATIENCE, request).await.unwrap().slice(4..)
+    peer.call(TIMEOUT, request).await.unwrap().slice(4..)
 }
 
 #[tokio::test]
-async fn frames_and_file_ranges_arrive_whole() {
-    let world = world(server_settings("server.pem"), PATIENCE);
-    let peer = world.connect(&client("ca.pem", None)).await.unwrap();
+async fn frames_and_file_ranges_arrive_intact() {
+    let fixture = start_server(server_settings("server.pem"), TIMEOUT);
+    let peer = fixture.connect(&client("ca.pem", None)).await.unwrap();
     for len in [1, 16_000, 100_000, 5 << 20] {
         let command = content(7, len);
-        assert!(ask(&peer, &command).await == command, "{len}");
+        assert!(round_trip(&peer, &command).await == command, "{len}");
     }
     for len in [0, 1, 5_000, 131_072, FILE_LEN - 10] {
         let expected = [&content(10, len)[..], b"tail"].concat().repeat(2);
-        assert!(ask(&peer, format!("file {len}").as_bytes()).await == expected, "{len}");
+        assert!(round_trip(&peer, format!("file {len}").as_bytes()).await == expected, "{len}");
     }
     // Pipelined, from several tasks.
     let calls: Vec<_> = (0..50)
         .map(|at| {
             let peer = peer.clone();
-            tokio::spawn(async move { ask(&peer, &content(at, 3_000)).await == content(at, 3_000) })
+            tokio::spawn(async move {
+                round_trip(&peer, &content(at, 3_000)).await == content(at, 3_000)
+            })
         })
         .collect();
     for call in calls {
         assert!(call.await.unwrap());
     }
-    assert_eq!(world.server.stats().snapshot().handshakes, 1);
+    assert_eq!(fixture.server.stats().snapshot().handshakes, 1);
 }
 
 #[tokio::test]
-async fn the_service_knows_the_client() {
-    let world = world(server_settings("server.pem"), PATIENCE);
+async fn service_sees_the_client_certificate() {
+    let fixture = start_server(server_settings("server.pem"), TIMEOUT);
     for (keys, name) in [(Some("client.p12"), "Some(\"CN=alice,OU=Clients\")"), (None, "None")] {
-        let peer = world.connect(&client("ca.pem", keys)).await.unwrap();
-        let known = ask(&peer, b"who").await;
-        let known = std::str::from_utf8(&known).unwrap();
+        let peer = fixture.connect(&client("ca.pem", keys)).await.unwrap();
+        let details = round_trip(&peer, b"who").await;
+        let details = std::str::from_utf8(&details).unwrap();
         assert!(
-            known.starts_with("Some(TLSv1.3 TLS_") && known.ends_with(&format!(" {name})")),
-            "{known}"
+            details.starts_with("Some(TLSv1.3 TLS_") && details.ends_with(&format!(" {name})")),
+            "{details}"
         );
     }
 }
 
 /// Waits until the server has counted `count` failed handshakes.
-async fn failures(stats: &NetStats, count: u64) {
+async fn wait_for_failed_handshakes(stats: &NetStats, count: u64) {
     let counted = async {
         while stats.snapshot().failed_handshakes < count {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, counted).await.unwrap();
+    tokio::time::timeout(TIMEOUT, counted).await.unwrap();
 }
 
 #[tokio::test]
 async fn failed_handshakes_are_explained_and_counted() {
-    let world = world(server_settings("server.pem"), PATIENCE);
-    let stranger = world.connect(&client("self-signed.pem", None)).await.unwrap_err();
+    let fixture = start_server(server_settings("server.pem"), TIMEOUT);
+    let untrusted = fixture.connect(&client("self-signed.pem", None)).await.unwrap_err();
     assert_eq!(
-        stranger.to_string(),
+        untrusted.to_string(),
         "TLS handshake with 127.0.0.1 failed: invalid peer certificate: UnknownIssuer"
     );
-    failures(world.server.stats(), 1).await;
+    wait_for_failed_handshakes(fixture.server.stats(), 1).await;
     // A client without TLS.
-    let mut plain = TcpStream::connect(("127.0.0.1", world.port)).await.unwrap();
+    let mut plain = TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap();
     plain.write_all(b"\0\0\0\x10\0\x12\0\x04 and so on").await.unwrap();
-    let _ = tokio::time::timeout(PATIENCE, plain.read_to_end(&mut Vec::new())).await.unwrap();
-    failures(world.server.stats(), 2).await;
+    let _ = tokio::time::timeout(TIMEOUT, plain.read_to_end(&mut Vec::new())).await.unwrap();
+    wait_for_failed_handshakes(fixture.server.stats(), 2).await;
     // A client that only probes the port is not counted.
-    drop(TcpStream::connect(("127.0.0.1", world.port)).await.unwrap());
-    let peer = world.connect(&client("ca.pem", None)).await.unwrap();
-    assert_eq!(ask(&peer, b"still here").await, "still here");
-    assert_eq!(world.server.stats().snapshot().failed_handshakes, 2);
+    drop(TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap());
+    let peer = fixture.connect(&client("ca.pem", None)).await.unwrap();
+    assert_eq!(round_trip(&peer, b"still here").await, "still here");
+    assert_eq!(fixture.server.stats().snapshot().failed_handshakes, 2);
 }
 
 #[tokio::test]
 async fn a_handshake_is_limited_in_time_and_size() {
-    let limited = world(server_settings("server.pem"), Duration::from_millis(50));
+    let limited = start_server(server_settings("server.pem"), Duration::from_millis(50));
     let mut silent = TcpStream::connect(("127.0.0.1", limited.port)).await.unwrap();
-    let mut said = Vec::new();
-    tokio::time::timeout(PATIENCE, silent.read_to_end(&mut said)).await.unwrap().unwrap();
-    failures(limited.server.stats(), 1).await;
+    let mut received = Vec::new();
+    tokio::time::timeout(TIMEOUT, silent.read_to_end(&mut received)).await.unwrap().unwrap();
+    wait_for_failed_handshakes(limited.server.stats(), 1).await;
 
-    let world = world(server_settings("server.pem"), PATIENCE);
-    let mut endless = TcpStream::connect(("127.0.0.1", world.port)).await.unwrap();
+    let fixture = start_server(server_settings("server.pem"), TIMEOUT);
+    let mut endless = TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap();
     // The start of a 60,000-byte ClientHello, in records of 4,000 bytes.
     let mut hello = vec![1, 0, 0xea, 0x60];
     hello.resize(20_000, 0);
@@ -205,42 +211,42 @@ async fn a_handshake_is_limited_in_time_and_size() {
         let record = [&[0x16, 3, 1, 0x0f, 0xa0][..], part].concat();
         let _ = endless.write_all(&record).await;
     }
-    failures(world.server.stats(), 1).await;
+    wait_for_failed_handshakes(fixture.server.stats(), 1).await;
 }
 
 #[tokio::test]
-async fn a_new_certificate_is_for_new_connections() {
+async fn reloaded_certificate_applies_only_to_new_connections() {
     let mut settings = server_settings("self-signed.pem");
-    let world = world(settings.clone(), PATIENCE);
+    let fixture = start_server(settings.clone(), TIMEOUT);
     let old = || {
         let mut options = client("self-signed.pem", None);
-        options.connect_timeout = PATIENCE;
+        options.connect_timeout = TIMEOUT;
         options
     };
     let connect = async |options: OutboundOptions| {
-        let stream = TcpStream::connect(("127.0.0.1", world.port)).await.unwrap();
+        let stream = TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap();
         Outbound::over(stream, "localhost", &options).await
     };
     let before = connect(old()).await.unwrap();
     settings.key_store = Some(store("server.pem"));
     settings.allow_dn_changes = true;
-    assert!(world.tls.replace(settings, NOW).unwrap());
+    assert!(fixture.tls.replace(settings, NOW).unwrap());
     assert!(matches!(connect(old()).await, Err(ConnectError::Insecure { .. })));
     let after = connect(client("ca.pem", None)).await.unwrap();
     for peer in [before, after] {
-        assert_eq!(ask(&peer, b"hello").await, "hello");
+        assert_eq!(round_trip(&peer, b"hello").await, "hello");
     }
 }
 
 #[tokio::test]
-async fn a_stop_does_not_wait_for_handshakes() {
-    let world = world(server_settings("server.pem"), PATIENCE);
-    let silent = TcpStream::connect(("127.0.0.1", world.port)).await.unwrap();
-    let peer = world.connect(&client("ca.pem", None)).await.unwrap();
-    assert_eq!(ask(&peer, b"hello").await, "hello");
-    let began = Instant::now();
-    assert_eq!(world.server.shutdown(PATIENCE).await.cut, 0);
-    assert!(began.elapsed() < PATIENCE);
-    tokio::time::timeout(PATIENCE, peer.closed()).await.unwrap();
+async fn shutdown_does_not_wait_for_handshakes() {
+    let fixture = start_server(server_settings("server.pem"), TIMEOUT);
+    let silent = TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap();
+    let peer = fixture.connect(&client("ca.pem", None)).await.unwrap();
+    assert_eq!(round_trip(&peer, b"hello").await, "hello");
+    let start = Instant::now();
+    assert_eq!(fixture.server.shutdown(TIMEOUT).await.cut, 0);
+    assert!(start.elapsed() < TIMEOUT);
+    tokio::time::timeout(TIMEOUT, peer.closed()).await.unwrap();
     drop(silent);
 }

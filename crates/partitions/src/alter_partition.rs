@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_links::{ForwardError, Forwarder, NodeContext};
 use ottla_log::{FsStorage, Storage};
+use ottla_node_context::{ForwardError, Forwarder, NodeContext};
 use ottla_protocol::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
 };
@@ -29,7 +29,7 @@ use crate::stats::BrokerTopicStats;
 /// Backoff after a failed request.
 const BACKOFF: Duration = Duration::from_millis(50);
 /// Maximum number of partitions per request.
-const PARTITIONS_MAX: usize = 1_000;
+const MAX_PARTITIONS_PER_REQUEST: usize = 1_000;
 
 type Key = (TopicId, PartitionIndex);
 
@@ -38,7 +38,7 @@ pub struct IsrChanges<S: Storage = FsStorage> {
     node: Arc<NodeContext>,
     partitions: Arc<Partitions<S>>,
     stats: Arc<BrokerTopicStats>,
-    waiting: Mutex<BTreeSet<Key>>,
+    pending: Mutex<BTreeSet<Key>>,
     ready: Notify,
 }
 
@@ -48,7 +48,7 @@ impl<S: Storage> IsrChanges<S> {
         partitions: Arc<Partitions<S>>,
         stats: Arc<BrokerTopicStats>,
     ) -> Self {
-        Self { node, partitions, stats, waiting: Mutex::default(), ready: Notify::new() }
+        Self { node, partitions, stats, pending: Mutex::default(), ready: Notify::new() }
     }
 
     /// Spawns the task that sends AlterPartition requests. Abort the handle to stop it.
@@ -57,30 +57,30 @@ impl<S: Storage> IsrChanges<S> {
     }
 
     /// Queues the partition for the next AlterPartition request.
-    pub fn ask(&self, partition: &Partition<S>) {
+    pub fn enqueue(&self, partition: &Partition<S>) {
         let key = (partition.topic_id(), partition.topic_partition().partition);
-        self.waiting.lock().insert(key);
+        self.pending.lock().insert(key);
         self.ready.notify_one();
     }
 
     /// Waits for pending ISR changes and dequeues as many as fit in one request.
     pub async fn next(&self) -> Vec<IsrChange<S>> {
         loop {
-            let asked: Vec<_> =
-                self.take().into_iter().filter_map(|key| self.wanted(key)).collect();
-            if !asked.is_empty() {
-                return asked;
+            let batch: Vec<_> =
+                self.take().into_iter().filter_map(|key| self.proposed_change(key)).collect();
+            if !batch.is_empty() {
+                return batch;
             }
-            if self.waiting.lock().is_empty() {
+            if self.pending.lock().is_empty() {
                 self.ready.notified().await;
             }
         }
     }
 
     fn take(&self) -> Vec<Key> {
-        let mut partitions = self.waiting.lock();
+        let mut partitions = self.pending.lock();
         let mut taken = Vec::new();
-        while taken.len() < PARTITIONS_MAX
+        while taken.len() < MAX_PARTITIONS_PER_REQUEST
             && let Some(key) = partitions.pop_first()
         {
             taken.push(key);
@@ -88,66 +88,66 @@ impl<S: Storage> IsrChanges<S> {
         taken
     }
 
-    fn give_back(&self, keys: impl IntoIterator<Item = Key>) {
-        self.waiting.lock().extend(keys);
+    fn requeue(&self, keys: impl IntoIterator<Item = Key>) {
+        self.pending.lock().extend(keys);
     }
 
-    fn wanted(&self, key: Key) -> Option<IsrChange<S>> {
+    fn proposed_change(&self, key: Key) -> Option<IsrChange<S>> {
         let partition = self.partitions.by_id(key)?;
         let request = partition.isr_request()?;
         Some((key, partition, request))
     }
 
     /// Passes each partition its result. Returns false if any must be retried after a backoff.
-    fn settle(&self, asked: &[IsrChange<S>], response: &AlterPartitionResponse) -> bool {
-        let mut answers: BTreeMap<Key, &answered::PartitionData> = BTreeMap::new();
+    fn handle_response(&self, batch: &[IsrChange<S>], response: &AlterPartitionResponse) -> bool {
+        let mut responses: BTreeMap<Key, &answered::PartitionData> = BTreeMap::new();
         for topic in &response.topics {
             for partition in &topic.partitions {
                 if let Some(index) = PartitionIndex::from_wire(partition.partition_index) {
-                    answers.insert((TopicId(topic.topic_id), index), partition);
+                    responses.insert((TopicId(topic.topic_id), index), partition);
                 }
             }
         }
-        let mut done = true;
-        for (key, partition, request) in asked {
-            match answers.get(key).and_then(|answer| understood(answer)) {
-                Some(answer) => {
+        let mut all_handled = true;
+        for (key, partition, request) in batch {
+            match responses.get(key).and_then(|result| parse_partition_response(result)) {
+                Some(result) => {
                     // The ISR is unchanged if the request only reported the end of a recovery.
-                    if let IsrAnswer::Changed(changed) = &answer
+                    if let IsrAnswer::Changed(changed) = &result
                         && changed.isr.len() != request.before
                     {
                         let partition = partition.topic_partition();
                         let isr: Vec<u32> = changed.isr.iter().map(|node| node.0).collect();
                         tracing::info!(%partition, ?isr, "ISR updated");
-                        self.stats.isr_changed(request.before, isr.len());
+                        self.stats.record_isr_change(request.before, isr.len());
                     }
-                    if partition.isr_answered(request, answer) {
-                        self.ask(partition);
+                    if partition.on_isr_response(request, result) {
+                        self.enqueue(partition);
                     }
                 }
                 None => {
-                    self.stats.isr_change_failed();
-                    self.give_back([*key]);
-                    done = false;
+                    self.stats.record_failed_isr_change();
+                    self.requeue([*key]);
+                    all_handled = false;
                 }
             }
         }
-        done
+        all_handled
     }
 }
 
 async fn run<S: Storage>(changes: Arc<IsrChanges<S>>, forwarder: Forwarder) {
     loop {
-        let asked = changes.next().await;
-        match send(&forwarder, &request(&changes.node, &asked)).await {
+        let batch = changes.next().await;
+        match send(&forwarder, &request(&changes.node, &batch)).await {
             Ok(response) => {
-                if !changes.settle(&asked, &response) {
+                if !changes.handle_response(&batch, &response) {
                     tokio::time::sleep(BACKOFF).await;
                 }
             }
             Err(error) => {
                 tracing::debug!(%error, "failed to send AlterPartition request");
-                changes.give_back(asked.iter().map(|(key, ..)| *key));
+                changes.requeue(batch.iter().map(|(key, ..)| *key));
                 tokio::time::sleep(BACKOFF).await;
             }
         }
@@ -166,31 +166,31 @@ async fn send(
         Some(ErrorCode::None) => Ok(response),
         other => {
             if other == Some(ErrorCode::NotController) {
-                forwarder.forget().await;
+                forwarder.disconnect().await;
             }
-            Err(ForwardError::Refused(other.unwrap_or(ErrorCode::UnknownServerError)))
+            Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError)))
         }
     }
 }
 
-fn request<S: Storage>(node: &NodeContext, asked: &[IsrChange<S>]) -> AlterPartitionRequest {
-    let (own, own_epoch) = (node.id(), node.registration.raw_epoch());
+fn request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> AlterPartitionRequest {
+    let (node_id, node_epoch) = (node.id(), node.registration.raw_epoch());
     let mut topics: Vec<TopicData> = Vec::new();
-    for ((topic, partition), _, wanted) in asked {
+    for ((topic, partition), _, proposal) in batch {
         let member = |(node, epoch): &(NodeId, Option<BrokerEpoch>)| BrokerState {
             broker_id: node.to_wire(),
             // The controller does not compare an epoch of -1.
-            broker_epoch: match *node == own {
-                true => own_epoch,
+            broker_epoch: match *node == node_id {
+                true => node_epoch,
                 false => BrokerEpoch::option_to_wire(*epoch),
             },
         };
         let data = PartitionData {
             partition_index: partition.to_wire(),
-            leader_epoch: LeaderEpoch::to_wire(wanted.leader_epoch),
-            new_isr_with_epochs: wanted.isr.iter().map(member).collect(),
+            leader_epoch: LeaderEpoch::to_wire(proposal.leader_epoch),
+            new_isr_with_epochs: proposal.isr.iter().map(member).collect(),
             leader_recovery_state: ottla_metadata::LeaderRecovery::Recovered.code(),
-            partition_epoch: wanted.partition_epoch.to_wire(),
+            partition_epoch: proposal.partition_epoch.to_wire(),
             ..Default::default()
         };
         match topics.last_mut().filter(|last| last.topic_id == topic.0) {
@@ -198,22 +198,22 @@ fn request<S: Storage>(node: &NodeContext, asked: &[IsrChange<S>]) -> AlterParti
             None => topics.push(TopicData { topic_id: topic.0, partitions: vec![data] }),
         }
     }
-    AlterPartitionRequest { broker_id: own.to_wire(), broker_epoch: own_epoch, topics }
+    AlterPartitionRequest { broker_id: node_id.to_wire(), broker_epoch: node_epoch, topics }
 }
 
 /// Parses the controller's response for one partition. Returns `None` if the request must be retried.
-fn understood(answer: &answered::PartitionData) -> Option<IsrAnswer> {
-    match ErrorCode::from_code(answer.error_code)? {
+fn parse_partition_response(response: &answered::PartitionData) -> Option<IsrAnswer> {
+    match ErrorCode::from_code(response.error_code)? {
         ErrorCode::None => {
-            let isr = answer.isr.iter().map(|node| NodeId::from_wire(*node));
+            let isr = response.isr.iter().map(|node| NodeId::from_wire(*node));
             Some(IsrAnswer::Changed(Changed {
-                leader_epoch: LeaderEpoch::from_wire(answer.leader_epoch)?,
-                partition_epoch: PartitionEpoch::from_wire(answer.partition_epoch)?,
+                leader_epoch: LeaderEpoch::from_wire(response.leader_epoch)?,
+                partition_epoch: PartitionEpoch::from_wire(response.partition_epoch)?,
                 isr: isr.collect::<Option<_>>()?,
-                recovering: answer.leader_recovery_state != 0,
+                recovering: response.leader_recovery_state != 0,
             }))
         }
-        refused => IsrAnswer::of_error(refused),
+        code => IsrAnswer::of_error(code),
     }
 }
 
@@ -222,13 +222,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_say_whether_to_wait_to_give_up_or_to_ask_again() {
-        let of = |code: ErrorCode| {
-            understood(&answered::PartitionData { error_code: code.code(), ..Default::default() })
+    fn error_codes_map_to_rejected_stale_or_retry() {
+        let parse = |code: ErrorCode| {
+            parse_partition_response(&answered::PartitionData {
+                error_code: code.code(),
+                ..Default::default()
+            })
         };
-        assert!(matches!(of(ErrorCode::None), Some(IsrAnswer::Changed(_))));
-        assert_eq!(of(ErrorCode::IneligibleReplica), Some(IsrAnswer::Refused));
-        assert_eq!(of(ErrorCode::InvalidUpdateVersion), Some(IsrAnswer::Stale));
-        assert_eq!(of(ErrorCode::RequestTimedOut), None);
+        assert!(matches!(parse(ErrorCode::None), Some(IsrAnswer::Changed(_))));
+        assert_eq!(parse(ErrorCode::IneligibleReplica), Some(IsrAnswer::Refused));
+        assert_eq!(parse(ErrorCode::InvalidUpdateVersion), Some(IsrAnswer::Stale));
+        assert_eq!(parse(ErrorCode::RequestTimedOut), None);
     }
 }

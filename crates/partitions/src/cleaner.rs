@@ -10,17 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ottla_links::NodeContext;
 use ottla_log::{
     Checkpoint, CompactionError, CompactionJob, CompactionStats, FsStorage, LogError, MapSettings,
     OffsetMap, Pace, ReadError, Shortage, Storage,
 };
+use ottla_node_context::NodeContext;
 use ottla_sys::threads::{Condvar, Mutex, Thread};
 use ottla_types::MonoTime;
 
 use crate::directories::LogDirectories;
-use crate::pace::Throttle;
-use crate::partition::{Claimed, Partition};
+use crate::io_throttle::Throttle;
+use crate::partition::{CompactionClaim, Partition};
 use crate::partitions::Partitions;
 
 /// Metrics of a cleaner thread's most recent pass.
@@ -29,7 +29,7 @@ pub struct LastPass {
     /// Bytes and records processed.
     pub stats: CompactionStats,
     /// Duration of the pass.
-    pub took: Duration,
+    pub duration: Duration,
     /// The longest time by which any log exceeded `max.compaction.lag.ms` when this pass began.
     pub delay: Duration,
 }
@@ -39,28 +39,28 @@ pub struct Cleaner<S: Storage = FsStorage> {
     node: Arc<NodeContext>,
     partitions: Arc<Partitions<S>>,
     directories: Arc<LogDirectories<S>>,
-    threads: Mutex<Threads>,
+    threads: Mutex<CleanerThreads>,
     stopped: AtomicBool,
     /// The mutex paired with `wakeup`, on which throttled threads wait.
-    waiting: Mutex<()>,
-    bell: Condvar,
+    wakeup_lock: Mutex<()>,
+    wakeup: Condvar,
     throttle: Mutex<Throttle>,
-    dead: AtomicUsize,
+    dead_threads: AtomicUsize,
     /// Dirty ratio of the dirtiest log, as the bits of an `f64`.
-    dirtiest: AtomicU64,
-    looked_at: Mutex<Option<MonoTime>>,
+    max_dirty_ratio: AtomicU64,
+    last_scan_time: Mutex<Option<MonoTime>>,
 }
 
 /// Cleaner threads, indexed by thread number. A thread's metrics remain after it exits.
 #[derive(Debug, Default)]
-struct Threads {
+struct CleanerThreads {
     running: Vec<Option<Thread>>,
-    last: Vec<LastPass>,
+    last_passes: Vec<LastPass>,
 }
 
 /// A log to compact.
-struct Filthiest<S: Storage> {
-    claimed: Claimed<S>,
+struct LogToClean<S: Storage> {
+    claimed: CompactionClaim<S>,
     delay: Duration,
     /// Number of logs that are due for compaction, including this one.
     due: usize,
@@ -78,33 +78,33 @@ impl<S: Storage> Cleaner<S> {
             directories,
             threads: Mutex::default(),
             stopped: AtomicBool::new(false),
-            waiting: Mutex::default(),
-            bell: Condvar::default(),
+            wakeup_lock: Mutex::default(),
+            wakeup: Condvar::default(),
             throttle: Mutex::default(),
-            dead: AtomicUsize::new(0),
-            dirtiest: AtomicU64::new(0),
-            looked_at: Mutex::default(),
+            dead_threads: AtomicUsize::new(0),
+            max_dirty_ratio: AtomicU64::new(0),
+            last_scan_time: Mutex::default(),
         }
     }
 
     /// Starts threads if any log is due for compaction.
-    pub(crate) fn look(self: &Arc<Self>) {
+    pub(crate) fn spawn_threads_if_due(self: &Arc<Self>) {
         let config = self.node.config.load();
         let threads = usize::try_from(config.cleaner.threads).unwrap_or(usize::MAX);
         if !config.cleaner.enabled || self.stopped.load(Ordering::Acquire) {
             return;
         }
         // The claim only proves that a log is due; each thread selects its own log.
-        let Some(Filthiest { due, claimed, .. }) = self.filthiest() else { return };
+        let Some(LogToClean { due, claimed, .. }) = self.claim_dirtiest_log() else { return };
         drop(claimed);
-        let mut known = self.threads.lock();
-        let free = |slot: &Option<Thread>| slot.as_ref().is_none_or(Thread::is_finished);
-        let size = threads.max(known.running.len());
-        known.running.resize_with(size, || None);
-        known.last.resize(size, LastPass::default());
-        let slots = known.running.iter_mut().enumerate().take(threads);
-        for (number, slot) in slots.filter(|(_, slot)| free(slot)).take(due) {
-            match start(self, number) {
+        let mut pool = self.threads.lock();
+        let is_free = |slot: &Option<Thread>| slot.as_ref().is_none_or(Thread::is_finished);
+        let size = threads.max(pool.running.len());
+        pool.running.resize_with(size, || None);
+        pool.last_passes.resize(size, LastPass::default());
+        let slots = pool.running.iter_mut().enumerate().take(threads);
+        for (number, slot) in slots.filter(|(_, slot)| is_free(slot)).take(due) {
+            match spawn_thread(self, number) {
                 Ok(thread) => *slot = Some(thread),
                 Err(error) => tracing::error!(%error, "failed to spawn a log cleaner thread"),
             }
@@ -112,11 +112,11 @@ impl<S: Storage> Cleaner<S> {
     }
 
     /// Claims the dirtiest log that has reached its minimum dirty ratio or exceeded `max.compaction.lag.ms`.
-    fn filthiest(&self) -> Option<Filthiest<S>> {
+    fn claim_dirtiest_log(&self) -> Option<LogToClean<S>> {
         let now = self.node.clock.wall();
-        *self.looked_at.lock() = Some(self.node.clock.now());
+        *self.last_scan_time.lock() = Some(self.node.clock.now());
         let mut due = Vec::new();
-        let (mut dirtiest, mut delay) = (0.0_f64, Duration::ZERO);
+        let (mut max_dirty_ratio, mut delay) = (0.0_f64, Duration::ZERO);
         for partition in self.partitions.all() {
             if !partition.may_be_compacted() {
                 continue;
@@ -125,28 +125,28 @@ impl<S: Storage> Cleaner<S> {
                 None => continue,
                 Some(Ok(cleanable)) => cleanable,
                 Some(Err(error)) => {
-                    note_failure(&partition, &error.into());
+                    handle_failure(&partition, &error.into());
                     continue;
                 }
             };
-            dirtiest = dirtiest.max(cleanable.ratio());
+            max_dirty_ratio = max_dirty_ratio.max(cleanable.ratio());
             delay = delay.max(cleanable.delay);
             if cleanable.is_due(partition.cleanable_ratio_min()) && !partition.is_low_on_space() {
                 due.push((cleanable.ratio(), partition));
             }
         }
-        self.dirtiest.store(dirtiest.to_bits(), Ordering::Release);
+        self.max_dirty_ratio.store(max_dirty_ratio.to_bits(), Ordering::Release);
         due.sort_by(|(a, _), (b, _)| b.total_cmp(a));
         let count = due.len();
         let mut claimed = due.into_iter().filter_map(|(_, found)| found.claim_for_compaction());
-        claimed.next().map(|claimed| Filthiest { claimed, delay, due: count })
+        claimed.next().map(|claimed| LogToClean { claimed, delay, due: count })
     }
 
     /// Stops all threads, aborting any passes in progress.
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
-        drop(self.waiting.lock());
-        self.bell.notify_all();
+        drop(self.wakeup_lock.lock());
+        self.wakeup.notify_all();
         let running = std::mem::take(&mut self.threads.lock().running);
         for thread in running.into_iter().flatten() {
             if !thread.join() {
@@ -158,8 +158,8 @@ impl<S: Storage> Cleaner<S> {
     /// Waits until the throttle allows `bytes` more to be read or written. Returns false if the node is shutting down.
     fn pace(&self, bytes: usize) -> bool {
         let rate = self.node.config.load().cleaner.io_bytes_per_second;
-        let until = self.throttle.lock().after(self.node.clock.now(), bytes, rate);
-        let mut waiting = self.waiting.lock();
+        let until = self.throttle.lock().charge(self.node.clock.now(), bytes, rate);
+        let mut wakeup_lock = self.wakeup_lock.lock();
         loop {
             if self.stopped.load(Ordering::Acquire) {
                 return false;
@@ -168,72 +168,72 @@ impl<S: Storage> Cleaner<S> {
             if wait.is_zero() {
                 return true;
             }
-            self.bell.wait_for(&mut waiting, wait);
+            self.wakeup.wait_for(&mut wakeup_lock, wait);
         }
     }
 
     /// The last pass of each thread.
     pub fn last_passes(&self) -> Vec<LastPass> {
-        self.threads.lock().last.clone()
+        self.threads.lock().last_passes.clone()
     }
 
     /// Number of threads that died from a panic.
     pub fn dead_threads(&self) -> usize {
-        self.dead.load(Ordering::Acquire)
+        self.dead_threads.load(Ordering::Acquire)
     }
 
     /// Dirty ratio of the dirtiest log at the last scan, between 0 and 1.
-    pub fn dirtiest(&self) -> f64 {
-        f64::from_bits(self.dirtiest.load(Ordering::Acquire))
+    pub fn max_dirty_ratio(&self) -> f64 {
+        f64::from_bits(self.max_dirty_ratio.load(Ordering::Acquire))
     }
 
     /// Time of the last scan for dirty logs.
-    pub fn looked_at(&self) -> Option<MonoTime> {
-        *self.looked_at.lock()
+    pub fn last_scan_time(&self) -> Option<MonoTime> {
+        *self.last_scan_time.lock()
     }
 
-    fn note_pass(&self, number: usize, pass: LastPass) {
-        if let Some(last) = self.threads.lock().last.get_mut(number) {
+    fn record_pass(&self, number: usize, pass: LastPass) {
+        if let Some(last) = self.threads.lock().last_passes.get_mut(number) {
             *last = pass;
         }
     }
 }
 
 /// Increments the dead thread count if its thread panics.
-struct Alive<S: Storage>(Arc<Cleaner<S>>);
+struct PanicGuard<S: Storage>(Arc<Cleaner<S>>);
 
-impl<S: Storage> Drop for Alive<S> {
+impl<S: Storage> Drop for PanicGuard<S> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.dead.fetch_add(1, Ordering::AcqRel);
+            self.0.dead_threads.fetch_add(1, Ordering::AcqRel);
         }
     }
 }
 
-fn start<S: Storage>(cleaner: &Arc<Cleaner<S>>, number: usize) -> io::Result<Thread> {
-    let theirs = Alive(cleaner.clone());
+fn spawn_thread<S: Storage>(cleaner: &Arc<Cleaner<S>>, number: usize) -> io::Result<Thread> {
+    let guard = PanicGuard(cleaner.clone());
     Thread::spawn(format!("cleaner-{number}"), move || {
-        run(&theirs.0, number);
+        run(&guard.0, number);
         ottla_sys::release_free_memory();
     })
 }
 
 fn run<S: Storage>(cleaner: &Cleaner<S>, number: usize) {
     while !cleaner.stopped.load(Ordering::Acquire) {
-        let Some(Filthiest { claimed, delay, .. }) = cleaner.filthiest() else {
+        let Some(LogToClean { claimed, delay, .. }) = cleaner.claim_dirtiest_log() else {
             return;
         };
-        let begun = cleaner.node.clock.now();
+        let start_time = cleaner.node.clock.now();
         match compact(cleaner, &claimed) {
             Ok(stats) => {
-                let took = cleaner.node.clock.now().since(begun);
-                tell(&claimed, &stats, took);
-                cleaner.note_pass(number, LastPass { stats, took, delay });
+                let took = cleaner.node.clock.now().since(start_time);
+                log_pass(&claimed, &stats, took);
+                cleaner.record_pass(number, LastPass { stats, duration: took, delay });
             }
             // The log changed concurrently, or the node is shutting down: nothing to report.
             Err(CompactionError::Aborted) => {}
             Err(error) => {
-                note_failure(&claimed, &error);
+                handle_failure(&claimed, &error);
                 // As in Kafka, back off before the next scan.
                 return;
             }
@@ -244,12 +244,12 @@ fn run<S: Storage>(cleaner: &Cleaner<S>, number: usize) {
 /// Runs one compaction pass over a log.
 fn compact<S: Storage>(
     cleaner: &Cleaner<S>,
-    partition: &Claimed<S>,
+    partition: &CompactionClaim<S>,
 ) -> Result<CompactionStats, CompactionError> {
     let Some(mut job) = partition.prepare_compaction(cleaner.node.clock.wall())? else {
         return Err(CompactionError::Aborted);
     };
-    if !cleaner.directories.cover_with_recovery_point(partition, job.cleanable().until) {
+    if !cleaner.directories.ensure_recovery_point(partition, job.cleanable().until) {
         // The log directory has already reported the cause. Postpone the pass, as for any resource shortage.
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
@@ -284,7 +284,7 @@ fn compact<S: Storage>(
 
 fn replace_segments<S: Storage>(
     cleaner: &Cleaner<S>,
-    partition: &Claimed<S>,
+    partition: &CompactionClaim<S>,
     (job, map): (&mut CompactionJob<S>, &mut OffsetMap),
     pace: Pace<'_>,
 ) -> Result<(), CompactionError> {
@@ -292,12 +292,12 @@ fn replace_segments<S: Storage>(
     while let Some(cleaned) = job.clean_next(map, pace)? {
         let deleted = partition.complete_compaction(cleaned)?;
         let due = cleaner.node.clock.now().after(partition.file_delete_delay());
-        cleaner.directories.discard_files(due, deleted);
+        cleaner.directories.schedule_file_removal(due, deleted);
     }
     Ok(())
 }
 
-fn tell<S: Storage>(partition: &Claimed<S>, stats: &CompactionStats, took: Duration) {
+fn log_pass<S: Storage>(partition: &CompactionClaim<S>, stats: &CompactionStats, took: Duration) {
     let name = partition.topic_partition();
     let to = partition.cleaned_to().unwrap_or_default();
     let (from_bytes, to_bytes) = (stats.read_bytes, stats.written_bytes);
@@ -312,7 +312,7 @@ fn tell<S: Storage>(partition: &Claimed<S>, stats: &CompactionStats, took: Durat
 
 /// Handles a failed pass. A disk error takes the log directory offline, a resource shortage causes a later retry, and
 /// any other error marks the log uncleanable until the next restart.
-fn note_failure<S: Storage>(partition: &Partition<S>, error: &CompactionError) {
+fn handle_failure<S: Storage>(partition: &Partition<S>, error: &CompactionError) {
     let name = partition.topic_partition();
     let source = std::error::Error::source(error).map(ToString::to_string);
     match disk_error(error) {
@@ -321,7 +321,7 @@ fn note_failure<S: Storage>(partition: &Partition<S>, error: &CompactionError) {
         }
         Some(disk) => {
             tracing::error!(partition = %name, error = %disk, "compaction failed");
-            partition.note_failed_compaction(disk);
+            partition.report_compaction_error(disk);
         }
         None if matches!(error, CompactionError::Log(LogError::Failed)) => {}
         None => {

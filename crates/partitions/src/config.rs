@@ -9,9 +9,9 @@ use std::time::Duration;
 use ottla_config::{
     Compression, Durability as Wanted, ProduceValidation, TimestampType, TopicConfig,
 };
-use ottla_links::NodeContext;
 use ottla_log::{LogConfig, Validation};
 use ottla_metadata::{ClusterImage, ConfigResource, LeaderRecovery, PartitionState};
+use ottla_node_context::NodeContext;
 use ottla_record::{CompressionSettings, TimestampType as RecordTimestamps};
 use ottla_replica::{Assignment, Replication};
 use ottla_types::{NodeId, TopicName};
@@ -37,30 +37,30 @@ pub fn is_internal(topic: &str) -> bool {
 
 /// Whether a topic has `remote.storage.enable=true`, which only Kafka can have set.
 pub(crate) fn is_tiered(image: &ClusterImage, topic: &str) -> bool {
-    let own = image.config(&ConfigResource::topic(topic));
-    let value = own.and_then(|own| own.get("remote.storage.enable"));
+    let overrides = image.config(&ConfigResource::topic(topic));
+    let value = overrides.and_then(|overrides| overrides.get("remote.storage.enable"));
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// Caches the most recent partition config, so that the partitions of a topic share it.
 #[derive(Debug, Default)]
-pub(crate) struct PartitionConfigs {
+pub(crate) struct PartitionConfigCache {
     last: Option<(TopicName, Arc<PartitionConfig>)>,
 }
 
-impl PartitionConfigs {
+impl PartitionConfigCache {
     /// Returns the config for a partition of `topic`.
-    pub(crate) fn of(
+    pub(crate) fn for_topic(
         &mut self,
         node: &NodeContext,
         image: &ClusterImage,
         topic: &TopicName,
     ) -> Arc<PartitionConfig> {
         // With segment jitter, each partition gets its own random value so that they do not all roll at the same time.
-        let shared_by = |(name, config): &&(TopicName, Arc<PartitionConfig>)| {
+        let is_shareable = |(name, config): &&(TopicName, Arc<PartitionConfig>)| {
             name == topic && config.log.segment_jitter.is_zero()
         };
-        if let Some((_, config)) = self.last.as_ref().filter(shared_by) {
+        if let Some((_, config)) = self.last.as_ref().filter(is_shareable) {
             return config.clone();
         }
         let config = Arc::new(partition_config(node, image, topic));
@@ -75,8 +75,8 @@ fn partition_config(
     topic: &TopicName,
 ) -> PartitionConfig {
     let overrides = image.config(&ConfigResource::topic(topic.as_str())).cloned();
-    let (config, left_out) = node.layers.load().topic_config(&overrides.unwrap_or_default());
-    for error in left_out {
+    let (config, ignored) = node.layers.load().topic_config(&overrides.unwrap_or_default());
+    for error in ignored {
         tracing::warn!(%topic, %error, "ignoring an invalid stored config");
     }
     let broker = node.config.load();
@@ -101,13 +101,13 @@ fn log_config(
     validation: ProduceValidation,
     producer_expiration: Duration,
 ) -> LogConfig {
-    let small = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
+    let saturate_u32 = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
     LogConfig {
         segment_bytes: config.segment_bytes,
         segment_age_max: config.roll_age(),
         segment_jitter: jitter(config.segment_jitter),
-        index_bytes: small(config.index_bytes),
-        index_interval_bytes: small(config.index_interval_bytes),
+        index_bytes: saturate_u32(config.index_bytes),
+        index_interval_bytes: saturate_u32(config.index_interval_bytes),
         preallocate: config.preallocate,
         retention: config.retention_age,
         retention_bytes: config.retention_bytes,
@@ -117,7 +117,7 @@ fn log_config(
         compaction_lag_min: config.compaction_lag_min,
         compaction_lag_max: config.compaction_lag_max,
         delete_retention: config.tombstone_retention,
-        max_message_bytes: small(config.message_bytes_max),
+        max_message_bytes: saturate_u32(config.message_bytes_max),
         timestamp_type: match config.timestamp_type {
             TimestampType::CreateTime => RecordTimestamps::CreateTime,
             TimestampType::LogAppendTime => RecordTimestamps::LogAppendTime,
@@ -135,15 +135,15 @@ fn log_config(
 }
 
 /// Returns a random duration up to `max`, so that partitions do not all roll their segments at once.
-fn jitter(most: Duration) -> Duration {
+fn jitter(max: Duration) -> Duration {
     let share = f64::from(u32::from_be_bytes(ottla_sys::random_bytes())) / f64::from(u32::MAX);
-    most.mul_f64(share)
+    max.mul_f64(share)
 }
 
-fn compression(wanted: Compression) -> Option<CompressionSettings> {
+fn compression(configured: Compression) -> Option<CompressionSettings> {
     use ottla_record::Compression as Codec;
     let with = |codec, level| Some(CompressionSettings { codec, level });
-    match wanted {
+    match configured {
         Compression::Producer => None,
         Compression::Uncompressed => with(Codec::None, None),
         // -1 selects the library's default level.
@@ -160,26 +160,27 @@ mod tests {
 
     use super::*;
 
-    fn mapped(overrides: &[(&str, &str)]) -> LogConfig {
+    fn log_config_with(overrides: &[(&str, &str)]) -> LogConfig {
         let overrides =
             overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let fixed = [("log.retention.hours", "2"), ("log.segment.bytes", "2097152")];
-        let fixed = fixed.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let (config, left_out) = Layers::new(fixed).topic_config(&overrides.collect());
-        assert!(left_out.is_empty());
+        let static_configs = [("log.retention.hours", "2"), ("log.segment.bytes", "2097152")];
+        let static_configs =
+            static_configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let (config, ignored) = Layers::new(static_configs).topic_config(&overrides.collect());
+        assert!(ignored.is_empty());
         log_config(&config, ProduceValidation::Records, Duration::from_secs(9))
     }
 
     #[test]
-    fn a_log_runs_with_the_topics_configs_over_the_brokers() {
-        let plain = mapped(&[]);
-        assert_eq!(plain.retention, Some(Duration::from_secs(7200)));
-        assert_eq!((plain.segment_bytes, plain.retention_bytes), (2_097_152, None));
-        assert_eq!((plain.delete, plain.compact, plain.compression), (true, false, None));
-        assert_eq!(plain.validation, Validation::Records);
-        assert_eq!(plain.producer_expiration, Duration::from_secs(9));
+    fn topic_configs_override_broker_configs() {
+        let defaults = log_config_with(&[]);
+        assert_eq!(defaults.retention, Some(Duration::from_secs(7200)));
+        assert_eq!((defaults.segment_bytes, defaults.retention_bytes), (2_097_152, None));
+        assert_eq!((defaults.delete, defaults.compact, defaults.compression), (true, false, None));
+        assert_eq!(defaults.validation, Validation::Records);
+        assert_eq!(defaults.producer_expiration, Duration::from_secs(9));
 
-        let own = mapped(&[
+        let overridden = log_config_with(&[
             ("retention.ms", "-1"),
             ("retention.bytes", "7"),
             ("cleanup.policy", "compact"),
@@ -189,30 +190,39 @@ mod tests {
             ("segment.ms", "5000"),
             ("index.interval.bytes", "0"),
         ]);
-        assert_eq!((own.retention, own.retention_bytes), (None, Some(7)));
-        assert_eq!((own.delete, own.compact, own.max_message_bytes), (false, true, 123));
-        assert_eq!(own.timestamp_type, RecordTimestamps::LogAppendTime);
-        assert_eq!(own.timestamp_after_max, Duration::from_secs(4));
-        assert_eq!((own.segment_age_max, own.index_interval_bytes), (Duration::from_secs(5), 0));
+        assert_eq!((overridden.retention, overridden.retention_bytes), (None, Some(7)));
+        assert_eq!(
+            (overridden.delete, overridden.compact, overridden.max_message_bytes),
+            (false, true, 123)
+        );
+        assert_eq!(overridden.timestamp_type, RecordTimestamps::LogAppendTime);
+        assert_eq!(overridden.timestamp_after_max, Duration::from_secs(4));
+        assert_eq!(
+            (overridden.segment_age_max, overridden.index_interval_bytes),
+            (Duration::from_secs(5), 0)
+        );
     }
 
     #[test]
     fn compression_keeps_its_level() {
-        let of = |configs: &[(&str, &str)]| {
-            mapped(configs).compression.map(|settings| (settings.codec, settings.level))
+        let codec_and_level = |configs: &[(&str, &str)]| {
+            log_config_with(configs).compression.map(|settings| (settings.codec, settings.level))
         };
         use ottla_record::Compression as Codec;
-        assert_eq!(of(&[("compression.type", "producer")]), None);
-        assert_eq!(of(&[("compression.type", "uncompressed")]), Some((Codec::None, None)));
-        assert_eq!(of(&[("compression.type", "gzip")]), Some((Codec::Gzip, None)));
+        assert_eq!(codec_and_level(&[("compression.type", "producer")]), None);
+        assert_eq!(
+            codec_and_level(&[("compression.type", "uncompressed")]),
+            Some((Codec::None, None))
+        );
+        assert_eq!(codec_and_level(&[("compression.type", "gzip")]), Some((Codec::Gzip, None)));
         let zstd = [("compression.type", "zstd"), ("compression.zstd.level", "7")];
-        assert_eq!(of(&zstd), Some((Codec::Zstd, Some(7))));
+        assert_eq!(codec_and_level(&zstd), Some((Codec::Zstd, Some(7))));
     }
 
     #[test]
     fn jitter_stays_below_its_limit() {
-        let most = Duration::from_secs(5);
-        assert!((0..100).all(|_| jitter(most) <= most));
+        let max = Duration::from_secs(5);
+        assert!((0..100).all(|_| jitter(max) <= max));
         assert_eq!(jitter(Duration::ZERO), Duration::ZERO);
     }
 }

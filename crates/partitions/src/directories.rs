@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ottla_links::NodeContext;
 use ottla_log::{CleanShutdown, DirectoryError, FsStorage, Shortage, Storage};
 use ottla_metadata::controller::LogCondition;
 use ottla_metrics::table;
+use ottla_node_context::NodeContext;
 use ottla_sys::threads::Mutex;
 use ottla_types::{BrokerEpoch, DirectoryId, MonoTime, Offset};
 use tokio::sync::Notify;
@@ -21,12 +21,13 @@ use crate::stats::BrokerTopicStats;
 
 mod assignments;
 mod checkpoints;
-mod damage;
+mod corruption;
 mod data_dir;
 mod delete;
 mod failures;
 mod find;
-mod lacking;
+mod housekeeping;
+mod incomplete_replicas;
 mod mover_signal;
 mod moves;
 mod offline;
@@ -34,21 +35,20 @@ mod open;
 mod shortages;
 mod sizes;
 mod truncation;
-mod upkeep;
 
 pub use assignments::Assignment;
 pub(crate) use assignments::starved_replicas;
-use data_dir::{DataDir, Setup};
-pub use data_dir::{Found, METADATA_TOPIC, OpenedDirectory};
-use delete::{Deletion, Trash};
-pub(crate) use moves::Step;
+pub use data_dir::{ConfiguredDirectory, METADATA_TOPIC, OpenedDirectory};
+use data_dir::{DataDir, DataDirSetup};
+use delete::{PendingDeletion, Trash};
+pub(crate) use moves::MoveProgress;
 pub use moves::{MoveError, MoveView};
-use offline::Offline;
-pub use truncation::{Cut, Cuts};
+use offline::OfflinePartition;
+pub use truncation::{Truncation, Truncations};
 
 /// Host properties and limits that the log directories depend on.
 #[derive(Clone, Debug)]
-pub struct Machine {
+pub struct HostInfo {
     /// The operating system's boot id, if it has one.
     pub boot_id: Option<Vec<u8>>,
     /// Maximum number of partitions that may keep a file open.
@@ -59,11 +59,11 @@ pub struct Machine {
     pub journal_bytes: usize,
 }
 
-impl Machine {
+impl HostInfo {
     /// Returns the properties of the local host.
     pub fn local() -> Self {
         let limit = ottla_sys::open_files_max().unwrap_or(u64::MAX);
-        let files = limit.min(MOST_OPEN);
+        let files = limit.min(MAX_OPEN_FILES);
         Self {
             boot_id: std::fs::read("/proc/sys/kernel/random/boot_id").ok(),
             // The other half is left for connections and for files opened for reading.
@@ -118,17 +118,17 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     stats: Arc<BrokerTopicStats>,
     dirs: Vec<DataDir<S>>,
     /// Partitions that cannot be served.
-    offline: Mutex<BTreeMap<PartitionId, Offline<S>>>,
+    offline: Mutex<BTreeMap<PartitionId, OfflinePartition<S>>>,
     /// Partitions with corrupt records that are still served, with the start of the corrupt segment.
-    damaged: Mutex<BTreeMap<PartitionId, Offset>>,
+    corrupt: Mutex<BTreeMap<PartitionId, Offset>>,
     /// Served replicas whose log may be missing committed records. An entry is removed once the partition has a leader.
-    lacking: Mutex<BTreeMap<PartitionId, LogCondition>>,
+    incomplete: Mutex<BTreeMap<PartitionId, LogCondition>>,
     /// Replicated partitions that have no leader.
     leaderless: Mutex<BTreeSet<PartitionId>>,
     /// Served partitions whose recovery or repair must be retried.
     retry: Mutex<BTreeSet<PartitionId>>,
     retry_due: Notify,
-    deletions: Mutex<Vec<Deletion>>,
+    deletions: Mutex<Vec<PendingDeletion>>,
     trash: Mutex<Vec<(MonoTime, Trash<S>)>>,
     /// Held from collecting a checkpoint's entries until the file is written.
     checkpointing: Mutex<()>,
@@ -136,15 +136,15 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     /// Whether the first metadata image has been applied.
     has_metadata: AtomicBool,
     /// Whether logs that are not in the metadata have been renamed to `-stray`.
-    strays_set: AtomicBool,
+    strays_renamed: AtomicBool,
     assignments: assignments::Assignments,
     moves: moves::Moves<S>,
     /// Notified when a directory fails or a partition hits a resource shortage.
     alarm: Arc<Notify>,
     /// Notified when a directory change must be reported to the controller before the next heartbeat is due.
-    pub beat_soon: Notify,
+    pub heartbeat_soon: Notify,
     /// Whether the failure of each directory has been handled.
-    handled: Mutex<Vec<bool>>,
+    failure_handled: Mutex<Vec<bool>>,
     /// Set after applying a large metadata change, so that free memory is returned to the operating system.
     metadata_loaded: AtomicBool,
 }
@@ -158,28 +158,28 @@ impl<S: Storage> LogDirectories<S> {
         node: Arc<NodeContext>,
         partitions: Arc<Partitions<S>>,
         stats: Arc<BrokerTopicStats>,
-        dirs: Vec<Found<S>>,
-        machine: &Machine,
+        dirs: Vec<ConfiguredDirectory<S>>,
+        host: &HostInfo,
     ) -> Result<Self, DirectoryError> {
-        let times = node.metrics.histogram(&table::LOG_FLUSH_TIME, &[]);
+        let flush_times = node.metrics.histogram(&table::LOG_FLUSH_TIME, &[]);
         let (alarm, config) = (Arc::new(Notify::new()), node.config.load_full());
-        let setup = Setup {
+        let setup = DataDirSetup {
             alarm: &alarm,
-            most_open: machine.open_partitions_max / dirs.len().max(1),
+            max_open_partitions: host.open_partitions_max / dirs.len().max(1),
             cordoned: &config.dirs.cordoned_log_dirs,
-            boot_id: machine.boot_id.as_deref(),
+            boot_id: host.boot_id.as_deref(),
         };
         let mut opened: Vec<DataDir<S>> = Vec::new();
-        for (place, found) in dirs.into_iter().enumerate() {
-            let dir = DataDir::new(place, found, &setup);
+        for (dir_index, found) in dirs.into_iter().enumerate() {
+            let dir = DataDir::new(dir_index, found, &setup);
             opened.push(dir.inspect_err(|_| opened.iter().for_each(|dir| dir.handle.close()))?);
         }
         for dir in &opened {
-            dir.handle.measure_syncs(times.clone());
-            dir.handle.open_files().set_hard_limit(machine.open_partitions_hard_max / opened.len());
+            dir.handle.set_sync_histogram(flush_times.clone());
+            dir.handle.open_files().set_hard_limit(host.open_partitions_hard_max / opened.len());
             let Some(log) = &dir.log else { continue };
-            if let Some(folded) = log.folded() {
-                let (dir, segments, bytes) = (&dir.path, folded.segments, folded.bytes);
+            if let Some(replayed) = log.folded() {
+                let (dir, segments, bytes) = (&dir.path, replayed.segments, replayed.bytes);
                 tracing::info!(dir, segments, bytes, "replayed the journal after a crash");
             }
             for path in log.quarantined().iter().map(|path| path.display()) {
@@ -190,18 +190,19 @@ impl<S: Storage> LogDirectories<S> {
             // On a small disk the journal would use most of the space, because each commit occupies a block.
             let total = log.storage().space(log.path()).ok().flatten().map(|space| space.total);
             let share = total.and_then(|total| usize::try_from(total / JOURNAL_FRACTION).ok());
-            dir.handle
-                .share_syncs(log.journal(machine.journal_bytes.min(share.unwrap_or(usize::MAX))));
+            dir.handle.enable_group_commit(
+                log.journal(host.journal_bytes.min(share.unwrap_or(usize::MAX))),
+            );
         }
-        let handled = Mutex::new(vec![false; opened.len()]);
+        let failure_handled = Mutex::new(vec![false; opened.len()]);
         Ok(Self {
             node,
             partitions,
             stats,
             dirs: opened,
             offline: Mutex::default(),
-            damaged: Mutex::default(),
-            lacking: Mutex::default(),
+            corrupt: Mutex::default(),
+            incomplete: Mutex::default(),
             leaderless: Mutex::default(),
             retry: Mutex::default(),
             retry_due: Notify::new(),
@@ -210,12 +211,12 @@ impl<S: Storage> LogDirectories<S> {
             checkpointing: Mutex::default(),
             checkpoints_due: AtomicBool::new(false),
             has_metadata: AtomicBool::new(false),
-            strays_set: AtomicBool::new(false),
+            strays_renamed: AtomicBool::new(false),
             assignments: assignments::Assignments::default(),
             moves: moves::Moves::default(),
             alarm,
-            beat_soon: Notify::new(),
-            handled,
+            heartbeat_soon: Notify::new(),
+            failure_handled,
             metadata_loaded: AtomicBool::new(false),
         })
     }
@@ -252,7 +253,11 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Number of appends that the directory at this path has rejected since startup because of a resource shortage.
     pub fn rejected_appends(&self, path: &str) -> u64 {
-        self.dirs.iter().filter(|dir| dir.path == path).map(|dir| dir.handle.rejected()).sum()
+        self.dirs
+            .iter()
+            .filter(|dir| dir.path == path)
+            .map(|dir| dir.handle.rejected_appends())
+            .sum()
     }
 
     /// Ids of the cordoned directories.
@@ -264,16 +269,16 @@ impl<S: Storage> LogDirectories<S> {
     pub fn set_cordoned(&self, cordoned: &[String]) {
         let mut changed = false;
         for dir in &self.dirs {
-            let wanted = cordoned.contains(&dir.path);
-            changed |= dir.cordoned.swap(wanted, Ordering::AcqRel) != wanted;
+            let is_cordoned = cordoned.contains(&dir.path);
+            changed |= dir.cordoned.swap(is_cordoned, Ordering::AcqRel) != is_cordoned;
         }
         if changed {
-            self.beat_soon.notify_one();
+            self.heartbeat_soon.notify_one();
         }
     }
 
     /// Index of the directory with this id.
-    fn place_of(&self, id: DirectoryId) -> Option<usize> {
+    fn dir_index_of(&self, id: DirectoryId) -> Option<usize> {
         self.dirs.iter().position(|dir| dir.id == Some(id))
     }
 
@@ -338,8 +343,8 @@ impl<S: Storage> LogDirectories<S> {
             }
         }
         // Partitions that failed to open need the same checks at the next startup, so their directories get no marker.
-        for place in self.offline.lock().values().filter_map(Offline::place) {
-            if let Some(clean) = clean.get_mut(place) {
+        for dir_index in self.offline.lock().values().filter_map(OfflinePartition::dir_index) {
+            if let Some(clean) = clean.get_mut(dir_index) {
                 *clean = false;
             }
         }
@@ -350,11 +355,12 @@ impl<S: Storage> LogDirectories<S> {
             }
         }
         // A deleted log was not closed, and the next startup may find it under its original name.
-        for place in self.finish_deletions() {
-            clean.get_mut(place).into_iter().for_each(|clean| *clean = false);
+        for dir_index in self.finish_deletions() {
+            clean.get_mut(dir_index).into_iter().for_each(|clean| *clean = false);
         }
         self.write_checkpoints();
-        for ((place, dir), _) in self.dirs.iter().enumerate().zip(clean).filter(|(_, clean)| *clean)
+        for ((dir_index, dir), _) in
+            self.dirs.iter().enumerate().zip(clean).filter(|(_, clean)| *clean)
         {
             // A directory stays unclean if it has logs that the metadata has not mentioned yet, because they were never
             // checked.
@@ -362,7 +368,7 @@ impl<S: Storage> LogDirectories<S> {
             // A startup after a clean shutdown trusts the checkpoints.
             let done = checked && dir.checkpoints.lock().are_written();
             let Some(log) = dir.online().filter(|_| done) else { continue };
-            if let Err(error) = self.store_sizes(place, log, epoch) {
+            if let Err(error) = self.store_sizes(dir_index, log, epoch) {
                 tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
             }
             if let Err(error) = log.write_clean_mark(CleanShutdown { broker_epoch: epoch }) {
@@ -379,4 +385,4 @@ const JOURNAL_BYTES: usize = 128 << 20;
 const JOURNAL_FRACTION: u64 = 8;
 
 /// Keeping more files open than this gains nothing, since opening a file takes microseconds.
-const MOST_OPEN: u64 = 20_000;
+const MAX_OPEN_FILES: u64 = 20_000;

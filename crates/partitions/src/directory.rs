@@ -23,8 +23,8 @@ use shortages::Shortages;
 
 /// Handle to one log directory.
 #[derive(Debug)]
-pub struct Directory<S: Storage = FsStorage> {
-    place: usize,
+pub struct DirectoryHandle<S: Storage = FsStorage> {
+    index: usize,
     path: String,
     flusher: Flusher<S>,
     open_files: OpenFiles,
@@ -35,21 +35,21 @@ pub struct Directory<S: Storage = FsStorage> {
     alarm: Arc<Notify>,
 }
 
-impl<S: Storage> Directory<S> {
+impl<S: Storage> DirectoryHandle<S> {
     /// Starts the directory's flusher. At most `max_open_partitions` partitions may keep files open.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
     pub fn start(
-        place: usize,
+        index: usize,
         path: String,
         alarm: Arc<Notify>,
-        most_open: usize,
+        max_open_partitions: usize,
     ) -> io::Result<Self> {
-        let flusher = Flusher::start(&place.to_string())?;
-        let open_files = OpenFiles::new(most_open);
+        let flusher = Flusher::start(&index.to_string())?;
+        let open_files = OpenFiles::new(max_open_partitions);
         let (shortages, full_links, failed) = Default::default();
-        Ok(Self { place, path, flusher, open_files, shortages, full_links, failed, alarm })
+        Ok(Self { index, path, flusher, open_files, shortages, full_links, failed, alarm })
     }
 
     /// The partitions that have files open.
@@ -58,33 +58,33 @@ impl<S: Storage> Directory<S> {
     }
 
     /// Index in the broker's list of log directories.
-    pub(crate) fn place(&self) -> usize {
-        self.place
+    pub(crate) fn index(&self) -> usize {
+        self.index
     }
 
     /// Queues a partition for a sync. `urgent` means that a client or replica is waiting for it.
-    pub(crate) fn request_flush(&self, partition: Arc<dyn SyncTarget<S>>, hurry: bool) {
-        self.flusher.request(partition, hurry);
+    pub(crate) fn request_flush(&self, partition: Arc<dyn SyncTarget<S>>, urgent: bool) {
+        self.flusher.request(partition, urgent);
     }
 
     /// Syncs the queued partitions immediately, because a client or replica is waiting.
-    pub(crate) fn hurry(&self) {
-        self.flusher.hurry();
+    pub(crate) fn expedite_flush(&self) {
+        self.flusher.expedite();
     }
 
     /// Sets the histogram that records sync durations.
-    pub(crate) fn measure_syncs(&self, times: Arc<ottla_metrics::Histogram>) {
-        self.flusher.measure(times);
+    pub(crate) fn set_sync_histogram(&self, histogram: Arc<ottla_metrics::Histogram>) {
+        self.flusher.set_sync_histogram(histogram);
     }
 
     /// Records the duration of a partition's sync.
-    pub(crate) fn sync_took(&self, time: std::time::Duration) {
-        self.flusher.took(time);
+    pub(crate) fn record_sync_time(&self, time: std::time::Duration) {
+        self.flusher.record_sync_time(time);
     }
 
     /// Enables group commit through `journal`.
-    pub(crate) fn share_syncs(self: &Arc<Self>, journal: Journal<S>) {
-        self.flusher.share(journal, Arc::downgrade(self));
+    pub(crate) fn enable_group_commit(self: &Arc<Self>, journal: Journal<S>) {
+        self.flusher.enable_group_commit(journal, Arc::downgrade(self));
     }
 
     /// Removes the journal. Called once all partitions have closed without error.
@@ -106,9 +106,9 @@ impl<S: Storage> Directory<S> {
     }
 
     /// Handles an I/O error. The first error that indicates a disk failure takes the directory offline.
-    pub(crate) fn report(&self, error: &io::Error) {
+    pub(crate) fn report_error(&self, error: &io::Error) {
         if let Some(shortage) = Shortage::of(error) {
-            return self.note_shortage(shortage);
+            return self.record_shortage(shortage);
         }
         if !is_name_taken(error) && !self.failed.swap(true, Ordering::AcqRel) {
             let dir = &self.path;
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_errors_of_the_disk_take_a_directory_away() {
+    fn only_disk_failures_take_a_directory_offline() {
         for (error, failed) in [
             (io::ErrorKind::StorageFull.into(), false),
             (io::ErrorKind::OutOfMemory.into(), false),
@@ -141,8 +141,8 @@ mod tests {
             (io::Error::from_raw_os_error(30), true),
             (io::ErrorKind::NotFound.into(), true),
         ] {
-            let directory = <Directory>::start(0, String::new(), Arc::default(), 1).unwrap();
-            directory.report(&error);
+            let directory = <DirectoryHandle>::start(0, String::new(), Arc::default(), 1).unwrap();
+            directory.report_error(&error);
             assert_eq!(directory.is_failed(), failed, "{error}");
             directory.close();
         }

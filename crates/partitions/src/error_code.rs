@@ -7,18 +7,18 @@ use ottla_log::{AppendError, LogError, ReadError, Shortage};
 use ottla_record::{BatchError, Fault, RecordsRefused, RefusedReason};
 use ottla_types::{Blame, ErrorCode};
 
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// Converts a failed append into the error for the Produce response.
-pub fn append_refusal(error: &AppendError) -> Refusal {
+pub fn append_rejection(error: &AppendError) -> Rejection {
     let code = match error {
         AppendError::Batch(batch) => {
-            return Refusal::with_string(batch_error(batch), batch.to_string());
+            return Rejection::with_message(batch_error(batch), batch.to_string());
         }
-        AppendError::Records(records) => return records_refusal(records),
+        AppendError::Records(records) => return records_rejection(records),
         AppendError::BatchCount(_) => {
             let text = "Produce requests must contain exactly one record batch per partition";
-            return Refusal::with_text(ErrorCode::InvalidRecord, text);
+            return Rejection::with_static_message(ErrorCode::InvalidRecord, text);
         }
         AppendError::TooLarge { .. } => ErrorCode::MessageTooLarge,
         AppendError::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
@@ -38,23 +38,23 @@ pub fn append_refusal(error: &AppendError) -> Refusal {
     };
     match error.blame() {
         // The log directory already logs each shortage once.
-        Blame::Operator if Shortage::of(error).is_some() => Refusal::with_text(
+        Blame::Operator if Shortage::of(error).is_some() => Rejection::with_static_message(
             code,
             "the broker is out of disk space or file descriptors; see its log",
         ),
-        Blame::Client | Blame::Bug => Refusal::with_string(code, error.to_string()),
+        Blame::Client | Blame::Bug => Rejection::with_message(code, error.to_string()),
         // The cause was logged when the log failed.
-        _ if matches!(error, AppendError::Failed) => Refusal::new(code),
+        _ if matches!(error, AppendError::Failed) => Rejection::new(code),
         Blame::Operator | Blame::Disk => {
             tracing::error!(%error, source = std::error::Error::source(error), "append failed");
-            Refusal::new(code)
+            Rejection::new(code)
         }
     }
 }
 
 /// Whether the response includes the log start offset along with the error. Kafka includes it for errors raised by its
 /// log, but not for corrupt or oversized batches or for checks made before the append.
-pub(crate) fn tells_log_start(error: &AppendError) -> bool {
+pub(crate) fn includes_log_start_offset(error: &AppendError) -> bool {
     match error {
         AppendError::Batch(batch) => !matches!(batch.fault(), Fault::Corrupt | Fault::Format),
         AppendError::BatchCount(_)
@@ -76,22 +76,24 @@ pub(crate) fn tells_log_start(error: &AppendError) -> bool {
     }
 }
 
-fn records_refusal(refused: &RecordsRefused) -> Refusal {
-    match refused {
-        RecordsRefused::Batch(batch) => Refusal::with_string(batch_error(batch), batch.to_string()),
+fn records_rejection(rejected: &RecordsRefused) -> Rejection {
+    match rejected {
+        RecordsRefused::Batch(batch) => {
+            Rejection::with_message(batch_error(batch), batch.to_string())
+        }
         RecordsRefused::Offsets { .. } => {
-            Refusal::with_string(ErrorCode::InvalidRecord, refused.to_string())
+            Rejection::with_message(ErrorCode::InvalidRecord, rejected.to_string())
         }
         RecordsRefused::Records(records) => {
-            let timestamps =
+            let has_invalid_timestamp =
                 records.iter().any(|record| matches!(record.reason, RefusedReason::Timestamp(_)));
-            let code = match timestamps {
+            let code = match has_invalid_timestamp {
                 true => ErrorCode::InvalidTimestamp,
                 false => ErrorCode::InvalidRecord,
             };
             let text = "One or more records have been rejected".to_owned();
-            let mut refusal = Refusal::with_string(code, text);
-            refusal.record_errors = records
+            let mut rejection = Rejection::with_message(code, text);
+            rejection.record_errors = records
                 .iter()
                 .map(|record| {
                     let text = match record.reason {
@@ -105,7 +107,7 @@ fn records_refusal(refused: &RecordsRefused) -> Refusal {
                     (i32::try_from(record.index).unwrap_or(i32::MAX), text)
                 })
                 .collect();
-            refusal
+            rejection
         }
     }
 }
@@ -166,7 +168,7 @@ mod tests {
     /// J13 (KAFKA-14034): after an unrecognised error, producers start a new sequence, so a retry is no longer detected
     /// as a duplicate. An append that may have reached the log must therefore fail with an error that they recognise.
     #[test]
-    fn producers_know_the_errors_of_disks() {
+    fn disk_errors_map_to_kafka_storage_error() {
         let (at, source) = (Offset::ZERO, || io::Error::other("x"));
         for error in [
             AppendError::Disk { at, source: source() },
@@ -174,7 +176,7 @@ mod tests {
             AppendError::WrongEnd { end: at, found: at },
             AppendError::Failed,
         ] {
-            assert_eq!(append_refusal(&error).code, ErrorCode::KafkaStorageError, "{error}");
+            assert_eq!(append_rejection(&error).code, ErrorCode::KafkaStorageError, "{error}");
         }
     }
 }

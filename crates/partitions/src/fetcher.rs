@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use ottla_client::{ClientError, Connection};
 use ottla_codec::Str;
-use ottla_links::{BrokerLink, NodeContext, send_fitted};
 use ottla_log::{FsStorage, Shortage, Storage};
+use ottla_node_context::{BrokerLink, NodeContext, send_downgraded};
 use ottla_protocol::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
@@ -26,70 +26,70 @@ use tokio::task::JoinHandle;
 
 use crate::directories::LogDirectories;
 use crate::partition::{FollowError, FromLeader, Partition};
-use crate::purgatory::Wait;
+use crate::purgatory::RequestWaiter;
 use crate::stats::BrokerTopicStats;
-use crate::throttles::{End, Throttles};
+use crate::throttles::{QuotaSide, ReplicationQuotas};
 
 mod diverged;
-mod figures;
+mod metrics;
 
-use figures::Figures;
+use metrics::FetcherMetrics;
 
 type Key = (TopicId, PartitionIndex);
 /// Identifies a fetcher: the source broker, and the fetcher's number for that broker.
-type Source = (NodeId, u32);
+type FetcherId = (NodeId, u32);
 
 /// All fetchers of this broker.
-pub struct Fetchers<S: Storage = FsStorage> {
+pub struct ReplicaFetcherManager<S: Storage = FsStorage> {
     node: Arc<NodeContext>,
     directories: Arc<LogDirectories<S>>,
-    throttles: Arc<Throttles>,
+    throttles: Arc<ReplicationQuotas>,
     stats: Arc<BrokerTopicStats>,
     runtime: Handle,
-    state: Mutex<State<S>>,
+    state: Mutex<ManagerState<S>>,
 }
 
 /// Handle to a running fetcher task.
-struct Running<S: Storage> {
+struct FetcherHandle<S: Storage> {
     inbox: Arc<Inbox<S>>,
-    figures: Arc<Figures>,
+    metrics: Arc<FetcherMetrics>,
     task: JoinHandle<()>,
 }
 
-struct State<S: Storage> {
-    tasks: BTreeMap<Source, Running<S>>,
+struct ManagerState<S: Storage> {
+    tasks: BTreeMap<FetcherId, FetcherHandle<S>>,
     /// The fetcher that each partition is assigned to.
-    sources: HashMap<Key, Source>,
+    sources: HashMap<Key, FetcherId>,
     closed: bool,
 }
 
 /// Pending messages for a fetcher task.
 struct Inbox<S: Storage> {
-    changes: Mutex<Vec<Change<S>>>,
+    changes: Mutex<Vec<FetcherCommand<S>>>,
     ready: Notify,
 }
 
-enum Change<S: Storage> {
+enum FetcherCommand<S: Storage> {
     Follow(Arc<Partition<S>>),
     Leave(Key),
 }
 
 impl<S: Storage> Inbox<S> {
-    fn tell(&self, change: Change<S>) {
+    fn send(&self, change: FetcherCommand<S>) {
         self.changes.lock().push(change);
         self.ready.notify_one();
     }
 }
 
-impl<S: Storage> Fetchers<S> {
+impl<S: Storage> ReplicaFetcherManager<S> {
     /// Creates the manager. Its tasks run on the current runtime.
     pub(crate) fn new(
         node: Arc<NodeContext>,
         directories: Arc<LogDirectories<S>>,
-        throttles: Arc<Throttles>,
+        throttles: Arc<ReplicationQuotas>,
         stats: Arc<BrokerTopicStats>,
     ) -> Self {
-        let state = State { tasks: BTreeMap::new(), sources: HashMap::new(), closed: false };
+        let state = ManagerState { tasks: BTreeMap::new(), sources: HashMap::new(), closed: false };
         let (runtime, state) = (Handle::current(), Mutex::new(state));
         Self { node, directories, throttles, stats, runtime, state }
     }
@@ -111,15 +111,15 @@ impl<S: Storage> Fetchers<S> {
         let Some(source) = source.filter(|_| !state.closed) else { return };
         let running = state.tasks.entry(source).or_insert_with(|| {
             let inbox = Arc::new(Inbox { changes: Mutex::default(), ready: Notify::new() });
-            let figures = Arc::new(Figures::default());
-            let task = Task::new(self, source, inbox.clone(), figures.clone());
-            Running { inbox, figures, task: self.runtime.spawn(task.run()) }
+            let metrics = Arc::new(FetcherMetrics::default());
+            let task = FetcherTask::new(self, source, inbox.clone(), metrics.clone());
+            FetcherHandle { inbox, metrics, task: self.runtime.spawn(task.run()) }
         });
-        running.inbox.tell(Change::Follow(partition.clone()));
+        running.inbox.send(FetcherCommand::Follow(partition.clone()));
     }
 
     /// Removes a partition that this broker no longer hosts.
-    pub(crate) fn forget(&self, topic: TopicId, index: PartitionIndex) {
+    pub(crate) fn remove_partition(&self, topic: TopicId, index: PartitionIndex) {
         let mut state = self.state.lock();
         let key = (topic, index);
         if let Some(source) = state.sources.remove(&key) {
@@ -142,24 +142,24 @@ impl<S: Storage> Fetchers<S> {
     }
 }
 
-impl<S: Storage> State<S> {
-    fn leave(&self, source: Source, key: Key) {
+impl<S: Storage> ManagerState<S> {
+    fn leave(&self, source: FetcherId, key: Key) {
         if let Some(running) = self.tasks.get(&source) {
-            running.inbox.tell(Change::Leave(key));
+            running.inbox.send(FetcherCommand::Leave(key));
         }
     }
 }
 
 /// A task that fetches from one source broker.
-struct Task<S: Storage> {
+struct FetcherTask<S: Storage> {
     node: Arc<NodeContext>,
     directories: Arc<LogDirectories<S>>,
-    throttles: Arc<Throttles>,
+    throttles: Arc<ReplicationQuotas>,
     stats: Arc<BrokerTopicStats>,
     leader: NodeId,
     number: u32,
     inbox: Arc<Inbox<S>>,
-    figures: Arc<Figures>,
+    metrics: Arc<FetcherMetrics>,
     core: Fetcher<Key>,
     partitions: HashMap<Key, Arc<Partition<S>>>,
     link: BrokerLink,
@@ -167,17 +167,17 @@ struct Task<S: Storage> {
 }
 
 /// Initial backoff when the leader is unreachable; doubles up to `replica.fetch.backoff.ms`.
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// Number of consecutive failures after which a warning is logged.
-const FAILURES_TOLD: u32 = 8;
-const FAILURES_COUNTED: u32 = 16;
+const WARN_AFTER_FAILURES: u32 = 8;
+const MAX_FAILURE_COUNT: u32 = 16;
 
-impl<S: Storage> Task<S> {
+impl<S: Storage> FetcherTask<S> {
     fn new(
-        fetchers: &Fetchers<S>,
-        (leader, number): Source,
+        fetchers: &ReplicaFetcherManager<S>,
+        (leader, number): FetcherId,
         inbox: Arc<Inbox<S>>,
-        figures: Arc<Figures>,
+        metrics: Arc<FetcherMetrics>,
     ) -> Self {
         Self {
             node: fetchers.node.clone(),
@@ -187,7 +187,7 @@ impl<S: Storage> Task<S> {
             leader,
             number,
             inbox,
-            figures,
+            metrics,
             core: Fetcher::default(),
             partitions: HashMap::new(),
             link: BrokerLink::new(
@@ -202,25 +202,25 @@ impl<S: Storage> Task<S> {
         loop {
             // Records from an earlier leader, or from before a crash, may not be durable yet, but the first fetch
             // offset implies that they are.
-            until_durable(&self.take_changes()).await;
-            self.hold_throttled();
+            wait_until_durable(&self.apply_changes()).await;
+            self.pause_throttled();
             let (leader, partitions) = (self.leader, &self.partitions);
-            let position = |key| partitions.get(&key)?.position(leader);
+            let position = |key| partitions.get(&key)?.fetch_position(leader);
             let plan = self.core.plan(self.node.clock.now(), position);
             let Some(plan) = plan else {
                 self.idle().await;
                 continue;
             };
-            let request = self.request(&plan);
-            match self.exchange(&request).await {
+            let request = self.build_request(&plan);
+            match self.send_fetch(&request).await {
                 Ok(response) => {
                     self.failures = 0;
-                    self.take(response).await;
+                    self.process_response(response).await;
                 }
                 Err(error) => {
                     // A single failure is normal after a leader has died. A leader that stays unreachable is worth one
                     // warning.
-                    match self.failures == FAILURES_TOLD {
+                    match self.failures == WARN_AFTER_FAILURES {
                         true => {
                             tracing::warn!(leader = %self.leader, %error, "fetch requests to the leader keep failing")
                         }
@@ -230,28 +230,29 @@ impl<S: Storage> Task<S> {
                     }
                     self.link.close();
                     self.core.restart();
-                    let longest = self.node.config.load().replication.fetch_backoff;
-                    let pause = PAUSE_FIRST.saturating_mul(1 << self.failures).min(longest);
-                    self.failures = (self.failures + 1).min(FAILURES_COUNTED);
+                    let max_backoff = self.node.config.load().replication.fetch_backoff;
+                    let backoff =
+                        INITIAL_BACKOFF.saturating_mul(1 << self.failures).min(max_backoff);
+                    self.failures = (self.failures + 1).min(MAX_FAILURE_COUNT);
                     // Any change, such as a new leader, cuts the backoff short.
-                    let _ = tokio::time::timeout(pause, self.inbox.ready.notified()).await;
+                    let _ = tokio::time::timeout(backoff, self.inbox.ready.notified()).await;
                 }
             }
         }
     }
 
     /// Applies the changes from the inbox; returns the partitions that are newly followed.
-    fn take_changes(&mut self) -> Vec<Arc<Partition<S>>> {
+    fn apply_changes(&mut self) -> Vec<Arc<Partition<S>>> {
         let mut followed = Vec::new();
         for change in std::mem::take(&mut *self.inbox.changes.lock()) {
             match change {
-                Change::Follow(partition) => {
+                FetcherCommand::Follow(partition) => {
                     let key = (partition.topic_id(), partition.topic_partition().partition);
                     followed.push(partition.clone());
                     self.partitions.insert(key, partition);
                     self.core.follow(key);
                 }
-                Change::Leave(key) => {
+                FetcherCommand::Leave(key) => {
                     self.partitions.remove(&key);
                     self.core.leave(key);
                 }
@@ -261,16 +262,18 @@ impl<S: Storage> Task<S> {
     }
 
     /// Pauses throttled partitions that are out of sync while the follower quota is exceeded.
-    fn hold_throttled(&mut self) {
+    fn pause_throttled(&mut self) {
         let now = self.node.clock.now();
         let config = self.node.config.load();
-        let until = self.throttles.exceeded_until(End::Follower, &config.replication, now);
+        let until = self.throttles.exceeded_until(QuotaSide::Follower, &config.replication, now);
         let Some(until) = until else { return };
         // Check again after a while, because the quota may change.
         let until = until.min(now.after(config.replication.fetch_backoff));
-        let own = self.node.id();
+        let local_node = self.node.id();
         for (key, partition) in &self.partitions {
-            if partition.is_throttled(End::Follower, own) && partition.may_hold_up(own) {
+            if partition.is_throttled(QuotaSide::Follower, local_node)
+                && partition.may_throttle(local_node)
+            {
                 self.core.hold(*key, until);
             }
         }
@@ -279,21 +282,21 @@ impl<S: Storage> Task<S> {
     async fn idle(&self) {
         if self.partitions.is_empty() {
             let registry = &self.node.metrics;
-            self.figures.forget(registry, (self.leader, self.number));
+            self.metrics.unregister(registry, (self.leader, self.number));
         }
         let ready = self.inbox.ready.notified();
         match self.core.poll_timeout() {
             None => ready.await,
             Some(due) => {
-                let left = self.node.clock.until(due);
-                let _ = tokio::time::timeout(left, ready).await;
+                let remaining = self.node.clock.until(due);
+                let _ = tokio::time::timeout(remaining, ready).await;
             }
         }
     }
 
-    fn request(&self, plan: &FetchPlan<Key>) -> FetchRequest {
+    fn build_request(&self, plan: &FetchPlan<Key>) -> FetchRequest {
         let config = self.node.config.load();
-        let raw = |bytes: u64| i32::try_from(bytes).unwrap_or(i32::MAX);
+        let saturate_i32 = |bytes: u64| i32::try_from(bytes).unwrap_or(i32::MAX);
         let replication = &config.replication;
         let mut topics: Vec<(TopicId, Vec<FetchPartition>)> = Vec::new();
         for key in &plan.fetch {
@@ -304,7 +307,7 @@ impl<S: Storage> Task<S> {
                 fetch_offset: at.offset.to_wire(),
                 last_fetched_epoch: LeaderEpoch::option_to_wire(at.last_epoch),
                 log_start_offset: at.log_start.to_wire(),
-                partition_max_bytes: raw(replication.fetch_bytes_max),
+                partition_max_bytes: saturate_i32(replication.fetch_bytes_max),
                 ..Default::default()
             };
             match topics.last_mut().filter(|(topic, _)| *topic == key.0) {
@@ -328,8 +331,8 @@ impl<S: Storage> Task<S> {
                 replica_epoch: self.node.registration.raw_epoch(),
             },
             max_wait_ms: i32::try_from(replication.fetch_wait_max.as_millis()).unwrap_or(i32::MAX),
-            min_bytes: raw(replication.fetch_bytes_min),
-            max_bytes: raw(replication.fetch_response_bytes_max),
+            min_bytes: saturate_i32(replication.fetch_bytes_min),
+            max_bytes: saturate_i32(replication.fetch_response_bytes_max),
             session_id: plan.session_id,
             session_epoch: plan.session_epoch,
             topics: topics.collect(),
@@ -343,17 +346,17 @@ impl<S: Storage> Task<S> {
         self.link.connect(&self.node, timeout).await
     }
 
-    async fn exchange(&mut self, request: &FetchRequest) -> Result<FetchResponse, ClientError> {
+    async fn send_fetch(&mut self, request: &FetchRequest) -> Result<FetchResponse, ClientError> {
         let connection = self.connect().await?;
         if let Some(address) = self.link.address() {
             let registry = &self.node.metrics;
-            self.figures.asked(registry, (self.leader, self.number), address);
+            self.metrics.record_request(registry, (self.leader, self.number), address);
         }
-        send_fitted(&connection, request).await
+        send_downgraded(&connection, request).await
     }
 
     /// Appends a fetch response to the logs and waits until the records are durable.
-    async fn take(&mut self, response: FetchResponse) {
+    async fn process_response(&mut self, response: FetchResponse) {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => self.core.answered(response.session_id),
             other => {
@@ -361,62 +364,67 @@ impl<S: Storage> Task<S> {
                 return self.core.restart();
             }
         }
-        let mut grown = Vec::new();
-        let mut parted = Vec::new();
-        let mut outside = Vec::new();
-        let mut begun = Vec::new();
+        let mut to_sync = Vec::new();
+        let mut diverged = Vec::new();
+        let mut out_of_range = Vec::new();
+        let mut to_restart = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
                 let Some(index) = PartitionIndex::from_wire(data.partition_index) else { continue };
                 let key = (TopicId(topic.topic_id), index);
                 let found = self.partitions.get(&key).cloned().zip(self.core.sent(key));
                 let Some((partition, sent)) = found else { continue };
-                match self.take_one(key, &partition, &sent, data) {
-                    Taken::Nothing => {}
-                    Taken::Grown => grown.push(partition),
-                    Taken::Parted(leaders) => parted.push((partition, sent, leaders)),
-                    Taken::Outside => outside.push((partition, sent)),
-                    Taken::Begins(first, fetched) => begun.push((partition, sent, first, fetched)),
+                match self.process_partition(key, &partition, &sent, data) {
+                    FetchOutcome::Nothing => {}
+                    FetchOutcome::Appended => to_sync.push(partition),
+                    FetchOutcome::Diverged(epoch_end) => {
+                        diverged.push((partition, sent, epoch_end))
+                    }
+                    FetchOutcome::OutOfRange => out_of_range.push((partition, sent)),
+                    FetchOutcome::RestartAt(first, fetched) => {
+                        to_restart.push((partition, sent, first, fetched))
+                    }
                 }
             }
         }
         // A sync that was in progress does not apply to a log that has been truncated in the meantime.
-        let cut = parted.iter().map(|(partition, ..)| partition);
-        grown.extend(cut.chain(outside.iter().map(|(partition, _)| partition)).cloned());
-        if !parted.is_empty() {
-            self.go_back(parted).await;
+        let truncated = diverged.iter().map(|(partition, ..)| partition);
+        to_sync
+            .extend(truncated.chain(out_of_range.iter().map(|(partition, _)| partition)).cloned());
+        if !diverged.is_empty() {
+            self.truncate_diverged(diverged).await;
         }
-        if !outside.is_empty() {
-            self.find_range(outside).await;
+        if !out_of_range.is_empty() {
+            self.handle_out_of_range(out_of_range).await;
         }
-        if !begun.is_empty() {
-            grown.extend(self.begin_again(begun).await);
+        if !to_restart.is_empty() {
+            to_sync.extend(self.restart_logs(to_restart).await);
         }
-        until_durable(&grown).await;
+        wait_until_durable(&to_sync).await;
     }
 
-    fn take_one(
+    fn process_partition(
         &mut self,
         key: Key,
         partition: &Arc<Partition<S>>,
         sent: &Position,
         data: PartitionData,
-    ) -> Taken {
+    ) -> FetchOutcome {
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
-            Some(ErrorCode::OffsetOutOfRange) => return Taken::Outside,
+            Some(ErrorCode::OffsetOutOfRange) => return FetchOutcome::OutOfRange,
             other => {
                 let name = partition.topic_partition();
                 tracing::debug!(partition = %name, leader = %self.leader, ?other, "fetch failed for partition");
-                let longest = self.node.config.load().replication.fetch_backoff;
-                self.core.failed(key, self.node.clock.now(), longest);
-                return Taken::Nothing;
+                let max_backoff = self.node.config.load().replication.fetch_backoff;
+                self.core.failed(key, self.node.clock.now(), max_backoff);
+                return FetchOutcome::Nothing;
             }
         }
         if let Some(end) = Offset::from_wire(data.diverging_epoch.end_offset) {
             let epoch = LeaderEpoch::from_wire(data.diverging_epoch.epoch);
             // Without an epoch the two logs have nothing in common.
-            return Taken::Parted(epoch.map(|epoch| EpochEnd { epoch, end }));
+            return FetchOutcome::Diverged(epoch.map(|epoch| EpochEnd { epoch, end }));
         }
         let records = data.records.as_ref().and_then(|records| records.as_bytes().cloned());
         let fetched = FromLeader {
@@ -432,84 +440,84 @@ impl<S: Storage> Task<S> {
         partition: &Arc<Partition<S>>,
         sent: &Position,
         fetched: FromLeader,
-    ) -> Taken {
+    ) -> FetchOutcome {
         let key = (partition.topic_id(), partition.topic_partition().partition);
         let bytes = fetched.records.len();
         match partition.append_from_leader(sent, fetched.clone(), self.node.clock.wall()) {
-            Ok(grown) => {
+            Ok(has_appended) => {
                 self.core.succeeded(key);
                 self.core.moved(key);
-                self.figures.received(bytes);
-                let moves =
-                    bytes > 0 && partition.is_joining(&self.node.image.load(), self.node.id());
-                self.stats.replicated_in(bytes, moves);
-                if partition.is_throttled(End::Follower, self.node.id()) {
+                self.metrics.record_bytes(bytes);
+                let is_reassignment = bytes > 0
+                    && partition.is_adding_replica(&self.node.image.load(), self.node.id());
+                self.stats.record_replication_in(bytes, is_reassignment);
+                if partition.is_throttled(QuotaSide::Follower, self.node.id()) {
                     let config = &self.node.config.load().replication;
                     let now = self.node.clock.now();
-                    self.throttles.record(End::Follower, bytes, config, now);
+                    self.throttles.record(QuotaSide::Follower, bytes, config, now);
                 }
-                if grown { Taken::Grown } else { Taken::Nothing }
+                if has_appended { FetchOutcome::Appended } else { FetchOutcome::Nothing }
             }
             Err(FollowError::Moved) => {
                 self.core.moved(key);
-                Taken::Nothing
+                FetchOutcome::Nothing
             }
-            Err(FollowError::Begins(first)) => Taken::Begins(first, fetched),
+            Err(FollowError::Begins(first)) => FetchOutcome::RestartAt(first, fetched),
             Err(FollowError::Refused(error)) => {
                 let partition = partition.topic_partition();
                 // The log directory already logs each shortage once.
                 if Shortage::of(&error).is_none() {
                     tracing::warn!(%partition, leader = %self.leader, %error, "failed to append records fetched from the leader");
                 }
-                let longest = self.node.config.load().replication.fetch_backoff;
-                self.core.failed(key, self.node.clock.now(), longest);
-                Taken::Nothing
+                let max_backoff = self.node.config.load().replication.fetch_backoff;
+                self.core.failed(key, self.node.clock.now(), max_backoff);
+                FetchOutcome::Nothing
             }
             // The partition is followed again if its log is recovered.
             Err(FollowError::Failed) => {
                 self.core.leave(key);
-                Taken::Nothing
+                FetchOutcome::Nothing
             }
         }
     }
 }
 
 /// The result of processing one partition in a fetch response.
-enum Taken {
+enum FetchOutcome {
     /// No further action is needed.
     Nothing,
     /// Records were appended.
-    Grown,
+    Appended,
     /// The log diverges from the leader's. Holds the last common epoch and its end offset on the leader, if there is
     /// one.
-    Parted(Option<EpochEnd>),
+    Diverged(Option<EpochEnd>),
     /// The fetch offset is outside the leader's log.
-    Outside,
+    OutOfRange,
     /// The log must be fully truncated and restarted at this offset before these records are appended: their first
     /// batch begins before the local or the leader's log start offset, or all local records have been deleted.
-    Begins(Offset, FromLeader),
+    RestartAt(Offset, FromLeader),
 }
 
 /// Waits until all records of these partitions are as durable as configured.
-pub async fn until_durable<S: Storage>(partitions: &[Arc<Partition<S>>]) {
+pub async fn wait_until_durable<S: Storage>(partitions: &[Arc<Partition<S>>]) {
     let mut pending: Vec<_> = partitions.iter().collect();
     // Any change to a partition's metadata also ends the wait, so each partition is polled until it has nothing left to
     // sync.
     while !pending.is_empty() {
-        let wait = Wait::new(pending.len() + 1);
+        let wait = RequestWaiter::new(pending.len() + 1);
         pending.retain(|partition| {
             let waits = partition.wake_when_durable(&wait);
             if !waits {
-                wait.event();
+                wait.count_down();
             }
             waits
         });
-        wait.event();
+        wait.count_down();
         wait.done().await;
     }
 }
 
 /// The partition's topic name, for requests that do not use topic ids.
-fn name_of<S: Storage>(partition: &Partition<S>) -> Str {
+fn topic_name<S: Storage>(partition: &Partition<S>) -> Str {
     Str::from(partition.topic().as_str())
 }

@@ -15,7 +15,7 @@ use ottla_log::{Commit, Journal, JournalFile, Pending, Share, Storage};
 use ottla_metrics::Histogram;
 use ottla_sys::threads::{self, Condvar, Mutex, Thread};
 
-use crate::directory::Directory;
+use crate::directory::DirectoryHandle;
 
 mod syncers;
 
@@ -24,7 +24,7 @@ use syncers::Syncers;
 /// A partition, as seen by the flusher.
 pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
     /// Returns the unsynced records for the journal, if they total at most `max_bytes` and the journal can accept them.
-    fn prepare_share(&self, journal: &Arc<Journal<S>>, most: usize) -> Pending<S>;
+    fn prepare_share(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S>;
 
     /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
     /// the log's files have changed since, in which case the files must be synced.
@@ -36,13 +36,13 @@ pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
 }
 
 /// A partition, and its records to write to the journal.
-type Shared<S> = (Arc<dyn SyncTarget<S>>, Share<<S as Storage>::File>);
+type JournalEntry<S> = (Arc<dyn SyncTarget<S>>, Share<<S as Storage>::File>);
 
 #[derive(Debug)]
 struct Queue<S: Storage> {
     partitions: VecDeque<Arc<dyn SyncTarget<S>>>,
     /// Whether a client or replica is waiting for a sync.
-    hurry: bool,
+    urgent: bool,
     /// Whether full journal files must be released even if no partition is queued.
     settle: bool,
     closed: bool,
@@ -55,9 +55,9 @@ struct Inner<S: Storage> {
     /// Not set if the directory failed before it was opened.
     journal: OnceLock<Arc<Journal<S>>>,
     /// The directory to which journal errors are reported.
-    owner: OnceLock<Weak<Directory<S>>>,
+    owner: OnceLock<Weak<DirectoryHandle<S>>>,
     /// Histogram of sync durations.
-    times: OnceLock<Arc<Histogram>>,
+    sync_times: OnceLock<Arc<Histogram>>,
 }
 
 /// Handle to the thread that syncs one log directory.
@@ -75,19 +75,19 @@ impl<S: Storage> Flusher<S> {
     pub(crate) fn start(name: &str) -> io::Result<Self> {
         let queue = Mutex::new(Queue {
             partitions: VecDeque::new(),
-            hurry: false,
+            urgent: false,
             settle: false,
             closed: false,
         });
-        let (work, journal, owner, times) = Default::default();
-        let inner = Arc::new(Inner { queue, work, journal, owner, times });
-        let round = Round::new(inner.clone(), name);
-        let thread = Thread::spawn(format!("flush-{name}"), move || run(round))?;
+        let (work, journal, owner, sync_times) = Default::default();
+        let inner = Arc::new(Inner { queue, work, journal, owner, sync_times });
+        let worker = FlushWorker::new(inner.clone(), name);
+        let thread = Thread::spawn(format!("flush-{name}"), move || run(worker))?;
         Ok(Self { inner, thread: Mutex::new(Some(thread)) })
     }
 
     /// Enables group commit through `journal`.
-    pub(crate) fn share(&self, journal: Journal<S>, owner: Weak<Directory<S>>) {
+    pub(crate) fn enable_group_commit(&self, journal: Journal<S>, owner: Weak<DirectoryHandle<S>>) {
         let _ = self.inner.owner.set(owner);
         let _ = self.inner.journal.set(Arc::new(journal));
     }
@@ -99,25 +99,25 @@ impl<S: Storage> Flusher<S> {
 
     /// Queues a partition for a sync, which starts immediately if `urgent` is set. The caller must not queue a
     /// partition twice.
-    pub(crate) fn request(&self, partition: Arc<dyn SyncTarget<S>>, hurry: bool) {
+    pub(crate) fn request(&self, partition: Arc<dyn SyncTarget<S>>, urgent: bool) {
         let mut queue = self.inner.queue.lock();
-        let news = queue.partitions.is_empty() || (hurry && !queue.hurry);
+        let must_wake = queue.partitions.is_empty() || (urgent && !queue.urgent);
         queue.partitions.push_back(partition);
-        queue.hurry |= hurry;
+        queue.urgent |= urgent;
         drop(queue);
         // Wake the thread only if its wait condition has changed.
-        if news {
+        if must_wake {
             self.inner.work.notify_one();
         }
     }
 
     /// Syncs the queued partitions without lingering, because a client is waiting.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn expedite(&self) {
         let mut queue = self.inner.queue.lock();
-        let news = !queue.hurry;
-        queue.hurry = true;
+        let must_wake = !queue.urgent;
+        queue.urgent = true;
         drop(queue);
-        if news {
+        if must_wake {
             self.inner.work.notify_one();
         }
     }
@@ -135,13 +135,13 @@ impl<S: Storage> Flusher<S> {
     }
 
     /// Sets the histogram that records sync durations.
-    pub(crate) fn measure(&self, times: Arc<Histogram>) {
-        let _ = self.inner.times.set(times);
+    pub(crate) fn set_sync_histogram(&self, sync_times: Arc<Histogram>) {
+        let _ = self.inner.sync_times.set(sync_times);
     }
 
     /// Records the duration of a sync.
-    pub(crate) fn took(&self, time: Duration) {
-        self.inner.took(time);
+    pub(crate) fn record_sync_time(&self, time: Duration) {
+        self.inner.record_sync_time(time);
     }
 
     /// Syncs the queued partitions, then stops the thread.
@@ -160,66 +160,66 @@ impl<S: Storage> Flusher<S> {
 impl<S: Storage> Inner<S> {
     fn report(&self, error: &io::Error) {
         if let Some(directory) = self.owner.get().and_then(Weak::upgrade) {
-            directory.report(error);
+            directory.report_error(error);
         }
     }
 
-    fn took(&self, time: Duration) {
-        if let Some(times) = self.times.get() {
-            times.record_time(time);
+    fn record_sync_time(&self, time: Duration) {
+        if let Some(sync_times) = self.sync_times.get() {
+            sync_times.record_time(time);
         }
     }
 
     /// Waits for work. Returns the partitions to sync and whether the journal must be settled; both are empty or false
     /// once the flusher is closed.
-    fn next(&self) -> (VecDeque<Arc<dyn SyncTarget<S>>>, bool) {
+    fn wait_for_work(&self) -> (VecDeque<Arc<dyn SyncTarget<S>>>, bool) {
         let mut queue = self.queue.lock();
         while queue.partitions.is_empty() && !queue.settle && !queue.closed {
             self.work.wait(&mut queue);
         }
-        let latest = threads::now() + LINGER;
-        while !queue.hurry && !queue.closed {
-            if self.work.wait_for(&mut queue, latest.saturating_duration_since(threads::now())) {
+        let deadline = threads::now() + LINGER;
+        while !queue.urgent && !queue.closed {
+            if self.work.wait_for(&mut queue, deadline.saturating_duration_since(threads::now())) {
                 break;
             }
         }
-        queue.hurry = false;
+        queue.urgent = false;
         (std::mem::take(&mut queue.partitions), std::mem::take(&mut queue.settle))
     }
 }
 
-fn run<S: Storage>(mut round: Round<S>) {
+fn run<S: Storage>(mut worker: FlushWorker<S>) {
     loop {
-        let (batch, mut settle) = round.inner.next();
+        let (batch, mut settle) = worker.inner.wait_for_work();
         if batch.is_empty() && !settle {
-            return round.syncers.close();
+            return worker.syncers.close();
         }
-        let journal = round.inner.journal.get().cloned();
+        let journal = worker.inner.journal.get().cloned();
         match &journal {
             Some(journal) if 1 < batch.len() => {
-                round.sync_together(journal, batch);
+                worker.sync_together(journal, batch);
                 settle = true;
             }
             _ => batch.iter().for_each(|partition| _ = partition.flush()),
         }
-        journal.filter(|_| settle).inspect(|journal| round.settle(journal));
+        journal.filter(|_| settle).inspect(|journal| worker.settle(journal));
     }
 }
 
 /// The flusher thread's state across rounds.
-struct Round<S: Storage> {
+struct FlushWorker<S: Storage> {
     inner: Arc<Inner<S>>,
     syncers: Syncers<S>,
     /// Moving average of the duration of a small sync.
     sync_time: Duration,
     /// The partitions with records in each journal file.
-    in_file: HashMap<JournalFile, Vec<Weak<dyn SyncTarget<S>>>>,
+    partitions_by_file: HashMap<JournalFile, Vec<Weak<dyn SyncTarget<S>>>>,
 }
 
-impl<S: Storage> Round<S> {
+impl<S: Storage> FlushWorker<S> {
     fn new(inner: Arc<Inner<S>>, name: &str) -> Self {
         let sync_time = Duration::from_millis(1);
-        Self { inner, syncers: Syncers::new(name), sync_time, in_file: HashMap::new() }
+        Self { inner, syncers: Syncers::new(name), sync_time, partitions_by_file: HashMap::new() }
     }
 
     /// Syncs several partitions, through the journal where that saves syncs.
@@ -228,16 +228,16 @@ impl<S: Storage> Round<S> {
         journal: &Arc<Journal<S>>,
         batch: VecDeque<Arc<dyn SyncTarget<S>>>,
     ) {
-        let most = worth_sharing(self.sync_time);
+        let max_bytes = max_journaled_bytes(self.sync_time);
         let (mut shares, mut bytes) = (Vec::new(), 0);
         for partition in batch {
-            match partition.prepare_share(journal, most) {
+            match partition.prepare_share(journal, max_bytes) {
                 Pending::Nothing => {}
                 Pending::Files => self.syncers.sync(partition),
                 Pending::Share(share) => {
                     bytes += share.len();
                     shares.push((partition, share));
-                    if COMMIT_MAX <= bytes {
+                    if MAX_COMMIT_BYTES <= bytes {
                         self.commit(journal, std::mem::take(&mut shares), bytes);
                         bytes = 0;
                     }
@@ -252,29 +252,29 @@ impl<S: Storage> Round<S> {
         if !self.syncers.resume_settling()
             && let Some(file) = journal.oldest_full()
         {
-            let partitions = self.in_file.remove(&file).unwrap_or_default();
+            let partitions = self.partitions_by_file.remove(&file).unwrap_or_default();
             self.syncers.settle(journal.clone(), file, partitions);
         }
     }
 
-    fn commit(&mut self, journal: &Journal<S>, shares: Vec<Shared<S>>, bytes: usize) {
+    fn commit(&mut self, journal: &Journal<S>, shares: Vec<JournalEntry<S>>, bytes: usize) {
         // Sync a single partition directly: going through the journal would write it twice.
         if shares.len() < 2 {
             return shares.iter().for_each(|(partition, _)| _ = partition.flush());
         }
-        let begun = threads::now();
+        let start_time = threads::now();
         let committed = journal.commit(shares.iter().map(|(_, share)| share));
-        let took = threads::now() - begun;
+        let elapsed = threads::now() - start_time;
         match committed {
             Ok(Commit::Done { file, first }) => {
-                self.inner.took(took);
-                if bytes <= LITTLE {
-                    self.sync_time = (self.sync_time * 7 + took) / 8;
+                self.inner.record_sync_time(elapsed);
+                if bytes <= SMALL_SYNC_BYTES {
+                    self.sync_time = (self.sync_time * 7 + elapsed) / 8;
                 }
-                let in_file = self.in_file.entry(file).or_default();
+                let file_partitions = self.partitions_by_file.entry(file).or_default();
                 for ((partition, share), first) in shares.into_iter().zip(first) {
                     if first {
-                        in_file.push(Arc::downgrade(&partition));
+                        file_partitions.push(Arc::downgrade(&partition));
                     }
                     if !partition.complete_share(&share) {
                         self.syncers.sync(partition);
@@ -294,17 +294,17 @@ impl<S: Storage> Round<S> {
 }
 
 /// The largest amount of partition data for which an extra write to the journal costs less than a separate sync.
-fn worth_sharing(sync_time: Duration) -> usize {
-    let bytes = sync_time.as_micros() * BYTES_A_MICROSECOND;
+fn max_journaled_bytes(sync_time: Duration) -> usize {
+    let bytes = sync_time.as_micros() * MIN_BYTES_PER_MICROSECOND;
     usize::try_from(bytes).unwrap_or(usize::MAX).clamp(16 << 10, 1 << 20)
 }
 
 /// Minimum expected disk throughput: 200 MB/s.
-const BYTES_A_MICROSECOND: u128 = 200;
+const MIN_BYTES_PER_MICROSECOND: u128 = 200;
 /// A sync of up to this many bytes takes as long as a sync of a single byte.
-const LITTLE: usize = 64 << 10;
+const SMALL_SYNC_BYTES: usize = 64 << 10;
 /// Maximum number of bytes per journal commit, so that the first partitions do not wait for too many others.
-const COMMIT_MAX: usize = 1 << 20;
+const MAX_COMMIT_BYTES: usize = 1 << 20;
 
 /// Delay before syncing records that no client is waiting for. It delays no response; only readers that do not wait see
 /// the high watermark advance this much later.

@@ -6,55 +6,56 @@
 #![doc = include_str!("../README.md")]
 
 mod alter_partition;
-mod changed;
+mod changed_partitions;
 mod cleaner;
 mod config;
 mod directories;
 mod directory;
-mod disk;
+mod disk_reads;
 mod error_code;
 mod fetcher;
 mod flusher;
+mod housekeeping;
+mod io_throttle;
 mod manager;
 mod mover;
-mod pace;
 mod partition;
 mod partitions;
 mod pending_commits;
 mod purgatory;
-mod refusal;
+mod rejection;
 mod scrub;
 mod stats;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod throttles;
-mod upkeep;
 
 pub use alter_partition::IsrChanges;
-pub use changed::{ChangedPartitions, PartitionKey, TopicKey};
+pub use changed_partitions::{ChangedPartitions, PartitionKey, TopicKey};
 pub use cleaner::{Cleaner, LastPass};
 pub use config::is_internal;
 pub use directories::{
-    Assignment, Cut, Cuts, DirectoryView, Found, LogDirectories, METADATA_TOPIC, Machine,
-    MoveError, MoveView, OpenedDirectory,
+    Assignment, ConfiguredDirectory, DirectoryView, HostInfo, LogDirectories, METADATA_TOPIC,
+    MoveError, MoveView, OpenedDirectory, Truncation, Truncations,
 };
-pub use directory::Directory;
-pub use disk::DiskReads;
-pub use error_code::{append_refusal, log_error, read_error};
-pub use fetcher::{Fetchers, until_durable};
+pub use directory::DirectoryHandle;
+pub use disk_reads::DiskReads;
+pub use error_code::{append_rejection, log_error, read_error};
+pub use fetcher::{ReplicaFetcherManager, wait_until_durable};
+pub use housekeeping::{Housekeeping, HousekeepingTask};
 pub use manager::{NewFollowers, ReplicaManager};
 pub use mover::MoverThread;
 pub use ottla_log::Shortage;
 pub use ottla_replica::Durability;
 pub use partition::{
-    Acks, Appended, FromClient, FromCoordinator, FsLog, Partition, PartitionConfig,
-    PartitionFigures, Position, Reach, ReadOutcome, ReadSpec, Reader, Seek, Stretch,
+    Acks, AppendResult, ClientBatch, CoordinatorBatch, FetchIsolation, FsLog, OffsetSpec,
+    Partition, PartitionConfig, PartitionStats, RangeRead, ReadOutcome, ReadSpec, Reader,
+    TimestampAndOffset,
 };
 pub use partitions::{HostedTopic, PartitionId, Partitions};
 pub use pending_commits::PendingCommits;
-pub use purgatory::Wait;
-pub use refusal::Refusal;
-pub use scrub::Scrub;
+pub use purgatory::RequestWaiter;
+pub use rejection::Rejection;
+pub use scrub::LogScrubber;
 pub use stats::BrokerTopicStats;
-pub use throttles::{End, Throttles, window};
-pub use upkeep::{Housekeeping, Upkeep};
+pub use throttles::{QuotaSide, ReplicationQuotas, quota_window};

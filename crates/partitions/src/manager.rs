@@ -3,26 +3,26 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use ottla_links::NodeContext;
 use ottla_log::{DirectoryError, FsStorage, Storage};
 use ottla_metadata::{
     ClusterImage, ConfigKind, ConfigResource, ImageDelta, PartitionState, TopicImage,
 };
+use ottla_node_context::NodeContext;
 use ottla_replica::Replication;
 use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, MonoTime, NodeId, PartitionIndex, TopicId};
 
 use crate::alter_partition::IsrChanges;
 use crate::cleaner::Cleaner;
-use crate::config::{PartitionConfigs, replication};
-use crate::directories::{Found, LogDirectories, Machine, starved_replicas};
-use crate::fetcher::Fetchers;
+use crate::config::{PartitionConfigCache, replication};
+use crate::directories::{ConfiguredDirectory, HostInfo, LogDirectories, starved_replicas};
+use crate::fetcher::ReplicaFetcherManager;
+use crate::housekeeping::{Housekeeping, HousekeepingComponents, HousekeepingTask};
 use crate::partition::Partition;
 use crate::partitions::{HostedTopic, Partitions};
-use crate::refusal::Refusal;
-use crate::scrub::Scrub;
+use crate::rejection::Rejection;
+use crate::scrub::LogScrubber;
 use crate::stats::BrokerTopicStats;
-use crate::throttles::Throttles;
-use crate::upkeep::{Duties, Housekeeping, Upkeep};
+use crate::throttles::ReplicationQuotas;
 
 /// A broker's log directories, the partitions in them, and the components that operate on them.
 ///
@@ -37,20 +37,20 @@ pub struct ReplicaManager<S: Storage = FsStorage> {
     /// Compacts logs.
     pub cleaner: Arc<Cleaner<S>>,
     /// Verifies logs.
-    pub scrub: Arc<Scrub<S>>,
+    pub scrub: Arc<LogScrubber<S>>,
     /// Pending ISR changes for the partitions that this broker leads.
     pub isr_changes: Arc<IsrChanges<S>>,
     /// Fetch from the leaders of the partitions that this broker follows.
-    pub fetchers: Arc<Fetchers<S>>,
+    pub fetchers: Arc<ReplicaFetcherManager<S>>,
     /// Replication quotas.
-    pub throttles: Arc<Throttles>,
+    pub throttles: Arc<ReplicationQuotas>,
     /// Notified when this broker becomes leader of partitions with followers. Their pending fetches then return, so
     /// that the next fetches can include those partitions.
     pub new_followers: NewFollowers,
     /// Per-topic traffic metrics.
     pub stats: Arc<BrokerTopicStats>,
     /// Whether the node has refused to start and is about to exit.
-    refused: AtomicBool,
+    startup_aborted: AtomicBool,
 }
 
 impl<S: Storage> std::fmt::Debug for ReplicaManager<S> {
@@ -64,25 +64,25 @@ impl<S: Storage> std::fmt::Debug for ReplicaManager<S> {
 pub struct NewFollowers {
     /// Notified on each such leadership change.
     pub changed: tokio::sync::Notify,
-    at: AtomicU64,
+    last_change: AtomicU64,
 }
 
 impl NewFollowers {
     /// Records that this broker has just become leader of a partition with followers.
     pub fn expect(&self, now: MonoTime) {
-        self.at.store(now.as_nanos(), Ordering::Release);
+        self.last_change.store(now.as_nanos(), Ordering::Release);
         self.changed.notify_waiters();
     }
 
     /// Whether followers may not have learned of their new leader yet.
     pub fn are_expected(&self, now: MonoTime) -> bool {
-        let at = self.at.load(Ordering::Acquire);
-        at > 0 && now.since(MonoTime::from_nanos(at)) < NEW_FOLLOWERS
+        let last_change = self.last_change.load(Ordering::Acquire);
+        last_change > 0 && now.since(MonoTime::from_nanos(last_change)) < NEW_FOLLOWER_WINDOW
     }
 }
 
 /// How long new followers are expected: a follower applies a metadata change at about the same time as its leader.
-const NEW_FOLLOWERS: std::time::Duration = std::time::Duration::from_secs(1);
+const NEW_FOLLOWER_WINDOW: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl<S: Storage> ReplicaManager<S> {
     /// Takes ownership of the opened directories. Partitions are opened once the metadata assigns them to this broker.
@@ -92,25 +92,29 @@ impl<S: Storage> ReplicaManager<S> {
     /// Fails if a checkpoint is malformed or a thread cannot be spawned.
     pub fn open(
         node: Arc<NodeContext>,
-        directories: Vec<Found<S>>,
-        machine: &Machine,
+        directories: Vec<ConfiguredDirectory<S>>,
+        host: &HostInfo,
     ) -> Result<Self, DirectoryError> {
         let partitions = Arc::new(Partitions::default());
-        let throttles = Arc::new(Throttles::default());
+        let throttles = Arc::new(ReplicationQuotas::default());
         let stats = Arc::new(BrokerTopicStats::new(node.metrics.clone()));
         let directories = LogDirectories::open(
             node.clone(),
             partitions.clone(),
             stats.clone(),
             directories,
-            machine,
+            host,
         )?;
         let directories = Arc::new(directories);
         let cleaner = Cleaner::new(node.clone(), partitions.clone(), directories.clone());
-        let scrub = Scrub::new(node.clone(), partitions.clone(), directories.clone());
+        let scrub = LogScrubber::new(node.clone(), partitions.clone(), directories.clone());
         let isr_changes = IsrChanges::new(node.clone(), partitions.clone(), stats.clone());
-        let fetchers =
-            Fetchers::new(node.clone(), directories.clone(), throttles.clone(), stats.clone());
+        let fetchers = ReplicaFetcherManager::new(
+            node.clone(),
+            directories.clone(),
+            throttles.clone(),
+            stats.clone(),
+        );
         Ok(Self {
             node,
             partitions,
@@ -122,18 +126,18 @@ impl<S: Storage> ReplicaManager<S> {
             throttles,
             new_followers: NewFollowers::default(),
             stats,
-            refused: AtomicBool::new(false),
+            startup_aborted: AtomicBool::new(false),
         })
     }
 
     /// Starts the periodic housekeeping task for partitions and directories.
-    pub fn start_upkeep(&self) -> Upkeep {
-        Upkeep::start(self.housekeeping())
+    pub fn start_housekeeping(&self) -> HousekeepingTask {
+        HousekeepingTask::start(self.housekeeping())
     }
 
     /// Returns the housekeeping schedule, for a caller that drives it directly.
     pub fn housekeeping(&self) -> Housekeeping<S> {
-        Housekeeping::new(Duties {
+        Housekeeping::new(HousekeepingComponents {
             node: self.node.clone(),
             partitions: self.partitions.clone(),
             directories: self.directories.clone(),
@@ -146,27 +150,27 @@ impl<S: Storage> ReplicaManager<S> {
 
     /// Applies a new metadata image to the partitions. Called for each image, in order.
     pub fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
-        if let Some(reason) = self.directories.tiered_log(delta, image) {
-            self.refused.store(true, Ordering::Release);
-            self.node.give_up(reason);
+        if let Some(reason) = self.directories.tiered_log_error(delta, image) {
+            self.startup_aborted.store(true, Ordering::Release);
+            self.node.report_fatal(reason);
         }
-        if self.refused.load(Ordering::Acquire) {
+        if self.startup_aborted.load(Ordering::Acquire) {
             return;
         }
         for topic in &delta.topics_deleted {
             topic.partitions.keys().for_each(|index| self.delete(topic, *index));
         }
-        let own = self.node.id();
+        let local_node = self.node.id();
         let (mut missing, mut leaderless) = (Vec::new(), false);
         for changed in &delta.partitions {
             let id = (changed.topic.id, changed.partition);
             let Some(state) =
-                changed.state.new.as_deref().filter(|new| new.replicas.contains(&own))
+                changed.state.new.as_deref().filter(|new| new.replicas.contains(&local_node))
             else {
                 self.delete(&changed.topic, changed.partition);
                 continue;
             };
-            self.directories.note_leader(id, Some(state));
+            self.directories.update_leaderless(id, Some(state));
             leaderless |= state.leader.is_none() && !state.has_eligible_replica();
             match self.partitions.by_id(id) {
                 Some(partition) => {
@@ -179,23 +183,23 @@ impl<S: Storage> ReplicaManager<S> {
             // A partition that was just opened needs a fetcher, even if its leader has not changed.
             self.update(&partition, None, state, image);
         }
-        self.directories.metadata_applied(delta, image);
-        self.directories.tell_of_losses(delta);
-        self.note_brokers_that_left(delta, image);
+        self.directories.on_metadata_applied(delta, image);
+        self.directories.report_possible_data_loss(delta);
+        self.notify_inactive_brokers(delta, image);
         if leaderless {
-            self.directories.beat_soon.notify_one();
+            self.directories.heartbeat_soon.notify_one();
         }
     }
 
     /// Whether the broker must not be unfenced yet.
     pub fn must_stay_fenced(&self, image: &ClusterImage) -> bool {
         let can_report = image.metadata_version().is_some_and(|version| version.directories());
-        self.refused.load(Ordering::Acquire)
+        self.startup_aborted.load(Ordering::Acquire)
             || can_report && self.directories.has_unreported_losses()
     }
 
     fn delete(&self, topic: &TopicImage, index: PartitionIndex) {
-        self.fetchers.forget(topic.id, index);
+        self.fetchers.remove_partition(topic.id, index);
         self.directories.delete(topic, index);
     }
 
@@ -210,24 +214,25 @@ impl<S: Storage> ReplicaManager<S> {
         let before = before.filter(|_| !self.directories.recover_failed(partition));
         let replication = replication(state, self.node.id());
         let starved = starved_replicas(state, image);
-        let is_yielded = starved.contains(&self.node.id());
-        let has_changed = self.directories.note_yielded(partition.id(), is_yielded);
+        let is_starved = starved.contains(&self.node.id());
+        let has_changed = self.directories.set_reported_starved(partition.id(), is_starved);
         let is_lost =
             |state: &PartitionState| state.directory(self.node.id()) == Some(DirectoryId::LOST);
-        let is_back = has_changed && !is_yielded || before.is_some_and(is_lost) && !is_lost(state);
-        if is_back && state.leader.is_none() {
-            self.directories.assign_again(partition.id(), state);
+        let is_restored =
+            has_changed && !is_starved || before.is_some_and(is_lost) && !is_lost(state);
+        if is_restored && state.leader.is_none() {
+            self.directories.resend_assignment(partition.id(), state);
         }
         partition.set_starved_followers(starved);
         self.set_replication(partition, &replication);
-        self.directories.go_on_mending(partition, state);
+        self.directories.continue_repair(partition, state);
         self.directories.reconcile_with(partition, state, image);
         self.follow(partition, before, &replication);
     }
 
     fn set_replication(&self, partition: &Partition<S>, replication: &Replication) {
         if partition.set_replication(replication, self.node.clock.now()) {
-            self.isr_changes.ask(partition);
+            self.isr_changes.enqueue(partition);
         }
     }
 
@@ -238,38 +243,43 @@ impl<S: Storage> ReplicaManager<S> {
         before: Option<&PartitionState>,
         replication: &Replication,
     ) {
-        let Replication { own, leader, assignment } = replication;
+        let Replication { own: local_node, leader, assignment } = replication;
         let new_epoch = before.is_none_or(|old| {
-            old.leader_epoch != assignment.leader_epoch || !old.replicas.contains(own)
+            old.leader_epoch != assignment.leader_epoch || !old.replicas.contains(local_node)
         });
         if new_epoch {
-            if *leader == Some(*own) && assignment.replicas.len() > 1 {
+            if *leader == Some(*local_node) && assignment.replicas.len() > 1 {
                 self.new_followers.expect(self.node.clock.now());
             }
-            self.fetchers.follow(partition, leader.filter(|leader| leader != own));
+            self.fetchers.follow(partition, leader.filter(|leader| leader != local_node));
         }
     }
 
     /// Notifies all partitions of the brokers that are fenced or shutting down, so that no partition waits for them.
-    fn note_brokers_that_left(&self, delta: &ImageDelta, image: &ClusterImage) {
+    fn notify_inactive_brokers(&self, delta: &ImageDelta, image: &ClusterImage) {
         let changed = delta.brokers.iter().map(|(node, _)| *node);
-        let left: Vec<NodeId> = changed.filter(|node| !image.is_active(*node)).collect();
-        if left.is_empty() {
+        let inactive: Vec<NodeId> = changed.filter(|node| !image.is_active(*node)).collect();
+        if inactive.is_empty() {
             return;
         }
         for partition in self.partitions.all() {
-            left.iter().for_each(|node| partition.broker_left(*node));
+            inactive.iter().for_each(|node| partition.on_broker_inactive(*node));
         }
     }
 
     /// Applies topic config changes. `broker_config_changed` means that the node's settings have changed too, which
     /// affects all partitions.
-    pub fn apply_configs(&self, delta: &ImageDelta, image: &ClusterImage, all: bool) {
-        let mut configs = PartitionConfigs::default();
+    pub fn apply_configs(
+        &self,
+        delta: &ImageDelta,
+        image: &ClusterImage,
+        broker_config_changed: bool,
+    ) {
+        let mut configs = PartitionConfigCache::default();
         let mut set = |partition: Arc<Partition<S>>| {
-            partition.set_config(configs.of(&self.node, image, partition.topic()));
+            partition.set_config(configs.for_topic(&self.node, image, partition.topic()));
         };
-        if all {
+        if broker_config_changed {
             return self.partitions.all().into_iter().for_each(set);
         }
         let is_topic = |resource: &&ConfigResource| resource.kind == ConfigKind::Topic;
@@ -282,13 +292,13 @@ impl<S: Storage> ReplicaManager<S> {
     /// Returns the partition if this broker hosts it, as leader or not; otherwise the error for the client.
     ///
     /// `hosted` is the result of [`Partitions::find`] for the same id and name.
-    pub fn leader(
+    pub fn partition_or_error(
         &self,
         hosted: Option<&Arc<HostedTopic<S>>>,
         id: Option<TopicId>,
         name: &str,
         partition: i32,
-    ) -> Result<Arc<Partition<S>>, Refusal> {
+    ) -> Result<Arc<Partition<S>>, Rejection> {
         let index = PartitionIndex::from_wire(partition);
         if let Some(found) = hosted.zip(index).and_then(|(topic, index)| topic.partition(index)) {
             return Ok(found);
@@ -328,8 +338,9 @@ impl<S: Storage> ReplicaManager<S> {
         let published = (state.leader, state.leader_epoch);
         // A replica learns of a leader change before that metadata is published to request handlers.
         let hosted = self.partitions.find(id, name);
-        let heard = hosted.and_then(|topic| topic.at(partition)?.leader_elsewhere());
-        let newest = heard.filter(|(_, epoch)| published.1 < *epoch).unwrap_or(published);
+        let from_replica =
+            hosted.and_then(|topic| topic.partition_from_wire(partition)?.remote_leader());
+        let newest = from_replica.filter(|(_, epoch)| published.1 < *epoch).unwrap_or(published);
         Some((NodeId::option_to_wire(newest.0), LeaderEpoch::to_wire(newest.1)))
     }
 }

@@ -8,44 +8,44 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ottla_links::NodeContext;
 use ottla_log::{FsStorage, Storage};
+use ottla_node_context::NodeContext;
 use ottla_sys::threads::Thread;
 use ottla_types::MonoTime;
 
-use crate::directories::{LogDirectories, Step};
+use crate::directories::{LogDirectories, MoveProgress};
 
 /// Maximum bytes copied per step, which also bounds memory use.
-const STEP: usize = 1 << 20;
+const MAX_STEP_BYTES: usize = 1 << 20;
 /// Interval at which a stalled move is retried.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Limits the bytes copied per second, with a burst of at most one second's worth.
 #[derive(Debug)]
 struct Throttle {
     allowance: u64,
-    seen: MonoTime,
+    last_refill: MonoTime,
 }
 
 impl Throttle {
     fn new(now: MonoTime) -> Self {
-        Self { allowance: 0, seen: now }
+        Self { allowance: 0, last_refill: now }
     }
 
     /// Bytes that may be copied now.
     fn allowed(&mut self, now: MonoTime, per_second: u64) -> u64 {
-        let nanos = u128::from(per_second) * now.since(self.seen).as_nanos();
-        let fresh = u64::try_from(nanos / 1_000_000_000).unwrap_or(u64::MAX);
+        let nanos = u128::from(per_second) * now.since(self.last_refill).as_nanos();
+        let refill = u64::try_from(nanos / 1_000_000_000).unwrap_or(u64::MAX);
         // An interval too short to earn a whole byte carries over to the next call.
-        if fresh > 0 || per_second == 0 {
-            self.seen = now;
+        if refill > 0 || per_second == 0 {
+            self.last_refill = now;
         }
-        self.allowance = self.allowance.saturating_add(fresh).min(per_second);
+        self.allowance = self.allowance.saturating_add(refill).min(per_second);
         self.allowance
     }
 
     /// Charges the bytes copied. They may exceed the allowance, because a batch is never split; later steps then wait.
-    fn copied(&mut self, bytes: usize, now: MonoTime, per_second: u64) {
+    fn charge(&mut self, bytes: usize, now: MonoTime, per_second: u64) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         if let Some(rest) = self.allowance.checked_sub(bytes) {
             self.allowance = rest;
@@ -54,7 +54,7 @@ impl Throttle {
         let debt = u128::from(bytes - self.allowance) * 1_000_000_000;
         let nanos = u64::try_from(debt / u128::from(per_second.max(1))).unwrap_or(u64::MAX);
         self.allowance = 0;
-        self.seen = now.after(Duration::from_nanos(nanos));
+        self.last_refill = now.after(Duration::from_nanos(nanos));
     }
 }
 
@@ -75,15 +75,15 @@ impl<S: Storage> MoverThread<S> {
         directories: Arc<LogDirectories<S>>,
     ) -> std::io::Result<Self> {
         let stopped = Arc::new(AtomicBool::new(false));
-        let (theirs, stop) = (directories.clone(), stopped.clone());
-        let thread = Thread::spawn("mover".to_owned(), move || run(&node, &theirs, &stop))?;
+        let (thread_dirs, stop) = (directories.clone(), stopped.clone());
+        let thread = Thread::spawn("mover".to_owned(), move || run(&node, &thread_dirs, &stop))?;
         Ok(Self { directories, stopped, thread })
     }
 
     /// Stops the thread after its current step.
     pub fn stop(self) {
         self.stopped.store(true, Ordering::Release);
-        self.directories.mover().wake();
+        self.directories.mover_signal().wake();
         if !self.thread.join() {
             tracing::error!("the replica mover thread panicked");
         }
@@ -102,17 +102,17 @@ fn run<S: Storage>(node: &NodeContext, directories: &LogDirectories<S>, stopped:
             }
             let per_second = node.config.load().replication.alter_dirs_bytes_per_second;
             let allowed = throttle.allowed(node.clock.now(), per_second);
-            let bytes = usize::try_from(allowed).unwrap_or(STEP).min(STEP);
+            let bytes = usize::try_from(allowed).unwrap_or(MAX_STEP_BYTES).min(MAX_STEP_BYTES);
             if bytes == 0 {
                 break;
             }
-            if let Step::Copied(bytes) = directories.step_move(&entry, bytes) {
-                throttle.copied(bytes, node.clock.now(), per_second);
+            if let MoveProgress::Copied(bytes) = directories.step_move(&entry, bytes) {
+                throttle.charge(bytes, node.clock.now(), per_second);
                 copied = true;
             }
         }
         if !copied {
-            directories.mover().wait((!idle).then_some(PAUSE));
+            directories.mover_signal().wait((!idle).then_some(RETRY_INTERVAL));
         }
     }
 }
@@ -122,15 +122,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_throttle_allows_so_many_bytes_a_second() {
+    fn throttle_limits_bytes_per_second() {
         let at = MonoTime::from_millis;
         let mut throttle = Throttle::new(at(0));
         assert_eq!(throttle.allowed(at(100), 1_000), 100);
-        throttle.copied(100, at(100), 1_000);
+        throttle.charge(100, at(100), 1_000);
         assert_eq!(throttle.allowed(at(100), 1_000), 0);
         assert_eq!(throttle.allowed(at(150), 1_000), 50);
         // A batch that is larger than the allowance delays the next ones.
-        throttle.copied(1_050, at(150), 1_000);
+        throttle.charge(1_050, at(150), 1_000);
         assert_eq!(throttle.allowed(at(1_150), 1_000), 0);
         assert_eq!(throttle.allowed(at(1_250), 1_000), 100);
         // At most one second's worth accumulates.

@@ -18,32 +18,32 @@ use ottla_types::{
     ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicId, TopicName, TopicPartition,
 };
 
-use crate::changed::{ChangedPartitions, PartitionKey};
-use crate::directory::Directory;
+use crate::changed_partitions::{ChangedPartitions, PartitionKey};
+use crate::directory::DirectoryHandle;
 use crate::partitions::PartitionId;
-use crate::purgatory::{Wait, Waiting};
+use crate::purgatory::{Purgatory, RequestWaiter};
 
 mod append;
 mod checkpoints;
 mod compaction;
-mod damage;
+mod corruption;
 mod failures;
+mod housekeeping;
 mod moves;
 mod offsets;
+mod range_read;
 mod read;
 mod replication;
-mod stretch;
 mod sync;
-mod upkeep;
 
-pub use append::{Acks, Appended, FromClient, FromCoordinator};
+pub use append::{Acks, AppendResult, ClientBatch, CoordinatorBatch};
 pub(crate) use checkpoints::{CheckpointLimits, describe_log};
-pub(crate) use compaction::Claimed;
-pub use offsets::{Position, Seek};
+pub(crate) use compaction::CompactionClaim;
+pub use housekeeping::PartitionStats;
+pub use offsets::{OffsetSpec, TimestampAndOffset};
 pub(crate) use ottla_replica::{Durability, FollowError, FromLeader};
-pub use read::{Reach, ReadOutcome, ReadSpec, Reader};
-pub use stretch::Stretch;
-pub use upkeep::PartitionFigures;
+pub use range_read::RangeRead;
+pub use read::{FetchIsolation, ReadOutcome, ReadSpec, Reader};
 
 /// The configs that apply to a partition.
 #[derive(Clone, Debug)]
@@ -88,24 +88,24 @@ pub struct Partition<S: Storage = FsStorage> {
     topic_partition: TopicPartition,
     topic_id: TopicId,
     /// The log directory; it changes when the replica is moved.
-    directory: ArcSwap<Directory<S>>,
+    directory: ArcSwap<DirectoryHandle<S>>,
     flush_queued: AtomicBool,
     /// Whether the next sync must sync the log's own files, even if the journal holds the records.
-    settle: AtomicBool,
+    must_sync_files: AtomicBool,
     /// Held while syncing the log's files, so that only one sync runs at a time.
-    syncing: Mutex<()>,
+    sync_lock: Mutex<()>,
     config: ArcSwap<PartitionConfig>,
-    cleaning: compaction::Cleaning,
+    compaction: compaction::CompactionState,
     /// Copy of the replica's high watermark, for lock-free reads.
     high_watermark: AtomicU64,
-    state: Mutex<State<S>>,
+    state: Mutex<PartitionInner<S>>,
 }
 
 #[derive(Debug)]
-struct State<S: Storage> {
+struct PartitionInner<S: Storage> {
     /// `None` once the partition is deleted.
     replica: Option<Replica<S>>,
-    waiting: Waiting,
+    waiting: Purgatory,
     /// Set while the log is about to be truncated.
     truncating_to: Option<CheckpointLimits>,
     /// Followers that cannot write, and so must not join the ISR even if they have all records.
@@ -113,16 +113,16 @@ struct State<S: Storage> {
     /// Number of operations that may have truncated the log's tail.
     truncations: u64,
     /// End offset of the last append that was acknowledged without waiting for the high watermark.
-    acknowledged_early: Offset,
+    early_ack_end: Offset,
     /// Whether the log failed because of a resource shortage, in which case it can be recovered safely without a
     /// restart.
     needs_recovery: bool,
     /// When the log was last seen without unsynced records.
     clean_at: MonoTime,
-    files: Files,
+    files: FileState,
 }
 
-impl<S: Storage> State<S> {
+impl<S: Storage> PartitionInner<S> {
     /// Returns `None` once the partition is deleted.
     fn log(&self) -> Option<&PartitionLog<S>> {
         self.replica.as_ref().map(Replica::log)
@@ -134,14 +134,14 @@ impl<S: Storage> State<S> {
     }
 
     /// Returns `None` if the log has failed or the partition is deleted.
-    fn sound_log(&mut self) -> Option<&mut PartitionLog<S>> {
+    fn healthy_log(&mut self) -> Option<&mut PartitionLog<S>> {
         self.log_mut().filter(|log| !log.is_failed())
     }
 }
 
 /// Whether the log has a file open. The log directory limits the number of such logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Files {
+enum FileState {
     Closed,
     /// Open, but with no append since the last check for idle files.
     Idle,
@@ -153,7 +153,7 @@ impl<S: Storage> Partition<S> {
     /// is the only replica, everything on disk is committed.
     pub(crate) fn new(
         log: PartitionLog<S>,
-        directory: Arc<Directory<S>>,
+        dir_handle: Arc<DirectoryHandle<S>>,
         config: Arc<PartitionConfig>,
         replication: &Replication,
         checkpoint: Option<Offset>,
@@ -165,23 +165,23 @@ impl<S: Storage> Partition<S> {
         Self {
             topic_partition,
             topic_id,
-            directory: ArcSwap::new(directory),
+            directory: ArcSwap::new(dir_handle),
             flush_queued: AtomicBool::new(false),
-            settle: AtomicBool::new(false),
-            syncing: Mutex::new(()),
+            must_sync_files: AtomicBool::new(false),
+            sync_lock: Mutex::new(()),
             config: ArcSwap::new(config),
-            cleaning: compaction::Cleaning::default(),
+            compaction: compaction::CompactionState::default(),
             high_watermark: AtomicU64::new(replica.high_watermark().0),
-            state: Mutex::new(State {
+            state: Mutex::new(PartitionInner {
                 replica: Some(replica),
-                waiting: Waiting::default(),
+                waiting: Purgatory::default(),
                 truncating_to: None,
                 starved_followers: Box::default(),
                 truncations: 0,
-                acknowledged_early: Offset::ZERO,
+                early_ack_end: Offset::ZERO,
                 needs_recovery: false,
                 clean_at: MonoTime::ZERO,
-                files: Files::Closed,
+                files: FileState::Closed,
             }),
         }
     }
@@ -208,7 +208,7 @@ impl<S: Storage> Partition<S> {
 
     /// Index of the partition's log directory in the broker's list.
     pub fn directory(&self) -> usize {
-        self.directory.load().place()
+        self.directory.load().index()
     }
 
     /// First offset that is not committed.
@@ -217,28 +217,33 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Calls the closure with the replica. Returns `None` once the partition is deleted.
-    fn look<T>(&self, look: impl FnOnce(&Replica<S>) -> T) -> Option<T> {
-        self.state.lock().replica.as_ref().map(look)
+    fn with_replica<T>(&self, with_replica: impl FnOnce(&Replica<S>) -> T) -> Option<T> {
+        self.state.lock().replica.as_ref().map(with_replica)
     }
 
     /// Publishes these changes and wakes the requests waiting for them.
-    fn tell(&self, waiting: &mut Waiting, changes: &Changes) {
+    fn notify_waiters(&self, waiting: &mut Purgatory, changes: &Changes) {
         if let Some(to) = changes.committed {
             self.high_watermark.store(to.0, Ordering::Release);
-            waiting.high_watermark_moved(to);
+            waiting.on_high_watermark(to);
         }
         if let Some(to) = changes.durable {
-            waiting.durable_to(to);
+            waiting.on_durable(to);
         }
         if changes.followers_start {
             // DeleteRecords waits for the followers' log start offsets.
-            waiting.changed();
+            waiting.wake_fetches();
         }
     }
 
     /// Releases the lock and, if records were appended, registers the log as having open files.
-    fn note_use(self: &Arc<Self>, mut state: MutexGuard<'_, State<S>>, grown: bool) {
-        let opened = grown && std::mem::replace(&mut state.files, Files::Used) == Files::Closed;
+    fn unlock_and_track_files(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, PartitionInner<S>>,
+        has_appended: bool,
+    ) {
+        let opened = has_appended
+            && std::mem::replace(&mut state.files, FileState::Used) == FileState::Closed;
         drop(state);
         if opened {
             self.directory.load().open_files().add(self.clone());
@@ -247,54 +252,54 @@ impl<S: Storage> Partition<S> {
 
     /// Queues the partition with its directory's flusher, unless it is already queued. `urgent` means that a request is
     /// waiting for the sync.
-    fn request_flush(self: &Arc<Self>, hurry: bool) {
+    fn request_flush(self: &Arc<Self>, urgent: bool) {
         if !self.flush_queued.swap(true, Ordering::AcqRel) {
-            self.directory.load().request_flush(self.clone(), hurry);
-        } else if hurry {
-            self.directory.load().hurry();
+            self.directory.load().request_flush(self.clone(), urgent);
+        } else if urgent {
+            self.directory.load().expedite_flush();
         }
     }
 
     /// Wakes `wait` when the high watermark reaches `offset`, or can no longer reach it.
-    pub fn wake_at_high_watermark(&self, offset: Offset, wait: &Arc<Wait>) {
+    pub fn wake_at_high_watermark(&self, offset: Offset, wait: &Arc<RequestWaiter>) {
         let mut state = self.state.lock();
-        let comes =
+        let is_pending =
             |replica: &Replica<S>| replica.high_watermark() < offset && replica.may_commit();
-        if !state.replica.as_ref().is_some_and(comes) {
-            wait.event();
+        if !state.replica.as_ref().is_some_and(is_pending) {
+            wait.count_down();
         } else {
             state.waiting.until_high_watermark(offset, wait);
             drop(state);
-            self.directory.load().hurry();
+            self.directory.load().expedite_flush();
         }
     }
 
     /// Subscribes a follower's fetch session to this partition's changes.
-    pub fn watch(&self, changed: &Arc<ChangedPartitions>, key: &PartitionKey) {
+    pub fn subscribe(&self, changed: &Arc<ChangedPartitions>, key: &PartitionKey) {
         self.state.lock().waiting.replicas.add(changed, key);
     }
 
     /// Wakes `wait` at the next change that is visible to readers.
-    pub fn wake_at_change(&self, wait: &Arc<Wait>) {
+    pub fn wake_at_change(&self, wait: &Arc<RequestWaiter>) {
         let mut state = self.state.lock();
         state.waiting.until_change(wait);
-        let more = state.replica.as_ref().is_some_and(has_uncommitted);
+        let has_uncommitted_records = state.replica.as_ref().is_some_and(has_uncommitted);
         drop(state);
-        if more {
-            self.directory.load().hurry();
+        if has_uncommitted_records {
+            self.directory.load().expedite_flush();
         }
     }
 
     /// The log end offset, if only a local sync is needed to commit it. A request that reads the high watermark waits
     /// for that sync, so that it sees records acknowledged with `acks=1`, as in Kafka.
     pub fn unsynced_end(&self) -> Option<Offset> {
-        self.look(Replica::unsynced_end)?
+        self.with_replica(Replica::unsynced_end)?
     }
 
     /// The log end offset, if the in-sync followers have all of this leader's records, so that a handover loses
     /// nothing. Also returned for a failed log, which followers cannot fetch from.
     pub(crate) fn replicated_end(&self) -> Option<Offset> {
-        self.look(|replica| {
+        self.with_replica(|replica| {
             let end = replica.log().end_offset();
             // With fewer than min.insync.replicas in sync, the high watermark does not reflect this.
             let is_fetched =
@@ -306,24 +311,28 @@ impl<S: Storage> Partition<S> {
 
     /// Whether any records acknowledged with `acks=1` are not committed yet.
     pub fn has_uncommitted_acknowledgements(&self) -> bool {
-        self.high_watermark() < self.state.lock().acknowledged_early
+        self.high_watermark() < self.state.lock().early_ack_end
     }
 
     /// Checks, after a wait, whether an append is committed.
-    pub fn check_committed(&self, appended: &Appended) -> Result<(), ErrorCode> {
-        self.check_covered(appended.last_offset.next(), Some(appended.truncations))
+    pub fn check_committed(&self, appended: &AppendResult) -> Result<(), ErrorCode> {
+        self.check_offset_committed(appended.last_offset.next(), Some(appended.truncations))
     }
 
     /// Waits until an append is committed or can no longer be committed.
-    pub async fn committed(&self, appended: &Appended) -> Result<(), ErrorCode> {
+    pub async fn wait_until_committed(&self, appended: &AppendResult) -> Result<(), ErrorCode> {
         self.wait_for_high_watermark(appended.last_offset.next()).await;
         self.check_committed(appended)
     }
 
-    fn check_covered(&self, offset: Offset, truncations: Option<u64>) -> Result<(), ErrorCode> {
+    fn check_offset_committed(
+        &self,
+        offset: Offset,
+        truncations: Option<u64>,
+    ) -> Result<(), ErrorCode> {
         let mut state = self.state.lock();
-        let was_truncated = truncations.is_some_and(|then| then != state.truncations);
-        let replica = usable(&mut state.replica)?;
+        let was_truncated = truncations.is_some_and(|recorded| recorded != state.truncations);
+        let replica = usable_replica(&mut state.replica)?;
         match replica.role() {
             // Another broker has been leader in the meantime, so these offsets may hold different records.
             _ if was_truncated => Err(ErrorCode::NotLeaderOrFollower),
@@ -340,14 +349,14 @@ impl<S: Storage> Partition<S> {
 
     /// Waits until the high watermark reaches `offset` or can no longer reach it. Only for callers that detect leader
     /// changes themselves; others must use [`Partition::committed`].
-    pub async fn covered(&self, offset: Offset) -> Result<(), ErrorCode> {
+    pub async fn wait_until_offset_committed(&self, offset: Offset) -> Result<(), ErrorCode> {
         self.wait_for_high_watermark(offset).await;
-        self.check_covered(offset, None)
+        self.check_offset_committed(offset, None)
     }
 
     async fn wait_for_high_watermark(&self, offset: Offset) {
         if self.high_watermark() < offset {
-            let wait = Wait::new(1);
+            let wait = RequestWaiter::new(1);
             self.wake_at_high_watermark(offset, &wait);
             wait.done().await;
         }
@@ -359,7 +368,9 @@ fn has_uncommitted<S: Storage>(replica: &Replica<S>) -> bool {
 }
 
 /// The replica, unless it is deleted or its log has failed.
-fn usable<S: Storage>(replica: &mut Option<Replica<S>>) -> Result<&mut Replica<S>, ErrorCode> {
+fn usable_replica<S: Storage>(
+    replica: &mut Option<Replica<S>>,
+) -> Result<&mut Replica<S>, ErrorCode> {
     match replica {
         None => Err(ErrorCode::UnknownTopicOrPartition),
         Some(replica) if replica.log().is_failed() => Err(ErrorCode::KafkaStorageError),
@@ -371,17 +382,17 @@ fn usable<S: Storage>(replica: &mut Option<Replica<S>>) -> Result<&mut Replica<S
 const ANY_EPOCH: i32 = -1;
 
 /// The replica, if this broker is the leader and the request's leader epoch matches (KIP-320).
-fn leading<S: Storage>(
+fn leader_replica<S: Storage>(
     replica: &mut Option<Replica<S>>,
     epoch: i32,
 ) -> Result<&mut Replica<S>, ErrorCode> {
-    let replica = usable(replica)?;
+    let replica = usable_replica(replica)?;
     let leader = replica.leader().ok_or(ErrorCode::NotLeaderOrFollower)?;
     check_epoch(leader.epoch(), epoch)?;
     Ok(replica)
 }
 
 /// Validates a request's leader epoch against the current one (KIP-320). [`ANY_EPOCH`] always passes.
-fn check_epoch(ours: LeaderEpoch, theirs: i32) -> Result<(), ErrorCode> {
-    ottla_replica::check_epoch(ours, LeaderEpoch::from_wire(theirs))
+fn check_epoch(current: LeaderEpoch, requested: i32) -> Result<(), ErrorCode> {
+    ottla_replica::check_epoch(current, LeaderEpoch::from_wire(requested))
 }

@@ -25,7 +25,7 @@ pub struct HostedTopic<S: Storage = FsStorage> {
 
 impl<S: Storage> HostedTopic<S> {
     /// Like [`HostedTopic::partition`], but takes an unvalidated index from a request.
-    pub fn at(&self, raw: i32) -> Option<Arc<Partition<S>>> {
+    pub fn partition_from_wire(&self, raw: i32) -> Option<Arc<Partition<S>>> {
         self.partition(PartitionIndex::from_wire(raw)?)
     }
 
@@ -85,9 +85,9 @@ impl<S: Storage> Partitions<S> {
             .or_insert_with(|| Arc::new(HostedTopic { id, partitions: RwLock::default() }))
             .clone();
         assert_eq!(hosted.id, id, "two topics are named {topic}");
-        let fresh = hosted.partitions.write().insert(index, partition).is_none();
+        let is_new = hosted.partitions.write().insert(index, partition).is_none();
         self.names.insert(id, topic);
-        fresh
+        is_new
     }
 
     /// Removes a partition, and also its topic if it was the last one.

@@ -9,11 +9,11 @@ use std::time::Duration;
 use ottla_types::Offset;
 
 use crate::partition::Partition;
-use crate::purgatory::Wait;
+use crate::purgatory::RequestWaiter;
 
 /// The high watermark advances that a request is waiting for.
 #[derive(Debug)]
-pub struct PendingCommits(Arc<Wait>);
+pub struct PendingCommits(Arc<RequestWaiter>);
 
 impl PendingCommits {
     /// Maximum time to wait.
@@ -21,15 +21,19 @@ impl PendingCommits {
 
     /// Waits for the partitions whose records need only a local sync to be committed. Returns `None` if there is
     /// nothing to wait for.
-    pub fn of_unsynced(partitions: impl IntoIterator<Item = Arc<Partition>>) -> Option<Self> {
-        Self::of(partitions.into_iter().filter_map(|it| it.unsynced_end().map(|end| (it, end))))
+    pub fn for_unsynced(partitions: impl IntoIterator<Item = Arc<Partition>>) -> Option<Self> {
+        Self::for_offsets(
+            partitions.into_iter().filter_map(|it| it.unsynced_end().map(|end| (it, end))),
+        )
     }
 
     /// Waits for the offsets that are not committed yet. Returns `None` if there is nothing to wait for.
-    pub fn of(offsets: impl IntoIterator<Item = (Arc<Partition>, Offset)>) -> Option<Self> {
+    pub fn for_offsets(
+        offsets: impl IntoIterator<Item = (Arc<Partition>, Offset)>,
+    ) -> Option<Self> {
         let pending = offsets.into_iter().filter(|(it, end)| it.high_watermark() < *end);
         let pending: Vec<_> = pending.collect();
-        let wait = (!pending.is_empty()).then(|| Wait::new(pending.len()))?;
+        let wait = (!pending.is_empty()).then(|| RequestWaiter::new(pending.len()))?;
         for (partition, end) in pending {
             partition.wake_at_high_watermark(end, &wait);
         }

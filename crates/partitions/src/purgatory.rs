@@ -1,7 +1,7 @@
 //! Delayed requests: Produce waits for the high watermark, Fetch waits for records.
 //!
-//! A request creates one [`Wait`], registers it with every partition that it waits on, and awaits it with its own
-//! timeout. Each partition keeps its waiters in [`Waiting`], guarded by the partition lock. An idle partition has only
+//! A request creates one [`RequestWaiter`], registers it with every partition that it waits on, and awaits it with its own
+//! timeout. Each partition keeps its waiters in [`Purgatory`], guarded by the partition lock. An idle partition has only
 //! an empty list, with no task or timer.
 
 use std::collections::VecDeque;
@@ -11,28 +11,29 @@ use std::sync::{Arc, Weak};
 use ottla_types::Offset;
 use tokio::sync::Notify;
 
-use crate::changed::Sessions;
+use crate::changed_partitions::SubscribedSessions;
 
 /// A countdown latch for one delayed request.
 #[derive(Debug)]
-pub struct Wait {
+pub struct RequestWaiter {
     pending: AtomicUsize,
     notify: Notify,
 }
 
-impl Wait {
-    /// Creates a latch that completes after `events` calls to [`Wait::event`].
+impl RequestWaiter {
+    /// Creates a latch that completes after `events` calls to [`RequestWaiter::count_down`].
     pub fn new(events: usize) -> Arc<Self> {
         assert!(events > 0, "nothing to wait for");
         Arc::new(Self { pending: AtomicUsize::new(events), notify: Notify::new() })
     }
 
     /// Counts down one event. Calls after the last event are ignored.
-    pub fn event(&self) {
-        let left = self
-            .pending
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1));
-        if left == Ok(1) {
+    pub fn count_down(&self) {
+        let remaining =
+            self.pending.fetch_update(Ordering::AcqRel, Ordering::Acquire, |remaining| {
+                remaining.checked_sub(1)
+            });
+        if remaining == Ok(1) {
             self.notify.notify_one();
         }
     }
@@ -45,71 +46,71 @@ impl Wait {
 
 /// The requests waiting on one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct Purgatory {
     // Sorted by ascending offset.
-    produce: VecDeque<(Offset, Weak<Wait>)>,
-    fetch: Vec<Weak<Wait>>,
+    produce: VecDeque<(Offset, Weak<RequestWaiter>)>,
+    fetch: Vec<Weak<RequestWaiter>>,
     prune_at: usize,
     /// Follower fetch sessions, which also see uncommitted records.
-    pub(crate) replicas: Sessions,
+    pub(crate) replicas: SubscribedSessions,
     /// This replica's fetches from its leader, which wait until the records before their fetch offset are durable here.
-    durable: Vec<(Offset, Weak<Wait>)>,
+    durable: Vec<(Offset, Weak<RequestWaiter>)>,
 }
 
-impl Waiting {
+impl Purgatory {
     /// Wakes `wait` once the high watermark reaches `offset`.
-    pub(crate) fn until_high_watermark(&mut self, offset: Offset, wait: &Arc<Wait>) {
+    pub(crate) fn until_high_watermark(&mut self, offset: Offset, wait: &Arc<RequestWaiter>) {
         // Almost always the end of the list, because requests arrive roughly in append order.
-        let place = self.produce.partition_point(|(other, _)| *other <= offset);
-        self.produce.insert(place, (offset, Arc::downgrade(wait)));
+        let index = self.produce.partition_point(|(other, _)| *other <= offset);
+        self.produce.insert(index, (offset, Arc::downgrade(wait)));
     }
 
     /// Wakes `wait` once this replica is durable up to `offset`.
-    pub(crate) fn until_durable(&mut self, offset: Offset, wait: &Arc<Wait>) {
+    pub(crate) fn until_durable(&mut self, offset: Offset, wait: &Arc<RequestWaiter>) {
         self.durable.push((offset, Arc::downgrade(wait)));
     }
 
     /// Wakes the fetches that are waiting for this replica to be durable up to `to`.
-    pub(crate) fn durable_to(&mut self, to: Offset) {
+    pub(crate) fn on_durable(&mut self, to: Offset) {
         self.durable.retain(|(offset, wait)| {
-            let waits = to < *offset;
-            if !waits {
+            let keeps_waiting = to < *offset;
+            if !keeps_waiting {
                 wake(wait);
             }
-            waits
+            keeps_waiting
         });
     }
 
     /// Wakes the fetches that are waiting for records after `end`. The log no longer has them, so nothing else would
     /// wake these fetches.
-    pub(crate) fn shortened_to(&mut self, end: Offset) {
+    pub(crate) fn on_truncated(&mut self, end: Offset) {
         self.durable.retain(|(offset, wait)| {
-            let waits = *offset <= end;
-            if !waits {
+            let keeps_waiting = *offset <= end;
+            if !keeps_waiting {
                 wake(wait);
             }
-            waits
+            keeps_waiting
         });
     }
 
     /// Wakes `wait` when the partition next changes.
-    pub(crate) fn until_change(&mut self, wait: &Arc<Wait>) {
+    pub(crate) fn until_change(&mut self, wait: &Arc<RequestWaiter>) {
         // Requests that timed out leave dead entries, which are removed before the list doubles.
         if self.fetch.len() >= self.prune_at {
             self.fetch.retain(|wait| wait.strong_count() > 0);
-            self.prune_at = (self.fetch.len() * 2).max(PRUNE_FROM);
+            self.prune_at = (self.fetch.len() * 2).max(MIN_PRUNE_LEN);
         }
         self.fetch.push(Arc::downgrade(wait));
     }
 
     /// Whether any request may be waiting.
-    pub(crate) fn anybody(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         !self.produce.is_empty() || !self.fetch.is_empty()
     }
 
     /// Wakes the requests that are waiting for the high watermark, which has advanced to `to`.
-    pub(crate) fn high_watermark_moved(&mut self, to: Offset) {
-        self.replicas.mark();
+    pub(crate) fn on_high_watermark(&mut self, to: Offset) {
+        self.replicas.mark_changed();
         while let Some((offset, _)) = self.produce.front()
             && *offset <= to
         {
@@ -117,20 +118,20 @@ impl Waiting {
                 wake(&wait);
             }
         }
-        self.changed();
+        self.wake_fetches();
     }
 
     /// Wakes the waiting fetches, because a change is visible to them.
-    pub(crate) fn changed(&mut self) {
+    pub(crate) fn wake_fetches(&mut self) {
         self.fetch.drain(..).for_each(|wait| wake(&wait));
     }
 
     /// Wakes all requests, because the partition is out of service. They recheck its state and get the error.
-    pub(crate) fn abandon(&mut self) {
+    pub(crate) fn wake_all(&mut self) {
         self.produce.drain(..).for_each(|(_, wait)| wake(&wait));
         self.durable.drain(..).for_each(|(_, wait)| wake(&wait));
         self.replicas.wake(|_, _| ());
-        self.changed();
+        self.wake_fetches();
     }
 
     /// Number of waiting Produce and Fetch requests.
@@ -140,11 +141,11 @@ impl Waiting {
     }
 }
 
-const PRUNE_FROM: usize = 16;
+const MIN_PRUNE_LEN: usize = 16;
 
-fn wake(wait: &Weak<Wait>) {
+fn wake(wait: &Weak<RequestWaiter>) {
     if let Some(wait) = wait.upgrade() {
-        wait.event();
+        wait.count_down();
     }
 }
 
@@ -152,62 +153,62 @@ fn wake(wait: &Weak<Wait>) {
 mod tests {
     use super::*;
 
-    fn is_done(wait: &Wait) -> bool {
+    fn is_done(wait: &RequestWaiter) -> bool {
         wait.pending.load(Ordering::Acquire) == 0
     }
 
     #[test]
     fn a_produce_waits_for_all_its_partitions() {
-        let (mut a, mut b) = (Waiting::default(), Waiting::default());
-        let wait = Wait::new(2);
+        let (mut a, mut b) = (Purgatory::default(), Purgatory::default());
+        let wait = RequestWaiter::new(2);
         a.until_high_watermark(Offset(5), &wait);
         b.until_high_watermark(Offset(9), &wait);
-        a.high_watermark_moved(Offset(7));
-        b.high_watermark_moved(Offset(8));
+        a.on_high_watermark(Offset(7));
+        b.on_high_watermark(Offset(8));
         assert!(!is_done(&wait));
-        b.high_watermark_moved(Offset(9));
+        b.on_high_watermark(Offset(9));
         assert!(is_done(&wait));
     }
 
     #[test]
-    fn waits_may_arrive_out_of_order() {
-        let mut waiting = Waiting::default();
-        let (late, early) = (Wait::new(1), Wait::new(1));
+    fn waiters_may_register_out_of_order() {
+        let mut waiting = Purgatory::default();
+        let (late, early) = (RequestWaiter::new(1), RequestWaiter::new(1));
         waiting.until_high_watermark(Offset(9), &late);
         waiting.until_high_watermark(Offset(5), &early);
-        waiting.high_watermark_moved(Offset(6));
+        waiting.on_high_watermark(Offset(6));
         assert!(is_done(&early) && !is_done(&late));
     }
 
     #[test]
-    fn a_wait_ends_with_the_records_that_it_is_for() {
-        let mut waiting = Waiting::default();
-        let (kept, cut) = (Wait::new(1), Wait::new(1));
-        waiting.until_durable(Offset(5), &kept);
-        waiting.until_durable(Offset(9), &cut);
-        waiting.shortened_to(Offset(5));
-        assert!(is_done(&cut) && !is_done(&kept));
-        waiting.durable_to(Offset(5));
-        assert!(is_done(&kept));
+    fn truncation_wakes_waiters_for_removed_records() {
+        let mut waiting = Purgatory::default();
+        let (retained, truncated) = (RequestWaiter::new(1), RequestWaiter::new(1));
+        waiting.until_durable(Offset(5), &retained);
+        waiting.until_durable(Offset(9), &truncated);
+        waiting.on_truncated(Offset(5));
+        assert!(is_done(&truncated) && !is_done(&retained));
+        waiting.on_durable(Offset(5));
+        assert!(is_done(&retained));
     }
 
     #[test]
-    fn dead_waits_do_not_pile_up() {
-        let mut waiting = Waiting::default();
+    fn dropped_waiters_are_pruned() {
+        let mut waiting = Purgatory::default();
         for _ in 0..1000 {
-            waiting.until_change(&Wait::new(1));
+            waiting.until_change(&RequestWaiter::new(1));
         }
-        assert!(waiting.fetch.len() <= PRUNE_FROM);
+        assert!(waiting.fetch.len() <= MIN_PRUNE_LEN);
         assert_eq!(waiting.counts(), (0, 0));
     }
 
     #[test]
-    fn abandoning_wakes_everybody() {
-        let mut waiting = Waiting::default();
-        let (produce, fetch) = (Wait::new(1), Wait::new(1));
+    fn wake_all_completes_produce_and_fetch_waiters() {
+        let mut waiting = Purgatory::default();
+        let (produce, fetch) = (RequestWaiter::new(1), RequestWaiter::new(1));
         waiting.until_high_watermark(Offset(5), &produce);
         waiting.until_change(&fetch);
-        waiting.abandon();
+        waiting.wake_all();
         assert!(is_done(&produce) && is_done(&fetch));
     }
 }

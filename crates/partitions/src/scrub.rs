@@ -11,34 +11,34 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use ottla_links::NodeContext;
 use ottla_log::{FsStorage, Storage, Verified};
+use ottla_node_context::NodeContext;
 use ottla_sys::threads::{Condvar, Mutex, Thread};
 use ottla_types::{TopicPartition, WallTime};
 
 use crate::directories::LogDirectories;
-use crate::pace::Throttle;
+use crate::io_throttle::Throttle;
 use crate::partition::Partition;
 use crate::partitions::Partitions;
 
 /// A node's background log verifier.
-pub struct Scrub<S: Storage = FsStorage> {
+pub struct LogScrubber<S: Storage = FsStorage> {
     node: Arc<NodeContext>,
     partitions: Arc<Partitions<S>>,
     directories: Arc<LogDirectories<S>>,
     running: Mutex<Option<Thread>>,
     stopped: AtomicBool,
     /// The rate limiter. Its mutex is also the one paired with `wakeup`.
-    waiting: Mutex<Throttle>,
-    bell: Condvar,
+    throttle: Mutex<Throttle>,
+    wakeup: Condvar,
     bytes: AtomicU64,
     passes: AtomicU64,
-    damaged: AtomicU64,
+    corrupt: AtomicU64,
     /// The latest result for each partition that has closed segments.
     results: Mutex<BTreeMap<TopicPartition, (WallTime, Verified)>>,
 }
 
-impl<S: Storage> Scrub<S> {
+impl<S: Storage> LogScrubber<S> {
     pub(crate) fn new(
         node: Arc<NodeContext>,
         partitions: Arc<Partitions<S>>,
@@ -50,11 +50,11 @@ impl<S: Storage> Scrub<S> {
             directories,
             running: Mutex::default(),
             stopped: AtomicBool::new(false),
-            waiting: Mutex::default(),
-            bell: Condvar::default(),
+            throttle: Mutex::default(),
+            wakeup: Condvar::default(),
             bytes: AtomicU64::new(0),
             passes: AtomicU64::new(0),
-            damaged: AtomicU64::new(0),
+            corrupt: AtomicU64::new(0),
             results: Mutex::default(),
         }
     }
@@ -67,8 +67,8 @@ impl<S: Storage> Scrub<S> {
         if config.scrub.bytes_per_second == 0 || busy || self.stopped.load(Ordering::Acquire) {
             return;
         }
-        let theirs = self.clone();
-        let thread = Thread::spawn("scrub".into(), move || pass(&theirs));
+        let scrubber = self.clone();
+        let thread = Thread::spawn("scrub".into(), move || run_pass(&scrubber));
         match thread {
             Ok(thread) => *running = Some(thread),
             Err(error) => tracing::error!(%error, "failed to spawn the scrub thread"),
@@ -78,8 +78,8 @@ impl<S: Storage> Scrub<S> {
     /// Aborts the current pass and stops scrubbing.
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
-        drop(self.waiting.lock());
-        self.bell.notify_all();
+        drop(self.throttle.lock());
+        self.wakeup.notify_all();
         let running = self.running.lock().take();
         if running.is_some_and(|thread| !thread.join()) {
             tracing::error!("the scrub thread panicked");
@@ -97,8 +97,8 @@ impl<S: Storage> Scrub<S> {
     }
 
     /// Number of corrupt partitions in the last pass or so far in the current one, whichever is higher.
-    pub fn damaged(&self) -> u64 {
-        self.damaged.load(Ordering::Acquire)
+    pub fn corrupt(&self) -> u64 {
+        self.corrupt.load(Ordering::Acquire)
     }
 
     /// The latest result for each partition, with its time. Partitions without closed segments have no entry.
@@ -106,9 +106,10 @@ impl<S: Storage> Scrub<S> {
         self.results.lock().clone()
     }
 
-    fn forget_gone(&self, partitions: &[Arc<Partition<S>>]) {
-        let here: BTreeSet<_> = partitions.iter().map(|one| one.topic_partition()).collect();
-        self.results.lock().retain(|name, _| here.contains(name));
+    fn prune_results(&self, partitions: &[Arc<Partition<S>>]) {
+        let hosted: BTreeSet<_> =
+            partitions.iter().map(|partition| partition.topic_partition()).collect();
+        self.results.lock().retain(|name, _| hosted.contains(name));
     }
 
     /// Waits until the rate limit allows more reads. Breaks if the node is shutting down or scrubbing is disabled.
@@ -116,8 +117,8 @@ impl<S: Storage> Scrub<S> {
         self.bytes.fetch_add(bytes as u64, Ordering::AcqRel);
         let rate = self.node.config.load().scrub.bytes_per_second;
         let rate = u32::try_from(rate).unwrap_or(u32::MAX);
-        let mut throttle = self.waiting.lock();
-        let until = throttle.after(self.node.clock.now(), bytes, Some(rate.into()));
+        let mut throttle = self.throttle.lock();
+        let until = throttle.charge(self.node.clock.now(), bytes, Some(rate.into()));
         loop {
             if self.stopped.load(Ordering::Acquire) || rate == 0 {
                 return ControlFlow::Break(());
@@ -126,30 +127,30 @@ impl<S: Storage> Scrub<S> {
             if wait.is_zero() {
                 return ControlFlow::Continue(());
             }
-            self.bell.wait_for(&mut throttle, wait);
+            self.wakeup.wait_for(&mut throttle, wait);
         }
     }
 }
 
-fn pass<S: Storage>(scrub: &Scrub<S>) {
-    let mut damaged = 0;
+fn run_pass<S: Storage>(scrub: &LogScrubber<S>) {
+    let mut corrupt = 0;
     let partitions = scrub.partitions.all();
-    scrub.forget_gone(&partitions);
+    scrub.prune_results(&partitions);
     for partition in partitions {
         match verify(scrub, &partition) {
             Ok(None) => {}
-            Ok(Some(seen)) => {
-                damaged += u64::from(!seen.findings.is_empty());
-                scrub.damaged.fetch_max(damaged, Ordering::AcqRel);
-                tell(&partition, &seen);
-                partition.mend_derived(&seen);
-                if let Some(from) = seen.lost_from() {
-                    scrub.directories.mend(&partition, from);
+            Ok(Some(verified)) => {
+                corrupt += u64::from(!verified.findings.is_empty());
+                scrub.corrupt.fetch_max(corrupt, Ordering::AcqRel);
+                log_findings(&partition, &verified);
+                partition.repair_indexes_and_epochs(&verified);
+                if let Some(from) = verified.lost_from() {
+                    scrub.directories.start_repair(&partition, from);
                 }
-                if seen.stopped {
+                if verified.stopped {
                     return;
                 }
-                let result = (scrub.node.clock.wall(), seen);
+                let result = (scrub.node.clock.wall(), verified);
                 scrub.results.lock().insert(partition.topic_partition().clone(), result);
             }
             Err(error) => {
@@ -158,27 +159,30 @@ fn pass<S: Storage>(scrub: &Scrub<S>) {
             }
         }
     }
-    scrub.damaged.store(damaged, Ordering::Release);
+    scrub.corrupt.store(corrupt, Ordering::Release);
     scrub.passes.fetch_add(1, Ordering::AcqRel);
 }
 
 /// Verifies one log; `None` if it has no closed segments.
-fn verify<S: Storage>(scrub: &Scrub<S>, partition: &Partition<S>) -> io::Result<Option<Verified>> {
+fn verify<S: Storage>(
+    scrub: &LogScrubber<S>,
+    partition: &Partition<S>,
+) -> io::Result<Option<Verified>> {
     let Some(job) = partition.with_log(|log| log.prepare_scrub()).flatten() else {
         return Ok(None);
     };
-    let seen = job.run(&mut |bytes| scrub.pace(bytes))?;
+    let verified = job.run(&mut |bytes| scrub.pace(bytes))?;
     // A log that was deleted in the meantime has no result.
-    Ok(partition.with_log(|log| log.complete_scrub(job, seen)))
+    Ok(partition.with_log(|log| log.complete_scrub(job, verified)))
 }
 
-fn tell<S: Storage>(partition: &Partition<S>, seen: &Verified) {
+fn log_findings<S: Storage>(partition: &Partition<S>, verified: &Verified) {
     let name = partition.topic_partition();
-    for finding in &seen.findings {
+    for finding in &verified.findings {
         tracing::error!(partition = %name, %finding, "scrub found corruption in a log");
     }
-    let Verified { segments, batches, bytes, .. } = seen;
-    if seen.findings.is_empty() && !seen.stopped {
+    let Verified { segments, batches, bytes, .. } = verified;
+    if verified.findings.is_empty() && !verified.stopped {
         tracing::debug!(partition = %name, segments, batches, bytes, "scrub found no corruption in a log");
     }
 }

@@ -8,8 +8,8 @@ use dashmap::DashMap;
 use ottla_metrics::{Registry, TopicEvent, TopicMetrics, table};
 use ottla_types::{ErrorCode, TopicName};
 
-use crate::partition::{Appended, ReadOutcome};
-use crate::refusal::Refusal;
+use crate::partition::{AppendResult, ReadOutcome};
+use crate::rejection::Rejection;
 
 /// Counts the traffic of clients and followers, per broker and per topic.
 pub struct BrokerTopicStats {
@@ -29,8 +29,8 @@ impl BrokerTopicStats {
         if let Some(found) = self.topics.get(topic) {
             return found.clone();
         }
-        let fresh = Arc::new(TopicMetrics::of_topic(&self.broker, topic));
-        self.topics.entry(topic.clone()).or_insert(fresh).clone()
+        let created = Arc::new(TopicMetrics::of_topic(&self.broker, topic));
+        self.topics.entry(topic.clone()).or_insert(created).clone()
     }
 
     /// Removes the metrics of a deleted topic.
@@ -40,7 +40,7 @@ impl BrokerTopicStats {
     }
 
     /// Counts a batch that was appended.
-    pub fn produced(&self, topic: &TopicName, appended: &Appended, bytes: usize) {
+    pub fn record_produce(&self, topic: &TopicName, appended: &AppendResult, bytes: usize) {
         let topic = self.topic(topic);
         topic.mark(TopicEvent::Produce, 1);
         if !appended.duplicate {
@@ -51,22 +51,27 @@ impl BrokerTopicStats {
     }
 
     /// Counts a rejected batch, also per topic if this broker hosts the topic.
-    pub fn produce_failed(&self, topic: Option<&TopicName>, refusal: &Refusal, bytes: usize) {
-        let code = refusal.code;
-        let of_topic = topic.map(|topic| self.topic(topic));
-        let counted = of_topic.as_ref().unwrap_or(&self.broker);
-        counted.mark(TopicEvent::Produce, 1);
-        if is_unexpected_of_produce(code) {
-            counted.mark(TopicEvent::FailedProduce, 1);
+    pub fn record_failed_produce(
+        &self,
+        topic: Option<&TopicName>,
+        rejection: &Rejection,
+        bytes: usize,
+    ) {
+        let code = rejection.code;
+        let topic_metrics = topic.map(|topic| self.topic(topic));
+        let metrics = topic_metrics.as_ref().unwrap_or(&self.broker);
+        metrics.mark(TopicEvent::Produce, 1);
+        if is_unexpected_produce_error(code) {
+            metrics.mark(TopicEvent::FailedProduce, 1);
         }
         match code {
             ErrorCode::MessageTooLarge => {
                 let bytes = u64::try_from(bytes).unwrap_or_default();
-                counted.mark(TopicEvent::BytesRejected, bytes);
+                metrics.mark(TopicEvent::BytesRejected, bytes);
             }
             // A missing key is the only reason why individual records are invalid.
             ErrorCode::InvalidRecord => {
-                let records = u64::try_from(refusal.record_errors.len()).unwrap_or_default();
+                let records = u64::try_from(rejection.record_errors.len()).unwrap_or_default();
                 self.broker.mark(TopicEvent::NoKey, records);
             }
             ErrorCode::CorruptMessage => self.broker.mark(TopicEvent::InvalidCrc, 1),
@@ -78,37 +83,37 @@ impl BrokerTopicStats {
     }
 
     /// Counts a consumer's fetch from one partition.
-    pub fn fetched(&self, read: &ReadOutcome) {
+    pub fn record_fetch(&self, read: &ReadOutcome) {
         let topic = self.topic(&read.topic);
         topic.mark(TopicEvent::Fetch, 1);
         topic.mark(TopicEvent::BytesOut, u64::try_from(read.bytes()).unwrap_or_default());
     }
 
     /// Counts bytes sent to a share group member.
-    pub fn shared(&self, topic: &TopicName, bytes: usize) {
+    pub fn record_share_fetch(&self, topic: &TopicName, bytes: usize) {
         self.topic(topic).mark(TopicEvent::BytesOut, u64::try_from(bytes).unwrap_or_default());
     }
 
     /// Counts bytes fetched from a leader. `is_reassignment` means that a reassignment is adding the replica.
-    pub fn replicated_in(&self, bytes: usize, moves: bool) {
+    pub fn record_replication_in(&self, bytes: usize, is_reassignment: bool) {
         let bytes = u64::try_from(bytes).unwrap_or_default();
         self.broker.mark(TopicEvent::ReplicationBytesIn, bytes);
-        if moves {
+        if is_reassignment {
             self.broker.mark(TopicEvent::ReassignmentBytesIn, bytes);
         }
     }
 
     /// Counts bytes sent to a follower. `is_reassignment` means that a reassignment is adding the replica.
-    pub fn replicated_out(&self, bytes: usize, moves: bool) {
+    pub fn record_replication_out(&self, bytes: usize, is_reassignment: bool) {
         let bytes = u64::try_from(bytes).unwrap_or_default();
         self.broker.mark(TopicEvent::ReplicationBytesOut, bytes);
-        if moves {
+        if is_reassignment {
             self.broker.mark(TopicEvent::ReassignmentBytesOut, bytes);
         }
     }
 
     /// Counts an ISR shrink or expansion, given the old and new sizes.
-    pub fn isr_changed(&self, before: usize, after: usize) {
+    pub fn record_isr_change(&self, before: usize, after: usize) {
         let definition = match after.cmp(&before) {
             std::cmp::Ordering::Less => &table::ISR_SHRINKS,
             std::cmp::Ordering::Equal => return,
@@ -118,27 +123,27 @@ impl BrokerTopicStats {
     }
 
     /// Counts an ISR change that the controller rejected.
-    pub fn isr_change_failed(&self) {
+    pub fn record_failed_isr_change(&self) {
         self.registry.meter(&table::FAILED_ISR_UPDATES, &[]).mark(1);
     }
 
     /// Counts a failed fetch from one partition.
-    pub fn fetch_failed(&self, code: ErrorCode) {
+    pub fn record_failed_fetch(&self, code: ErrorCode) {
         self.broker.mark(TopicEvent::Fetch, 1);
-        if is_unexpected_of_fetch(code) {
+        if is_unexpected_fetch_error(code) {
             self.broker.mark(TopicEvent::FailedFetch, 1);
         }
     }
 
     /// Counts partitions for which this broker became leader although committed records may be missing.
-    pub fn led_with_losses(&self, partitions: u64) {
+    pub fn record_possible_data_loss(&self, partitions: u64) {
         self.registry.counter(&table::LEADERS_WITH_LOSSES, &[]).add(partitions);
     }
 }
 
 /// Whether a produce error counts as a failed request. Producer errors, and errors that are normal in a healthy
 /// cluster, do not.
-fn is_unexpected_of_produce(code: ErrorCode) -> bool {
+fn is_unexpected_produce_error(code: ErrorCode) -> bool {
     !matches!(
         code,
         ErrorCode::UnknownTopicOrPartition
@@ -152,7 +157,7 @@ fn is_unexpected_of_produce(code: ErrorCode) -> bool {
 }
 
 /// Whether a fetch error counts as a failed request.
-fn is_unexpected_of_fetch(code: ErrorCode) -> bool {
+fn is_unexpected_fetch_error(code: ErrorCode) -> bool {
     !matches!(
         code,
         ErrorCode::UnknownTopicOrPartition

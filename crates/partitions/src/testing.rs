@@ -6,27 +6,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{Layers, ThrottledReplicas};
-use ottla_links::{Clock, Identity, NodeContext, Outgoing};
 use ottla_log::{FsStorage, PartitionLog};
+use ottla_node_context::{Clock, NodeContext, NodeIdentity, OutgoingSecurity};
 use ottla_replica::{Assignment, Durability, Replication};
 use ottla_types::{
     DirectoryId, IncarnationId, LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch, TopicId,
     TopicPartition, Uuid, WallTime,
 };
 
-use crate::{Directory, Machine, Partition, PartitionConfig, ReplicaManager};
+use crate::{DirectoryHandle, HostInfo, Partition, PartitionConfig, ReplicaManager};
 
 /// The state of a partition whose only replica is on this broker. It is the leader even if it is not in sync.
-pub(crate) fn single(in_sync: bool) -> Replication {
-    let own = NodeId(0);
+pub(crate) fn single_replica(in_sync: bool) -> Replication {
+    let node = NodeId(0);
     let assignment = Assignment {
         leader_epoch: LeaderEpoch(0),
         partition_epoch: PartitionEpoch(0),
-        replicas: vec![own],
-        isr: if in_sync { vec![own] } else { Vec::new() },
+        replicas: vec![node],
+        isr: if in_sync { vec![node] } else { Vec::new() },
         recovering: false,
     };
-    Replication { own, leader: Some(own), assignment }
+    Replication { own: node, leader: Some(node), assignment }
 }
 
 /// Kafka's defaults, except that files are deleted immediately.
@@ -45,13 +45,13 @@ pub(crate) fn partition_config(durability: Durability) -> PartitionConfig {
 }
 
 /// A partition backed by real files, and its log directory.
-pub struct Alone {
+pub struct StandalonePartition {
     /// The partition, led by this broker.
     pub partition: Arc<Partition>,
-    directory: Arc<Directory>,
+    directory: Arc<DirectoryHandle>,
 }
 
-impl Drop for Alone {
+impl Drop for StandalonePartition {
     fn drop(&mut self) {
         self.directory.close();
     }
@@ -61,24 +61,29 @@ impl Drop for Alone {
 ///
 /// # Panics
 /// If the disk fails.
-pub fn alone(folder: &Path, name: TopicPartition, durability: Durability) -> Alone {
+pub fn standalone_partition(
+    dir: &Path,
+    name: TopicPartition,
+    durability: Durability,
+) -> StandalonePartition {
     let (storage, now) = (Arc::new(FsStorage::default()), WallTime::from_millis(1));
     let (config, id) = (partition_config(durability), Some(TopicId(Uuid([7; 16]))));
     let log = config.log.clone();
-    let log = PartitionLog::create(storage, folder, name, id, Offset::ZERO, log, now);
-    let path = folder.display().to_string();
-    let directory =
-        Directory::start(0, path, Arc::default(), 1).expect("failed to spawn the flusher thread");
-    let (directory, only) = (Arc::new(directory), single(true));
+    let log = PartitionLog::create(storage, dir, name, id, Offset::ZERO, log, now);
+    let path = dir.display().to_string();
+    let directory = DirectoryHandle::start(0, path, Arc::default(), 1)
+        .expect("failed to spawn the flusher thread");
+    let (directory, replication) = (Arc::new(directory), single_replica(true));
     let log = log.expect("failed to create the log");
     let start = MonoTime::ZERO;
-    let partition = Partition::new(log, directory.clone(), Arc::new(config), &only, None, start);
-    Alone { partition: Arc::new(partition), directory }
+    let partition =
+        Partition::new(log, directory.clone(), Arc::new(config), &replication, None, start);
+    StandalonePartition { partition: Arc::new(partition), directory }
 }
 
 /// Sets whether the partition's only replica is in sync. If it is not, nothing is committed.
-pub fn lead(partition: &Partition, in_sync: bool) {
-    partition.set_replication(&single(in_sync), MonoTime::ZERO);
+pub fn set_in_sync(partition: &Partition, in_sync: bool) {
+    partition.set_replication(&single_replica(in_sync), MonoTime::ZERO);
 }
 
 /// A replica manager without log directories. Must be called inside a tokio runtime.
@@ -94,16 +99,21 @@ pub fn empty_manager() -> Arc<ReplicaManager> {
         settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let layers = Layers::new(settings);
     let config = layers.config().expect("these settings are valid");
-    let identity = Identity {
+    let identity = NodeIdentity {
         cluster_id: "test".to_owned(),
         node_id: NodeId(0),
         incarnation: IncarnationId::default(),
         directory: DirectoryId::default(),
     };
-    let node =
-        Arc::new(NodeContext::new(Clock::start(), identity, layers, config, Outgoing::default()));
+    let node = Arc::new(NodeContext::new(
+        Clock::start(),
+        identity,
+        layers,
+        config,
+        OutgoingSecurity::default(),
+    ));
     Arc::new(
-        ReplicaManager::open(node, Vec::new(), &Machine::local())
+        ReplicaManager::open(node, Vec::new(), &HostInfo::local())
             .expect("opening cannot fail without log directories"),
     )
 }

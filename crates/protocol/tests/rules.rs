@@ -11,7 +11,7 @@ use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::*;
 
 #[test]
-fn a_field_that_the_version_lacks_is_an_error_unless_it_may_be_dropped() {
+fn field_absent_from_version_is_an_error_unless_ignorable() {
     // In DeleteTopicsRequest, Topics (6+) is not ignorable, while TopicNames (0-5) is.
     let topics = vec![DeleteTopicState::default()];
     let request =
@@ -21,12 +21,12 @@ fn a_field_that_the_version_lacks_is_an_error_unless_it_may_be_dropped() {
         Err(EncodeError::FieldNotInVersion { field: "Topics", version: 5 })
     );
     let bytes = encode_to_bytes(&request, 6).unwrap();
-    let read: DeleteTopicsRequest = decode_exact(bytes, 6).unwrap();
-    assert_eq!(read, DeleteTopicsRequest { topic_names: Vec::new(), ..request });
+    let decoded: DeleteTopicsRequest = decode_exact(bytes, 6).unwrap();
+    assert_eq!(decoded, DeleteTopicsRequest { topic_names: Vec::new(), ..request });
 }
 
 #[test]
-fn null_is_refused_where_the_version_has_none() {
+fn null_is_rejected_in_non_nullable_versions() {
     let request = MetadataRequest { topics: None, ..Default::default() };
     assert_eq!(
         encode_to_bytes(&request, 0),
@@ -38,22 +38,22 @@ fn null_is_refused_where_the_version_has_none() {
 }
 
 #[test]
-fn unknown_tags_are_passed_over_and_limited() {
-    let known = encode_to_bytes(&HeartbeatResponse::default(), 4).unwrap();
-    let (body, tags) = known.split_at(known.len() - 1);
+fn unknown_tags_are_skipped_and_limited() {
+    let encoded = encode_to_bytes(&HeartbeatResponse::default(), 4).unwrap();
+    let (body, tags) = encoded.split_at(encoded.len() - 1);
     assert_eq!(tags, [0]);
-    let with = |tags: &[u8]| Bytes::from([body, tags].concat());
-    let read = |bytes| decode_exact::<HeartbeatResponse>(bytes, 4);
-    assert_eq!(read(with(&[2, 9, 1, 0xaa, 77, 2, 1, 2])), Ok(HeartbeatResponse::default()));
+    let with_tags = |tags: &[u8]| Bytes::from([body, tags].concat());
+    let decode = |bytes| decode_exact::<HeartbeatResponse>(bytes, 4);
+    assert_eq!(decode(with_tags(&[2, 9, 1, 0xaa, 77, 2, 1, 2])), Ok(HeartbeatResponse::default()));
     // A duplicate tag, a tagged field longer than the frame, and more tags than Kafka accepts.
-    assert!(read(with(&[2, 9, 0, 9, 0])).is_err());
-    assert!(read(with(&[1, 9, 5, 0])).is_err());
-    let error = read(with(&[0x91, 0x4e])).unwrap_err();
+    assert!(decode(with_tags(&[2, 9, 0, 9, 0])).is_err());
+    assert!(decode(with_tags(&[1, 9, 5, 0])).is_err());
+    let error = decode(with_tags(&[0x91, 0x4e])).unwrap_err();
     assert_eq!(error.kind, DecodeErrorKind::TooLong { len: 10_001, limit: 10_000 });
 }
 
 #[test]
-fn a_huge_count_is_refused_before_anything_is_allocated() {
+fn huge_array_length_is_rejected_before_allocating() {
     let error =
         decode_exact::<MetadataRequest>(Bytes::from_static(&[0, 15, 66, 64, 0, 0]), 1).unwrap_err();
     // A million names need at least two bytes each.
@@ -72,16 +72,16 @@ fn records_and_strings_are_slices_of_the_frame() {
     };
     let request = ProduceRequest { topic_data: [topic].into(), ..Default::default() };
     let frame = encode_to_bytes(&request, 12).unwrap();
-    let read: ProduceRequest = decode_exact(frame.clone(), 12).unwrap();
-    let inside = |bytes: &[u8]| frame.as_ptr_range().contains(&bytes.as_ptr());
-    let topic = &read.topic_data[0];
-    assert!(inside(topic.name.as_bytes()), "the name was copied");
+    let decoded: ProduceRequest = decode_exact(frame.clone(), 12).unwrap();
+    let is_in_frame = |bytes: &[u8]| frame.as_ptr_range().contains(&bytes.as_ptr());
+    let topic = &decoded.topic_data[0];
+    assert!(is_in_frame(topic.name.as_bytes()), "the name was copied");
     let records = topic.partition_data[0].records.as_ref().and_then(RecordData::as_bytes);
-    assert!(inside(records.unwrap()), "the records were copied");
+    assert!(is_in_frame(records.unwrap()), "the records were copied");
 }
 
 #[test]
-fn encoding_a_fetch_response_copies_no_record() {
+fn encoding_a_fetch_response_does_not_copy_records() {
     let batches = Bytes::from(vec![9; 10_000]);
     let partition = PartitionData { records: Some(batches.clone().into()), ..Default::default() };
     let topic = FetchableTopicResponse { partitions: [partition].into(), ..Default::default() };
@@ -96,7 +96,7 @@ fn encoding_a_fetch_response_copies_no_record() {
 }
 
 #[test]
-fn headers_follow_the_api() {
+fn header_version_depends_on_api_and_version() {
     assert_eq!(ApiKey::Fetch.request_header_version(11), 1);
     assert_eq!(ApiKey::Fetch.request_header_version(12), 2);
     assert_eq!(ApiKey::Fetch.response_header_version(12), 1);
@@ -112,7 +112,7 @@ fn headers_follow_the_api() {
 }
 
 #[test]
-fn the_table_of_apis_agrees_with_the_messages() {
+fn api_key_table_matches_message_definitions() {
     macro_rules! check {
         ($($api:ident $request:ident $response:ident,)*) => {
             $({
@@ -135,7 +135,7 @@ fn the_table_of_apis_agrees_with_the_messages() {
 }
 
 #[test]
-fn what_follows_a_message_stays_in_the_reader() {
+fn trailing_bytes_remain_in_the_reader() {
     let bytes = encode_to_bytes(&ResponseHeader { correlation_id: 8 }, 0).unwrap();
     let mut reader = Reader::new(Bytes::from([bytes.as_ref(), b"rest"].concat()));
     assert_eq!(ResponseHeader::decode(&mut reader, 0).unwrap().correlation_id, 8);

@@ -66,34 +66,36 @@ pub fn read_control(batch: &Batch) -> Result<Vec<(Offset, Control)>, ControlErro
     }
     let records = batch.records(&DecompressLimits::default())?;
     records
-        .map(|record| record.map_err(Into::into).and_then(|r| Ok((r.offset, meaning(&r)?))))
+        .map(|record| {
+            record.map_err(Into::into).and_then(|r| Ok((r.offset, parse_control_record(&r)?)))
+        })
         .collect()
 }
 
-fn meaning(record: &Record) -> Result<Control, ControlError> {
+fn parse_control_record(record: &Record) -> Result<Control, ControlError> {
     let kind = ControlType::of(record)?;
     let value = record.value.clone().unwrap_or_default();
     Ok(match kind {
         ControlType::LeaderChange => {
-            let message: LeaderChangeMessage = versioned(value)?;
+            let message: LeaderChangeMessage = decode_versioned(value)?;
             let leader = NodeId::from_wire(message.leader_id);
             Control::LeaderChange {
                 leader: leader.ok_or(ControlError::Meaning("invalid leader id"))?,
             }
         }
         ControlType::KraftVersion => {
-            let message: KRaftVersionRecord = versioned(value)?;
+            let message: KRaftVersionRecord = decode_versioned(value)?;
             let version = KRaftVersion::from_level(message.kraft_version);
             Control::KRaftVersion(version.ok_or(ControlError::Meaning("unknown kraft.version"))?)
         }
         ControlType::KraftVoters => {
-            let message: VotersRecord = versioned(value)?;
+            let message: VotersRecord = decode_versioned(value)?;
             let voters = VoterSet::from_record(&message);
             let voters = voters.filter(|voters| !voters.is_empty());
             Control::Voters(voters.ok_or(ControlError::Meaning("voters"))?)
         }
         ControlType::SnapshotHeader => {
-            let message: SnapshotHeaderRecord = versioned(value)?;
+            let message: SnapshotHeaderRecord = decode_versioned(value)?;
             let last_timestamp = Timestamp(message.last_contained_log_timestamp);
             Control::SnapshotHeader { last_timestamp }
         }
@@ -104,7 +106,7 @@ fn meaning(record: &Record) -> Result<Control, ControlError> {
 
 // A control record's value starts with its version. Like Kafka, this decodes a newer version as the latest known one,
 // because later fields are tagged.
-fn versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
+fn decode_versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
     let version = value.first_chunk().map_or(0, |raw| i16::from_be_bytes(*raw));
     decode_exact(value, version.clamp(M::VERSIONS.0, M::VERSIONS.1))
 }
@@ -144,14 +146,14 @@ impl ControlState {
 
 /// The first batch of a new leader.
 pub(crate) struct EpochStart<'a> {
-    pub(crate) at: Offset,
+    pub(crate) base_offset: Offset,
     pub(crate) epoch: LeaderEpoch,
     pub(crate) now: WallTime,
     pub(crate) leader: NodeId,
     pub(crate) voters: &'a VoterSet,
-    pub(crate) granting: &'a [NodeId],
+    pub(crate) granting_voters: &'a [NodeId],
     /// The voters to write; set if the log lacks them, or if the leader's own entry has changed.
-    pub(crate) rewritten: Option<(KRaftVersion, &'a VoterSet)>,
+    pub(crate) voters_to_write: Option<(KRaftVersion, &'a VoterSet)>,
 }
 
 impl EpochStart<'_> {
@@ -165,11 +167,11 @@ impl EpochStart<'_> {
             version: 0,
             leader_id: self.leader.to_wire(),
             voters: self.voters.keys().map(|key| voter(key.node)).collect(),
-            granting_voters: self.granting.iter().copied().map(voter).collect(),
+            granting_voters: self.granting_voters.iter().copied().map(voter).collect(),
         };
-        let mut batch = ControlBatch::new(self.at, self.epoch, self.now);
+        let mut batch = ControlBatch::new(self.base_offset, self.epoch, self.now);
         batch.push(ControlType::LeaderChange, &change);
-        if let Some((version, voters)) = self.rewritten {
+        if let Some((version, voters)) = self.voters_to_write {
             batch.push_voters(version, voters);
         }
         batch.build()
@@ -183,9 +185,9 @@ pub(crate) struct ControlBatch {
 }
 
 impl ControlBatch {
-    pub(crate) fn new(at: Offset, epoch: LeaderEpoch, now: WallTime) -> Self {
+    pub(crate) fn new(base_offset: Offset, epoch: LeaderEpoch, now: WallTime) -> Self {
         let builder = BatchBuilder::new(Compression::None);
-        let builder = builder.base_offset(at).leader_epoch(epoch).control();
+        let builder = builder.base_offset(base_offset).leader_epoch(epoch).control();
         Self { builder, timestamp: now.timestamp() }
     }
 

@@ -11,7 +11,7 @@ use crate::io::Now;
 use crate::quorum::Quorum;
 
 // As in Kafka, an observer expires if it has not fetched for this long.
-pub(crate) const OBSERVER_SESSION: Duration = Duration::from_secs(300);
+pub(crate) const OBSERVER_SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 const OBSERVERS_MAX: usize = 100_000;
 
 /// A node's role, using Kafka's state names.
@@ -102,7 +102,7 @@ impl Quorum {
     pub fn observer_fetched(&mut self, now: Now, key: ReplicaKey, end: Offset) {
         let caught_up = (end >= self.log_end).then_some(now.mono);
         let seen = &mut self.observers.seen;
-        seen.retain(|_, observer| now.mono.since(observer.last_fetch) < OBSERVER_SESSION);
+        seen.retain(|_, observer| now.mono.since(observer.last_fetch) < OBSERVER_SESSION_TIMEOUT);
         if self.leading.is_none() || seen.len() >= OBSERVERS_MAX {
             return;
         }
@@ -117,31 +117,32 @@ impl Quorum {
         let wall = |at: MonoTime| now.wall.minus(now.mono.since(at));
         let peer = |key, id: RaftId| {
             let matched = self.raw.raft.prs().get(id.to_wire()).map(|progress| progress.matched);
-            let known = leading.peers.get(&id);
-            let matched = matched.filter(|_| known.is_some());
+            let peer_state = leading.peers.get(&id);
+            let matched = matched.filter(|_| peer_state.is_some());
             ReplicaView {
                 key,
                 end: matched.and_then(|index| self.raw.store().end_at(index)),
-                last_fetch: known.map(|peer| wall(peer.last_answer)),
-                last_caught_up: known.and_then(|peer| peer.last_caught_up).map(wall),
+                last_fetch: peer_state.map(|peer| wall(peer.last_response)),
+                last_caught_up: peer_state.and_then(|peer| peer.last_caught_up).map(wall),
             }
         };
         let voters = self.voters.keys().map(|key| {
             let id = self.state.ids.find(key).expect("every voter has a raft id");
-            if id == self.own {
+            if id == self.local_id {
                 let now = Some(now.wall);
-                let end = Some(leading.next);
+                let end = Some(leading.next_offset);
                 return ReplicaView { key, end, last_fetch: now, last_caught_up: now };
             }
             peer(key, id)
         });
-        let guests = self.raw.raft.prs().conf().to_conf_state();
-        let guests = guests.get_learners().iter().copied().filter_map(RaftId::from_wire);
-        let guests = guests.filter_map(|id| Some(peer(self.peer_key(id)?, id)));
-        let guests: Vec<ReplicaView> = guests.collect();
+        let learners = self.raw.raft.prs().conf().to_conf_state();
+        let learners = learners.get_learners().iter().copied().filter_map(RaftId::from_wire);
+        let learners = learners.filter_map(|id| Some(peer(self.peer_key(id)?, id)));
+        let learners: Vec<ReplicaView> = learners.collect();
         let live = self.observers.seen.iter();
-        let live = live.filter(|(_, seen)| now.mono.since(seen.last_fetch) < OBSERVER_SESSION);
-        let live = live.filter(|(key, _)| !guests.iter().any(|guest| guest.key == **key));
+        let live =
+            live.filter(|(_, seen)| now.mono.since(seen.last_fetch) < OBSERVER_SESSION_TIMEOUT);
+        let live = live.filter(|(key, _)| !learners.iter().any(|learner| learner.key == **key));
         let observers = live.map(|(key, seen)| ReplicaView {
             key: *key,
             end: Some(seen.end),
@@ -153,7 +154,7 @@ impl Quorum {
             epoch: leading.epoch,
             high_watermark: self.log_end,
             voters: voters.collect(),
-            observers: guests.iter().copied().chain(observers).collect(),
+            observers: learners.iter().copied().chain(observers).collect(),
         })
     }
 
@@ -177,7 +178,10 @@ impl Quorum {
             leader,
             vote: self.state.vote.and_then(|id| self.state.ids.key(id)),
             high_watermark: self.log_end,
-            log_end: self.leading.as_ref().map_or_else(|| store.end(), |leading| leading.next),
+            log_end: self
+                .leading
+                .as_ref()
+                .map_or_else(|| store.end(), |leading| leading.next_offset),
             log_end_epoch: last.and_then(|point| point.epoch),
             voters: self.voters.len(),
             observers: if leader == Some(self.config.own.node) {

@@ -85,7 +85,7 @@ impl LogEntry {
     ///
     /// # Errors
     /// The batch is corrupt, does not start at `base`, or has an epoch other than the entry's term.
-    pub(crate) fn place(
+    pub(crate) fn from_batch(
         (index, term): (u64, u64),
         base: Offset,
         kind: EntryKind,
@@ -108,8 +108,8 @@ impl LogEntry {
 
     /// Converts a raft entry, whose offsets start at `base`.
     pub(crate) fn from_raft(entry: &Entry, base: Offset) -> Result<Self, EntryError> {
-        let (kind, batch) = kind_of(entry).ok_or(EntryError::Kind { index: entry.index })?;
-        Self::place((entry.index, entry.term), base, kind, batch)
+        let (kind, batch) = decode_entry(entry).ok_or(EntryError::Kind { index: entry.index })?;
+        Self::from_batch((entry.index, entry.term), base, kind, batch)
     }
 
     /// Converts to raft's type.
@@ -119,12 +119,12 @@ impl LogEntry {
 
     /// The entry's term as a leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
-        epoch_of(self.term)
+        term_to_epoch(self.term)
     }
 }
 
 /// Converts a raft term to a Kafka epoch. Terms from peers are validated before they reach raft.
-pub(crate) fn epoch_of(term: u64) -> LeaderEpoch {
+pub(crate) fn term_to_epoch(term: u64) -> LeaderEpoch {
     LeaderEpoch(u32::try_from(term).expect("a term fits in an epoch"))
 }
 
@@ -134,8 +134,8 @@ pub(crate) fn raft_entry((index, term): (u64, u64), kind: EntryKind, batch: &Byt
     match kind {
         EntryKind::Empty => {}
         EntryKind::Batch => entry.data = batch.clone(),
-        EntryKind::AddVoter(id) => change(&mut entry, ADD_NODE, id, batch),
-        EntryKind::RemoveVoter(id) => change(&mut entry, REMOVE_NODE, id, batch),
+        EntryKind::AddVoter(id) => set_conf_change(&mut entry, ADD_NODE, id, batch),
+        EntryKind::RemoveVoter(id) => set_conf_change(&mut entry, REMOVE_NODE, id, batch),
     }
     entry
 }
@@ -153,14 +153,14 @@ struct ConfChange {
     node_id: u64,
 }
 
-fn change(entry: &mut Entry, change_type: i32, id: RaftId, batch: &Bytes) {
+fn set_conf_change(entry: &mut Entry, change_type: i32, id: RaftId, batch: &Bytes) {
     entry.set_entry_type(EntryType::EntryConfChange);
     entry.data = ConfChange { change_type, node_id: id.to_wire() }.encode_to_vec().into();
     entry.context = batch.clone();
 }
 
 /// The effect and the batch of an entry; `None` if its type is never proposed.
-pub(crate) fn kind_of(entry: &Entry) -> Option<(EntryKind, Bytes)> {
+pub(crate) fn decode_entry(entry: &Entry) -> Option<(EntryKind, Bytes)> {
     match entry.get_entry_type() {
         EntryType::EntryNormal if entry.data.is_empty() => Some((EntryKind::Empty, Bytes::new())),
         EntryType::EntryNormal => Some((EntryKind::Batch, entry.data.clone())),

@@ -135,8 +135,8 @@ impl IdTable {
 
     /// A replica's raft id. An exact key match is preferred to a key that may be the same replica.
     pub fn find(&self, key: ReplicaKey) -> Option<RaftId> {
-        let exact = self.keys.iter().find(|(_, known)| **known == key);
-        let found = exact.or_else(|| self.keys.iter().find(|(_, known)| known.matches(key)));
+        let exact = self.keys.iter().find(|(_, existing)| **existing == key);
+        let found = exact.or_else(|| self.keys.iter().find(|(_, existing)| existing.matches(key)));
         found.map(|(id, _)| *id)
     }
 
@@ -148,7 +148,7 @@ impl IdTable {
     }
 
     /// The raft id of an initial voter.
-    pub(crate) fn initial_number(node: NodeId) -> RaftId {
+    pub(crate) fn initial_id(node: NodeId) -> RaftId {
         RaftId::initial(node)
     }
 
@@ -167,15 +167,15 @@ impl IdTable {
     /// Panics if the id already belongs to a different replica.
     pub fn learn(&mut self, id: RaftId, key: ReplicaKey) -> bool {
         match self.keys.get_mut(&id) {
-            Some(known) => {
+            Some(existing) => {
                 assert!(
-                    known.matches(key),
-                    "raft id {id:?} belongs to {known}, not {key}; raft ids must not be reused"
+                    existing.matches(key),
+                    "raft id {id:?} belongs to {existing}, not {key}; raft ids must not be reused"
                 );
-                if known.directory.is_some() || key.directory.is_none() {
+                if existing.directory.is_some() || key.directory.is_none() {
                     return false;
                 }
-                *known = key;
+                *existing = key;
             }
             None => {
                 self.keys.insert(id, key);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_static_quorum_that_becomes_dynamic_keeps_its_numbers() {
+    fn upgrade_to_dynamic_quorum_keeps_raft_ids() {
         let nodes = [NodeId(0), NodeId(1)].map(ReplicaKey::of_node);
         let mut table = IdTable::initial(nodes);
         let id = table.find(ReplicaKey::new(NodeId(0), directory(9))).unwrap();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_not_a_number() {
+    fn zero_and_unknown_replicas_have_no_raft_id() {
         assert_eq!(RaftId::from_wire(0), None);
         assert_eq!(IdTable::default().number_for(ReplicaKey::of_node(NodeId(3))), None);
     }

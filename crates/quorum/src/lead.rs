@@ -13,8 +13,8 @@ use raft::StateRole;
 use raft::eraftpb::{ConfChange, ConfChangeType};
 
 use crate::control::{ControlBatch, EpochStart};
-use crate::describe::OBSERVER_SESSION;
-use crate::entry::{EntryKind, LogEntry, epoch_of};
+use crate::describe::OBSERVER_SESSION_TIMEOUT;
+use crate::entry::{EntryKind, LogEntry, term_to_epoch};
 use crate::ids::{RaftId, ReplicaKey};
 use crate::io::{Output, ProposeError, VoterChange, VoterChangeError};
 use crate::peer::{PeerError, PeerGreeting};
@@ -25,16 +25,16 @@ use crate::voters::{KRaftVersion, Voter, VoterSet};
 // timeout.
 const CATCH_UP_TICKS: u32 = 250;
 // Maximum number of non-voting controllers (raft learners) that follow a leader.
-const GUESTS_MAX: usize = 64;
+const LEARNERS_MAX: usize = 64;
 
 /// A leader's state.
 #[derive(Debug)]
-pub(crate) struct Leading {
+pub(crate) struct LeaderState {
     pub(crate) epoch: LeaderEpoch,
     /// Offset of the next proposal.
-    pub(crate) next: Offset,
-    stage: Stage,
-    change: Option<Change>,
+    pub(crate) next_offset: Offset,
+    stage: LeaderStage,
+    change: Option<PendingVoterChange>,
     pub(crate) peers: BTreeMap<RaftId, PeerProgress>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Leading {
 /// | `Starting` | the epoch's first batch is applied | `Serving` |
 /// | any | raft steps down, or this node's removal is applied | (no longer leading) |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum LeaderStage {
     /// The epoch's first batch is proposed; no other proposal is accepted.
     Starting,
     /// Proposals are accepted.
@@ -58,7 +58,7 @@ enum Stage {
 /// | `CatchingUp` | timeout | (none), failed |
 /// | `Committing` | its batch is applied | (none), done |
 #[derive(Debug)]
-enum Change {
+enum PendingVoterChange {
     /// The new voter replicates as a learner that only this leader knows about, so no log entry is needed.
     CatchingUp { voter: Voter, id: RaftId, target: u64, ticks_left: u32 },
     /// The batch with the new voters is proposed; `end` is the offset after it.
@@ -68,15 +68,15 @@ enum Change {
 /// State of one peer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerProgress {
-    pub(crate) last_answer: MonoTime,
+    pub(crate) last_response: MonoTime,
     pub(crate) last_caught_up: Option<MonoTime>,
 }
 
 impl Quorum {
     /// Offset of the next proposal, if this node is the leader and accepts proposals.
     pub fn next_offset(&self) -> Option<Offset> {
-        let serving = self.leading.as_ref().filter(|leading| leading.stage == Stage::Serving);
-        serving.map(|leading| leading.next)
+        let serving = self.leading.as_ref().filter(|leading| leading.stage == LeaderStage::Serving);
+        serving.map(|leading| leading.next_offset)
     }
 
     /// Proposes one batch of records, built for [`Quorum::next_offset`]; returns the offset after
@@ -123,16 +123,16 @@ impl Quorum {
             EntryKind::Empty => unreachable!("only raft creates empty entries"),
             EntryKind::Batch => self.raw.propose(Vec::new(), batch),
             EntryKind::AddVoter(id) => {
-                self.raw.propose_conf_change(batch, single(ConfChangeType::AddNode, id))
+                self.raw.propose_conf_change(batch, single_conf_change(ConfChangeType::AddNode, id))
             }
-            EntryKind::RemoveVoter(id) => {
-                self.raw.propose_conf_change(batch, single(ConfChangeType::RemoveNode, id))
-            }
+            EntryKind::RemoveVoter(id) => self
+                .raw
+                .propose_conf_change(batch, single_conf_change(ConfChangeType::RemoveNode, id)),
         };
         // The offsets are consumed only if raft accepted the batch.
         proposed.map_err(|_| ())?;
         let leading = self.leading.as_mut().expect("only a leader proposes");
-        leading.next = end;
+        leading.next_offset = end;
         Ok(())
     }
 
@@ -140,11 +140,16 @@ impl Quorum {
         let epoch = self.epoch();
         // A node becomes leader only when its entire log is on disk, and the entry that raft appends on election is
         // empty, so this is the log end offset.
-        let at = self.raw.store().end();
-        let stage = Stage::Starting;
-        self.leading =
-            Some(Leading { epoch, next: at, stage, change: None, peers: BTreeMap::new() });
-        let (term, granted) = &self.granted;
+        let base_offset = self.raw.store().end();
+        let stage = LeaderStage::Starting;
+        self.leading = Some(LeaderState {
+            epoch,
+            next_offset: base_offset,
+            stage,
+            change: None,
+            peers: BTreeMap::new(),
+        });
+        let (term, granted) = &self.granted_votes;
         let granted = granted.iter().filter(|_| *term == u64::from(epoch.0));
         let mut granting: Vec<NodeId> =
             granted.filter_map(|id| self.state.ids.key(*id)).map(|key| key.node).collect();
@@ -152,60 +157,62 @@ impl Quorum {
         granting.sort_unstable();
         granting.dedup();
         let own = Voter::new(self.config.own, self.config.endpoints.clone());
-        let rewritten = self.rewritten_voters(own);
+        let voters_to_write = self.voters_for_epoch_start(own);
         let start = EpochStart {
-            at,
+            base_offset,
             epoch,
             now: self.now.wall,
             leader: self.config.own.node,
             voters: &self.voters,
-            granting: &granting,
-            rewritten: rewritten.as_ref().map(|voters| (KRaftVersion::Dynamic, voters)),
+            granting_voters: &granting,
+            voters_to_write: voters_to_write.as_ref().map(|voters| (KRaftVersion::Dynamic, voters)),
         };
         let batch = start.build();
-        let end = at.plus(if rewritten.is_some() { 3 } else { 1 });
+        let end = base_offset.plus(if voters_to_write.is_some() { 3 } else { 1 });
         self.propose_batch(EntryKind::Batch, &batch, end).expect("no other proposal is pending");
     }
 
     // An epoch's first batch includes the voters if they are only in the bootstrap checkpoint, which observers do not
     // read, or if this node's endpoints have changed.
-    fn rewritten_voters(&self, own: Voter) -> Option<VoterSet> {
+    fn voters_for_epoch_start(&self, own: Voter) -> Option<VoterSet> {
         if self.control.kraft_version == KRaftVersion::Static {
             return None;
         }
         let current = self.voters.get(own.key.node).filter(|voter| voter.key == own.key);
-        let moved = current.is_some_and(|voter| *voter != own) && !own.endpoints.is_empty();
-        if self.control.in_log && !moved {
+        let endpoints_changed =
+            current.is_some_and(|voter| *voter != own) && !own.endpoints.is_empty();
+        if self.control.in_log && !endpoints_changed {
             return None;
         }
-        if moved { self.voters.updated(own) } else { Some(self.voters.clone()) }
+        if endpoints_changed { self.voters.updated(own) } else { Some(self.voters.clone()) }
     }
 
     pub(crate) fn stop_leading(&mut self) {
         let leading = self.leading.take().expect("this node was the leader");
-        if leading.stage == Stage::Serving {
+        if leading.stage == LeaderStage::Serving {
             self.outputs.push_back(Output::LostLeadership { epoch: leading.epoch });
         }
         if leading.change.is_some() {
-            self.done(Err(VoterChangeError::NotLeader));
+            self.finish_voter_change(Err(VoterChangeError::NotLeader));
         }
         self.set_conf_state();
     }
 
     /// Handles an entry that was just applied.
-    pub(crate) fn applied(&mut self, entry: &LogEntry) {
+    pub(crate) fn on_entry_applied(&mut self, entry: &LogEntry) {
         let Some(leading) = &mut self.leading else { return };
-        if epoch_of(entry.term) != leading.epoch {
+        if term_to_epoch(entry.term) != leading.epoch {
             return;
         }
-        if leading.stage == Stage::Starting && !entry.batch.is_empty() {
-            leading.stage = Stage::Serving;
+        if leading.stage == LeaderStage::Starting && !entry.batch.is_empty() {
+            leading.stage = LeaderStage::Serving;
             self.outputs.push_back(Output::BecameLeader { epoch: leading.epoch });
             return;
         }
-        if matches!(leading.change, Some(Change::Committing { end }) if end == entry.end) {
+        if matches!(leading.change, Some(PendingVoterChange::Committing { end }) if end == entry.end)
+        {
             leading.change = None;
-            self.done(Ok(()));
+            self.finish_voter_change(Ok(()));
         }
         if !self.voters.is_voter(self.config.own) {
             // Raft would let this node keep leading a quorum that it was removed from; Kafka does not.
@@ -217,9 +224,9 @@ impl Quorum {
         // The removed voter continues as an observer, and must learn of its removal.
         if let EntryKind::RemoveVoter(id) = entry.kind
             && let Some(key) = self.state.ids.key(id)
-            && self.guest(key.node).is_none()
+            && self.find_learner(key.node).is_none()
         {
-            self.follow(key);
+            self.add_learner(key);
         }
     }
 
@@ -228,51 +235,47 @@ impl Quorum {
     ///
     /// # Errors
     /// The hello message was rejected; nothing changed.
-    pub fn greeted(
-        &mut self,
-        now: crate::Now,
-        greeting: Bytes,
-    ) -> Result<Option<Voter>, PeerError> {
+    pub fn greeted(&mut self, now: crate::Now, hello: Bytes) -> Result<Option<Voter>, PeerError> {
         self.now = now;
-        let greeting = PeerGreeting::parse(greeting)?;
-        if greeting.cluster_id != self.config.cluster_id {
-            return Err(PeerError::Cluster(greeting.cluster_id));
+        let hello = PeerGreeting::parse(hello)?;
+        if hello.cluster_id != self.config.cluster_id {
+            return Err(PeerError::Cluster(hello.cluster_id));
         }
-        let guest = greeting.voter()?;
-        if self.leading.is_none() || guest.key.node == self.config.own.node {
+        let learner = hello.voter()?;
+        if self.leading.is_none() || learner.key.node == self.config.own.node {
             return Ok(None);
         }
         // A node has only one disk at a time, so drop the learner for its previous disk.
-        let old = self.guest(guest.key.node);
-        if let Some((old, _)) = old.filter(|(_, key)| *key != guest.key) {
-            self.conf_change(ConfChangeType::RemoveNode, old.to_wire());
+        let old = self.find_learner(learner.key.node);
+        if let Some((old, _)) = old.filter(|(_, key)| *key != learner.key) {
+            self.apply_conf_change(ConfChangeType::RemoveNode, old.to_wire());
         }
-        self.follow(guest.key);
-        self.note_role();
-        Ok(Some(guest))
+        self.add_learner(learner.key);
+        self.update_role();
+        Ok(Some(learner))
     }
 
     // The raft id and key of a node that follows this leader as a learner.
-    fn guest(&self, node: NodeId) -> Option<(RaftId, ReplicaKey)> {
-        let guests = self.raw.raft.prs().conf().to_conf_state();
-        let guests = guests.get_learners().iter().copied().filter_map(RaftId::from_wire);
-        let mut guests = guests.filter_map(|id| Some((id, self.peer_key(id)?)));
-        guests.find(|(_, key)| key.node == node)
+    fn find_learner(&self, node: NodeId) -> Option<(RaftId, ReplicaKey)> {
+        let learners = self.raw.raft.prs().conf().to_conf_state();
+        let learners = learners.get_learners().iter().copied().filter_map(RaftId::from_wire);
+        let mut learners = learners.filter_map(|id| Some((id, self.peer_key(id)?)));
+        learners.find(|(_, key)| key.node == node)
     }
 
     // Starts replicating to a non-voting controller. In raft it is a learner that only this leader knows about, so the
     // controller must send a new hello message to the next leader.
-    fn follow(&mut self, key: ReplicaKey) {
-        let guests = self.raw.raft.prs().conf().to_conf_state().get_learners().len();
-        if self.voters.is_voter(key) || guests >= GUESTS_MAX {
+    fn add_learner(&mut self, key: ReplicaKey) {
+        let learners = self.raw.raft.prs().conf().to_conf_state().get_learners().len();
+        if self.voters.is_voter(key) || learners >= LEARNERS_MAX {
             return;
         }
         let Some(id) = key.directory.and_then(|_| self.state.ids.number_for(key)) else { return };
         let Some(leading) = &mut self.leading else { return };
-        let unheard = PeerProgress { last_answer: self.now.mono, last_caught_up: None };
-        leading.peers.entry(id).or_insert(unheard);
-        self.seen.insert(id, key);
-        self.conf_change(ConfChangeType::AddLearnerNode, id.to_wire());
+        let initial = PeerProgress { last_response: self.now.mono, last_caught_up: None };
+        leading.peers.entry(id).or_insert(initial);
+        self.seen_peers.insert(id, key);
+        self.apply_conf_change(ConfChangeType::AddLearnerNode, id.to_wire());
     }
 
     /// Requests a voter change; if it is accepted, [`Output::VoterChangeDone`] follows.
@@ -285,7 +288,7 @@ impl Quorum {
         change: VoterChange,
     ) -> Result<(), VoterChangeError> {
         self.now = now;
-        let serving = self.leading.as_ref().filter(|leading| leading.stage == Stage::Serving);
+        let serving = self.leading.as_ref().filter(|leading| leading.stage == LeaderStage::Serving);
         let leading = serving.ok_or(VoterChangeError::NotLeader)?;
         if leading.change.is_some() || self.raw.raft.has_pending_conf() {
             return Err(VoterChangeError::Busy);
@@ -298,31 +301,31 @@ impl Quorum {
             VoterChange::Add(voter) => self.add_voter(voter),
             VoterChange::Remove(key) => self.remove_voter(key),
             VoterChange::Update(voter) => {
-                supports(&voter)?;
+                check_kraft_version(&voter)?;
                 let key = voter.key;
                 let voters = self.voters.updated(voter);
                 self.commit_voters(EntryKind::Batch, voters.ok_or(VoterChangeError::NotFound(key))?)
             }
             VoterChange::Upgrade(voters) => self.upgrade(&voters),
         };
-        self.note_role();
+        self.update_role();
         result
     }
 
     fn add_voter(&mut self, voter: Voter) -> Result<(), VoterChangeError> {
-        supports(&voter)?;
+        check_kraft_version(&voter)?;
         let node = voter.key.node;
         if self.voters.get(node).is_some() {
             return Err(VoterChangeError::Duplicate(node));
         }
         let id = voter.key.directory.and_then(|_| self.state.ids.number_for(voter.key));
         let id = id.ok_or(VoterChangeError::NotFound(voter.key))?;
-        self.seen.insert(id, voter.key);
-        self.conf_change(ConfChangeType::AddLearnerNode, id.to_wire());
+        self.seen_peers.insert(id, voter.key);
+        self.apply_conf_change(ConfChangeType::AddLearnerNode, id.to_wire());
         let target = self.raw.raft.raft_log.last_index();
         let ticks_left = CATCH_UP_TICKS;
         let leading = self.leading.as_mut().expect("only a leader adds voters");
-        leading.change = Some(Change::CatchingUp { voter, id, target, ticks_left });
+        leading.change = Some(PendingVoterChange::CatchingUp { voter, id, target, ticks_left });
         Ok(())
     }
 
@@ -337,28 +340,28 @@ impl Quorum {
 
     fn upgrade(&mut self, voters: &VoterSet) -> Result<(), VoterChangeError> {
         for voter in voters.iter() {
-            supports(voter)?;
+            check_kraft_version(voter)?;
         }
         let nodes = |set: &VoterSet| set.keys().map(|key| key.node).collect::<Vec<_>>();
         if nodes(voters) != nodes(&self.voters) {
-            let odd = voters.keys().find(|key| !self.voters.is_voter(*key));
-            return Err(VoterChangeError::NotFound(odd.unwrap_or(self.config.own)));
+            let unknown = voters.keys().find(|key| !self.voters.is_voter(*key));
+            return Err(VoterChangeError::NotFound(unknown.unwrap_or(self.config.own)));
         }
         self.commit_voters(EntryKind::Batch, voters.clone())
     }
 
     fn commit_voters(&mut self, kind: EntryKind, voters: VoterSet) -> Result<(), VoterChangeError> {
         let leading = self.leading.as_mut().expect("only a leader changes voters");
-        let at = leading.next;
-        let mut batch = ControlBatch::new(at, leading.epoch, self.now.wall);
+        let base_offset = leading.next_offset;
+        let mut batch = ControlBatch::new(base_offset, leading.epoch, self.now.wall);
         let end = if self.control.kraft_version == KRaftVersion::Static {
             batch.push_voters(KRaftVersion::Dynamic, &voters);
-            at.plus(2)
+            base_offset.plus(2)
         } else {
             batch.push(ControlType::KraftVoters, &voters.to_record());
-            at.next()
+            base_offset.next()
         };
-        leading.change = Some(Change::Committing { end });
+        leading.change = Some(PendingVoterChange::Committing { end });
         let proposed = self.propose_batch(kind, &batch.build(), end);
         if proposed.is_err() {
             self.leading.as_mut().expect("this node is still the leader").change = None;
@@ -368,12 +371,12 @@ impl Quorum {
         Ok(())
     }
 
-    fn done(&mut self, result: Result<(), VoterChangeError>) {
+    fn finish_voter_change(&mut self, result: Result<(), VoterChangeError>) {
         self.outputs.push_back(Output::VoterChangeDone(result));
     }
 
     /// Handles a peer's acknowledgement, and promotes a joining learner to voter once it has caught up.
-    pub(crate) fn peer_answered(&mut self, id: RaftId) {
+    pub(crate) fn on_peer_response(&mut self, id: RaftId) {
         let matched = self.raw.raft.prs().get(id.to_wire()).map(|progress| progress.matched);
         let last = self.raw.raft.raft_log.last_index();
         let now = self.now.mono;
@@ -381,13 +384,13 @@ impl Quorum {
         let progress = leading
             .peers
             .entry(id)
-            .or_insert(PeerProgress { last_answer: now, last_caught_up: None });
-        progress.last_answer = now;
+            .or_insert(PeerProgress { last_response: now, last_caught_up: None });
+        progress.last_response = now;
         if matched == last {
             progress.last_caught_up = Some(now);
         }
         let joined = match &leading.change {
-            Some(Change::CatchingUp { voter, id: joiner, target, .. })
+            Some(PendingVoterChange::CatchingUp { voter, id: joiner, target, .. })
                 if *joiner == id && matched >= *target =>
             {
                 voter.clone()
@@ -396,42 +399,45 @@ impl Quorum {
         };
         let voters = self.voters.with(joined).expect("the node id is still free");
         if self.commit_voters(EntryKind::AddVoter(id), voters).is_err() {
-            self.done(Err(VoterChangeError::Busy));
+            self.finish_voter_change(Err(VoterChangeError::Busy));
         }
     }
 
     pub(crate) fn tick_leader(&mut self) {
-        self.forget_guests();
+        self.remove_inactive_learners();
         let Some(leading) = &mut self.leading else { return };
-        let Some(Change::CatchingUp { ticks_left, voter, id, .. }) = &mut leading.change else {
+        let Some(PendingVoterChange::CatchingUp { ticks_left, voter, id, .. }) =
+            &mut leading.change
+        else {
             return;
         };
         *ticks_left -= 1;
         if *ticks_left == 0 {
             let (node, id) = (voter.key.node, id.to_wire());
             leading.change = None;
-            self.done(Err(VoterChangeError::Timeout(node)));
-            self.conf_change(ConfChangeType::RemoveNode, id);
+            self.finish_voter_change(Err(VoterChangeError::Timeout(node)));
+            self.apply_conf_change(ConfChangeType::RemoveNode, id);
         }
     }
 
     // Removes learners that have stopped responding, because they would prevent the write-ahead log from being trimmed.
-    fn forget_guests(&mut self) {
+    fn remove_inactive_learners(&mut self) {
         let Some(leading) = &self.leading else { return };
         let joiner = match &leading.change {
-            Some(Change::CatchingUp { id, .. }) => Some(*id),
+            Some(PendingVoterChange::CatchingUp { id, .. }) => Some(*id),
             _ => None,
         };
-        let guests = self.raw.raft.prs().conf().to_conf_state();
-        let guests = guests.get_learners().iter().copied().filter_map(RaftId::from_wire);
+        let learners = self.raw.raft.prs().conf().to_conf_state();
+        let learners = learners.get_learners().iter().copied().filter_map(RaftId::from_wire);
         let now = self.now.mono;
-        let silent = |id: &RaftId| {
+        let is_inactive = |id: &RaftId| {
             let peer = leading.peers.get(id);
-            peer.is_some_and(|peer| OBSERVER_SESSION <= now.since(peer.last_answer))
+            peer.is_some_and(|peer| OBSERVER_SESSION_TIMEOUT <= now.since(peer.last_response))
         };
-        let gone: Vec<RaftId> = guests.filter(|id| Some(*id) != joiner && silent(id)).collect();
-        for id in gone {
-            self.conf_change(ConfChangeType::RemoveNode, id.to_wire());
+        let inactive: Vec<RaftId> =
+            learners.filter(|id| Some(*id) != joiner && is_inactive(id)).collect();
+        for id in inactive {
+            self.apply_conf_change(ConfChangeType::RemoveNode, id.to_wire());
         }
     }
 
@@ -440,33 +446,34 @@ impl Quorum {
     pub fn resign(&mut self, now: crate::Now) -> bool {
         self.now = now;
         let Some(leading) = &self.leading else { return false };
-        let answers = |id: u64| {
+        let is_responsive = |id: u64| {
             let peer = RaftId::from_wire(id).and_then(|id| leading.peers.get(&id));
             peer.is_some_and(|peer| {
-                now.mono.since(peer.last_answer) < self.config.fetch_timeout / 2
+                now.mono.since(peer.last_response) < self.config.fetch_timeout / 2
             })
         };
         let best = self.raw.raft.prs().iter();
-        let others = best.filter(|(id, _)| **id != self.own.to_wire());
+        let others = best.filter(|(id, _)| **id != self.local_id.to_wire());
         let voters = others.filter(|(id, _)| self.raw.raft.prs().conf().voters().contains(**id));
-        let best = voters.max_by_key(|(id, progress)| (answers(**id), progress.matched, **id));
+        let best =
+            voters.max_by_key(|(id, progress)| (is_responsive(**id), progress.matched, **id));
         let Some(best) = best.map(|(id, _)| *id) else { return false };
         if self.raw.raft.state == StateRole::Leader {
             self.raw.transfer_leader(best);
         }
-        self.note_role();
+        self.update_role();
         self.leading.is_some()
     }
 
     /// Index of the last entry that all peers have; `None` if there are no peers.
-    pub(crate) fn slowest_peer(&self) -> Option<u64> {
+    pub(crate) fn min_matched_index(&self) -> Option<u64> {
         self.leading.as_ref()?;
-        let peers = self.raw.raft.prs().iter().filter(|(id, _)| **id != self.own.to_wire());
+        let peers = self.raw.raft.prs().iter().filter(|(id, _)| **id != self.local_id.to_wire());
         peers.map(|(_, progress)| progress.matched).min()
     }
 }
 
-fn supports(voter: &Voter) -> Result<(), VoterChangeError> {
+fn check_kraft_version(voter: &Voter) -> Result<(), VoterChangeError> {
     let (min, max) = voter.kraft_versions;
     let dynamic = KRaftVersion::Dynamic.level();
     if (min..=max).contains(&dynamic) {
@@ -476,7 +483,7 @@ fn supports(voter: &Voter) -> Result<(), VoterChangeError> {
     }
 }
 
-fn single(kind: ConfChangeType, id: RaftId) -> ConfChange {
+fn single_conf_change(kind: ConfChangeType, id: RaftId) -> ConfChange {
     let mut change = ConfChange { node_id: id.to_wire(), ..ConfChange::default() };
     change.set_change_type(kind);
     change

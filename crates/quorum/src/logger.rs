@@ -32,14 +32,14 @@ pub trait RaftLogger: Send + Sync + UnwindSafe + RefUnwindSafe {
 }
 
 /// Creates the slog logger to pass to raft.
-pub(crate) fn logger(target: Option<Arc<dyn RaftLogger>>) -> Logger {
+pub(crate) fn slog_logger(target: Option<Arc<dyn RaftLogger>>) -> Logger {
     match target {
-        Some(target) => Logger::root(Forward(target), o!()),
+        Some(target) => Logger::root(ForwardingDrain(target), o!()),
         None => Logger::root(slog::Discard, o!()),
     }
 }
 
-struct Forward(Arc<dyn RaftLogger>);
+struct ForwardingDrain(Arc<dyn RaftLogger>);
 
 fn level(level: slog::Level) -> LogLevel {
     match level {
@@ -50,7 +50,7 @@ fn level(level: slog::Level) -> LogLevel {
     }
 }
 
-impl Drain for Forward {
+impl Drain for ForwardingDrain {
     type Ok = ();
     type Err = slog::Never;
 
@@ -59,7 +59,7 @@ impl Drain for Forward {
         if !self.0.wants(level) {
             return Ok(());
         }
-        let mut line = Line(record.msg().to_string());
+        let mut line = LineSerializer(record.msg().to_string());
         // Writing values can only fail when memory is exhausted.
         let _ = record.kv().serialize(record, &mut line);
         let _ = values.serialize(record, &mut line);
@@ -67,14 +67,14 @@ impl Drain for Forward {
         Ok(())
     }
 
-    fn is_enabled(&self, wanted: slog::Level) -> bool {
-        self.0.wants(level(wanted))
+    fn is_enabled(&self, slog_level: slog::Level) -> bool {
+        self.0.wants(level(slog_level))
     }
 }
 
-struct Line(String);
+struct LineSerializer(String);
 
-impl Serializer for Line {
+impl Serializer for LineSerializer {
     fn emit_arguments(&mut self, key: slog::Key, value: &fmt::Arguments<'_>) -> slog::Result {
         write!(self.0, " {key}={value}").map_err(Into::into)
     }
@@ -87,9 +87,9 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Lines(Mutex<Vec<String>>);
+    struct RecordingLogger(Mutex<Vec<String>>);
 
-    impl RaftLogger for Lines {
+    impl RaftLogger for RecordingLogger {
         fn wants(&self, level: LogLevel) -> bool {
             level >= LogLevel::Info
         }
@@ -100,9 +100,9 @@ mod tests {
     }
 
     #[test]
-    fn lines_arrive_with_their_values() {
-        let lines = Arc::new(Lines::default());
-        let logger = logger(Some(lines.clone())).new(o!("raft_id" => 3));
+    fn forwards_enabled_lines_with_key_values() {
+        let lines = Arc::new(RecordingLogger::default());
+        let logger = slog_logger(Some(lines.clone())).new(o!("raft_id" => 3));
         slog::info!(logger, "became leader"; "term" => 7);
         slog::debug!(logger, "not wanted");
         assert_eq!(*lines.0.lock().unwrap(), ["Info became leader term=7 raft_id=3"]);

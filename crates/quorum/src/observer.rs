@@ -136,7 +136,7 @@ impl ObserverError {
 pub struct Observer {
     epoch: LeaderEpoch,
     leader: Option<NodeId>,
-    tries: usize,
+    attempts: usize,
     /// End of the log on disk.
     committed: LogPlace,
     /// Later batches that are not yet known to be committed.
@@ -151,7 +151,7 @@ impl Observer {
         Self {
             epoch: epoch.max(committed.epoch),
             leader: None,
-            tries: 0,
+            attempts: 0,
             committed,
             pending: VecDeque::new(),
             high_watermark: None,
@@ -160,7 +160,7 @@ impl Observer {
 
     /// Node to send the next request to.
     pub fn target(&self) -> FetchTarget {
-        self.leader.map_or(FetchTarget::Anybody(self.tries), FetchTarget::Leader)
+        self.leader.map_or(FetchTarget::Anybody(self.attempts), FetchTarget::Leader)
     }
 
     /// The former name of [`Observer::target`].
@@ -183,45 +183,46 @@ impl Observer {
     /// leader.
     pub fn failed(&mut self) {
         self.leader = None;
-        self.tries = self.tries.wrapping_add(1);
+        self.attempts = self.attempts.wrapping_add(1);
     }
 
     /// Handles a response.
     ///
     /// # Errors
     /// The response contradicts committed records; only the epoch and its leader were updated.
-    pub fn answered(&mut self, answer: FetchAnswer) -> Result<Next, ObserverError> {
-        if answer.epoch < self.epoch {
+    pub fn answered(&mut self, response: FetchAnswer) -> Result<Next, ObserverError> {
+        if response.epoch < self.epoch {
             // This controller does not know the current epoch yet.
             self.failed();
             return Ok(Next::Pause);
         }
-        let asked = self.epoch;
-        self.epoch = answer.epoch;
-        let Some(leader) = answer.leader else {
+        let request_epoch = self.epoch;
+        self.epoch = response.epoch;
+        let Some(leader) = response.leader else {
             self.failed();
             return Ok(Next::Pause);
         };
-        let known = self.leader.replace(leader) == Some(leader) && asked == answer.epoch;
-        match answer.news {
+        let leader_unchanged =
+            self.leader.replace(leader) == Some(leader) && request_epoch == response.epoch;
+        match response.news {
             // A newly elected leader that is not serving yet also responds this way.
-            FetchOutcome::NotLeader if known => Ok(Next::Pause),
+            FetchOutcome::NotLeader if leader_unchanged => Ok(Next::Pause),
             FetchOutcome::NotLeader => Ok(Next::Append(Vec::new())),
             FetchOutcome::Snapshot(id) => {
                 self.pending.clear();
                 Ok(Next::Snapshot { from: leader, id })
             }
-            FetchOutcome::Diverging(place) => self.diverged(place),
+            FetchOutcome::Diverging(position) => self.handle_divergence(position),
             FetchOutcome::Records(records) => {
-                self.take(records)?;
+                self.buffer_records(records)?;
                 // The high watermark never decreases, although a new leader may briefly report a lower one.
-                self.high_watermark = self.high_watermark.max(answer.high_watermark);
-                Ok(Next::Append(self.commit()))
+                self.high_watermark = self.high_watermark.max(response.high_watermark);
+                Ok(Next::Append(self.drain_committed()))
             }
         }
     }
 
-    fn diverged(&mut self, leader: LogPlace) -> Result<Next, ObserverError> {
+    fn handle_divergence(&mut self, leader: LogPlace) -> Result<Next, ObserverError> {
         if !self.pending.is_empty() {
             self.pending.clear();
             return Ok(Next::Append(Vec::new()));
@@ -232,54 +233,54 @@ impl Observer {
         Ok(Next::Truncate(leader))
     }
 
-    fn take(&mut self, records: Bytes) -> Result<(), ObserverError> {
+    fn buffer_records(&mut self, records: Bytes) -> Result<(), ObserverError> {
         let mut at = self.fetch().at.end;
-        let mut taken = Vec::new();
-        let wrong = |at, reason: String| ObserverError::Records { at, reason };
+        let mut batches = Vec::new();
+        let records_error = |at, reason: String| ObserverError::Records { at, reason };
         for batch in Batches::new(records) {
             let batch = batch.and_then(|batch| Batch::parse_checked(batch.into_bytes()));
-            let batch = batch.map_err(|error| wrong(at, error.to_string()))?;
+            let batch = batch.map_err(|error| records_error(at, error.to_string()))?;
             let header = batch.header();
             if header.base_offset != at {
                 let reason = format!("a batch begins at {}", header.base_offset);
-                return Err(wrong(at, reason));
+                return Err(records_error(at, reason));
             }
             at = header.next_offset();
-            taken.push(batch);
+            batches.push(batch);
         }
-        self.pending.extend(taken);
+        self.pending.extend(batches);
         Ok(())
     }
 
-    fn commit(&mut self) -> Vec<Committed> {
+    fn drain_committed(&mut self) -> Vec<Committed> {
         let high_watermark = self.high_watermark.unwrap_or_default();
         let mut committed = Vec::new();
         while let Some(batch) =
             self.pending.pop_front_if(|batch| batch.header().next_offset() <= high_watermark)
         {
             let header = batch.header();
-            let place = LogPlace {
+            let position = LogPlace {
                 end: header.next_offset(),
                 epoch: header.leader_epoch.unwrap_or_default(),
             };
             assert!(self.committed.end == header.base_offset, "the metadata log has a gap");
             committed.push(Committed {
                 base: header.base_offset,
-                end: place.end,
-                epoch: place.epoch,
+                end: position.end,
+                epoch: position.epoch,
                 control: header.attributes.is_control(),
                 batch: batch.bytes().clone(),
             });
-            self.committed = place;
+            self.committed = position;
         }
         committed
     }
 
     /// Resumes from a new on-disk log end, after a snapshot was installed or the log was truncated.
-    pub fn continue_at(&mut self, place: LogPlace) {
+    pub fn continue_at(&mut self, position: LogPlace) {
         assert!(self.pending.is_empty(), "no batch may be pending");
-        self.committed = place;
-        self.epoch = self.epoch.max(place.epoch);
+        self.committed = position;
+        self.epoch = self.epoch.max(position.epoch);
     }
 
     /// The latest known epoch.
@@ -329,20 +330,25 @@ mod tests {
         bases.iter().map(batch).collect::<Vec<_>>().concat().into()
     }
 
-    fn place(end: u64, epoch: u32) -> LogPlace {
+    fn position(end: u64, epoch: u32) -> LogPlace {
         LogPlace { end: Offset(end), epoch: LeaderEpoch(epoch) }
     }
 
-    fn answer(epoch: u32, leader: u32, high_watermark: u64, news: FetchOutcome) -> FetchAnswer {
+    fn response(
+        epoch: u32,
+        leader: u32,
+        high_watermark: u64,
+        outcome: FetchOutcome,
+    ) -> FetchAnswer {
         let (epoch, leader) = (LeaderEpoch(epoch), Some(NodeId(leader)).filter(|id| id.0 > 0));
-        FetchAnswer { epoch, leader, high_watermark: Some(Offset(high_watermark)), news }
+        FetchAnswer { epoch, leader, high_watermark: Some(Offset(high_watermark)), news: outcome }
     }
 
     /// Feeds the responses in one by one; each line shows the resulting action and the next request.
-    fn check(mut observer: Observer, answers: Vec<FetchAnswer>, expected: &str) {
-        let mut said = String::new();
-        for answer in answers {
-            let next = match observer.answered(answer) {
+    fn check(mut observer: Observer, responses: Vec<FetchAnswer>, expected: &str) {
+        let mut transcript = String::new();
+        for response in responses {
+            let next = match observer.answered(response) {
                 Ok(Next::Append(batches)) => {
                     let ends: Vec<_> = batches.iter().map(|batch| batch.end.0).collect();
                     format!("append {ends:?}")
@@ -360,32 +366,32 @@ mod tests {
             };
             let FetchPlace { epoch, at, .. } = observer.fetch();
             let target = observer.target();
-            said += &format!("{next}; {target:?} in {epoch} at {} ({})\n", at.end, at.epoch);
+            transcript += &format!("{next}; {target:?} in {epoch} at {} ({})\n", at.end, at.epoch);
         }
-        assert_eq!(said, expected);
+        assert_eq!(transcript, expected);
     }
 
     #[test]
     #[expect(deprecated, reason = "the former names must compile")]
     fn former_names_are_the_same_types() {
-        let observer = Observer::new(place(0, 0), LeaderEpoch(0));
+        let observer = Observer::new(position(0, 0), LeaderEpoch(0));
         assert!(matches!(observer.whom(), Whom::Anybody(0)));
         assert!(matches!(FetchOutcome::NotLeader, News::NotLeader));
     }
 
     #[test]
-    fn what_is_not_committed_waits_in_memory() {
+    fn uncommitted_batches_stay_in_memory() {
         check(
-            Observer::new(place(0, 0), LeaderEpoch(0)),
+            Observer::new(position(0, 0), LeaderEpoch(0)),
             vec![
-                answer(3, 2, 0, FetchOutcome::NotLeader),
-                answer(3, 2, 2, FetchOutcome::Records(records(3, &[0, 2, 4]))),
-                answer(3, 2, 5, FetchOutcome::Records(Bytes::new())),
-                answer(3, 2, 6, FetchOutcome::Records(records(3, &[6]))),
+                response(3, 2, 0, FetchOutcome::NotLeader),
+                response(3, 2, 2, FetchOutcome::Records(records(3, &[0, 2, 4]))),
+                response(3, 2, 5, FetchOutcome::Records(Bytes::new())),
+                response(3, 2, 6, FetchOutcome::Records(records(3, &[6]))),
                 // The new leader never had the last batch.
-                answer(4, 1, 0, FetchOutcome::NotLeader),
-                answer(4, 1, 6, FetchOutcome::Diverging(place(6, 3))),
-                answer(4, 1, 8, FetchOutcome::Records(records(4, &[6]))),
+                response(4, 1, 0, FetchOutcome::NotLeader),
+                response(4, 1, 6, FetchOutcome::Diverging(position(6, 3))),
+                response(4, 1, 8, FetchOutcome::Records(records(4, &[6]))),
             ],
             "\
 append []; Leader(NodeId(2)) in 3 at 0 (0)
@@ -400,14 +406,14 @@ append [8]; Leader(NodeId(1)) in 4 at 8 (4)
     }
 
     #[test]
-    fn a_tail_on_disk_goes_only_before_a_leader_has_confirmed_it() {
+    fn truncates_log_only_before_leader_confirms_it() {
         check(
-            Observer::new(place(8, 3), LeaderEpoch(3)),
+            Observer::new(position(8, 3), LeaderEpoch(3)),
             vec![
-                answer(5, 1, 0, FetchOutcome::NotLeader),
-                answer(5, 1, 9, FetchOutcome::Diverging(place(6, 3))),
-                answer(5, 1, 8, FetchOutcome::Records(records(5, &[6]))),
-                answer(5, 1, 9, FetchOutcome::Diverging(place(2, 1))),
+                response(5, 1, 0, FetchOutcome::NotLeader),
+                response(5, 1, 9, FetchOutcome::Diverging(position(6, 3))),
+                response(5, 1, 8, FetchOutcome::Records(records(5, &[6]))),
+                response(5, 1, 9, FetchOutcome::Diverging(position(2, 1))),
             ],
             "\
 append []; Leader(NodeId(1)) in 5 at 8 (3)
@@ -419,17 +425,17 @@ the controllers' log holds epoch 1 up to offset 2 only, but offset 8 was committ
     }
 
     #[test]
-    fn others_are_asked_while_nobody_leads() {
+    fn tries_other_controllers_while_leader_is_unknown() {
         let id = SnapshotId { end: Offset(40), epoch: LeaderEpoch(6) };
         check(
-            Observer::new(place(8, 3), LeaderEpoch(5)),
+            Observer::new(position(8, 3), LeaderEpoch(5)),
             vec![
-                answer(4, 1, 0, FetchOutcome::NotLeader),
-                answer(5, 0, 0, FetchOutcome::NotLeader),
-                answer(6, 3, 0, FetchOutcome::NotLeader),
-                answer(6, 3, 0, FetchOutcome::NotLeader),
-                answer(6, 3, 50, FetchOutcome::Snapshot(id)),
-                answer(6, 3, 50, FetchOutcome::Records(records(6, &[42]))),
+                response(4, 1, 0, FetchOutcome::NotLeader),
+                response(5, 0, 0, FetchOutcome::NotLeader),
+                response(6, 3, 0, FetchOutcome::NotLeader),
+                response(6, 3, 0, FetchOutcome::NotLeader),
+                response(6, 3, 50, FetchOutcome::Snapshot(id)),
+                response(6, 3, 50, FetchOutcome::Records(records(6, &[42]))),
             ],
             "\
 pause; Anybody(1) in 5 at 8 (3)

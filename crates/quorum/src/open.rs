@@ -62,8 +62,9 @@ pub fn choose_snapshots(
     complete: impl IntoIterator<Item = SnapshotId>,
     log_end: Offset,
 ) -> (Option<SnapshotId>, Vec<SnapshotId>) {
-    let (behind, ahead): (Vec<_>, Vec<_>) = complete.into_iter().partition(|id| id.end <= log_end);
-    (behind.into_iter().max(), ahead)
+    let (within_log, ahead): (Vec<_>, Vec<_>) =
+        complete.into_iter().partition(|id| id.end <= log_end);
+    (within_log.into_iter().max(), ahead)
 }
 
 /// The end of the metadata log.
@@ -140,7 +141,7 @@ impl OpenError {
 
 /// The state that a node starts with.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct OpenedState {
     pub(crate) state: StateFile,
     /// Entries after the trim point.
     pub(crate) entries: Vec<LogEntry>,
@@ -163,11 +164,11 @@ pub(crate) fn open(
     own: ReplicaKey,
     static_voters: &VoterSet,
     disk: &Disk,
-) -> Result<Opened, OpenError> {
-    let disk = &known_epoch(disk);
+) -> Result<OpenedState, OpenError> {
+    let disk = &with_snapshot_epoch(disk);
     let quorum_state =
         disk.quorum_state.as_ref().map(|text| QuorumState::parse(text)).transpose()?;
-    let named =
+    let voters_from =
         |control: &ControlState| control.voters.clone().unwrap_or_else(|| static_voters.clone());
     let state = disk.state.as_ref().map(StateFile::decode).transpose()?;
     let wal = disk.wal.as_ref().filter(|wal| !wal.is_empty()).map(read_wal).transpose()?;
@@ -176,12 +177,14 @@ pub(crate) fn open(
         Some(state) if wal.as_ref().is_some_and(|wal| wal.generation > state.generation) => {
             return Err(OpenError::StateMissing);
         }
-        None => begin(disk, quorum_state.as_ref(), own, &named)?,
+        None => begin_fresh(disk, quorum_state.as_ref(), own, &voters_from)?,
         Some(state) => {
             let epoch = quorum_state.as_ref().map(|state| state.epoch);
             match resume(state.clone(), wal, disk, epoch)? {
-                Ok(opened) => Opened { voters: named(&opened.control), ..opened },
-                Err(evidence) => adopt(state, disk, quorum_state.as_ref(), own, &named, evidence)?,
+                Ok(opened) => OpenedState { voters: voters_from(&opened.control), ..opened },
+                Err(evidence) => {
+                    adopt(state, disk, quorum_state.as_ref(), own, &voters_from, evidence)?
+                }
             }
         }
     };
@@ -195,7 +198,7 @@ pub(crate) fn open(
 
 // After a truncation the log may be empty, with a snapshot that covers everything before it; the last epoch is then the
 // snapshot's.
-fn known_epoch(disk: &Disk) -> Disk {
+fn with_snapshot_epoch(disk: &Disk) -> Disk {
     let mut disk = disk.clone();
     let covers = disk.snapshot.filter(|id| id.end > Offset::ZERO && id.end == disk.log.end);
     disk.log.last_epoch = disk.log.last_epoch.or_else(|| covers.map(|id| id.epoch));
@@ -203,34 +206,40 @@ fn known_epoch(disk: &Disk) -> Disk {
 }
 
 /// This node's raft id: the stored id, or the id derived from its key.
-pub(crate) fn own_id(state: &StateFile, own: ReplicaKey) -> RaftId {
+pub(crate) fn local_raft_id(state: &StateFile, own: ReplicaKey) -> RaftId {
     let id = state.ids.number_for(own);
     id.expect("a node knows its own directory id")
 }
 
-fn begin(
+fn begin_fresh(
     disk: &Disk,
     quorum_state: Option<&QuorumState>,
     own: ReplicaKey,
-    named: &dyn Fn(&ControlState) -> VoterSet,
-) -> Result<Opened, OpenError> {
+    voters_from: &dyn Fn(&ControlState) -> VoterSet,
+) -> Result<OpenedState, OpenError> {
     let covered = !disk.ahead().is_empty();
     if quorum_state.is_some() || disk.log.end > Offset::ZERO || covered {
         let evidence = "there is no ottla-quorum.state".to_owned();
-        return adopt(StateFile::default(), disk, quorum_state, own, named, evidence);
+        return adopt(StateFile::default(), disk, quorum_state, own, voters_from, evidence);
     }
     let state = StateFile { generation: 1, ..StateFile::default() };
-    Ok(start(state, Vec::new(), LogPoint::default(), named(&disk.control), &disk.control))
+    Ok(initial_state(
+        state,
+        Vec::new(),
+        LogPoint::default(),
+        voters_from(&disk.control),
+        &disk.control,
+    ))
 }
 
-fn start(
+fn initial_state(
     state: StateFile,
     entries: Vec<LogEntry>,
     applied: LogPoint,
     voters: VoterSet,
     control: &ControlState,
-) -> Opened {
-    Opened {
+) -> OpenedState {
+    OpenedState {
         state,
         entries,
         applied,
@@ -249,12 +258,12 @@ fn adopt(
     disk: &Disk,
     quorum_state: Option<&QuorumState>,
     own: ReplicaKey,
-    named: &dyn Fn(&ControlState) -> VoterSet,
+    voters_from: &dyn Fn(&ControlState) -> VoterSet,
     evidence: String,
-) -> Result<Opened, OpenError> {
+) -> Result<OpenedState, OpenError> {
     let ahead = disk.ahead().first().copied();
     let control = ahead.map_or(&disk.control, |(_, control)| control);
-    let voters = named(control);
+    let voters = voters_from(control);
     if !voters.is_only_voter(own) {
         return Err(OpenError::Adopt { evidence });
     }
@@ -274,8 +283,8 @@ fn adopt(
         trimmed,
         ..old
     };
-    let opened = start(state, Vec::new(), trimmed, voters, control);
-    Ok(Opened { install, adopted: true, ..opened })
+    let opened = initial_state(state, Vec::new(), trimmed, voters, control);
+    Ok(OpenedState { install, adopted: true, ..opened })
 }
 
 // The inner error is the evidence that another implementation has written to the directory.
@@ -284,7 +293,7 @@ fn resume(
     wal: Option<WalContents>,
     disk: &Disk,
     quorum_epoch: Option<LeaderEpoch>,
-) -> Result<Result<Opened, String>, OpenError> {
+) -> Result<Result<OpenedState, String>, OpenError> {
     let trimmed = state.trimmed;
     // An obsolete or missing write-ahead log results from a crash between writing the state file and writing the log.
     let valid = wal.filter(|wal| wal.generation == state.generation);
@@ -302,10 +311,10 @@ fn resume(
         return Ok(Err(format!("epoch {newer} is newer than {}", state.term)));
     }
     let log = disk.log;
-    if let Some((id, control, point)) = install_again(disk, trimmed, &entries) {
-        let opened = start(state, entries, point, VoterSet::default(), control);
+    if let Some((id, control, point)) = snapshot_to_reinstall(disk, trimmed, &entries) {
+        let opened = initial_state(state, entries, point, VoterSet::default(), control);
         let write_wal = torn || missing;
-        return Ok(Ok(Opened {
+        return Ok(Ok(OpenedState {
             last_write,
             write_state: false,
             write_wal,
@@ -320,8 +329,13 @@ fn resume(
         log.last_epoch.is_none_or(|e| Some(e) == trimmed.epoch).then_some(trimmed)
     } else {
         let last = entries.iter().find(|e| e.end == log.end && !e.batch.is_empty());
-        let same = last.filter(|entry| Some(entry.epoch()) == log.last_epoch);
-        same.map(|e| LogPoint { index: e.index, term: e.term, end: e.end, epoch: Some(e.epoch()) })
+        let matching = last.filter(|entry| Some(entry.epoch()) == log.last_epoch);
+        matching.map(|e| LogPoint {
+            index: e.index,
+            term: e.term,
+            end: e.end,
+            epoch: Some(e.epoch()),
+        })
     };
     let Some(applied) = applied else {
         let (end, epoch) = (log.end, log.last_epoch);
@@ -329,18 +343,18 @@ fn resume(
             "the log ends at offset {end} in epoch {epoch:?}, which matches no write-ahead log entry"
         )));
     };
-    let opened = start(state, entries, applied, VoterSet::default(), &disk.control);
-    Ok(Ok(Opened { last_write, write_state: false, write_wal: torn || missing, ..opened }))
+    let opened = initial_state(state, entries, applied, VoterSet::default(), &disk.control);
+    Ok(Ok(OpenedState { last_write, write_state: false, write_wal: torn || missing, ..opened }))
 }
 
 // Finds a snapshot beyond the log end whose raft index is known: the snapshot after which the write-ahead log starts,
 // or a locally written snapshot of batches that the log later lost.
-fn install_again<'a>(
+fn snapshot_to_reinstall<'a>(
     disk: &'a Disk,
     trimmed: LogPoint,
     entries: &[LogEntry],
 ) -> Option<(SnapshotId, &'a ControlState, LogPoint)> {
-    let place = |(id, control): (SnapshotId, &'a ControlState)| {
+    let locate = |(id, control): (SnapshotId, &'a ControlState)| {
         let (end, epoch) = (id.end, Some(id.epoch));
         if end == trimmed.end && epoch == trimmed.epoch {
             return Some((id, control, trimmed));
@@ -349,11 +363,11 @@ fn install_again<'a>(
         let entry = entry.filter(|entry| Some(entry.epoch()) == epoch)?;
         Some((id, control, LogPoint { index: entry.index, term: entry.term, end, epoch }))
     };
-    disk.ahead().into_iter().find_map(place)
+    disk.ahead().into_iter().find_map(locate)
 }
 
 // Adds voter changes that are in the metadata log but not yet in the state file.
-fn learn_voters(opened: &mut Opened) {
+fn learn_voters(opened: &mut OpenedState) {
     use crate::entry::EntryKind;
     let applied = opened.applied.index;
     for entry in opened.entries.iter().filter(|entry| entry.index <= applied) {
@@ -361,12 +375,12 @@ fn learn_voters(opened: &mut Opened) {
         if opened.state.ids.key(id).is_some() {
             continue;
         }
-        let known: Vec<ReplicaKey> = opened.state.ids.pairs().map(|(_, key)| key).collect();
+        let known_keys: Vec<ReplicaKey> = opened.state.ids.pairs().map(|(_, key)| key).collect();
         let batch = ottla_record::Batch::parse(entry.batch.clone());
         let mut control = ControlState::default();
         let read = batch.ok().and_then(|batch| control.observe(&batch).ok());
         let voters = read.and(control.voters).unwrap_or_default();
-        for key in voters.keys().filter(|key| !known.contains(key)) {
+        for key in voters.keys().filter(|key| !known_keys.contains(key)) {
             if opened.state.ids.number_for(key) == Some(id) {
                 opened.state.ids.learn(id, key);
                 opened.write_state = true;

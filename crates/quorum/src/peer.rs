@@ -11,7 +11,7 @@ use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 
 use ottla_types::{Blame, DirectoryId, LeaderEpoch, NodeId, Offset, Uuid};
 
-use crate::entry::{EntryKind, kind_of, raft_entry};
+use crate::entry::{EntryKind, decode_entry, raft_entry};
 use crate::ids::{IdTable, RaftId, ReplicaKey};
 use crate::snapshot::SnapshotId;
 use crate::voters::{Endpoint, Voter};
@@ -19,12 +19,12 @@ use crate::voters::{Endpoint, Voter};
 /// Maximum size of a peer message, in bytes.
 pub const MAX_PEER_MESSAGE: usize = 16 << 20;
 /// Maximum size of a hello message, in bytes.
-const MAX_GREETING: usize = 16 << 10;
+const MAX_HELLO_MESSAGE: usize = 16 << 10;
 // Decoded entries use more memory than their encoding, so their count is limited separately.
-const MAX_ELEMENTS: usize = 100_000;
+const MAX_ENTRIES: usize = 100_000;
 const ENTRIES_TAG: u32 = 14;
 // The context that raft sets in a vote request caused by a leadership transfer.
-const TRANSFER: &[u8] = b"CampaignTransfer";
+const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 
 /// One message between controllers; the fields have the same names and meaning as in raft.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -225,7 +225,7 @@ impl PeerMessage {
             return Err(PeerError::TooLarge { len, elements: 0 });
         }
         let elements = count_entries(bytes.clone())?;
-        if elements > MAX_ELEMENTS {
+        if elements > MAX_ENTRIES {
             return Err(PeerError::TooLarge { len, elements });
         }
         Ok(Self::decode(bytes)?)
@@ -238,7 +238,7 @@ impl PeerMessage {
 
     /// The replica that sent the message.
     pub(crate) fn sender(&self) -> Result<ReplicaKey, PeerError> {
-        replica(self.from_node, &self.from_directory)
+        replica_key(self.from_node, &self.from_directory)
     }
 
     /// Converts to raft's type, with the entries.
@@ -255,23 +255,23 @@ impl PeerMessage {
             reject_hint: self.reject_hint,
             ..Message::default()
         };
-        message.set_msg_type(accepted(self.kind)?);
+        message.set_msg_type(accepted_message_type(self.kind)?);
         if self.transfer {
-            message.context = Bytes::from_static(TRANSFER);
+            message.context = Bytes::from_static(TRANSFER_CONTEXT);
         }
         let entries = self
             .entries
             .iter()
             .map(|e| Ok(raft_entry((e.index, e.term), e.entry_kind()?, &e.batch)));
         message.set_entries(entries.collect::<Result<Vec<_>, PeerError>>()?.into());
-        if let Some(named) = &self.snapshot {
+        if let Some(offered) = &self.snapshot {
             let mut snapshot = Snapshot::default();
             let metadata = snapshot.mut_metadata();
-            metadata.index = named.index;
-            metadata.term = named.term;
-            let own = (!named.voters.contains(&self.to)).then_some(self.to);
-            let learners: Vec<u64> = own.into_iter().collect();
-            metadata.set_conf_state(ConfState::from((named.voters.clone(), learners)));
+            metadata.index = offered.index;
+            metadata.term = offered.term;
+            let receiver = (!offered.voters.contains(&self.to)).then_some(self.to);
+            let learners: Vec<u64> = receiver.into_iter().collect();
+            metadata.set_conf_state(ConfState::from((offered.voters.clone(), learners)));
             message.set_snapshot(snapshot);
         }
         Ok(message)
@@ -285,7 +285,7 @@ impl PeerMessage {
         snapshot: Option<PeerSnapshot>,
     ) -> Self {
         let entries = message.entries.iter().map(|entry| {
-            let (kind, batch) = kind_of(entry).expect("local entries have known types");
+            let (kind, batch) = decode_entry(entry).expect("local entries have known types");
             let (added, removed) = match kind {
                 EntryKind::Empty | EntryKind::Batch => (0, 0),
                 EntryKind::AddVoter(id) => (id.to_wire(), 0),
@@ -299,7 +299,7 @@ impl PeerMessage {
             from_node: own.node.0,
             from_directory: directory_bytes(own),
             to: message.to,
-            kind: kind_number(message.get_msg_type()),
+            kind: message_type_code(message.get_msg_type()),
             term: message.term,
             log_term: message.log_term,
             index: message.index,
@@ -309,7 +309,7 @@ impl PeerMessage {
             reject_hint: message.reject_hint,
             entries: entries.collect(),
             snapshot,
-            transfer: &message.context[..] == TRANSFER,
+            transfer: &message.context[..] == TRANSFER_CONTEXT,
         }
     }
 }
@@ -341,7 +341,7 @@ impl PeerGreeting {
     /// The message is malformed, or exceeds the limit.
     pub fn parse(bytes: Bytes) -> Result<Self, PeerError> {
         let len = bytes.len();
-        if len > MAX_GREETING {
+        if len > MAX_HELLO_MESSAGE {
             return Err(PeerError::TooLarge { len, elements: 0 });
         }
         Ok(Self::decode(bytes)?)
@@ -354,7 +354,7 @@ impl PeerGreeting {
             Ok(Endpoint { name: endpoint.name.clone(), host: endpoint.host.clone(), port })
         });
         let endpoints = endpoints.collect::<Result<Vec<_>, PeerError>>()?;
-        Ok(Voter::new(replica(self.node, &self.directory)?, endpoints))
+        Ok(Voter::new(replica_key(self.node, &self.directory)?, endpoints))
     }
 }
 
@@ -382,10 +382,10 @@ impl PeerSnapshot {
         id.filter(|_| self.index > 0).ok_or(PeerError::Field("snapshot"))
     }
 
-    pub(crate) fn table(&self) -> Result<IdTable, PeerError> {
+    pub(crate) fn id_table(&self) -> Result<IdTable, PeerError> {
         let pairs = self.ids.iter().map(|pair| {
             let id = RaftId::from_wire(pair.id).ok_or(PeerError::Field("raft id"))?;
-            Ok((id, replica(pair.node, &pair.directory)?))
+            Ok((id, replica_key(pair.node, &pair.directory)?))
         });
         Ok(IdTable::from_pairs(pairs.collect::<Result<Vec<_>, PeerError>>()?))
     }
@@ -397,7 +397,7 @@ impl PeerId {
     }
 }
 
-fn replica(node: u32, directory: &Bytes) -> Result<ReplicaKey, PeerError> {
+fn replica_key(node: u32, directory: &Bytes) -> Result<ReplicaKey, PeerError> {
     let node = i32::try_from(node).ok().and_then(NodeId::from_wire);
     let node = node.ok_or(PeerError::Field("node id"))?;
     if directory.is_empty() {
@@ -411,7 +411,7 @@ fn directory_bytes(key: ReplicaKey) -> Bytes {
     key.directory.map_or_else(Bytes::new, |id| Bytes::copy_from_slice(&id.0.bytes()))
 }
 
-const KINDS: [(u32, MessageType); 10] = [
+const MESSAGE_TYPES: [(u32, MessageType); 10] = [
     (3, MessageType::MsgAppend),
     (4, MessageType::MsgAppendResponse),
     (5, MessageType::MsgRequestVote),
@@ -424,13 +424,13 @@ const KINDS: [(u32, MessageType); 10] = [
     (18, MessageType::MsgRequestPreVoteResponse),
 ];
 
-fn accepted(kind: u32) -> Result<MessageType, PeerError> {
-    let found = KINDS.iter().find(|(number, _)| *number == kind);
+fn accepted_message_type(kind: u32) -> Result<MessageType, PeerError> {
+    let found = MESSAGE_TYPES.iter().find(|(number, _)| *number == kind);
     found.map(|(_, kind)| *kind).ok_or_else(|| PeerError::Kind(kind.to_string()))
 }
 
-fn kind_number(kind: MessageType) -> u32 {
-    let found = KINDS.iter().find(|(_, known)| *known == kind);
+fn message_type_code(kind: MessageType) -> u32 {
+    let found = MESSAGE_TYPES.iter().find(|(_, message_type)| *message_type == kind);
     found.map_or(0, |(number, _)| *number)
 }
 
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_and_the_wire_say_the_same() {
+    fn message_round_trips_through_raft_type() {
         let sent = append();
         let got = PeerMessage::parse(sent.encode_to_vec().into()).unwrap();
         let own = ReplicaKey::of_node(NodeId(0));
@@ -478,20 +478,20 @@ mod tests {
     }
 
     #[test]
-    fn proposals_of_peers_are_refused() {
+    fn forwarded_and_local_message_types_are_rejected() {
         // Raft followers forward proposals (2), transfers (13) and reads (15) to the leader.
         for kind in [0, 1, 2, 10, 11, 12, 13, 15, 16, 99] {
             let message = PeerMessage { kind, ..append() };
-            let refused = message.to_raft().unwrap_err().to_string();
+            let error = message.to_raft().unwrap_err().to_string();
             let expected = format!("quorum messages of type {kind} are not accepted from peers");
-            assert_eq!(refused, expected);
+            assert_eq!(error, expected);
         }
     }
 
     #[test]
     fn many_small_entries_are_counted_before_they_are_decoded() {
         let entry = [14 << 3 | 2, 0];
-        let bytes = Bytes::from(entry.repeat(MAX_ELEMENTS + 1));
+        let bytes = Bytes::from(entry.repeat(MAX_ENTRIES + 1));
         assert!(matches!(PeerMessage::parse(bytes), Err(PeerError::TooLarge { .. })));
     }
 

@@ -14,29 +14,29 @@ use raft::{Config, RawNode, StateRole};
 
 use crate::control::ControlState;
 use crate::describe::Observers;
-use crate::entry::epoch_of;
+use crate::entry::term_to_epoch;
 use crate::ids::{IdTable, RaftId, ReplicaKey};
 use crate::io::{FileWrite, Input, Now, Output, Persist, PersistNumber, QuorumConfig};
-use crate::lead::Leading;
-use crate::logger::logger;
-use crate::open::{Disk, OpenError, Opened, open, own_id};
+use crate::lead::LeaderState;
+use crate::logger::slog_logger;
+use crate::open::{Disk, OpenError, OpenedState, local_raft_id, open};
 use crate::peer::PeerError;
 use crate::quorum_state::QuorumState;
-use crate::ready::InFlight;
+use crate::ready::InFlightWrites;
 use crate::state_file::StateFile;
-use crate::store::Store;
-use crate::transfer::Transfer;
+use crate::store::RaftStore;
+use crate::transfer::SnapshotTransfer;
 use crate::voters::{Voter, VoterSet};
 
 // Ticks per `controller.quorum.fetch.timeout.ms`. A short `controller.quorum.election.timeout.ms` shortens the tick;
 // otherwise a node that receives a vote request just before its own tick would soon become a candidate itself.
-const PATIENCE_TICKS: u32 = 20;
+const FETCH_TIMEOUT_TICKS: u32 = 20;
 const ELECTION_TICKS: u32 = 10;
 const HEARTBEAT_TICKS: usize = 2;
 /// Followers add the election jitter, divided by this, to the time they wait for their leader.
-const FOLLOWER_JITTER: usize = 5;
+const FOLLOWER_JITTER_DIVISOR: usize = 5;
 /// When the leader's process has exited, its followers start an election within the maximum backoff divided by this.
-const BEREFT_PART: u32 = 4;
+const LEADER_LOST_BACKOFF_DIVISOR: u32 = 4;
 /// Maximum number of times that the election timeout is doubled.
 const DOUBLINGS_MAX: u32 = 3;
 const MESSAGE_BYTES: u64 = 1 << 20;
@@ -45,40 +45,40 @@ const INFLIGHT_MESSAGES: usize = 64;
 /// One node of the metadata quorum. See the crate documentation for how to drive it.
 pub struct Quorum {
     pub(crate) config: QuorumConfig,
-    pub(crate) own: RaftId,
-    pub(crate) raw: RawNode<Store>,
+    pub(crate) local_id: RaftId,
+    pub(crate) raw: RawNode<RaftStore>,
     pub(crate) now: Now,
     /// The content of the state file once the next writes complete.
     pub(crate) state: StateFile,
     pub(crate) quorum_state: Option<QuorumState>,
-    pub(crate) dirty: Dirty,
+    pub(crate) dirty: DirtyFiles,
     pub(crate) last_write: u64,
     pub(crate) wal_bytes: usize,
-    pub(crate) in_flight: Option<InFlight>,
+    pub(crate) in_flight: Option<InFlightWrites>,
     pub(crate) last_persist: u64,
     pub(crate) outputs: VecDeque<Output>,
     /// The metadata log's end offset once all outputs are executed: the high watermark.
     pub(crate) log_end: Offset,
     pub(crate) control: ControlState,
     pub(crate) voters: VoterSet,
-    pub(crate) leading: Option<Leading>,
-    pub(crate) reported: (u64, u64),
+    pub(crate) leading: Option<LeaderState>,
+    pub(crate) reported_leader: (u64, u64),
     /// A term, and the nodes that voted for this node in it.
-    pub(crate) granted: (u64, BTreeSet<RaftId>),
-    pub(crate) transfer: Transfer,
+    pub(crate) granted_votes: (u64, BTreeSet<RaftId>),
+    pub(crate) transfer: SnapshotTransfer,
     pub(crate) syncing: bool,
-    pub(crate) snapshot_asked: bool,
-    pub(crate) history: BTreeMap<u64, VoterSet>,
+    pub(crate) snapshot_requested: bool,
+    pub(crate) voter_history: BTreeMap<u64, VoterSet>,
     pub(crate) observers: Observers,
     adopted: bool,
     /// Peers that are not in the state file (yet), learned from their messages.
-    pub(crate) seen: BTreeMap<RaftId, ReplicaKey>,
+    pub(crate) seen_peers: BTreeMap<RaftId, ReplicaKey>,
     timing: Timing,
 }
 
 /// Files to write with the next set of writes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Dirty {
+pub(crate) struct DirtyFiles {
     pub(crate) state: bool,
     pub(crate) wal: bool,
 }
@@ -96,19 +96,19 @@ struct Timing {
     follower_ticks: usize,
     candidate_ticks: usize,
     jitter_ticks: usize,
-    fire_ticks: usize,
+    election_trigger_ticks: usize,
     jitter: usize,
-    random: u64,
+    rng_state: u64,
     deadline: Option<MonoTime>,
     /// The latest term known to have had a leader.
-    led: u64,
+    last_term_with_leader: u64,
     /// The term whose leader's process has exited; its followers do not wait for the fetch timeout.
-    bereft: Option<u64>,
+    leader_lost_in_term: Option<u64>,
 }
 
 impl Timing {
     fn new(config: &QuorumConfig) -> Self {
-        let tick = config.fetch_timeout / PATIENCE_TICKS;
+        let tick = config.fetch_timeout / FETCH_TIMEOUT_TICKS;
         let tick = tick.min(config.election_timeout / ELECTION_TICKS).max(Duration::from_millis(1));
         let ticks = |wait: Duration| {
             usize::try_from(wait.as_nanos().div_ceil(tick.as_nanos())).unwrap_or(usize::MAX / 4)
@@ -116,45 +116,47 @@ impl Timing {
         let follower_ticks = ticks(config.fetch_timeout).max(HEARTBEAT_TICKS + 1);
         let candidate_ticks = ticks(config.election_timeout).max(1);
         let jitter_ticks = ticks(config.election_backoff_max);
-        let fire_ticks = follower_ticks.max(candidate_ticks << DOUBLINGS_MAX) + jitter_ticks;
+        let election_trigger_ticks =
+            follower_ticks.max(candidate_ticks << DOUBLINGS_MAX) + jitter_ticks;
         let mut timing = Self {
             tick,
             follower_ticks,
             candidate_ticks,
             jitter_ticks,
-            fire_ticks,
+            election_trigger_ticks,
             jitter: 0,
-            random: config.seed.0,
+            rng_state: config.seed.0,
             deadline: None,
-            led: 0,
-            bereft: None,
+            last_term_with_leader: 0,
+            leader_lost_in_term: None,
         };
-        timing.draw();
+        timing.resample_jitter();
         timing
     }
 
     // The election timeout in ticks. A vote is granted only once it is on the voter's disk. If disks are slower than
     // the timeout, every candidate would time out before its votes arrive, so each failed election doubles the timeout.
     fn election_ticks(&self, term: u64) -> usize {
-        let failed = u32::try_from(term.saturating_sub(self.led + 1)).unwrap_or(DOUBLINGS_MAX);
+        let failed = u32::try_from(term.saturating_sub(self.last_term_with_leader + 1))
+            .unwrap_or(DOUBLINGS_MAX);
         self.candidate_ticks << failed.min(DOUBLINGS_MAX)
     }
 
-    fn draw(&mut self) {
+    fn resample_jitter(&mut self) {
         let range = u64::try_from(self.jitter_ticks + 1).expect("a usize has at most 64 bits");
         self.jitter =
             usize::try_from(self.next_random() % range).expect("the jitter fits in usize");
     }
 
-    fn random_part(&mut self, of: Duration) -> Duration {
+    fn random_fraction(&mut self, duration: Duration) -> Duration {
         const PARTS: u32 = 1 << 10;
-        of * u32::try_from(self.next_random() % u64::from(PARTS)).unwrap_or(0) / PARTS
+        duration * u32::try_from(self.next_random() % u64::from(PARTS)).unwrap_or(0) / PARTS
     }
 
     // SplitMix64.
     fn next_random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
+        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut z = self.rng_state;
         z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ z >> 31
@@ -172,24 +174,24 @@ impl Quorum {
     pub fn open(config: QuorumConfig, disk: &Disk, now: Now) -> Result<Self, OpenError> {
         assert!(config.own.directory.is_some(), "the local replica must have a directory id");
         let opened = open(config.own, &config.static_voters, disk)?;
-        let own = own_id(&opened.state, config.own);
+        let own = local_raft_id(&opened.state, config.own);
         let mut timing = Timing::new(&config);
-        timing.led = opened.state.term;
+        timing.last_term_with_leader = opened.state.term;
         let raw = raw_node(&config, &opened, own, timing);
         let mut quorum = Self::assemble(config, opened, own, raw, timing, now);
         if quorum.voters.is_only_voter(quorum.config.own) {
             // No other node can win, so there is no reason to wait.
             quorum.raw.campaign().expect("a sole voter can start an election");
         }
-        quorum.note_role();
+        quorum.update_role();
         Ok(quorum)
     }
 
     fn assemble(
         config: QuorumConfig,
-        opened: Opened,
+        opened: OpenedState,
         own: RaftId,
-        raw: RawNode<Store>,
+        raw: RawNode<RaftStore>,
         timing: Timing,
         now: Now,
     ) -> Self {
@@ -204,10 +206,10 @@ impl Quorum {
         }
         let mut quorum = Self {
             config,
-            own,
+            local_id: own,
             raw,
             now,
-            dirty: Dirty { state: opened.write_state || changed, wal: opened.write_wal },
+            dirty: DirtyFiles { state: opened.write_state || changed, wal: opened.write_wal },
             state,
             quorum_state: None,
             last_write: opened.last_write,
@@ -219,18 +221,18 @@ impl Quorum {
             control: opened.control,
             voters: opened.voters,
             leading: None,
-            reported: (0, 0),
-            granted: (0, BTreeSet::new()),
-            transfer: Transfer::default(),
+            reported_leader: (0, 0),
+            granted_votes: (0, BTreeSet::new()),
+            transfer: SnapshotTransfer::default(),
             syncing: opened.adopted,
-            snapshot_asked: false,
-            history: BTreeMap::new(),
+            snapshot_requested: false,
+            voter_history: BTreeMap::new(),
             observers: Observers::default(),
             adopted: opened.adopted,
-            seen: BTreeMap::new(),
+            seen_peers: BTreeMap::new(),
             timing,
         };
-        quorum.history.insert(opened.applied.index, quorum.voters.clone());
+        quorum.voter_history.insert(opened.applied.index, quorum.voters.clone());
         quorum
     }
 
@@ -246,24 +248,24 @@ impl Quorum {
         let result = match input {
             Input::Message(bytes) => self.receive(bytes),
             Input::Persisted(number) => {
-                self.persisted(number);
+                self.on_persisted(number);
                 Ok(())
             }
             Input::LogSynced(end) => {
-                self.log_synced(end);
+                self.on_log_synced(end);
                 Ok(())
             }
             Input::SnapshotWritten(id) => {
-                self.snapshot_written(id);
+                self.on_snapshot_written(id);
                 Ok(())
             }
-            Input::SnapshotFetched { id, control } => self.snapshot_fetched(id, control),
+            Input::SnapshotFetched { id, control } => self.on_snapshot_fetched(id, control),
             Input::SnapshotFailed(id) => {
                 self.transfer.fail(id);
                 Ok(())
             }
         };
-        self.note_role();
+        self.update_role();
         result
     }
 
@@ -283,7 +285,7 @@ impl Quorum {
             self.timing.deadline = None;
             self.tick();
         }
-        self.note_role();
+        self.update_role();
     }
 
     /// Handles the caller's report that another node's process has exited. If that node was the leader, this node
@@ -298,10 +300,13 @@ impl Quorum {
             // All followers detect the exit at the same moment, and their ticks are synchronized by the leader's
             // messages. If two started an election at once, the vote could split, and the election would take another
             // timeout.
-            let wait = self.timing.random_part(self.config.election_backoff_max / BEREFT_PART);
-            (self.timing.bereft, self.timing.deadline) = (Some(term), Some(now.mono.after(wait)));
+            let wait = self
+                .timing
+                .random_fraction(self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR);
+            (self.timing.leader_lost_in_term, self.timing.deadline) =
+                (Some(term), Some(now.mono.after(wait)));
         }
-        self.note_role();
+        self.update_role();
     }
 
     /// The next output; call this until it returns `None`.
@@ -313,12 +318,12 @@ impl Quorum {
             if !self.advance() {
                 return None;
             }
-            self.note_role();
+            self.update_role();
         }
     }
 
     fn tick(&mut self) {
-        if self.installs() {
+        if self.is_installing_snapshot() {
             return;
         }
         let raft = &mut self.raw.raft;
@@ -332,25 +337,25 @@ impl Quorum {
             return;
         }
         let jitter = self.timing.jitter;
-        let patience = match raft.state {
+        let timeout = match raft.state {
             StateRole::Leader => None,
             // Followers rarely time out in the same tick, so a small jitter is enough. A larger one would delay the
             // election.
             StateRole::Follower if raft.leader_id != 0 => {
-                Some(self.timing.follower_ticks + jitter / FOLLOWER_JITTER)
+                Some(self.timing.follower_ticks + jitter / FOLLOWER_JITTER_DIVISOR)
             }
             // The leader's process has exited and the random delay has passed. (If the term has advanced, another node
             // is already a candidate, and this node lets it go first.)
-            StateRole::Follower if self.timing.bereft == Some(raft.term) => Some(1),
+            StateRole::Follower if self.timing.leader_lost_in_term == Some(raft.term) => Some(1),
             // A follower without a leader, for example after startup, waits only for the election timeout.
             StateRole::Follower | StateRole::Candidate | StateRole::PreCandidate => {
                 Some(self.timing.election_ticks(raft.term) + jitter)
             }
         };
-        if patience.is_some_and(|patience| raft.election_elapsed + 1 >= patience) {
-            raft.election_elapsed = self.timing.fire_ticks - 1;
-            self.timing.bereft = None;
-            self.timing.draw();
+        if timeout.is_some_and(|timeout| raft.election_elapsed + 1 >= timeout) {
+            raft.election_elapsed = self.timing.election_trigger_ticks - 1;
+            self.timing.leader_lost_in_term = None;
+            self.timing.resample_jitter();
         }
         self.raw.tick();
         self.tick_leader();
@@ -358,33 +363,34 @@ impl Quorum {
 
     // Compares raft's role with the last known role, and handles any transition. Called after everything that may
     // change the role.
-    pub(crate) fn note_role(&mut self) {
+    pub(crate) fn update_role(&mut self) {
         let raft = &self.raw.raft;
-        let (term, leader, leads) = (raft.term, raft.leader_id, raft.state == StateRole::Leader);
+        let (term, leader, is_leader) =
+            (raft.term, raft.leader_id, raft.state == StateRole::Leader);
         if leader != 0 {
-            (self.timing.led, self.timing.bereft) = (term, None);
+            (self.timing.last_term_with_leader, self.timing.leader_lost_in_term) = (term, None);
         }
-        let led = self.leading.as_ref().map(|leading| leading.epoch);
-        if led.is_some_and(|epoch| !leads || epoch != epoch_of(term)) {
+        let leader_epoch = self.leading.as_ref().map(|leading| leading.epoch);
+        if leader_epoch.is_some_and(|epoch| !is_leader || epoch != term_to_epoch(term)) {
             self.stop_leading();
         }
-        if self.reported != (term, leader) {
-            assert!(self.reported.0 <= term, "the epoch must not decrease");
-            self.reported = (term, leader);
+        if self.reported_leader != (term, leader) {
+            assert!(self.reported_leader.0 <= term, "the epoch must not decrease");
+            self.reported_leader = (term, leader);
             let leader = RaftId::from_wire(leader).and_then(|id| self.peer_key(id));
             let leader = leader.map(|key| key.node);
-            self.outputs.push_back(Output::LeaderChanged { epoch: epoch_of(term), leader });
+            self.outputs.push_back(Output::LeaderChanged { epoch: term_to_epoch(term), leader });
         }
-        if leads && self.leading.is_none() {
+        if is_leader && self.leading.is_none() {
             self.start_leading();
         }
         let raft = &self.raw.raft;
         let conf = raft.prs().conf();
-        let peers = raft.prs().iter().any(|(id, _)| *id != self.own.to_wire());
-        let votes = conf.voters().contains(self.own.to_wire());
-        let waits = if leads { peers } else { votes || leader != 0 };
+        let has_peers = raft.prs().iter().any(|(id, _)| *id != self.local_id.to_wire());
+        let is_voter = conf.voters().contains(self.local_id.to_wire());
+        let needs_timer = if is_leader { has_peers } else { is_voter || leader != 0 };
         self.timing.deadline = match self.timing.deadline {
-            _ if !waits => None,
+            _ if !needs_timer => None,
             Some(deadline) => Some(deadline),
             None => Some(self.now.mono.after(self.timing.tick)),
         };
@@ -394,49 +400,49 @@ impl Quorum {
     /// from an empty set would otherwise count only itself at first.
     pub(crate) fn set_conf_state(&mut self) {
         let ids = |key| self.state.ids.find(key).expect("every voter has a raft id").to_wire();
-        let wanted: BTreeSet<u64> = self.voters.keys().map(ids).collect();
+        let expected: BTreeSet<u64> = self.voters.keys().map(ids).collect();
         let conf = self.raw.raft.prs().conf().to_conf_state();
         let current: BTreeSet<u64> = conf.get_voters().iter().copied().collect();
         let learners: BTreeSet<u64> = conf.get_learners().iter().copied().collect();
-        for id in wanted.difference(&current) {
-            self.conf_change(ConfChangeType::AddNode, *id);
+        for id in expected.difference(&current) {
+            self.apply_conf_change(ConfChangeType::AddNode, *id);
         }
-        for id in current.difference(&wanted) {
-            self.conf_change(ConfChangeType::RemoveNode, *id);
+        for id in current.difference(&expected) {
+            self.apply_conf_change(ConfChangeType::RemoveNode, *id);
         }
         if self.raw.raft.state != StateRole::Leader {
             // A learner is known only to the leader that replicates to it.
-            for id in learners.difference(&wanted) {
-                self.conf_change(ConfChangeType::RemoveNode, *id);
+            for id in learners.difference(&expected) {
+                self.apply_conf_change(ConfChangeType::RemoveNode, *id);
             }
         }
         let conf = self.raw.raft.prs().conf().to_conf_state();
         let current: BTreeSet<u64> = conf.get_voters().iter().copied().collect();
-        assert_eq!(current, wanted, "raft's voters differ from the voters in the log");
+        assert_eq!(current, expected, "raft's voters differ from the voters in the log");
     }
 
-    pub(crate) fn conf_change(&mut self, kind: ConfChangeType, id: u64) {
+    pub(crate) fn apply_conf_change(&mut self, kind: ConfChangeType, id: u64) {
         let mut change = ConfChange { node_id: id, ..ConfChange::default() };
         change.set_change_type(kind);
         self.raw.apply_conf_change(&change).expect("a single configuration change is always valid");
     }
 
-    fn persisted(&mut self, number: PersistNumber) {
+    fn on_persisted(&mut self, number: PersistNumber) {
         let in_flight = self.in_flight.take().expect("a write is in flight");
         assert_eq!(in_flight.persist, number, "writes must be acknowledged in order");
         if let Some(ready) = in_flight.ready {
             self.raw.on_persist_ready(ready);
         }
-        if let Some(index) = in_flight.installs {
+        if let Some(index) = in_flight.installing_index {
             self.raw.advance_apply_to(index);
         }
-        self.send_all(in_flight.held);
+        self.send_all(in_flight.held_messages);
     }
 
     /// Whether a snapshot is being installed. Raft cannot start an election during that time, because it would look for
     /// entries between the last applied entry and the snapshot.
-    pub(crate) fn installs(&self) -> bool {
-        self.in_flight.as_ref().is_some_and(|in_flight| in_flight.installs.is_some())
+    pub(crate) fn is_installing_snapshot(&self) -> bool {
+        self.in_flight.as_ref().is_some_and(|in_flight| in_flight.installing_index.is_some())
     }
 
     /// Whether this node, at startup, took over a directory that another implementation had written.
@@ -451,7 +457,7 @@ impl Quorum {
 
     /// This node's raft id, as stored in its files.
     pub fn raft_id(&self) -> RaftId {
-        self.own
+        self.local_id
     }
 
     /// Offset after the last committed record: the metadata log's high watermark.
@@ -461,7 +467,7 @@ impl Quorum {
 
     /// Current epoch.
     pub fn epoch(&self) -> LeaderEpoch {
-        epoch_of(self.raw.raft.term)
+        term_to_epoch(self.raw.raft.term)
     }
 
     /// The epoch's leader, if it is known.
@@ -498,7 +504,12 @@ impl Quorum {
     }
 }
 
-fn raw_node(config: &QuorumConfig, opened: &Opened, own: RaftId, timing: Timing) -> RawNode<Store> {
+fn raw_node(
+    config: &QuorumConfig,
+    opened: &OpenedState,
+    own: RaftId,
+    timing: Timing,
+) -> RawNode<RaftStore> {
     let ids = |key| opened.state.ids.find(key).expect("every voter has a raft id");
     let voters = opened.voters.keys().map(ids).collect();
     let hard_state = HardState {
@@ -507,14 +518,14 @@ fn raw_node(config: &QuorumConfig, opened: &Opened, own: RaftId, timing: Timing)
         commit: opened.applied.index,
         ..HardState::default()
     };
-    let store = Store::new(opened.state.trimmed, opened.entries.clone(), hard_state, voters);
+    let store = RaftStore::new(opened.state.trimmed, opened.entries.clone(), hard_state, voters);
     let raft_config = Config {
         id: own.to_wire(),
         election_tick: timing.follower_ticks,
         heartbeat_tick: HEARTBEAT_TICKS,
         // A one-tick range, so that raft's own random number generator has no effect.
-        min_election_tick: timing.fire_ticks,
-        max_election_tick: timing.fire_ticks + 1,
+        min_election_tick: timing.election_trigger_ticks,
+        max_election_tick: timing.election_trigger_ticks + 1,
         applied: opened.applied.index,
         max_size_per_msg: MESSAGE_BYTES,
         max_inflight_msgs: INFLIGHT_MESSAGES,
@@ -523,6 +534,6 @@ fn raw_node(config: &QuorumConfig, opened: &Opened, own: RaftId, timing: Timing)
         max_uncommitted_size: u64::try_from(config.uncommitted_max).unwrap_or(u64::MAX),
         ..Config::default()
     };
-    RawNode::new(&raft_config, store, &logger(config.logger.clone()))
+    RawNode::new(&raft_config, store, &slog_logger(config.logger.clone()))
         .expect("election_trigger_ticks >= follower_ticks > HEARTBEAT_TICKS")
 }

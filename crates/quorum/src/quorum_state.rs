@@ -48,13 +48,13 @@ impl QuorumState {
     pub fn parse(text: &[u8]) -> Result<Self, QuorumStateError> {
         let line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
         let json: Value = serde_json::from_slice(line)?;
-        let version = number(&json, "data_version")?;
+        let version = i64_field(&json, "data_version")?;
         if !(0..=1).contains(&version) {
             return Err(QuorumStateError::Version(version));
         }
-        let epoch = LeaderEpoch::from_wire(int(&json, "leaderEpoch")?).unwrap_or_default();
-        let leader = NodeId::from_wire(int(&json, "leaderId")?);
-        let voted = NodeId::from_wire(int(&json, "votedId")?);
+        let epoch = LeaderEpoch::from_wire(i32_field(&json, "leaderEpoch")?).unwrap_or_default();
+        let leader = NodeId::from_wire(i32_field(&json, "leaderId")?);
+        let voted = NodeId::from_wire(i32_field(&json, "votedId")?);
         let directory = match version {
             0 => None,
             _ => Some(directory(&json)?),
@@ -93,12 +93,12 @@ impl QuorumState {
     }
 }
 
-fn number(json: &Value, field: &'static str) -> Result<i64, QuorumStateError> {
+fn i64_field(json: &Value, field: &'static str) -> Result<i64, QuorumStateError> {
     json.get(field).and_then(Value::as_i64).ok_or(QuorumStateError::Field(field))
 }
 
-fn int(json: &Value, field: &'static str) -> Result<i32, QuorumStateError> {
-    i32::try_from(number(json, field)?).map_err(|_| QuorumStateError::Field(field))
+fn i32_field(json: &Value, field: &'static str) -> Result<i32, QuorumStateError> {
+    i32::try_from(i64_field(json, field)?).map_err(|_| QuorumStateError::Field(field))
 }
 
 fn directory(json: &Value) -> Result<Option<DirectoryId>, QuorumStateError> {
@@ -112,8 +112,9 @@ fn voters(json: &Value) -> Result<Vec<NodeId>, QuorumStateError> {
     const FIELD: &str = "currentVoters";
     let list = json.get(FIELD).ok_or(QuorumStateError::Field(FIELD))?;
     let list = list.as_array().map(Vec::as_slice).unwrap_or_default();
-    let node =
-        |voter| NodeId::from_wire(int(voter, "voterId")?).ok_or(QuorumStateError::Field("voterId"));
+    let node = |voter| {
+        NodeId::from_wire(i32_field(voter, "voterId")?).ok_or(QuorumStateError::Field("voterId"))
+    };
     list.iter().map(node).collect()
 }
 
@@ -126,7 +127,7 @@ mod tests {
     const DYNAMIC: &str = r#"{"leaderId":-1,"leaderEpoch":2,"votedId":1,"votedDirectoryId":"J8aAPcfLQt2bqs1JT_rMgQ","data_version":1}"#;
 
     #[test]
-    fn kafkas_files_come_back_to_the_byte() {
+    fn kafka_files_round_trip_byte_for_byte() {
         for (text, version) in [(STATIC, KRaftVersion::Static), (DYNAMIC, KRaftVersion::Dynamic)] {
             let state = QuorumState::parse(text.as_bytes()).unwrap();
             assert_eq!(state.render(version), text);
@@ -138,16 +139,16 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_by_name() {
-        let refused = |text: &str| QuorumState::parse(text.as_bytes()).unwrap_err().to_string();
-        assert_eq!(refused("{"), "quorum-state is not valid JSON");
-        assert_eq!(refused("{}"), "quorum-state lacks a valid data_version");
+    fn invalid_files_are_rejected_with_the_reason() {
+        let parse_error = |text: &str| QuorumState::parse(text.as_bytes()).unwrap_err().to_string();
+        assert_eq!(parse_error("{"), "quorum-state is not valid JSON");
+        assert_eq!(parse_error("{}"), "quorum-state lacks a valid data_version");
         let later = STATIC.replace("\"data_version\":0", "\"data_version\":2");
         assert_eq!(
-            refused(&later),
+            parse_error(&later),
             "quorum-state has unsupported data_version 2; supported versions are 0 and 1"
         );
-        let odd = STATIC.replace("\"leaderEpoch\":1", "\"leaderEpoch\":\"1\"");
-        assert_eq!(refused(&odd), "quorum-state lacks a valid leaderEpoch");
+        let wrong_type = STATIC.replace("\"leaderEpoch\":1", "\"leaderEpoch\":\"1\"");
+        assert_eq!(parse_error(&wrong_type), "quorum-state lacks a valid leaderEpoch");
     }
 }

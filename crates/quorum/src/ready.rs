@@ -7,7 +7,7 @@
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{Ready, SnapshotStatus};
 
-use crate::entry::{EntryKind, LogEntry, epoch_of};
+use crate::entry::{EntryKind, LogEntry, term_to_epoch};
 use crate::ids::{IdTable, RaftId};
 use crate::io::{Committed, FileWrite, Output, PersistNumber};
 use crate::peer::{PeerId, PeerMessage, PeerSnapshot};
@@ -20,13 +20,13 @@ use crate::wal::{encode_wal_header, encode_wal_write};
 
 /// Writes in progress.
 #[derive(Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightWrites {
     pub(crate) persist: PersistNumber,
     pub(crate) ready: Option<u64>,
     /// Index of the snapshot that is being installed, if any.
-    pub(crate) installs: Option<u64>,
+    pub(crate) installing_index: Option<u64>,
     /// Messages that acknowledge these writes; they are sent once the writes complete.
-    pub(crate) held: Vec<Message>,
+    pub(crate) held_messages: Vec<Message>,
 }
 
 impl Quorum {
@@ -45,7 +45,7 @@ impl Quorum {
         let mut ready = self.raw.ready();
         let number = ready.number();
         let installed = self.install(&ready);
-        let entries = self.place(ready.take_entries());
+        let entries = self.assign_offsets(ready.take_entries());
         if let Some(hard_state) = ready.hs() {
             let vote = RaftId::from_wire(hard_state.vote);
             if (self.state.term, self.state.vote) != (hard_state.term, vote) {
@@ -56,7 +56,7 @@ impl Quorum {
             }
         }
         let messages = ready.take_messages();
-        let held = ready.take_persisted_messages();
+        let held_messages = ready.take_persisted_messages();
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
         if installed.is_some() {
@@ -64,16 +64,16 @@ impl Quorum {
         }
         self.apply(&committed);
         self.send_all(messages);
-        self.write(Some(number), held, &entries);
+        self.write(Some(number), held_messages, &entries);
         self.outputs.extend(installed.map(Output::InstallSnapshot));
-        self.ask_for_snapshot();
+        self.maybe_request_snapshot();
         true
     }
 
     // The write order matters. Ottla's state file comes first, because a newer `quorum-state` would look as if a Java
     // node had written it. `quorum-state` is written before any entry of its epoch can reach the metadata log. A new
     // write-ahead log is written after the state file that makes the old log obsolete or unnecessary.
-    fn write(&mut self, ready: Option<u64>, held: Vec<Message>, entries: &[LogEntry]) {
+    fn write(&mut self, ready: Option<u64>, held_messages: Vec<Message>, entries: &[LogEntry]) {
         let mut writes = Vec::new();
         if std::mem::take(&mut self.dirty.state) {
             writes.push(FileWrite::State(self.state.encode()));
@@ -101,13 +101,14 @@ impl Quorum {
             if let Some(ready) = ready {
                 self.raw.on_persist_ready(ready);
             }
-            self.send_all(held);
+            self.send_all(held_messages);
             return;
         }
         let persist = self.push_persist(writes);
-        let installs = self.raw.raft.raft_log.applied < self.state.trimmed.index;
-        let installs = installs.then_some(self.state.trimmed.index);
-        self.in_flight = Some(InFlight { persist, ready, installs, held });
+        let installing = self.raw.raft.raft_log.applied < self.state.trimmed.index;
+        let installing = installing.then_some(self.state.trimmed.index);
+        self.in_flight =
+            Some(InFlightWrites { persist, ready, installing_index: installing, held_messages });
     }
 
     fn changed_quorum_state(&self) -> Option<QuorumState> {
@@ -119,9 +120,9 @@ impl Quorum {
         }
         let leader = RaftId::from_wire(raft.leader_id).and_then(|id| self.peer_key(id));
         let voted = self.state.vote.and_then(|id| self.state.ids.key(id));
-        let epoch = epoch_of(self.state.term);
+        let epoch = term_to_epoch(self.state.term);
         // As in Kafka, a leader's vote for itself is not recorded.
-        let voted = voted.filter(|_| raft.leader_id != self.own.to_wire());
+        let voted = voted.filter(|_| raft.leader_id != self.local_id.to_wire());
         let leader = leader.map(|key| key.node).filter(|_| raft.term == self.state.term);
         let voters = self.voters.keys().map(|key| key.node).collect();
         let current = QuorumState { epoch, leader, voted, voters };
@@ -129,17 +130,17 @@ impl Quorum {
     }
 
     // Assigns offsets to the entries that raft wants to write.
-    fn place(&mut self, entries: Vec<Entry>) -> Vec<LogEntry> {
-        let mut placed = Vec::with_capacity(entries.len());
+    fn assign_offsets(&mut self, entries: Vec<Entry>) -> Vec<LogEntry> {
+        let mut assigned = Vec::with_capacity(entries.len());
         for entry in entries {
             let store = self.raw.mut_store();
             let base = store.end_at(entry.index - 1).expect("entries are consecutive");
             // The entry was checked when it was proposed or received, so a failure here is a bug.
             let entry = LogEntry::from_raft(&entry, base).expect("entries were checked");
-            store.place(entry.clone());
-            placed.push(entry);
+            store.append_entry(entry.clone());
+            assigned.push(entry);
         }
-        placed
+        assigned
     }
 
     fn apply(&mut self, committed: &[Entry]) {
@@ -150,9 +151,9 @@ impl Quorum {
                 self.append(&entry);
             }
             self.raw.advance_apply_to(entry.index);
-            self.applied(&entry);
+            self.on_entry_applied(&entry);
         }
-        self.want_sync();
+        self.maybe_request_sync();
     }
 
     fn append(&mut self, entry: &LogEntry) {
@@ -179,11 +180,11 @@ impl Quorum {
         // Control records were validated on receipt, so parsing cannot fail.
         self.control.observe(&batch).expect("control records were checked");
         if before != (self.control.kraft_version, self.control.voters.clone()) {
-            self.voters_changed(entry);
+            self.on_voters_changed(entry);
         }
     }
 
-    fn voters_changed(&mut self, entry: &LogEntry) {
+    fn on_voters_changed(&mut self, entry: &LogEntry) {
         let Some(voters) = self.control.voters.clone() else { return };
         if let EntryKind::AddVoter(id) = entry.kind {
             let added = voters.keys().find(|key| !self.voters.is_voter(*key));
@@ -192,12 +193,12 @@ impl Quorum {
         for key in voters.keys() {
             // An unknown key belongs to an initial voter: its directory id is new when the quorum becomes dynamic, and
             // its key is new to a joining voter. Voters that joined later were added by their own entries.
-            let id = self.state.ids.find(key).unwrap_or_else(|| IdTable::initial_number(key.node));
+            let id = self.state.ids.find(key).unwrap_or_else(|| IdTable::initial_id(key.node));
             self.dirty.state |= self.state.ids.learn(id, key);
         }
         self.dirty.state |= self.state.ids.forget_unknown();
         self.voters = voters;
-        self.history.insert(entry.index, self.voters.clone());
+        self.voter_history.insert(entry.index, self.voters.clone());
         self.set_conf_state();
         self.outputs.push_back(Output::VotersChanged {
             voters: self.voters.clone(),
@@ -205,7 +206,7 @@ impl Quorum {
         });
     }
 
-    fn want_sync(&mut self) {
+    fn maybe_request_sync(&mut self) {
         let trimmable = self.log_end > self.raw.store().trimmed().end;
         if self.wal_bytes >= self.config.trim_from && trimmable && !self.syncing {
             self.syncing = true;
@@ -214,7 +215,7 @@ impl Quorum {
     }
 
     /// Handles a sync of the metadata log up to `end`, which allows trimming the write-ahead log up to there.
-    pub(crate) fn log_synced(&mut self, end: ottla_types::Offset) {
+    pub(crate) fn on_log_synced(&mut self, end: ottla_types::Offset) {
         self.syncing = false;
         assert!(end <= self.log_end, "the synced offset is beyond the log end offset");
         let applied = self.raw.raft.raft_log.applied;
@@ -222,38 +223,39 @@ impl Quorum {
         let synced = |entry: &&LogEntry| entry.index <= applied && entry.end <= end;
         let safe = store.entries().take_while(synced).last().map(|entry| entry.index);
         let Some(safe) = safe else { return };
-        let lagging = self.slowest_peer().unwrap_or(safe);
-        let kept: usize = store.entries().map(|entry| entry.batch.len()).sum();
-        let to = if kept <= self.config.keep_for_peers { safe.min(lagging) } else { safe };
+        let lagging = self.min_matched_index().unwrap_or(safe);
+        let retained_bytes: usize = store.entries().map(|entry| entry.batch.len()).sum();
+        let to =
+            if retained_bytes <= self.config.keep_for_peers { safe.min(lagging) } else { safe };
         if to > store.trimmed().index {
             self.raw.mut_store().trim(to);
             self.state.trimmed = self.raw.store().trimmed();
-            self.forget_history();
+            self.prune_voter_history();
             self.dirty.state = true;
             self.dirty.wal = true;
         }
     }
 
     // Keeps the voter set at the trim point and all later sets.
-    fn forget_history(&mut self) {
+    fn prune_voter_history(&mut self) {
         let trimmed = self.state.trimmed.index;
-        if let Some((&newest, _)) = self.history.range(..=trimmed).next_back() {
-            self.history = self.history.split_off(&newest);
+        if let Some((&newest, _)) = self.voter_history.range(..=trimmed).next_back() {
+            self.voter_history = self.voter_history.split_off(&newest);
         }
     }
 
-    pub(crate) fn snapshot_written(&mut self, id: SnapshotId) {
-        self.snapshot_asked = false;
+    pub(crate) fn on_snapshot_written(&mut self, id: SnapshotId) {
+        self.snapshot_requested = false;
         let Some(point) = self.raw.store().point_at(id.end) else { return };
-        let voters = self.history.range(..=point.index).next_back().map(|(_, set)| set);
+        let voters = self.voter_history.range(..=point.index).next_back().map(|(_, set)| set);
         let ids = voters.into_iter().flat_map(|set| set.keys());
         let voters = ids.filter_map(|key| self.state.ids.find(key)).collect();
-        self.raw.mut_store().note_snapshot(StoredSnapshot { point, id, voters });
+        self.raw.mut_store().register_snapshot(StoredSnapshot { point, id, voters });
     }
 
-    fn ask_for_snapshot(&mut self) {
-        if self.raw.store().take_snapshot_wanted() && !self.snapshot_asked {
-            self.snapshot_asked = true;
+    fn maybe_request_snapshot(&mut self) {
+        if self.raw.store().take_snapshot_needed() && !self.snapshot_requested {
+            self.snapshot_requested = true;
             self.outputs.push_back(Output::SnapshotNeeded);
         }
     }
@@ -275,8 +277,8 @@ impl Quorum {
         self.control = control;
         self.voters =
             self.control.voters.clone().unwrap_or_else(|| self.config.static_voters.clone());
-        self.history.clear();
-        self.history.insert(index, self.voters.clone());
+        self.voter_history.clear();
+        self.voter_history.insert(index, self.voters.clone());
         self.state.trimmed = point;
         // Entries of the old write-ahead log must not be read as entries after the snapshot.
         self.state.generation += 1;
@@ -291,9 +293,9 @@ impl Quorum {
             let Some(to) = RaftId::from_wire(message.to).and_then(|id| self.peer_key(id)) else {
                 continue;
             };
-            let names_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-            let snapshot = names_snapshot.then(|| self.name_snapshot(&message)).flatten();
-            if names_snapshot && snapshot.is_none() {
+            let offers_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
+            let snapshot = offers_snapshot.then(|| self.snapshot_offer(&message)).flatten();
+            if offers_snapshot && snapshot.is_none() {
                 // A newer snapshot has replaced it.
                 self.raw.report_snapshot(message.to, SnapshotStatus::Failure);
                 continue;
@@ -301,7 +303,7 @@ impl Quorum {
             let own = self.config.own;
             let wire = PeerMessage::from_raft(&message, &self.config.cluster_id, own, snapshot);
             self.outputs.push_back(Output::Send { to, message: wire.encode() });
-            if names_snapshot {
+            if offers_snapshot {
                 // The message may be lost, and fetching takes time. Raft keeps probing the peer's position, and offers
                 // the snapshot again for as long as it is needed.
                 self.raw.report_snapshot(message.to, SnapshotStatus::Finish);
@@ -309,7 +311,7 @@ impl Quorum {
         }
     }
 
-    fn name_snapshot(&self, message: &Message) -> Option<PeerSnapshot> {
+    fn snapshot_offer(&self, message: &Message) -> Option<PeerSnapshot> {
         let metadata = message.get_snapshot().get_metadata();
         let id = self.raw.store().snapshot_at(metadata.index)?;
         Some(PeerSnapshot {

@@ -16,10 +16,10 @@ use crate::io::Output;
 use crate::peer::{PeerError, PeerMessage};
 use crate::quorum::Quorum;
 use crate::snapshot::SnapshotId;
-use crate::transfer::Offer;
+use crate::transfer::SnapshotOffer;
 
 // Maximum number of peers to remember that have no entry in the state file.
-const SEEN_MAX: usize = 64;
+const SEEN_PEERS_MAX: usize = 64;
 
 impl Quorum {
     pub(crate) fn receive_message(&mut self, message: &PeerMessage) -> Result<(), PeerError> {
@@ -27,7 +27,7 @@ impl Quorum {
             return Err(PeerError::Cluster(message.cluster_id.clone()));
         }
         let from = RaftId::from_wire(message.from).ok_or(PeerError::Field("sender"))?;
-        if message.to != self.own.to_wire() || from == self.own {
+        if message.to != self.local_id.to_wire() || from == self.local_id {
             return Err(PeerError::Receiver(format!("{:x}", message.to)));
         }
         if message.term == 0 || i32::try_from(message.term).is_err() {
@@ -37,55 +37,55 @@ impl Quorum {
         let raft_message = message.to_raft()?;
         match raft_message.get_msg_type() {
             MessageType::MsgAppend => self.check_entries(message)?,
-            MessageType::MsgSnapshot => return self.snapshot_named(message, raft_message),
+            MessageType::MsgSnapshot => return self.handle_snapshot_offer(message, raft_message),
             MessageType::MsgHeartbeat => self.check_index(message.term, message.commit)?,
             MessageType::MsgAppendResponse if !message.reject => {
                 self.check_index(message.term, message.index)?;
             }
-            MessageType::MsgRequestVoteResponse => self.note_vote(from, message),
-            MessageType::MsgTimeoutNow if self.installs() => return Ok(()),
+            MessageType::MsgRequestVoteResponse => self.record_vote(from, message),
+            MessageType::MsgTimeoutNow if self.is_installing_snapshot() => return Ok(()),
             _ => {}
         }
-        let answers = matches!(
+        let is_response = matches!(
             raft_message.get_msg_type(),
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
         );
         // Raft's only error here is an unknown peer, which can be ignored.
-        let known = self.raw.step(raft_message).is_ok();
-        if answers && known {
-            self.peer_answered(from);
+        let is_known_peer = self.raw.step(raft_message).is_ok();
+        if is_response && is_known_peer {
+            self.on_peer_response(from);
         }
         Ok(())
     }
 
     // A raft id always belongs to the same disk.
     fn check_sender(&mut self, from: RaftId, sender: ReplicaKey) -> Result<(), PeerError> {
-        if let Some(known) = self.state.ids.key(from) {
-            if !known.matches(sender) {
+        if let Some(stored_key) = self.state.ids.key(from) {
+            if !stored_key.matches(sender) {
                 let text = format!(
-                    "raft id {from:?} belongs to replica {known}, but the sender is {sender}"
+                    "raft id {from:?} belongs to replica {stored_key}, but the sender is {sender}"
                 );
                 return Err(PeerError::Contradiction(text));
             }
-        } else if self.seen.len() < SEEN_MAX || self.seen.contains_key(&from) {
-            self.seen.insert(from, sender);
+        } else if self.seen_peers.len() < SEEN_PEERS_MAX || self.seen_peers.contains_key(&from) {
+            self.seen_peers.insert(from, sender);
         }
         Ok(())
     }
 
     /// The replica with this raft id, from the state file or from its messages.
     pub(crate) fn peer_key(&self, id: RaftId) -> Option<ReplicaKey> {
-        self.state.ids.key(id).or_else(|| self.seen.get(&id).copied())
+        self.state.ids.key(id).or_else(|| self.seen_peers.get(&id).copied())
     }
 
-    fn note_vote(&mut self, from: RaftId, message: &PeerMessage) {
-        if self.granted.0 != message.term {
-            self.granted = (message.term, [from].into());
+    fn record_vote(&mut self, from: RaftId, message: &PeerMessage) {
+        if self.granted_votes.0 != message.term {
+            self.granted_votes = (message.term, [from].into());
         } else {
-            self.granted.1.insert(from);
+            self.granted_votes.1.insert(from);
         }
         if message.reject {
-            self.granted.1.remove(&from);
+            self.granted_votes.1.remove(&from);
         }
     }
 
@@ -115,10 +115,10 @@ impl Quorum {
             (index, term) = (entry.index, entry.term);
             let kind = entry.entry_kind()?;
             let Some(base) = end else { continue };
-            let placed = LogEntry::place((index, term), base, kind, entry.batch.clone());
-            let placed = placed.map_err(|e| PeerError::Contradiction(e.to_string()))?;
-            check_control(&placed)?;
-            end = Some(placed.end);
+            let parsed = LogEntry::from_batch((index, term), base, kind, entry.batch.clone());
+            let parsed = parsed.map_err(|e| PeerError::Contradiction(e.to_string()))?;
+            check_control(&parsed)?;
+            end = Some(parsed.end);
         }
         Ok(())
     }
@@ -137,37 +137,41 @@ impl Quorum {
         Some(end)
     }
 
-    fn snapshot_named(&mut self, message: &PeerMessage, raft: Message) -> Result<(), PeerError> {
-        let named = message.snapshot.as_ref().ok_or(PeerError::Field("snapshot"))?;
-        let id = named.id()?;
-        named.table()?;
-        if named.voters.is_empty() || named.term == 0 || named.term > message.term {
+    fn handle_snapshot_offer(
+        &mut self,
+        message: &PeerMessage,
+        raft_message: Message,
+    ) -> Result<(), PeerError> {
+        let offered = message.snapshot.as_ref().ok_or(PeerError::Field("snapshot"))?;
+        let id = offered.id()?;
+        offered.id_table()?;
+        if offered.voters.is_empty() || offered.term == 0 || offered.term > message.term {
             return Err(PeerError::Field("snapshot"));
         }
         let log = &self.raw.raft.raft_log;
-        if named.index == log.committed && !log.match_term(named.index, named.term) {
-            let text = format!("entry {} is committed with a different term", named.index);
+        if offered.index == log.committed && !log.match_term(offered.index, offered.term) {
+            let text = format!("entry {} is committed with a different term", offered.index);
             return Err(PeerError::Contradiction(text));
         }
-        let old = message.term < self.raw.raft.term || named.index <= log.committed;
-        if old || log.match_term(named.index, named.term) {
+        let outdated = message.term < self.raw.raft.term || offered.index <= log.committed;
+        if outdated || log.match_term(offered.index, offered.term) {
             // Raft only responds to this message and does not need the snapshot.
-            let _ = self.raw.step(raft);
+            let _ = self.raw.step(raft_message);
             return Ok(());
         }
         // Raft only learns that the leader is alive. It must not respond, because the leader would immediately offer
         // the snapshot again, in an endless loop.
         let raft_core = &mut self.raw.raft;
-        if raft.term > raft_core.term || raft_core.state != StateRole::Follower {
-            raft_core.become_follower(raft.term, raft.from);
+        if raft_message.term > raft_core.term || raft_core.state != StateRole::Follower {
+            raft_core.become_follower(raft_message.term, raft_message.from);
         }
-        raft_core.leader_id = raft.from;
+        raft_core.leader_id = raft_message.from;
         raft_core.election_elapsed = 0;
-        if log_busy(self) {
+        if has_pending_snapshot(self) {
             return Ok(());
         }
         let leader = message.sender()?;
-        let offer = Offer { message: raft, named: named.clone() };
+        let offer = SnapshotOffer { message: raft_message, snapshot: offered.clone() };
         if self.transfer.has_fetched(id) {
             return self.start_install(id, offer);
         }
@@ -177,24 +181,25 @@ impl Quorum {
         Ok(())
     }
 
-    pub(crate) fn snapshot_fetched(
+    pub(crate) fn on_snapshot_fetched(
         &mut self,
         id: SnapshotId,
         control: ControlState,
     ) -> Result<(), PeerError> {
         let Some(offer) = self.transfer.complete(id, control) else { return Ok(()) };
-        if log_busy(self) {
+        if has_pending_snapshot(self) {
             return Ok(());
         }
         self.start_install(id, offer)
     }
 
-    fn start_install(&mut self, id: SnapshotId, offer: Offer) -> Result<(), PeerError> {
-        let Offer { message, named } = offer;
-        for (raft_id, key) in named.table()?.pairs() {
+    fn start_install(&mut self, id: SnapshotId, offer: SnapshotOffer) -> Result<(), PeerError> {
+        let SnapshotOffer { message, snapshot: offered } = offer;
+        for (raft_id, key) in offered.id_table()?.pairs() {
             match self.state.ids.key(raft_id) {
-                Some(known) if !known.matches(key) => {
-                    let text = format!("raft id {raft_id:?} belongs to replica {known}, not {key}");
+                Some(stored_key) if !stored_key.matches(key) => {
+                    let text =
+                        format!("raft id {raft_id:?} belongs to replica {stored_key}, not {key}");
                     return Err(PeerError::Contradiction(text));
                 }
                 _ => self.dirty.state |= self.state.ids.learn(raft_id, key),
@@ -202,7 +207,7 @@ impl Quorum {
         }
         let log = &self.raw.raft.raft_log;
         let stale = message.term < self.raw.raft.term;
-        if stale || named.index <= log.committed || log.match_term(named.index, named.term) {
+        if stale || offered.index <= log.committed || log.match_term(offered.index, offered.term) {
             return Ok(());
         }
         if id.end < self.log_end {
@@ -218,7 +223,7 @@ impl Quorum {
 }
 
 // Whether raft is already about to install a snapshot.
-fn log_busy(quorum: &Quorum) -> bool {
+fn has_pending_snapshot(quorum: &Quorum) -> bool {
     quorum.raw.raft.raft_log.unstable.snapshot.is_some()
 }
 

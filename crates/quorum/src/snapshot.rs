@@ -167,11 +167,11 @@ impl Snapshot {
     pub fn read(id: SnapshotId, bytes: Bytes) -> Result<Self, SnapshotError> {
         let mut reader = SnapshotReader::new(id);
         let mut batches = Vec::new();
-        let mut walk = Batches::new(bytes);
-        for batch in walk.by_ref() {
+        let mut iter = Batches::new(bytes);
+        for batch in iter.by_ref() {
             batches.extend(reader.batch(batch.map_err(|error| reader.damaged(error.into()))?)?);
         }
-        if !walk.rest().is_empty() {
+        if !iter.rest().is_empty() {
             return Err(SnapshotError::NoFooter);
         }
         let (last_timestamp, control) = reader.finish()?;
@@ -183,24 +183,24 @@ impl Snapshot {
 #[derive(Debug)]
 pub struct SnapshotReader {
     id: SnapshotId,
-    number: usize,
-    progress: Progress,
+    batch_index: usize,
+    progress: ReadState,
     control: ControlState,
 }
 
 /// How far the snapshot has been read, with its header's timestamp.
 #[derive(Clone, Copy, Debug)]
-enum Progress {
-    Begins,
-    HasHeader(Timestamp),
-    HasFooter(Timestamp),
+enum ReadState {
+    BeforeHeader,
+    AfterHeader(Timestamp),
+    AfterFooter(Timestamp),
 }
 
 impl SnapshotReader {
     /// Starts reading a snapshot.
     pub fn new(id: SnapshotId) -> Self {
         let control = ControlState::default();
-        Self { id, number: 0, progress: Progress::Begins, control }
+        Self { id, batch_index: 0, progress: ReadState::BeforeHeader, control }
     }
 
     /// Reads the next batch; returns it if it has metadata records.
@@ -210,36 +210,38 @@ impl SnapshotReader {
     pub fn batch(&mut self, batch: Batch) -> Result<Option<Batch>, SnapshotError> {
         let batch = Batch::parse_checked(batch.into_bytes());
         let batch = batch.map_err(|error| self.damaged(error.into()))?;
-        if matches!(self.progress, Progress::HasFooter(_)) {
+        if matches!(self.progress, ReadState::AfterFooter(_)) {
             return Err(SnapshotError::NoFooter);
         }
         let controls = self.control.observe(&batch);
         for (_, record) in controls.map_err(|error| self.damaged(error))? {
             self.progress = match (self.progress, record) {
-                (Progress::Begins, Control::SnapshotHeader { last_timestamp }) => {
-                    Progress::HasHeader(last_timestamp)
+                (ReadState::BeforeHeader, Control::SnapshotHeader { last_timestamp }) => {
+                    ReadState::AfterHeader(last_timestamp)
                 }
-                (Progress::HasHeader(time), Control::SnapshotFooter) => Progress::HasFooter(time),
+                (ReadState::AfterHeader(time), Control::SnapshotFooter) => {
+                    ReadState::AfterFooter(time)
+                }
                 (same, _) => same,
             };
         }
-        if matches!(self.progress, Progress::Begins) {
+        if matches!(self.progress, ReadState::BeforeHeader) {
             return Err(SnapshotError::NoHeader);
         }
-        self.number += 1;
+        self.batch_index += 1;
         Ok(Some(batch).filter(|batch| !batch.header().attributes.is_control()))
     }
 
     /// Builds the error for a batch that the caller failed to parse and so cannot pass in.
     pub fn damaged(&self, source: ControlError) -> SnapshotError {
-        SnapshotError::Batch { number: self.number, source }
+        SnapshotError::Batch { number: self.batch_index, source }
     }
 
     /// Append time of the newest record that the snapshot covers, once the header has been read.
     pub fn last_timestamp(&self) -> Option<Timestamp> {
         match self.progress {
-            Progress::Begins => None,
-            Progress::HasHeader(time) | Progress::HasFooter(time) => Some(time),
+            ReadState::BeforeHeader => None,
+            ReadState::AfterHeader(time) | ReadState::AfterFooter(time) => Some(time),
         }
     }
 
@@ -249,9 +251,9 @@ impl SnapshotReader {
     /// The snapshot is incomplete.
     pub fn finish(mut self) -> Result<(Timestamp, ControlState), SnapshotError> {
         let last_timestamp = match self.progress {
-            Progress::Begins => return Err(SnapshotError::NoHeader),
-            Progress::HasHeader(_) => return Err(SnapshotError::NoFooter),
-            Progress::HasFooter(last_timestamp) => last_timestamp,
+            ReadState::BeforeHeader => return Err(SnapshotError::NoHeader),
+            ReadState::AfterHeader(_) => return Err(SnapshotError::NoFooter),
+            ReadState::AfterFooter(last_timestamp) => last_timestamp,
         };
         // The bootstrap checkpoint's voters are not in the log yet.
         self.control.in_log &= self.id != SnapshotId::BOOTSTRAP;
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_kafkas() {
+    fn file_names_match_kafka() {
         assert_eq!(id().file_name(), "00000000000000001234-0000000005.checkpoint");
         assert_eq!(SnapshotId::from_file_name(&id().file_name()), Some(id()));
         for other in ["1234-5.checkpoint", "00000000000000001234-0000000005.checkpoint.part", "x"] {
@@ -296,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_comes_back() {
+    fn snapshot_round_trips() {
         for control in [ControlState { in_log: false, ..ControlState::default() }, dynamic()] {
             let read = Snapshot::read(id(), snapshot(&control)).unwrap();
             assert_eq!((read.last_timestamp, &read.control), (Timestamp(77), &control));
@@ -309,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_taken_away_are_the_same() {
+    fn chunked_output_equals_unchunked_output() {
         let now = WallTime::from_millis(1_700_000_000_000);
         let mut builder = SnapshotBuilder::new(id(), now, Timestamp(77), &dynamic());
         let mut pieces = vec![builder.take()];
@@ -322,28 +324,28 @@ mod tests {
     }
 
     #[test]
-    fn nothing_follows_the_footer() {
-        let whole = snapshot(&dynamic());
-        let twice = [whole.clone(), whole].concat();
+    fn data_after_footer_is_rejected() {
+        let complete = snapshot(&dynamic());
+        let twice = [complete.clone(), complete].concat();
         assert!(matches!(Snapshot::read(id(), twice.into()), Err(SnapshotError::NoFooter)));
     }
 
     #[test]
-    fn an_unfinished_snapshot_is_refused_at_every_length() {
-        let whole = snapshot(&dynamic());
-        for cut in 0..whole.len() {
-            assert!(Snapshot::read(id(), whole.slice(..cut)).is_err(), "truncated at {cut}");
+    fn truncated_or_corrupt_snapshot_is_rejected() {
+        let complete = snapshot(&dynamic());
+        for cut in 0..complete.len() {
+            assert!(Snapshot::read(id(), complete.slice(..cut)).is_err(), "truncated at {cut}");
         }
         let headless =
-            whole.slice(Batches::new(whole.clone()).next().unwrap().unwrap().bytes().len()..);
+            complete.slice(Batches::new(complete.clone()).next().unwrap().unwrap().bytes().len()..);
         assert!(matches!(Snapshot::read(id(), headless), Err(SnapshotError::NoHeader)));
-        let mut flipped = whole.to_vec();
+        let mut flipped = complete.to_vec();
         flipped[90] ^= 1;
         assert!(matches!(Snapshot::read(id(), flipped.into()), Err(SnapshotError::Batch { .. })));
     }
 
     #[test]
-    fn the_bootstrap_checkpoint_is_not_the_log() {
+    fn bootstrap_checkpoint_voters_are_not_in_log() {
         let now = WallTime::from_millis(0);
         let id = SnapshotId::BOOTSTRAP;
         let bytes = SnapshotBuilder::new(id, now, Timestamp(0), &dynamic()).finish();

@@ -107,14 +107,14 @@ impl StateFile {
             _ => return Err(StateFileError::Format),
         }
         let mut state = Self {
-            generation: number(&mut reader, "generation")?,
-            term: number(&mut reader, "term")?,
-            vote: RaftId::from_wire(number(&mut reader, "vote")?),
-            own: RaftId::from_wire(number(&mut reader, "own raft id")?),
+            generation: read_u64(&mut reader, "generation")?,
+            term: read_u64(&mut reader, "term")?,
+            vote: RaftId::from_wire(read_u64(&mut reader, "vote")?),
+            own: RaftId::from_wire(read_u64(&mut reader, "own raft id")?),
             trimmed: LogPoint {
-                index: number(&mut reader, "trimmed index")?,
-                term: number(&mut reader, "trimmed term")?,
-                end: Offset(number(&mut reader, "trimmed end offset")?),
+                index: read_u64(&mut reader, "trimmed index")?,
+                term: read_u64(&mut reader, "trimmed term")?,
+                end: Offset(read_u64(&mut reader, "trimmed end offset")?),
                 epoch: LeaderEpoch::from_wire(reader.i32("trimmed epoch")?),
             },
             ids: IdTable::default(),
@@ -122,7 +122,7 @@ impl StateFile {
         let replicas = reader.u32("replicas")?;
         let mut pairs = Vec::new();
         for _ in 0..replicas.min(MAX_REPLICAS) {
-            let id = RaftId::from_wire(number(&mut reader, "raft id")?);
+            let id = RaftId::from_wire(read_u64(&mut reader, "raft id")?);
             let node = NodeId::from_wire(reader.i32("node id")?);
             let directory = Uuid(reader.array16("directory id")?);
             let directory = Some(DirectoryId(directory)).filter(|id| !id.0.is_zero());
@@ -133,7 +133,7 @@ impl StateFile {
     }
 }
 
-fn number(reader: &mut Reader, field: &'static str) -> Result<u64, DecodeError> {
+fn read_u64(reader: &mut Reader, field: &'static str) -> Result<u64, DecodeError> {
     Ok(reader.i64(field)?.cast_unsigned())
 }
 
@@ -155,20 +155,20 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_comes_back() {
+    fn state_file_round_trips() {
         for state in [state(), StateFile::default()] {
             assert_eq!(StateFile::decode(&state.encode()).unwrap(), state);
         }
     }
 
     #[test]
-    fn every_flip_and_cut_is_noticed() {
-        let whole = state().encode();
-        for at in 0..whole.len() {
-            let mut flipped = whole.to_vec();
+    fn detects_every_bit_flip_and_truncation() {
+        let encoded = state().encode();
+        for at in 0..encoded.len() {
+            let mut flipped = encoded.to_vec();
             flipped[at] ^= 1;
             assert!(StateFile::decode(&flipped.into()).is_err(), "bit flip at {at}");
-            assert!(StateFile::decode(&whole.slice(..at)).is_err(), "truncated at {at}");
+            assert!(StateFile::decode(&encoded.slice(..at)).is_err(), "truncated at {at}");
         }
     }
 }

@@ -26,15 +26,15 @@ pub(crate) struct StoredSnapshot {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Store {
+pub(crate) struct RaftStore {
     trimmed: LogPoint,
     entries: VecDeque<LogEntry>,
     initial: (HardState, Vec<RaftId>),
     snapshot: Option<StoredSnapshot>,
-    snapshot_wanted: AtomicBool,
+    snapshot_needed: AtomicBool,
 }
 
-impl Store {
+impl RaftStore {
     pub(crate) fn new(
         trimmed: LogPoint,
         entries: Vec<LogEntry>,
@@ -76,7 +76,7 @@ impl Store {
     }
 
     /// Appends an entry after its predecessor, replacing any entries at or after its index.
-    pub(crate) fn place(&mut self, entry: LogEntry) {
+    pub(crate) fn append_entry(&mut self, entry: LogEntry) {
         assert!(entry.index > self.trimmed.index, "the entry was already trimmed");
         while self.last_index() >= entry.index {
             self.entries.pop_back();
@@ -133,7 +133,7 @@ impl Store {
     }
 
     /// Registers a locally written snapshot; returns whether raft can use it.
-    pub(crate) fn note_snapshot(&mut self, snapshot: StoredSnapshot) -> bool {
+    pub(crate) fn register_snapshot(&mut self, snapshot: StoredSnapshot) -> bool {
         let usable = snapshot.point.index >= self.trimmed.index && snapshot.point.index > 0;
         let newer = self.snapshot.as_ref().is_none_or(|old| old.point.index < snapshot.point.index);
         if usable && newer {
@@ -149,12 +149,12 @@ impl Store {
     }
 
     /// Whether a peer needs a snapshot that does not exist; clears the flag.
-    pub(crate) fn take_snapshot_wanted(&self) -> bool {
-        self.snapshot_wanted.swap(false, Ordering::Relaxed)
+    pub(crate) fn take_snapshot_needed(&self) -> bool {
+        self.snapshot_needed.swap(false, Ordering::Relaxed)
     }
 }
 
-impl Storage for Store {
+impl Storage for RaftStore {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let (hard_state, voters) = &self.initial;
         let voters: Vec<u64> = voters.iter().map(|id| id.to_wire()).collect();
@@ -174,13 +174,13 @@ impl Storage for Store {
         assert!(high <= self.last_index() + 1, "raft requested entries beyond the end of the log");
         let limit = max_size.into().unwrap_or(u64::MAX);
         let mut size = 0_u64;
-        let wanted = (low..high).map_while(|index| {
+        let entries = (low..high).map_while(|index| {
             let entry = self.entry(index)?;
             let first = size == 0;
             size += u64::try_from(entry.batch.len()).expect("the batch length fits in u64") + 32;
             (first || size <= limit).then(|| entry.to_raft())
         });
-        Ok(wanted.collect())
+        Ok(entries.collect())
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
@@ -205,7 +205,7 @@ impl Storage for Store {
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let stored = self.snapshot.as_ref().filter(|s| s.point.index >= request_index);
         let Some(stored) = stored else {
-            self.snapshot_wanted.store(true, Ordering::Relaxed);
+            self.snapshot_needed.store(true, Ordering::Relaxed);
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         };
         let voters: Vec<u64> = stored.voters.iter().map(|id| id.to_wire()).collect();

@@ -14,53 +14,58 @@ use crate::snapshot::SnapshotId;
 
 /// The state of the snapshot transfer.
 #[derive(Debug, Default)]
-pub(crate) struct Transfer(State);
+pub(crate) struct SnapshotTransfer(TransferState);
 
 /// The leader's snapshot offer: the raft message, and the snapshot description as received.
 #[derive(Debug)]
-pub(crate) struct Offer {
+pub(crate) struct SnapshotOffer {
     pub(crate) message: Message,
-    pub(crate) named: PeerSnapshot,
+    pub(crate) snapshot: PeerSnapshot,
 }
 
 #[derive(Debug, Default)]
-enum State {
+enum TransferState {
     #[default]
     None,
     /// The caller is fetching the snapshot.
-    Fetching(SnapshotId, Box<Offer>),
+    Fetching(SnapshotId, Box<SnapshotOffer>),
     /// The snapshot is complete on disk. Raft has not accepted it; the offer may have become stale.
     Fetched(SnapshotId, ControlState),
     /// Raft has accepted the snapshot, and this node has not replaced its log yet.
     Installing(SnapshotId, ControlState),
 }
 
-impl Transfer {
+impl SnapshotTransfer {
     /// Records the leader's latest offer. Returns whether the caller must start fetching the snapshot.
-    pub(crate) fn offer(&mut self, id: SnapshotId, offer: Offer) -> bool {
-        let known = matches!(&self.0, State::Fetching(wanted, _) if *wanted == id);
-        self.0 = State::Fetching(id, Box::new(offer));
-        !known
+    pub(crate) fn offer(&mut self, id: SnapshotId, offer: SnapshotOffer) -> bool {
+        let already_fetching =
+            matches!(&self.0, TransferState::Fetching(requested, _) if *requested == id);
+        self.0 = TransferState::Fetching(id, Box::new(offer));
+        !already_fetching
     }
 
     /// Whether a snapshot is complete on disk and can be installed.
     pub(crate) fn has_fetched(&self, id: SnapshotId) -> bool {
-        matches!(&self.0, State::Fetched(have, _) if *have == id)
+        matches!(&self.0, TransferState::Fetched(fetched, _) if *fetched == id)
     }
 
     /// Marks a snapshot as fetched; returns the offer if it is the snapshot that was requested.
-    pub(crate) fn complete(&mut self, id: SnapshotId, control: ControlState) -> Option<Offer> {
+    pub(crate) fn complete(
+        &mut self,
+        id: SnapshotId,
+        control: ControlState,
+    ) -> Option<SnapshotOffer> {
         match std::mem::take(&mut self.0) {
-            State::Fetching(wanted, offer) if wanted == id => {
-                self.0 = State::Fetched(id, control);
+            TransferState::Fetching(requested, offer) if requested == id => {
+                self.0 = TransferState::Fetched(id, control);
                 Some(*offer)
             }
-            State::None | State::Fetched(..) => {
-                self.0 = State::Fetched(id, control);
+            TransferState::None | TransferState::Fetched(..) => {
+                self.0 = TransferState::Fetched(id, control);
                 None
             }
             // The leader has since offered a different snapshot.
-            busy @ (State::Fetching(..) | State::Installing(..)) => {
+            busy @ (TransferState::Fetching(..) | TransferState::Installing(..)) => {
                 self.0 = busy;
                 None
             }
@@ -69,15 +74,17 @@ impl Transfer {
 
     /// Handles a failed snapshot fetch.
     pub(crate) fn fail(&mut self, id: SnapshotId) {
-        if matches!(&self.0, State::Fetching(wanted, _) if *wanted == id) {
-            self.0 = State::None;
+        if matches!(&self.0, TransferState::Fetching(requested, _) if *requested == id) {
+            self.0 = TransferState::None;
         }
     }
 
     /// Marks a snapshot as accepted by raft.
     pub(crate) fn install(&mut self, id: SnapshotId) {
         match std::mem::take(&mut self.0) {
-            State::Fetched(have, control) if have == id => self.0 = State::Installing(id, control),
+            TransferState::Fetched(fetched, control) if fetched == id => {
+                self.0 = TransferState::Installing(id, control)
+            }
             other => unreachable!(
                 "raft accepted snapshot {id}, which was not fetched; the state is {other:?}"
             ),
@@ -87,7 +94,7 @@ impl Transfer {
     /// Ends the installation; returns the snapshot.
     pub(crate) fn finish(&mut self) -> (SnapshotId, ControlState) {
         match std::mem::take(&mut self.0) {
-            State::Installing(id, control) => (id, control),
+            TransferState::Installing(id, control) => (id, control),
             other => unreachable!("no snapshot is being installed; the state is {other:?}"),
         }
     }

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_id_votes_once() {
+    fn node_id_is_unique_in_voter_set() {
         let set = VoterSet::new([voter(1, 1), voter(2, 2)]);
         assert_eq!(set.with(voter(2, 3)), None);
         let without = set.without(voter(2, 2).key).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_brings_the_set_back() {
+    fn voter_set_round_trips_through_record() {
         let set = VoterSet::new([voter(1, 1), voter(2, 2)]);
         let mut record = set.to_record();
         assert_eq!(VoterSet::from_record(&record), Some(set));

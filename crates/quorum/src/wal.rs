@@ -115,9 +115,9 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
         let record = out.get_mut(start..).expect("the record was just written");
         let (prefix, body) = record.split_at_mut(PREFIX_LEN);
         let len = u32::try_from(body.len()).expect("a batch is smaller than 2 GiB");
-        let (len_at, crc_at) = prefix.split_at_mut(4);
-        len_at.copy_from_slice(&len.to_be_bytes());
-        crc_at.copy_from_slice(&crc_fast::crc32_iscsi(body).to_be_bytes());
+        let (len_field, crc_field) = prefix.split_at_mut(4);
+        len_field.copy_from_slice(&len.to_be_bytes());
+        crc_field.copy_from_slice(&crc_fast::crc32_iscsi(body).to_be_bytes());
     }
     out.freeze()
 }
@@ -146,18 +146,18 @@ fn read_writes(bytes: &Bytes, start: usize) -> Result<WalContents, WalError> {
     let mut contents = WalContents::default();
     let mut at = start;
     // Number of records still missing from the last write.
-    let mut left = 0;
+    let mut remaining = 0;
     while at < bytes.len() {
         let Some(record) = read_record(bytes, at) else {
-            let synced = contents.last_write + if left > 0 { 0 } else { 1 };
-            if (at + 1..bytes.len()).any(|later| is_later(bytes, later, synced)) {
+            let synced = contents.last_write + if remaining > 0 { 0 } else { 1 };
+            if (at + 1..bytes.len()).any(|later| is_later_write(bytes, later, synced)) {
                 return Err(WalError::Damaged { at });
             }
             contents.torn = true;
             break;
         };
-        push(&mut contents.entries, &record, at)?;
-        left = record.left;
+        push_entry(&mut contents.entries, &record, at)?;
+        remaining = record.remaining;
         contents.last_write = record.write;
         at += record.len;
     }
@@ -168,13 +168,13 @@ fn read_writes(bytes: &Bytes, start: usize) -> Result<WalContents, WalError> {
 fn read_header(bytes: &Bytes) -> Result<u64, WalError> {
     let header = bytes.get(..WAL_HEADER_LEN).ok_or(WalError::Header)?;
     let (body, crc) = header.split_at(WAL_HEADER_LEN - 4);
-    let good = crc == crc_fast::crc32_iscsi(body).to_be_bytes();
+    let crc_valid = crc == crc_fast::crc32_iscsi(body).to_be_bytes();
     let mut reader = Reader::new(bytes.slice(..WAL_HEADER_LEN));
-    let ours =
-        good && reader.bytes_exact("magic", MAGIC.len()).is_ok_and(|magic| &magic[..] == MAGIC);
+    let header_valid = crc_valid
+        && reader.bytes_exact("magic", MAGIC.len()).is_ok_and(|magic| &magic[..] == MAGIC);
     match (reader.u32("format"), reader.i64("generation")) {
-        (Ok(FORMAT), Ok(generation)) if ours => Ok(generation.cast_unsigned()),
-        (Ok(newer), _) if ours && FORMAT < newer => Err(WalError::Newer(newer)),
+        (Ok(FORMAT), Ok(generation)) if header_valid => Ok(generation.cast_unsigned()),
+        (Ok(newer), _) if header_valid && FORMAT < newer => Err(WalError::Newer(newer)),
         _ => Err(WalError::Header),
     }
 }
@@ -182,7 +182,7 @@ fn read_header(bytes: &Bytes) -> Result<u64, WalError> {
 struct WalRecord {
     len: usize,
     write: u64,
-    left: u32,
+    remaining: u32,
     index: u64,
     term: u64,
     base: Offset,
@@ -207,7 +207,7 @@ fn read_body(body: Bytes) -> Result<Option<WalRecord>, DecodeError> {
     let len = PREFIX_LEN + body.len();
     let mut reader = Reader::new(body);
     let write = reader.i64("write")?.cast_unsigned();
-    let left = reader.u32("left")?;
+    let remaining = reader.u32("left")?;
     let index = reader.i64("index")?.cast_unsigned();
     let term = reader.i64("term")?.cast_unsigned();
     let base = Offset(reader.i64("base offset")?.cast_unsigned());
@@ -221,21 +221,21 @@ fn read_body(body: Bytes) -> Result<Option<WalRecord>, DecodeError> {
         _ => return Ok(None),
     };
     let batch = reader.bytes_exact("batch", reader.remaining())?;
-    Ok(Some(WalRecord { len, write, left, index, term, base, kind, batch }))
+    Ok(Some(WalRecord { len, write, remaining, index, term, base, kind, batch }))
 }
 
 // Whether a complete record from a write later than `synced` starts at `at`.
-fn is_later(bytes: &Bytes, at: usize, synced: u64) -> bool {
+fn is_later_write(bytes: &Bytes, at: usize, synced: u64) -> bool {
     read_record(bytes, at).is_some_and(|record| record.write > synced)
 }
 
-fn push(entries: &mut Vec<LogEntry>, record: &WalRecord, at: usize) -> Result<(), WalError> {
-    let place = (record.index, record.term);
-    let entry = LogEntry::place(place, record.base, record.kind, record.batch.clone());
+fn push_entry(entries: &mut Vec<LogEntry>, record: &WalRecord, at: usize) -> Result<(), WalError> {
+    let position = (record.index, record.term);
+    let entry = LogEntry::from_batch(position, record.base, record.kind, record.batch.clone());
     let entry = entry.map_err(|source| WalError::Entry { at, source })?;
     // Replaced entries were never committed.
-    let kept = entries.iter().position(|old| old.index >= entry.index).unwrap_or(entries.len());
-    entries.truncate(kept);
+    let retained = entries.iter().position(|old| old.index >= entry.index).unwrap_or(entries.len());
+    entries.truncate(retained);
     let last = entries.last();
     let follows = last.is_none_or(|last| last.index + 1 == entry.index && last.end == entry.base);
     if !follows {
@@ -256,9 +256,10 @@ mod tests {
     use super::*;
 
     fn entry(index: u64, term: u32, base: u64, records: u64) -> LogEntry {
-        let place = (index, u64::from(term));
+        let position = (index, u64::from(term));
         if records == 0 {
-            return LogEntry::place(place, Offset(base), EntryKind::Empty, Bytes::new()).unwrap();
+            return LogEntry::from_batch(position, Offset(base), EntryKind::Empty, Bytes::new())
+                .unwrap();
         }
         let builder = BatchBuilder::new(Compression::None).base_offset(Offset(base));
         let mut builder = builder.leader_epoch(LeaderEpoch(term));
@@ -266,7 +267,7 @@ mod tests {
             builder.push_pair(Timestamp(0), None, Some(b"x"));
         }
         let batch = builder.build().unwrap();
-        LogEntry::place(place, Offset(base), EntryKind::Batch, batch).unwrap()
+        LogEntry::from_batch(position, Offset(base), EntryKind::Batch, batch).unwrap()
     }
 
     // Three writes: two entries, then one entry, then one that replaces the last.
@@ -279,7 +280,7 @@ mod tests {
         ]
     }
 
-    fn show(bytes: &[u8]) -> String {
+    fn describe_wal(bytes: &[u8]) -> String {
         let contents = match read_wal(&Bytes::copy_from_slice(bytes)) {
             Ok(contents) => contents,
             Err(error) => return error.to_string(),
@@ -296,39 +297,46 @@ mod tests {
 
     #[test]
     fn later_writes_replace_the_tail() {
-        let whole = three_writes().concat();
-        assert_eq!(show(&whole), "generation 5, 8@1 10..10, 9@1 10..12, 10@2 12..15, write 3");
-        assert_eq!(show(&whole[..24]), "generation 5, write 0");
+        let complete = three_writes().concat();
+        assert_eq!(
+            describe_wal(&complete),
+            "generation 5, 8@1 10..10, 9@1 10..12, 10@2 12..15, write 3"
+        );
+        assert_eq!(describe_wal(&complete[..24]), "generation 5, write 0");
     }
 
     #[test]
-    fn every_cut_and_every_flip_in_the_last_write_is_a_torn_tail() {
+    fn truncation_or_bit_flip_in_last_write_is_a_torn_tail() {
         let writes = three_writes();
-        let (synced, whole) = (writes[..3].concat(), writes.concat());
+        let (synced, complete) = (writes[..3].concat(), writes.concat());
         let before = "generation 5, 8@1 10..10, 9@1 10..12, 10@1 12..13, write 2";
-        assert_eq!(show(&synced), before);
-        for cut in synced.len() + 1..whole.len() {
-            assert_eq!(show(&whole[..cut]), format!("{before}, torn"), "truncated at {cut}");
+        assert_eq!(describe_wal(&synced), before);
+        for cut in synced.len() + 1..complete.len() {
+            assert_eq!(
+                describe_wal(&complete[..cut]),
+                format!("{before}, torn"),
+                "truncated at {cut}"
+            );
         }
-        for at in synced.len()..whole.len() {
-            let mut flipped = whole.clone();
+        for at in synced.len()..complete.len() {
+            let mut flipped = complete.clone();
             flipped[at] ^= 0x10;
-            assert_eq!(show(&flipped), format!("{before}, torn"), "bit flip at {at}");
+            assert_eq!(describe_wal(&flipped), format!("{before}, torn"), "bit flip at {at}");
         }
     }
 
     #[test]
-    fn damage_before_a_complete_write_is_an_error() {
+    fn corruption_before_a_complete_write_is_an_error() {
         let writes = three_writes();
-        let (synced, whole) = (writes[..2].concat(), writes.concat());
+        let (synced, complete) = (writes[..2].concat(), writes.concat());
         for at in WAL_HEADER_LEN..synced.len() {
-            let mut flipped = whole.clone();
+            let mut flipped = complete.clone();
             flipped[at] ^= 0x10;
-            assert!(show(&flipped).contains("is corrupt at byte"), "bit flip at {at}");
+            assert!(describe_wal(&flipped).contains("is corrupt at byte"), "bit flip at {at}");
         }
-        let mut flipped = whole;
+        let mut flipped = complete;
         flipped[3] ^= 1;
-        assert_eq!(show(&flipped), "ottla-quorum.wal has no valid header");
+        assert_eq!(describe_wal(&flipped), "ottla-quorum.wal has no valid header");
     }
 
     #[test]
@@ -338,7 +346,7 @@ mod tests {
         let write = encode_wal_write(1, &[entry(1, 1, 0, 1), entry(2, 1, 1, 1)]);
         let mut bytes = [header, write].concat();
         bytes[WAL_HEADER_LEN + 20] ^= 1;
-        assert_eq!(show(&bytes), "generation 1, write 0, torn");
+        assert_eq!(describe_wal(&bytes), "generation 1, write 0, torn");
     }
 
     #[test]
@@ -349,6 +357,6 @@ mod tests {
         let bytes = [header, writes[0].clone(), writes[1].clone()].concat();
         let at = bytes.len() - writes[1].len();
         let expected = format!("ottla-quorum.wal: entry 3 at byte {at} does not follow entry 1");
-        assert_eq!(show(&bytes), expected);
+        assert_eq!(describe_wal(&bytes), expected);
     }
 }

@@ -36,12 +36,12 @@ impl ClientRate {
     /// The duration over which the rate is measured. All samples but the current one are treated as complete, so a new
     /// client may burst by their combined allowance.
     fn elapsed(&mut self, window: &Window, now: MonoTime) -> Duration {
-        self.samples.forget(window, now);
-        let began = self.samples.began().unwrap_or(now);
-        let elapsed = now.since(began);
-        let whole = elapsed.as_nanos() / window.sample_length.as_nanos().max(1);
-        let whole = u32::try_from(whole).unwrap_or(u32::MAX);
-        let missing = window.samples.saturating_sub(1).saturating_sub(whole);
+        self.samples.purge_expired(window, now);
+        let start = self.samples.oldest_start().unwrap_or(now);
+        let elapsed = now.since(start);
+        let full_samples = elapsed.as_nanos() / window.sample_length.as_nanos().max(1);
+        let full_samples = u32::try_from(full_samples).unwrap_or(u32::MAX);
+        let missing = window.samples.saturating_sub(1).saturating_sub(full_samples);
         (elapsed + window.sample_length.saturating_mul(missing)).max(Duration::from_millis(1))
     }
 }
@@ -50,20 +50,20 @@ impl ClientRate {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TokenBucket {
     /// The token count and its timestamp; `None` means full.
-    filled: Option<(f64, MonoTime)>,
+    balance: Option<(f64, MonoTime)>,
 }
 
 impl TokenBucket {
     /// The available tokens; negative if the bucket is overdrawn.
     pub fn tokens(&self, limit: f64, window: &Window, now: MonoTime) -> f64 {
-        let most = limit * window.length().as_secs_f64();
-        let flown = |(left, at): (f64, MonoTime)| left + limit * now.since(at).as_secs_f64();
-        self.filled.map_or(most, |filled| flown(filled).min(most))
+        let capacity = limit * window.length().as_secs_f64();
+        let refill = |(tokens, at): (f64, MonoTime)| tokens + limit * now.since(at).as_secs_f64();
+        self.balance.map_or(capacity, |balance| refill(balance).min(capacity))
     }
 
     /// Takes tokens, overdrawing the bucket if necessary.
     pub fn take(&mut self, amount: f64, limit: f64, window: &Window, now: MonoTime) {
-        self.filled = Some((self.tokens(limit, window, now) - amount, now));
+        self.balance = Some((self.tokens(limit, window, now) - amount, now));
     }
 
     /// The time until the bucket is no longer overdrawn.
@@ -85,7 +85,7 @@ mod tests {
     const AT: fn(u64) -> MonoTime = MonoTime::from_millis;
 
     #[test]
-    fn who_is_over_the_limit_waits_until_it_would_not_be() {
+    fn client_is_throttled_until_rate_falls_to_limit() {
         let (window, mut rate) = (Window::default(), ClientRate::default());
         let mut check = |at: u64, amount: f64, expected: u128| {
             rate.record(amount, &window, AT(at));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_does_not_count() {
+    fn negative_amount_reverses_recording() {
         let (window, mut rate) = (Window::default(), ClientRate::default());
         rate.record(5_000.0, &window, AT(0));
         assert_ne!(rate.throttle_time(1.0, &window, AT(0)), Duration::ZERO);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_begins_full_and_refills_at_the_limit() {
+    fn bucket_starts_full_and_refills_at_limit() {
         let (window, mut bucket) = (Window::default(), TokenBucket::default());
         let tokens = |bucket: &TokenBucket, at| bucket.tokens(5.0, &window, AT(at)).round();
         assert_eq!(tokens(&bucket, 0), 55.0);

@@ -44,19 +44,20 @@ impl ReplicationQuota {
         if nanos <= u128::from(rules.bytes_per_second) * elapsed.as_nanos() {
             return None;
         }
-        let began = self.samples.began()?;
-        let paid = nanos.div_ceil(u128::from(rules.bytes_per_second.max(1)));
-        let paid = began.after(Duration::from_nanos(u64::try_from(paid).unwrap_or(u64::MAX)));
+        let start = self.samples.oldest_start()?;
+        let within_limit_at = nanos.div_ceil(u128::from(rules.bytes_per_second.max(1)));
+        let within_limit_at =
+            start.after(Duration::from_nanos(u64::try_from(within_limit_at).unwrap_or(u64::MAX)));
         // The oldest sample may expire before then.
-        Some(paid.min(began.after(rules.window.length())))
+        Some(within_limit_at.min(start.after(rules.window.length())))
     }
 
     /// The bytes in the current window and the time they span.
     fn measure(&mut self, rules: &QuotaRules, now: MonoTime) -> (u64, Duration) {
-        self.samples.forget(&rules.window, now);
-        let began = self.samples.began().unwrap_or(now);
+        self.samples.purge_expired(&rules.window, now);
+        let start = self.samples.oldest_start().unwrap_or(now);
         // A burst is spread over at least one full sample.
-        (self.samples.sums().sum(), now.since(began).max(rules.window.sample_length))
+        (self.samples.sums().sum(), now.since(start).max(rules.window.sample_length))
     }
 }
 
@@ -70,7 +71,7 @@ mod tests {
     };
 
     #[test]
-    fn a_rate_above_the_limit_holds_replicas_back_until_it_is_paid_for() {
+    fn quota_is_exceeded_until_rate_falls_to_limit() {
         let at = MonoTime::from_millis;
         let mut quota = ReplicationQuota::default();
         assert_eq!(quota.exceeded_until(&RULES, at(5_000)), None);
@@ -84,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_samples_count() {
+    fn expired_samples_are_ignored() {
         let at = MonoTime::from_millis;
         let mut quota = ReplicationQuota::default();
         quota.record(1_000, &RULES, at(0));
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_nothing_and_of_everything() {
+    fn zero_and_maximum_limits() {
         let at = MonoTime::from_millis;
         let mut quota = ReplicationQuota::default();
         let with = |bytes_per_second| QuotaRules { bytes_per_second, ..RULES };

@@ -40,17 +40,17 @@ impl<T> Default for Samples<T> {
 
 impl<T: AddAssign + Copy> Samples<T> {
     pub(crate) fn add(&mut self, value: T, window: &Window, now: MonoTime) {
-        self.forget(window, now);
+        self.purge_expired(window, now);
         match self.0.back_mut() {
-            Some((began, sum)) if now.since(*began) < window.sample_length => *sum += value,
+            Some((start, sum)) if now.since(*start) < window.sample_length => *sum += value,
             _ => self.0.push_back((now, value)),
         }
     }
 
     /// Drops expired samples.
-    pub(crate) fn forget(&mut self, window: &Window, now: MonoTime) {
+    pub(crate) fn purge_expired(&mut self, window: &Window, now: MonoTime) {
         let length = window.length();
-        while self.0.front().is_some_and(|(began, _)| length <= now.since(*began)) {
+        while self.0.front().is_some_and(|(start, _)| length <= now.since(*start)) {
             self.0.pop_front();
         }
     }
@@ -60,7 +60,7 @@ impl<T: AddAssign + Copy> Samples<T> {
     }
 
     /// The start time of the oldest sample.
-    pub(crate) fn began(&self) -> Option<MonoTime> {
-        self.0.front().map(|(began, _)| *began)
+    pub(crate) fn oldest_start(&self) -> Option<MonoTime> {
+        self.0.front().map(|(start, _)| *start)
     }
 }

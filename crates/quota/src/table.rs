@@ -58,25 +58,25 @@ pub struct Quota<'a> {
 /// All client quotas in a cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuotaTable {
-    kinds: HashMap<QuotaKind, Levels>,
+    kinds: HashMap<QuotaKind, KindQuotas>,
 }
 
 /// Quotas of one kind.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Levels {
-    users: HashMap<String, Clients>,
-    default_user: Clients,
+struct KindQuotas {
+    users: HashMap<String, UserQuotas>,
+    default_user: UserQuotas,
     /// Client id quotas that apply to any user.
-    any_user: Clients,
+    any_user: UserQuotas,
 }
 
 /// Quotas of one user.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Clients {
+struct UserQuotas {
     by_id: HashMap<String, f64>,
     default_id: Option<f64>,
     /// The limit shared by all of the user's client ids.
-    all: Option<f64>,
+    user_wide: Option<f64>,
 }
 
 impl QuotaTable {
@@ -89,18 +89,18 @@ impl QuotaTable {
         client_id: Option<Option<&str>>,
         limit: f64,
     ) {
-        let levels = self.kinds.entry(kind).or_default();
+        let quotas = self.kinds.entry(kind).or_default();
         let clients = match user {
-            Some(Some(user)) => levels.users.entry(user.to_owned()).or_default(),
-            Some(None) => &mut levels.default_user,
-            None => &mut levels.any_user,
+            Some(Some(user)) => quotas.users.entry(user.to_owned()).or_default(),
+            Some(None) => &mut quotas.default_user,
+            None => &mut quotas.any_user,
         };
         match client_id {
             Some(Some(id)) => {
                 clients.by_id.insert(id.to_owned(), limit);
             }
             Some(None) => clients.default_id = Some(limit),
-            None => clients.all = Some(limit),
+            None => clients.user_wide = Some(limit),
         }
     }
 
@@ -117,40 +117,40 @@ impl QuotaTable {
         user: &'a str,
         client_id: &'a str,
     ) -> Option<Quota<'a>> {
-        let levels = self.kinds.get(&kind)?;
-        let of_user = [levels.users.get(user), Some(&levels.default_user)];
-        for clients in of_user.into_iter().flatten() {
-            if let Some(limit) = clients.of(client_id) {
+        let quotas = self.kinds.get(&kind)?;
+        let candidates = [quotas.users.get(user), Some(&quotas.default_user)];
+        for clients in candidates.into_iter().flatten() {
+            if let Some(limit) = clients.limit_for(client_id) {
                 return Some(Quota { user, client_id, limit });
             }
-            if let Some(limit) = clients.all {
+            if let Some(limit) = clients.user_wide {
                 return Some(Quota { user, client_id: "", limit });
             }
         }
-        let limit = levels.any_user.of(client_id)?;
+        let limit = quotas.any_user.limit_for(client_id)?;
         Some(Quota { user: "", client_id, limit })
     }
 
     /// The limit for the user and client id returned by [`QuotaTable::find`]; `None` if the quota has been removed.
     pub fn limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64> {
-        let levels = self.kinds.get(&kind)?;
+        let quotas = self.kinds.get(&kind)?;
         if user.is_empty() {
-            return levels.any_user.of(client_id);
+            return quotas.any_user.limit_for(client_id);
         }
-        let of_user = [levels.users.get(user), Some(&levels.default_user)];
-        let limit = |clients: &Clients| match client_id {
-            "" => clients.all,
-            id => clients.of(id),
+        let candidates = [quotas.users.get(user), Some(&quotas.default_user)];
+        let limit = |clients: &UserQuotas| match client_id {
+            "" => clients.user_wide,
+            id => clients.limit_for(id),
         };
-        of_user.into_iter().flatten().find_map(limit)
+        candidates.into_iter().flatten().find_map(limit)
     }
 }
 
-impl Clients {
+impl UserQuotas {
     /// The limit for a client id. An empty client id matches no client id quota.
-    fn of(&self, client_id: &str) -> Option<f64> {
-        let named = || self.by_id.get(client_id).copied().or(self.default_id);
-        if client_id.is_empty() { None } else { named() }
+    fn limit_for(&self, client_id: &str) -> Option<f64> {
+        let lookup = || self.by_id.get(client_id).copied().or(self.default_id);
+        if client_id.is_empty() { None } else { lookup() }
     }
 }
 
@@ -158,7 +158,7 @@ impl Clients {
 mod tests {
     use super::*;
 
-    fn part(name: &str) -> Option<Option<&str>> {
+    fn parse_entity(name: &str) -> Option<Option<&str>> {
         match name {
             "" => None,
             "*" => Some(None),
@@ -172,13 +172,13 @@ mod tests {
         let mut table = QuotaTable::default();
         for (limit, entity) in (1..).zip(entities) {
             let (user, client) = entity.split_once('/').unwrap();
-            table.set(QuotaKind::Fetch, part(user), part(client), f64::from(limit));
+            table.set(QuotaKind::Fetch, parse_entity(user), parse_entity(client), f64::from(limit));
         }
         table
     }
 
     #[test]
-    fn the_most_exact_quota_holds() {
+    fn most_specific_quota_applies() {
         let all = ["u/c", "u/*", "u/", "*/c", "*/*", "*/", "/c", "/*"];
         let check =
             |entities: &[&'static str], user, client_id, expected: Option<(&str, &str, f64)>| {
@@ -190,13 +190,13 @@ mod tests {
                 assert_eq!(table.limit(QuotaKind::Fetch, user, client_id), Some(limit));
                 assert_eq!(table.limit(QuotaKind::Produce, user, client_id), None);
             };
-        for place in 0..all.len() {
-            let shared = match place {
+        for index in 0..all.len() {
+            let shared = match index {
                 2 | 5 => ("u", ""),
                 6 | 7 => ("", "c"),
                 _ => ("u", "c"),
             };
-            check(&all[place..], "u", "c", Some((shared.0, shared.1, 1.0)));
+            check(&all[index..], "u", "c", Some((shared.0, shared.1, 1.0)));
         }
         check(&all, "u", "other", Some(("u", "other", 2.0)));
         check(&all, "other", "c", Some(("other", "c", 4.0)));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_do_not_meet() {
+    fn quota_kinds_are_independent() {
         let table = table(&["*/"]);
         assert!(!table.is_empty() && QuotaTable::default().is_empty());
         assert_eq!(table.find(QuotaKind::Produce, "u", "c"), None);

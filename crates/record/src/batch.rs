@@ -134,7 +134,7 @@ impl Iterator for Batches {
         if self.failed {
             return None;
         }
-        let whole = match batch_len(&self.rest) {
+        let batch_bytes = match batch_len(&self.rest) {
             Ok(len) if len <= self.rest.len() => self.rest.slice(..len),
             Ok(_) | Err(BatchError::Truncated { .. }) => return None,
             Err(error) => {
@@ -142,8 +142,8 @@ impl Iterator for Batches {
                 return Some(Err(error));
             }
         };
-        let len = whole.len();
-        let batch = Batch::parse(whole);
+        let len = batch_bytes.len();
+        let batch = Batch::parse(batch_bytes);
         match &batch {
             Ok(_) => self.rest = self.rest.slice(len..),
             Err(_) => self.failed = true,

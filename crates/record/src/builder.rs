@@ -152,11 +152,11 @@ impl BatchBuilder {
         self.header.record_count = self.count;
         self.header.last_offset_delta = self.count - 1;
         let Buffer(mut bytes) = self.buffer;
-        let (room, body) = bytes.split_at_mut(HEADER_LEN);
+        let (header_slot, body) = bytes.split_at_mut(HEADER_LEN);
         if self.settings.codec != Compression::None {
-            return join(self.header, &compress(self.settings, body)?);
+            return assemble_batch(self.header, &compress(self.settings, body)?);
         }
-        room.copy_from_slice(&header_for(self.header, body)?);
+        header_slot.copy_from_slice(&finish_header(self.header, body)?);
         Ok(bytes.into())
     }
 }
@@ -192,15 +192,15 @@ impl Sink for Buffer {
 }
 
 /// Joins a header and a body; sets the header's length and checksum.
-pub(crate) fn join(header: BatchHeader, body: &[u8]) -> Result<Bytes, BuildError> {
-    let header = header_for(header, body)?;
+pub(crate) fn assemble_batch(header: BatchHeader, body: &[u8]) -> Result<Bytes, BuildError> {
+    let header = finish_header(header, body)?;
     let mut batch = BytesMut::with_capacity(HEADER_LEN + body.len());
     batch.extend_from_slice(&header);
     batch.extend_from_slice(body);
     Ok(batch.freeze())
 }
 
-fn header_for(mut header: BatchHeader, body: &[u8]) -> Result<[u8; HEADER_LEN], BuildError> {
+fn finish_header(mut header: BatchHeader, body: &[u8]) -> Result<[u8; HEADER_LEN], BuildError> {
     let total = HEADER_LEN + body.len();
     let length = i32::try_from(total - OVERHEAD).map_err(|_| BuildError::TooLarge(total))?;
     header.length = length.unsigned_abs();

@@ -50,13 +50,13 @@ impl CheckRules {
     /// Whether the maximum timestamp in a compressed batch's header can be trusted without reading the records. It can
     /// if it is close to the current time, so that a wrong value does no harm, and if the topic has no timestamp limits
     /// that a wrong header could evade.
-    fn believe(&self, header: &BatchHeader, now: WallTime) -> bool {
-        let usual = Self::default();
+    fn trusts_header_timestamp(&self, header: &BatchHeader, now: WallTime) -> bool {
+        let defaults = Self::default();
         let (before, after) = (self.timestamp_before_max, self.timestamp_after_max);
-        let limited = before < usual.timestamp_before_max
-            || (after != usual.timestamp_after_max && after < Duration::MAX);
+        let limited = before < defaults.timestamp_before_max
+            || (after != defaults.timestamp_after_max && after < Duration::MAX);
         let time = header.max_timestamp;
-        let (from, to) = (now.minus(BELIEVED_WITHIN), now.plus(BELIEVED_WITHIN));
+        let (from, to) = (now.minus(TRUSTED_TIMESTAMP_WINDOW), now.plus(TRUSTED_TIMESTAMP_WINDOW));
         let near = (from.as_millis()..=to.as_millis()).contains(&time.0);
         // The broker replaces the timestamps.
         self.timestamp_type == TimestampType::LogAppendTime
@@ -65,7 +65,7 @@ impl CheckRules {
 }
 
 /// Maximum difference from the current time at which a header's maximum timestamp is trusted.
-const BELIEVED_WITHIN: Duration = Duration::from_secs(3600);
+const TRUSTED_TIMESTAMP_WINDOW: Duration = Duration::from_secs(3600);
 
 /// Checks the header of a client's batch, whose checksum must have been verified.
 ///
@@ -167,7 +167,7 @@ pub fn check_records(
         return Err(BatchError::ClientBaseOffset(header.base_offset.0).into());
     }
     check_structure(header)?;
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     let mut max_timestamp = Timestamp::NONE;
     for (index, record) in (0_u32..).zip(batch.records(limits)?) {
         let record = record?;
@@ -178,14 +178,14 @@ pub fn check_records(
         let reason = if rules.keys_required && record.key.is_none() {
             Some(RefusedReason::MissingKey)
         } else {
-            refused_timestamp(header, record.timestamp, rules, now)
+            timestamp_rejection(header, record.timestamp, rules, now)
         };
-        refused.extend(reason.map(|reason| RefusedRecord { index, reason }));
+        rejected.extend(reason.map(|reason| RefusedRecord { index, reason }));
     }
-    if refused.is_empty() {
+    if rejected.is_empty() {
         Ok(Checked { max_timestamp })
     } else {
-        Err(RecordsRefused::Records(refused))
+        Err(RecordsRefused::Records(rejected))
     }
 }
 
@@ -209,13 +209,13 @@ pub fn check_times(
     let body = batch.bytes().get(HEADER_LEN..).unwrap_or_default();
     let times = match header.compression()? {
         Compression::None => Some(RecordTimes::of_body(header, body)?),
-        _ if rules.believe(header, now) => {
+        _ if rules.trusts_header_timestamp(header, now) => {
             Some(RecordTimes { oldest: header.max_timestamp, newest: header.max_timestamp })
         }
         _ => None,
     };
-    let fine = |timestamp| refused_timestamp(header, timestamp, rules, now).is_none();
-    match times.filter(|times| fine(times.oldest) && fine(times.newest)) {
+    let is_valid = |timestamp| timestamp_rejection(header, timestamp, rules, now).is_none();
+    match times.filter(|times| is_valid(times.oldest) && is_valid(times.newest)) {
         Some(times) => Ok(Checked { max_timestamp: times.newest }),
         // The error must list every rejected record.
         None => check_records(batch, &CheckRules { keys_required: false, ..*rules }, limits, now),
@@ -223,7 +223,7 @@ pub fn check_times(
 }
 
 // Makes the same decisions as Kafka's `LogValidator.validateTimestamp`.
-fn refused_timestamp(
+fn timestamp_rejection(
     header: &BatchHeader,
     timestamp: Timestamp,
     rules: &CheckRules,

@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn header_comes_back() {
+    fn header_round_trips() {
         let header = header();
         assert_eq!(BatchHeader::parse(&header.encode()), Ok(header));
         assert_eq!(header.last_offset(), Offset(9));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_named() {
+    fn invalid_headers_return_specific_errors() {
         let good = header().encode();
         let with = |at: usize, bytes: &[u8]| {
             let mut bad = good;

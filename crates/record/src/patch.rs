@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ottla_types::{LeaderEpoch, Offset, Timestamp};
 
 use crate::batch::{Batch, crc_of};
-use crate::builder::join;
+use crate::builder::assemble_batch;
 use crate::compress::{CompressionSettings, DecompressLimits, compress, decompress};
 use crate::error::{BatchError, BuildError};
 use crate::format::{
@@ -66,13 +66,13 @@ impl Batch {
         limits: &DecompressLimits,
     ) -> Result<Result<Self, BuildError>, BatchError> {
         let records = decompress(self.header().compression()?, &self.body(), limits)?;
-        let packed = match settings.codec {
+        let compressed = match settings.codec {
             Compression::None => Ok(records),
             _ => compress(settings, &records).map(Bytes::from),
         };
         let mut header = *self.header();
         header.attributes = header.attributes.with_compression(settings.codec);
-        match packed.and_then(|body| join(header, &body)) {
+        match compressed.and_then(|body| assemble_batch(header, &body)) {
             Ok(bytes) => Self::parse(bytes).map(Ok),
             Err(error) => Ok(Err(error)),
         }

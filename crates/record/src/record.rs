@@ -52,16 +52,16 @@ impl Records {
 
     fn read(&mut self) -> Result<Record, BatchError> {
         let index = self.index;
-        let at = |source| BatchError::Record { index, source };
-        let size = self.body.varint("record size").map_err(at)?;
-        let size = non_negative("record size", size).map_err(at)?;
+        let record_error = |source| BatchError::Record { index, source };
+        let size = self.body.varint("record size").map_err(record_error)?;
+        let size = non_negative("record size", size).map_err(record_error)?;
         if self.body.remaining() < size {
             let remaining = self.body.remaining();
             let kind = DecodeErrorKind::Truncated { needed: size, remaining };
-            return Err(at(DecodeError { field: "record size", kind }));
+            return Err(record_error(DecodeError { field: "record size", kind }));
         }
         let start = self.body.position();
-        let record = read_fields(&mut self.body, &self.header).map_err(at)?;
+        let record = read_fields(&mut self.body, &self.header).map_err(record_error)?;
         let read = self.body.position() - start;
         let last = index.checked_add(1) == Some(self.header.record_count);
         // As in Kafka, the record's size and the end of the batch must match exactly.

@@ -7,7 +7,7 @@
 use ottla_codec::{DecodeError, Sink, Writer, varint_len};
 
 use crate::batch::Batch;
-use crate::builder::join;
+use crate::builder::assemble_batch;
 use crate::compress::{DecompressLimits, decompress};
 use crate::error::{BatchError, BuildError};
 use crate::header::Compression;
@@ -26,32 +26,32 @@ impl Batch {
         let mut rest = &body[..];
         let mut records = Writer::default();
         for index in 0..self.header().record_count {
-            put(&mut rest, index, &mut records)
+            write_renumbered(&mut rest, index, &mut records)
                 .map_err(|source| BatchError::Record { index, source })?;
         }
         let mut header = *self.header();
         header.attributes = header.attributes.with_compression(Compression::None);
-        match join(header, &records.into_bytes()) {
+        match assemble_batch(header, &records.into_bytes()) {
             Ok(bytes) => Self::parse(bytes).map(Ok),
             Err(error) => Ok(Err(error)),
         }
     }
 }
 
-fn put(rest: &mut &[u8], index: u32, out: &mut Writer) -> Result<(), DecodeError> {
+fn write_renumbered(rest: &mut &[u8], index: u32, out: &mut Writer) -> Result<(), DecodeError> {
     let size = varint(rest, "record size")?;
     let size = usize::try_from(size).map_err(|_| negative("record size", size))?;
     let record = take(rest, size, "record")?;
     let mut fields = record;
     take(&mut fields, 1, "record attributes")?;
     varlong(&mut fields, "record timestamp delta")?;
-    let before = record.get(..record.len() - fields.len()).unwrap_or_default();
+    let prefix = record.get(..record.len() - fields.len()).unwrap_or_default();
     varint(&mut fields, "record offset delta")?;
     let index = index.cast_signed();
-    let size = before.len() + varint_len(index) + fields.len();
+    let size = prefix.len() + varint_len(index) + fields.len();
     // The builder rejects a batch above 2 GiB, so a saturated length is never written.
     out.put_varint(i32::try_from(size).unwrap_or(i32::MAX));
-    out.put(before);
+    out.put(prefix);
     out.put_varint(index);
     out.put(fields);
     Ok(())

@@ -24,7 +24,7 @@ pub struct RawRecord<'a> {
     /// Whether the record has a value; otherwise it is a tombstone.
     pub has_value: bool,
     /// The entire encoded record, including its size.
-    whole: &'a [u8],
+    encoded: &'a [u8],
     /// The bytes from the offset delta on, which never change.
     fields: &'a [u8],
 }
@@ -47,11 +47,11 @@ impl<'a> RawRecords<'a> {
     }
 
     fn read(&mut self) -> Result<RawRecord<'a>, DecodeError> {
-        let whole = self.rest;
+        let encoded = self.rest;
         let size = varint(&mut self.rest, "record size")?;
         let size = usize::try_from(size).map_err(|_| negative("record size", size))?;
         let mut fields = take(&mut self.rest, size, "record")?;
-        let whole = whole.get(..whole.len() - self.rest.len()).unwrap_or_default();
+        let encoded = encoded.get(..encoded.len() - self.rest.len()).unwrap_or_default();
         take(&mut fields, 1, "record attributes")?;
         let timestamp_delta = varlong(&mut fields, "record timestamp delta")?;
         let from_offset = fields;
@@ -74,7 +74,7 @@ impl<'a> RawRecords<'a> {
             timestamp: timestamp_of(self.header, timestamp_delta),
             key,
             has_value: value >= 0,
-            whole,
+            encoded,
             fields: from_offset,
         })
     }
@@ -154,12 +154,12 @@ pub fn retain(
             continue;
         }
         let base = *base.get_or_insert(record.timestamp);
-        let same = base == header.base_timestamp
+        let delta_unchanged = base == header.base_timestamp
             && header.attributes.timestamp_type() == TimestampType::CreateTime;
-        if same {
-            records.put(record.whole);
+        if delta_unchanged {
+            records.put(record.encoded);
         } else {
-            put_moved(&record, base, &mut records);
+            put_rebased(&record, base, &mut records);
         }
         new.max_timestamp = new.max_timestamp.max(record.timestamp);
         new.record_count += 1;
@@ -171,18 +171,18 @@ pub fn retain(
     }
     let codec = header.compression()?;
     let records = records.into_bytes();
-    let packed = match codec {
+    let compressed = match codec {
         Compression::None => Ok(records),
         _ => compress(CompressionSettings::from(codec), &records).map(Bytes::from),
     };
-    Ok(packed.and_then(|packed| put_batch(new, &packed, out)))
+    Ok(compressed.and_then(|compressed| put_batch(new, &compressed, out)))
 }
 
 /// Writes an empty batch to replace one whose records were all removed, to preserve its producer state or last offset.
 pub fn emptied(header: &BatchHeader, out: &mut Vec<u8>) {
-    let kept = Attributes(header.attributes.0 & !DELETE_HORIZON_BIT);
+    let attributes = Attributes(header.attributes.0 & !DELETE_HORIZON_BIT);
     let new = BatchHeader {
-        attributes: kept.with_compression(Compression::None),
+        attributes: attributes.with_compression(Compression::None),
         base_timestamp: Timestamp::NONE,
         record_count: 0,
         ..*header
@@ -193,7 +193,7 @@ pub fn emptied(header: &BatchHeader, out: &mut Vec<u8>) {
 }
 
 // Writes a record with a timestamp relative to another base; attributes are always 0.
-fn put_moved(record: &RawRecord<'_>, base: Timestamp, out: &mut Writer) {
+fn put_rebased(record: &RawRecord<'_>, base: Timestamp, out: &mut Writer) {
     let delta = record.timestamp.0.wrapping_sub(base.0);
     let size = 1 + varlong_len(delta) + record.fields.len();
     // The builder rejects a batch above 2 GiB, so a saturated length is never written.
@@ -219,8 +219,8 @@ pub(crate) fn take<'a>(
     field: &'static str,
 ) -> Result<&'a [u8], DecodeError> {
     match rest.split_at_checked(len) {
-        Some((taken, behind)) => {
-            *rest = behind;
+        Some((taken, remaining)) => {
+            *rest = remaining;
             Ok(taken)
         }
         None => {

@@ -54,33 +54,33 @@ impl RecordTimes {
 #[inline]
 fn next_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
     // This runs for every produced record. Most records are short and have small deltas, so they get a fast path.
-    if let Some((size, behind)) = short(rest)
+    if let Some((size, tail)) = short_varint(rest)
         && let Ok(size) = usize::try_from(size)
-        && let Some((fields, next)) = behind.split_at_checked(size)
-        && let Some((delta, _)) = fields.get(1..).and_then(short)
+        && let Some((fields, next)) = tail.split_at_checked(size)
+        && let Some((delta, _)) = fields.get(1..).and_then(short_varint)
     {
         *rest = next;
         return Ok(delta.into());
     }
-    any_delta(rest)
+    next_delta_slow(rest)
 }
 
 /// Reads a varint of at most three bytes; also returns the remaining bytes.
 #[inline]
-fn short(bytes: &[u8]) -> Option<(i32, &[u8])> {
-    let (raw, behind) = match *bytes {
-        [a, ref behind @ ..] if a < 0x80 => (u32::from(a), behind),
-        [a, b, ref behind @ ..] if b < 0x80 => (u32::from(a & 0x7f) | u32::from(b) << 7, behind),
-        [a, b, c, ref behind @ ..] if c < 0x80 => {
-            (u32::from(a & 0x7f) | u32::from(b & 0x7f) << 7 | u32::from(c) << 14, behind)
+fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
+    let (raw, tail) = match *bytes {
+        [a, ref tail @ ..] if a < 0x80 => (u32::from(a), tail),
+        [a, b, ref tail @ ..] if b < 0x80 => (u32::from(a & 0x7f) | u32::from(b) << 7, tail),
+        [a, b, c, ref tail @ ..] if c < 0x80 => {
+            (u32::from(a & 0x7f) | u32::from(b & 0x7f) << 7 | u32::from(c) << 14, tail)
         }
         _ => return None,
     };
-    Some(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), behind))
+    Some(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), tail))
 }
 
 #[cold]
-fn any_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
+fn next_delta_slow(rest: &mut &[u8]) -> Result<i64, DecodeError> {
     let size = varint(rest, "record size")?;
     let size = usize::try_from(size).map_err(|_| negative("record size", size))?;
     let mut fields = take(rest, size, "record")?;
@@ -93,12 +93,12 @@ impl BatchHeader {
     /// more than a day after it. In those rare cases the records must be read.
     pub fn is_time_plausible(&self) -> bool {
         // Append times are set by brokers, and compaction writes correct headers.
-        let ours = self.attributes.timestamp_type() == TimestampType::LogAppendTime
+        let set_by_broker = self.attributes.timestamp_type() == TimestampType::LogAppendTime
             || self.attributes.has_delete_horizon()
             || self.record_count == 0;
         let span = self.max_timestamp.0.saturating_sub(self.base_timestamp.0);
         let fits = u64::try_from(span).is_ok_and(|span| u128::from(span) <= SPAN_MAX.as_millis());
-        ours || (fits && 0 < self.max_timestamp.0)
+        set_by_broker || (fits && 0 < self.max_timestamp.0)
     }
 
     /// The header of the batch in `bytes`, with an implausible maximum timestamp replaced by the largest record
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_cannot_be_true_gives_way_to_the_records() {
+    fn implausible_max_timestamp_is_recomputed_from_records() {
         let day = 24 * 3600 * 1000;
         let codecs = [
             Compression::None,
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_broker_writes_is_believed() {
+    fn broker_written_timestamps_are_plausible() {
         let mut header = *batch(Compression::None, &[NOW], 5).header();
         assert!(!header.is_time_plausible());
         header.attributes = header.attributes.with_timestamp_type(TimestampType::LogAppendTime);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_walked_over_by_their_sizes() {
+    fn timestamp_scan_skips_records_by_size() {
         let times = |times: &[i64]| {
             let batch = batch(Compression::None, times, 0);
             let times = RecordTimes::of_body(batch.header(), &batch.body()).unwrap();
@@ -189,10 +189,10 @@ mod tests {
         assert_eq!(times(&[-1, 9, 3]), (3, 9), "a record without a timestamp is not the oldest");
         assert_eq!(times(&[-1, -1]), (-1, -1));
         assert_eq!(times(&[-7]), (-7, -1), "as in Kafka, the maximum starts at -1");
-        let whole = batch(Compression::None, &[5, 9], 9);
-        let body = whole.body();
+        let complete = batch(Compression::None, &[5, 9], 9);
+        let body = complete.body();
         let read = |count: u32, body: &[u8]| {
-            let header = BatchHeader { record_count: count, ..*whole.header() };
+            let header = BatchHeader { record_count: count, ..*complete.header() };
             RecordTimes::of_body(&header, body).map(|_| ())
         };
         assert_eq!(read(2, &body), Ok(()));

@@ -24,9 +24,9 @@ fn codec() -> impl Strategy<Value = Compression> {
     ]
 }
 
-type Pair = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
+type TestRecord = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
-fn records() -> impl Strategy<Value = Vec<Pair>> {
+fn records() -> impl Strategy<Value = Vec<TestRecord>> {
     let bytes = || prop::collection::vec(any::<u8>(), 0..200);
     let header = (bytes(), prop::option::of(bytes()));
     let record = (
@@ -38,7 +38,7 @@ fn records() -> impl Strategy<Value = Vec<Pair>> {
     prop::collection::vec(record, 1..20)
 }
 
-fn build(codec: Compression, base: u64, pairs: &[Pair]) -> Bytes {
+fn build(codec: Compression, base: u64, pairs: &[TestRecord]) -> Bytes {
     let mut builder = BatchBuilder::new(codec).base_offset(Offset(base)).producer(
         ProducerId(5),
         ProducerEpoch(1),
@@ -59,7 +59,7 @@ fn build(codec: Compression, base: u64, pairs: &[Pair]) -> Bytes {
 
 proptest! {
     #[test]
-    fn records_come_back(codec in codec(), base in 0..1_u64 << 40, pairs in records()) {
+    fn records_round_trip(codec in codec(), base in 0..1_u64 << 40, pairs in records()) {
         let batch = Batch::parse_checked(build(codec, base, &pairs)).unwrap();
         let header = *batch.header();
         prop_assert_eq!(header.base_offset, Offset(base));
@@ -111,7 +111,7 @@ proptest! {
     }
 
     #[test]
-    fn a_single_wrong_byte_behind_the_crc_is_seen(
+    fn crc_detects_any_single_corrupt_byte(
         codec in codec(), pairs in records(), at in any::<prop::sample::Index>(), flip in 1..=255_u8,
     ) {
         let mut bytes = build(codec, 0, &pairs).to_vec();
@@ -134,7 +134,7 @@ proptest! {
     }
 }
 
-fn small() -> BatchBuilder {
+fn two_record_builder() -> BatchBuilder {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push_pair(Timestamp(1000), Some(b"a"), Some(b"1"));
     builder.push_pair(Timestamp(2000), None, Some(b"2"));
@@ -148,7 +148,7 @@ fn patched(batch: &Batch, patch: &Patch) -> Batch {
 
 #[test]
 fn a_leader_patches_the_header_only() {
-    let batch = Batch::parse(small().build().unwrap()).unwrap();
+    let batch = Batch::parse(two_record_builder().build().unwrap()).unwrap();
     let mut patch = Patch {
         base_offset: Offset(77),
         leader_epoch: LeaderEpoch(4),
@@ -171,8 +171,8 @@ fn a_leader_patches_the_header_only() {
 }
 
 #[test]
-fn batches_stop_at_a_cut_one_and_at_a_wrong_one() {
-    let one = small().build().unwrap();
+fn iteration_stops_at_a_truncated_or_invalid_batch() {
+    let one = two_record_builder().build().unwrap();
     let cut = [&one[..], &one[..one.len() - 1]].concat();
     let mut walk = Batches::new(cut.into());
     assert_eq!(walk.next().unwrap().unwrap().bytes(), &one);
@@ -187,12 +187,12 @@ fn batches_stop_at_a_cut_one_and_at_a_wrong_one() {
 }
 
 #[test]
-fn header_check_refuses_what_kafka_refuses() {
+fn header_check_rejects_what_kafka_rejects() {
     let now = WallTime::from_millis(10_000);
     let rules =
         CheckRules { timestamp_after_max: Duration::from_millis(500), ..Default::default() };
     let check = |edit: &dyn Fn(&mut ottla_record::BatchHeader)| {
-        let mut header = *Batch::parse(small().build().unwrap()).unwrap().header();
+        let mut header = *Batch::parse(two_record_builder().build().unwrap()).unwrap().header();
         edit(&mut header);
         check_header(&header, &rules, now)
     };
@@ -216,7 +216,7 @@ fn header_check_refuses_what_kafka_refuses() {
     };
     assert_eq!(check(&append_time), Ok(()), "Kafka treats the timestamp as the producer's");
     let rules = CheckRules { timestamp_type: TimestampType::LogAppendTime, ..rules };
-    let mut header = *Batch::parse(small().build().unwrap()).unwrap().header();
+    let mut header = *Batch::parse(two_record_builder().build().unwrap()).unwrap().header();
     header.max_timestamp.0 = 99_999;
     assert_eq!(check_header(&header, &rules, now), Ok(()), "the broker overwrites the timestamp");
     append_time(&mut header);
@@ -224,8 +224,8 @@ fn header_check_refuses_what_kafka_refuses() {
 }
 
 #[test]
-fn record_check_lists_every_refused_record() {
-    let batch = Batch::parse(small().build().unwrap()).unwrap();
+fn record_check_lists_every_rejected_record() {
+    let batch = Batch::parse(two_record_builder().build().unwrap()).unwrap();
     let now = WallTime::from_millis(1500);
     let mut rules = CheckRules::default();
     let check = |rules: &CheckRules| check_records(&batch, rules, &LIMITS, now);
@@ -243,9 +243,9 @@ fn record_check_lists_every_refused_record() {
 
 #[test]
 fn records_must_fill_the_batch_exactly() {
-    let whole = small().build().unwrap();
+    let complete = two_record_builder().build().unwrap();
     let batch = |count: u32, extra: &[u8]| {
-        let mut bytes = [&whole[..], extra].concat();
+        let mut bytes = [&complete[..], extra].concat();
         let length = i32::try_from(bytes.len() - format::OVERHEAD).unwrap();
         bytes[format::LENGTH_AT..][..4].copy_from_slice(&length.to_be_bytes());
         bytes[format::RECORD_COUNT_AT..][..4].copy_from_slice(&count.to_be_bytes());
@@ -259,9 +259,9 @@ fn records_must_fill_the_batch_exactly() {
 }
 
 #[test]
-fn records_are_numbered_anew() {
-    let right = Batch::parse(small().build().unwrap()).unwrap();
-    let mut bytes = right.bytes().to_vec();
+fn renumbering_corrects_record_offsets() {
+    let correct = Batch::parse(two_record_builder().build().unwrap()).unwrap();
+    let mut bytes = correct.bytes().to_vec();
     // The offset delta of the first record, after size, attributes and timestamp delta: 5 instead
     // of 0.
     bytes[61 + 3] = 10;
@@ -269,7 +269,7 @@ fn records_are_numbered_anew() {
     for codec in [Compression::None, Compression::Gzip, Compression::Zstd] {
         let wrong = wrong.recompress(codec.into(), &LIMITS).unwrap().unwrap();
         assert_eq!(wrong.records(&LIMITS).unwrap().next().unwrap().unwrap().offset, Offset(5));
-        let mended = wrong.renumbered(&LIMITS).unwrap().unwrap();
-        assert_eq!(mended.bytes(), right.bytes(), "{codec:?}");
+        let renumbered = wrong.renumbered(&LIMITS).unwrap().unwrap();
+        assert_eq!(renumbered.bytes(), correct.bytes(), "{codec:?}");
     }
 }

@@ -51,7 +51,7 @@ pub struct Fetcher<K> {
     /// Partitions in the session whose position has changed.
     moved: BTreeSet<K>,
     /// Partitions that were removed or paused since the last request.
-    out: BTreeSet<K>,
+    to_forget: BTreeSet<K>,
 }
 
 impl<K: Copy + Ord + Hash> Default for Fetcher<K> {
@@ -64,7 +64,7 @@ impl<K: Copy + Ord + Hash> Default for Fetcher<K> {
             failures: HashMap::new(),
             sent: HashMap::new(),
             moved: BTreeSet::new(),
-            out: BTreeSet::new(),
+            to_forget: BTreeSet::new(),
         }
     }
 }
@@ -83,7 +83,7 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         self.paused.remove(&partition);
         self.failures.remove(&partition);
         self.moved.remove(&partition);
-        self.out.insert(partition);
+        self.to_forget.insert(partition);
     }
 
     /// Whether there are no partitions to fetch.
@@ -104,13 +104,13 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     }
 
     /// Pauses a partition after an error. The backoff doubles with each consecutive failure, up to `max_backoff`.
-    pub fn failed(&mut self, partition: K, now: MonoTime, longest: Duration) {
+    pub fn failed(&mut self, partition: K, now: MonoTime, max_backoff: Duration) {
         if self.followed.contains(&partition) {
             let failures = self.failures.entry(partition).or_default();
-            let pause = PAUSE_FIRST.saturating_mul(1 << *failures);
-            *failures = (*failures + 1).min(FAILURES_COUNTED);
-            self.paused.insert(partition, now.after(pause.min(longest)));
-            self.out.insert(partition);
+            let backoff = INITIAL_BACKOFF.saturating_mul(1 << *failures);
+            *failures = (*failures + 1).min(MAX_FAILURE_COUNT);
+            self.paused.insert(partition, now.after(backoff.min(max_backoff)));
+            self.to_forget.insert(partition);
         }
     }
 
@@ -118,7 +118,7 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     pub fn hold(&mut self, partition: K, until: MonoTime) {
         if self.followed.contains(&partition) {
             self.paused.entry(partition).or_insert(until);
-            self.out.insert(partition);
+            self.to_forget.insert(partition);
         }
     }
 
@@ -146,9 +146,9 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         now: MonoTime,
         mut position: impl FnMut(K) -> Option<Position>,
     ) -> Option<FetchPlan<K>> {
-        let over: Vec<K> =
+        let resumed: Vec<K> =
             self.paused.iter().filter(|(_, until)| **until <= now).map(|(key, _)| *key).collect();
-        for key in over {
+        for key in resumed {
             self.paused.remove(&key);
             self.moved.insert(key);
         }
@@ -157,10 +157,10 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
             self.sent.clear();
             self.moved = self.followed.clone();
         }
-        let mut forget: Vec<K> = std::mem::take(&mut self.out).into_iter().collect();
+        let mut forget: Vec<K> = std::mem::take(&mut self.to_forget).into_iter().collect();
         forget.retain(|key| {
-            let gone = !self.followed.contains(key) || self.paused.contains_key(key);
-            gone && self.sent.remove(key).is_some()
+            let is_removed = !self.followed.contains(key) || self.paused.contains_key(key);
+            is_removed && self.sent.remove(key).is_some()
         });
         let mut fetch = Vec::new();
         for key in std::mem::take(&mut self.moved) {
@@ -204,8 +204,8 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
 }
 
 /// Initial backoff. It is short because a new leader may learn of its election only slightly later than its followers.
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
-const FAILURES_COUNTED: u32 = 16;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_FAILURE_COUNT: u32 = 16;
 
 #[cfg(test)]
 mod tests {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_names_only_what_moved() {
+    fn incremental_fetch_lists_only_changed_partitions() {
         let mut fetcher = Fetcher::default();
         assert_eq!(plan(&mut fetcher, 0, 0), None);
         (1..=3).for_each(|key| fetcher.follow(key));
@@ -249,9 +249,9 @@ mod tests {
         (1..=2).for_each(|key| fetcher.follow(key));
         plan(&mut fetcher, 0, 0);
         fetcher.answered(7);
-        let longest = Duration::from_millis(15);
+        let max_backoff = Duration::from_millis(15);
         let fail = |fetcher: &mut Fetcher<u32>, now| {
-            fetcher.failed(1, MonoTime::from_millis(now), longest);
+            fetcher.failed(1, MonoTime::from_millis(now), max_backoff);
             fetcher.poll_timeout().unwrap().as_millis() - now
         };
         assert_eq!(fail(&mut fetcher, 100), 10);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_held_leaves_the_session_for_a_while() {
+    fn held_partition_leaves_the_session_until_resumed() {
         let mut fetcher = Fetcher::default();
         (1..=2).for_each(|key| fetcher.follow(key));
         fetcher.hold(1, MonoTime::from_millis(50));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_session_everything_is_named_each_time() {
+    fn sessionless_fetch_lists_all_partitions() {
         let mut fetcher = Fetcher::default();
         (1..=2).for_each(|key| fetcher.follow(key));
         for _ in 0..2 {

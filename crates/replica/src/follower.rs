@@ -23,12 +23,12 @@ pub struct EpochEnd {
 pub fn truncation(
     diverging: EpochEnd,
     end: Offset,
-    known: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
+    local_epoch_end: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
 ) -> Offset {
-    let to = match known(diverging.epoch) {
+    let to = match local_epoch_end(diverging.epoch) {
         None => diverging.end,
-        Some(own) if own.epoch == diverging.epoch => own.end.min(diverging.end),
-        Some(own) => own.end,
+        Some(local) if local.epoch == diverging.epoch => local.end.min(diverging.end),
+        Some(local) => local.end,
     };
     to.min(end)
 }
@@ -38,9 +38,9 @@ pub fn truncation(
 ///
 /// The leader no longer has the epochs below that offset, so it is unknown whether these records were ever committed.
 /// If they were kept, a crash that loses the follower's new log start offset would make them visible again.
-pub fn is_forgotten(log: &LogPlace, epoch: LeaderEpoch, leaders_start: Offset) -> bool {
-    let older = log.last_epoch.is_some_and(|last| last < epoch);
-    older && log.start < log.end && log.end == leaders_start
+pub fn is_forgotten(log: &LogPlace, epoch: LeaderEpoch, leader_log_start: Offset) -> bool {
+    let has_older_epoch = log.last_epoch.is_some_and(|last| last < epoch);
+    has_older_epoch && log.start < log.end && log.end == leader_log_start
 }
 
 #[cfg(test)]
@@ -51,17 +51,17 @@ mod tests {
     /// end offset.
     #[track_caller]
     fn check(log: &[(u32, u64)], end: u64, leader: (u32, u64), expected: u64) {
-        let known = |asked: LeaderEpoch| {
-            let at = log.iter().rposition(|(epoch, _)| *epoch <= asked.0)?;
+        let local_epoch_end = |requested: LeaderEpoch| {
+            let at = log.iter().rposition(|(epoch, _)| *epoch <= requested.0)?;
             let next = log.get(at + 1).map_or(end, |(_, first)| *first);
             Some(EpochEnd { epoch: LeaderEpoch(log[at].0), end: Offset(next) })
         };
         let diverging = EpochEnd { epoch: LeaderEpoch(leader.0), end: Offset(leader.1) };
-        assert_eq!(truncation(diverging, Offset(end), known), Offset(expected));
+        assert_eq!(truncation(diverging, Offset(end), local_epoch_end), Offset(expected));
     }
 
     #[test]
-    fn a_follower_goes_back_to_where_the_histories_part() {
+    fn follower_truncates_to_the_divergence_point() {
         // The leader's epoch 1 is shorter: the follower's remaining records were never committed.
         check(&[(1, 0)], 10, (1, 7), 7);
         // The leader's epoch 1 is longer, so only records of later epochs are removed.
@@ -76,11 +76,11 @@ mod tests {
     }
 
     #[test]
-    fn what_the_leader_has_deleted_is_not_kept() {
-        let check = |start, epoch, leaders_start| {
+    fn detects_old_records_deleted_on_the_leader() {
+        let check = |start, epoch, leader_log_start| {
             let last_epoch = Some(LeaderEpoch(3));
             let log = LogPlace { start: Offset(start), end: Offset(9), last_epoch };
-            is_forgotten(&log, LeaderEpoch(epoch), Offset(leaders_start))
+            is_forgotten(&log, LeaderEpoch(epoch), Offset(leader_log_start))
         };
         assert!(check(2, 4, 9));
         assert!(!check(2, 4, 8), "the leader still has the last record");

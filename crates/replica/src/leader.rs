@@ -113,15 +113,15 @@ struct Follower {
     end: Option<Offset>,
     log_start: Offset,
     /// The last time the follower was caught up.
-    caught_up: Option<MonoTime>,
+    last_caught_up: Option<MonoTime>,
     /// Time of the follower's last fetch, and the leader's log end offset at that time.
     last_fetch: (MonoTime, Offset),
     /// Whether the follower may join the ISR.
     eligible: bool,
     /// Whether the follower was caught up recently.
-    current: bool,
+    recently_caught_up: bool,
     /// The follower's position at the last call to [`Leader::stuck_at`], if it was behind.
-    waits_at: Option<Offset>,
+    last_stalled_at: Option<Offset>,
 }
 
 impl Follower {
@@ -131,30 +131,30 @@ impl Follower {
             broker_epoch: None,
             end: None,
             log_start: Offset::ZERO,
-            caught_up: None,
+            last_caught_up: None,
             last_fetch: (MonoTime::ZERO, Offset::ZERO),
             eligible: false,
-            current: false,
-            waits_at: None,
+            recently_caught_up: false,
+            last_stalled_at: None,
         }
     }
 
     /// How long the follower has been behind; zero if it is caught up or never has been.
-    fn behind_for(&self, log_end: Offset, now: MonoTime) -> Duration {
-        let since = self.caught_up.filter(|_| self.end != Some(log_end));
+    fn lag_duration(&self, log_end: Offset, now: MonoTime) -> Duration {
+        let since = self.last_caught_up.filter(|_| self.end != Some(log_end));
         since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    fn lags(&self, log_end: Offset, rules: &Rules, now: MonoTime) -> bool {
+    fn is_lagging(&self, log_end: Offset, rules: &Rules, now: MonoTime) -> bool {
         self.end != Some(log_end)
-            && self.caught_up.is_none_or(|since| rules.lag_max < now.since(since))
+            && self.last_caught_up.is_none_or(|since| rules.lag_max < now.since(since))
     }
 }
 
 /// State of a partition that this broker leads. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Leader {
-    own: NodeId,
+    leader_id: NodeId,
     epoch: LeaderEpoch,
     partition_epoch: PartitionEpoch,
     /// The log end offset at the start of the epoch.
@@ -171,9 +171,9 @@ impl Leader {
     ///
     /// # Panics
     /// If the ISR is not a subset of the replicas.
-    pub fn new(own: NodeId, assignment: &Assignment, log_end: Offset, now: MonoTime) -> Self {
+    pub fn new(leader_id: NodeId, assignment: &Assignment, log_end: Offset, now: MonoTime) -> Self {
         let mut leader = Self {
-            own,
+            leader_id,
             epoch: assignment.leader_epoch,
             partition_epoch: assignment.partition_epoch,
             epoch_start: log_end,
@@ -183,7 +183,10 @@ impl Leader {
             followers: Vec::new(),
         };
         leader.set_replicas(assignment, now);
-        assert!(leader.has_all(&leader.isr), "the ISR is not a subset of the replicas: {leader:?}");
+        assert!(
+            leader.are_replicas(&leader.isr),
+            "the ISR is not a subset of the replicas: {leader:?}"
+        );
         leader
     }
 
@@ -202,33 +205,33 @@ impl Leader {
         }
         // A replica that the controller removed from the ISR has lost its disk or its broker. Only its next fetch
         // proves that it is back.
-        let out = |node| self.isr.contains(&node) && !assignment.isr.contains(&node);
-        for follower in self.followers.iter_mut().filter(|follower| out(follower.node)) {
+        let is_removed = |node| self.isr.contains(&node) && !assignment.isr.contains(&node);
+        for follower in self.followers.iter_mut().filter(|follower| is_removed(follower.node)) {
             follower.eligible = false;
-            follower.current = false;
+            follower.recently_caught_up = false;
         }
         self.partition_epoch = assignment.partition_epoch;
         self.recovering = assignment.recovering;
         self.isr.clone_from(&assignment.isr);
         self.set_replicas(assignment, now);
-        assert!(self.has_all(&self.isr), "the ISR is not a subset of the replicas: {self:?}");
+        assert!(self.are_replicas(&self.isr), "the ISR is not a subset of the replicas: {self:?}");
     }
 
     /// Whether all of `nodes` are replicas.
-    fn has_all(&self, nodes: &[NodeId]) -> bool {
+    fn are_replicas(&self, nodes: &[NodeId]) -> bool {
         let is_follower = |node| self.followers.iter().any(|follower| follower.node == node);
-        nodes.iter().all(|node| *node == self.own || is_follower(*node))
+        nodes.iter().all(|node| *node == self.leader_id || is_follower(*node))
     }
 
     fn set_replicas(&mut self, assignment: &Assignment, now: MonoTime) {
         self.followers.retain(|follower| assignment.replicas.contains(&follower.node));
-        for node in assignment.replicas.iter().filter(|node| **node != self.own) {
+        for node in assignment.replicas.iter().filter(|node| **node != self.leader_id) {
             if self.followers.iter().any(|follower| follower.node == *node) {
                 continue;
             }
             let mut follower = Follower::new(*node);
             // It was in sync until now, so it gets the full `replica.lag.time.max.ms` to prove that it still is.
-            follower.caught_up = assignment.isr.contains(node).then_some(now);
+            follower.last_caught_up = assignment.isr.contains(node).then_some(now);
             self.followers.reserve_exact(1);
             self.followers.push(follower);
         }
@@ -268,7 +271,7 @@ impl Leader {
     /// The longest time that any follower has been behind, ignoring followers that have never caught up with this
     /// leader.
     pub fn lag_time(&self, log_end: Offset, now: MonoTime) -> Duration {
-        let lags = self.followers.iter().map(|follower| follower.behind_for(log_end, now));
+        let lags = self.followers.iter().map(|follower| follower.lag_duration(log_end, now));
         lags.max().unwrap_or_default()
     }
 
@@ -293,10 +296,10 @@ impl Leader {
         let follower = follower.ok_or(UnknownReplica)?;
         let (last_time, last_end) = follower.last_fetch;
         if log_end <= fetched.offset {
-            follower.caught_up = Some(now);
+            follower.last_caught_up = Some(now);
         } else if follower.end.is_some() && last_end <= fetched.offset {
             // It has reached what was the log end offset at the time of its previous fetch.
-            follower.caught_up = follower.caught_up.max(Some(last_time));
+            follower.last_caught_up = follower.last_caught_up.max(Some(last_time));
         }
         follower.last_fetch = (now, log_end);
         follower.end = Some(fetched.offset);
@@ -304,7 +307,7 @@ impl Leader {
         follower.log_start = fetched.log_start;
         follower.broker_epoch = fetched.broker_epoch;
         follower.eligible = fetched.eligible;
-        follower.current |= follower.caught_up == Some(now);
+        follower.recently_caught_up |= follower.last_caught_up == Some(now);
         Ok(start_moved)
     }
 
@@ -313,7 +316,7 @@ impl Leader {
     pub fn kept_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
         let follower = self.followers.iter_mut().find(|follower| follower.node == node);
         if let Some(follower) = follower.filter(|follower| follower.end == Some(log_end)) {
-            follower.caught_up = follower.caught_up.max(Some(when));
+            follower.last_caught_up = follower.last_caught_up.max(Some(when));
         }
     }
 
@@ -334,16 +337,17 @@ impl Leader {
     /// The high watermark, if known: the lowest log end offset among the leader (`leader_end`, its durable offset) and
     /// all replicas that are in the ISR or about to join. It does not advance while the ISR is smaller than
     /// `min.insync.replicas` (KIP-966).
-    pub fn high_watermark(&self, own: Offset, rules: &Rules) -> Option<Offset> {
+    pub fn high_watermark(&self, leader_end: Offset, rules: &Rules) -> Option<Offset> {
         if self.is_under_min_isr(rules) {
             return None;
         }
-        let mut committed = own;
+        let mut committed = leader_end;
         for follower in &self.followers {
             // The high watermark waits for a replica that is about to join; otherwise it could never catch up under
             // load.
-            let joins = follower.current && follower.eligible && follower.end.is_some();
-            if joins || self.is_counted(follower.node) {
+            let is_joining =
+                follower.recently_caught_up && follower.eligible && follower.end.is_some();
+            if is_joining || self.is_in_maximal_isr(follower.node) {
                 committed = committed.min(follower.end?);
             }
         }
@@ -351,14 +355,14 @@ impl Leader {
     }
 
     /// Whether a replica is in the current or the pending ISR.
-    fn is_counted(&self, node: NodeId) -> bool {
+    fn is_in_maximal_isr(&self, node: NodeId) -> bool {
         self.isr.contains(&node) || self.pending.as_ref().is_some_and(|isr| isr.contains(&node))
     }
 
     /// The lowest log start offset of all replicas on live brokers, for DeleteRecords.
-    pub fn low_watermark(&self, own: Offset, is_alive: impl Fn(NodeId) -> bool) -> Offset {
+    pub fn low_watermark(&self, leader_start: Offset, is_alive: impl Fn(NodeId) -> bool) -> Offset {
         let alive = self.followers.iter().filter(|follower| is_alive(follower.node));
-        alive.map(|follower| follower.log_start).fold(own, Offset::min)
+        alive.map(|follower| follower.log_start).fold(leader_start, Offset::min)
     }
 
     /// In-sync followers that a consumer can read from at `offset` (KIP-392), with their log end offsets.
@@ -376,11 +380,11 @@ impl Leader {
             return false;
         }
         let needed = Some(high_watermark.max(self.epoch_start));
-        let joins = |follower: &&Follower| {
+        let is_joining = |follower: &&Follower| {
             follower.eligible && needed <= follower.end && !self.isr.contains(&follower.node)
         };
         let joining: Vec<NodeId> =
-            self.followers.iter().filter(joins).map(|follower| follower.node).collect();
+            self.followers.iter().filter(is_joining).map(|follower| follower.node).collect();
         if joining.is_empty() && !self.recovering {
             return false;
         }
@@ -394,8 +398,8 @@ impl Leader {
     /// periodically.
     pub fn shrink(&mut self, log_end: Offset, rules: &Rules, now: MonoTime) -> bool {
         for follower in &mut self.followers {
-            if follower.lags(log_end, rules, now) {
-                follower.current = false;
+            if follower.is_lagging(log_end, rules, now) {
+                follower.recently_caught_up = false;
                 // It may still have all committed records while the high watermark is stalled, so only a fetch proves
                 // that it is back.
                 follower.eligible = false;
@@ -404,14 +408,15 @@ impl Leader {
         if self.pending.is_some() {
             return false;
         }
-        let lags = |node: &NodeId| {
+        let is_lagging = |node: &NodeId| {
             let follower = self.followers.iter().find(|follower| follower.node == *node);
-            follower.is_some_and(|follower| follower.lags(log_end, rules, now))
+            follower.is_some_and(|follower| follower.is_lagging(log_end, rules, now))
         };
-        let stay: Vec<NodeId> = self.isr.iter().copied().filter(|node| !lags(node)).collect();
-        let shrinks = stay.len() < self.isr.len();
+        let remaining: Vec<NodeId> =
+            self.isr.iter().copied().filter(|node| !is_lagging(node)).collect();
+        let shrinks = remaining.len() < self.isr.len();
         if shrinks {
-            self.pending = Some(stay);
+            self.pending = Some(remaining);
         }
         shrinks
     }
@@ -421,12 +426,12 @@ impl Leader {
     pub fn stuck_at(&mut self, log_end: Offset, rules: &Rules, now: MonoTime) -> Option<Offset> {
         let mut stuck = None;
         for follower in &mut self.followers {
-            let asks = now.since(follower.last_fetch.0) < rules.lag_max;
-            let at = follower.end.filter(|end| asks && *end < log_end);
-            if at == follower.waits_at {
+            let is_fetching = now.since(follower.last_fetch.0) < rules.lag_max;
+            let at = follower.end.filter(|end| is_fetching && *end < log_end);
+            if at == follower.last_stalled_at {
                 stuck = stuck.or(at);
             }
-            follower.waits_at = at;
+            follower.last_stalled_at = at;
         }
         stuck
     }
@@ -447,14 +452,14 @@ impl Leader {
 
     /// Handles the controller's response to `request`. Without a response it is unknown whether the change was applied,
     /// so it stays pending and is resent.
-    pub fn answered(&mut self, request: &IsrRequest, answer: IsrAnswer) {
+    pub fn answered(&mut self, request: &IsrRequest, response: IsrAnswer) {
         if request.leader_epoch != self.epoch || request.partition_epoch != self.partition_epoch {
             return;
         }
-        match answer {
+        match response {
             // An ISR with unknown replicas comes from newer metadata that has not arrived yet.
             IsrAnswer::Changed(changed)
-                if changed.leader_epoch == self.epoch && self.has_all(&changed.isr) =>
+                if changed.leader_epoch == self.epoch && self.are_replicas(&changed.isr) =>
             {
                 self.pending = None;
                 if self.partition_epoch <= changed.partition_epoch {
@@ -495,7 +500,7 @@ mod tests {
         MonoTime::from_millis(seconds * 1000)
     }
 
-    fn lead(isr: &[u32]) -> Leader {
+    fn new_leader(isr: &[u32]) -> Leader {
         Leader::new(NodeId(1), &assignment(1, isr), Offset(10), at(0))
     }
 
@@ -511,9 +516,10 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_in_sync_replica_decides() {
-        let mut leader = lead(&[1, 2, 3]);
-        let committed = |leader: &Leader, own| leader.high_watermark(Offset(own), &RULES);
+    fn slowest_in_sync_replica_limits_the_high_watermark() {
+        let mut leader = new_leader(&[1, 2, 3]);
+        let committed =
+            |leader: &Leader, leader_end| leader.high_watermark(Offset(leader_end), &RULES);
         assert_eq!(committed(&leader, 20), None, "no fetches in this epoch yet");
         fetch(&mut leader, 2, 15, 20, 1);
         assert_eq!(committed(&leader, 20), None);
@@ -529,8 +535,8 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_committed_by_too_few() {
-        let mut leader = lead(&[1]);
+    fn nothing_is_committed_under_min_isr() {
+        let mut leader = new_leader(&[1]);
         assert!(leader.is_under_min_isr(&RULES));
         assert_eq!(leader.high_watermark(Offset(20), &RULES), None);
         fetch(&mut leader, 2, 20, 20, 1);
@@ -546,8 +552,8 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_joins_when_it_has_all_that_is_committed() {
-        let mut leader = lead(&[1, 2]);
+    fn follower_joins_isr_after_reaching_the_high_watermark() {
+        let mut leader = new_leader(&[1, 2]);
         fetch(&mut leader, 3, 9, 20, 1);
         assert!(!leader.expand(Offset(5)), "the follower has not reached the epoch start");
         fetch(&mut leader, 3, 12, 20, 1);
@@ -565,8 +571,8 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_never_came_keeps_the_change_pending() {
-        let mut leader = lead(&[1, 2]);
+    fn isr_change_stays_pending_until_resolved() {
+        let mut leader = new_leader(&[1, 2]);
         fetch(&mut leader, 3, 20, 20, 1);
         assert!(leader.expand(Offset(12)));
         let request = leader.request();
@@ -580,8 +586,8 @@ mod tests {
     }
 
     #[test]
-    fn who_lags_too_long_leaves() {
-        let mut leader = lead(&[1, 2, 3]);
+    fn lagging_follower_is_removed_from_isr() {
+        let mut leader = new_leader(&[1, 2, 3]);
         fetch(&mut leader, 2, 20, 20, 10);
         assert!(
             !leader.shrink(Offset(20), &RULES, at(30)),
@@ -611,8 +617,8 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_has_nothing_to_say_keeps_up() {
-        let mut leader = lead(&[1, 2, 3]);
+    fn idle_caught_up_follower_stays_in_sync() {
+        let mut leader = new_leader(&[1, 2, 3]);
         fetch(&mut leader, 2, 10, 10, 1);
         fetch(&mut leader, 3, 9, 10, 1);
         assert!(leader.is_settled(NodeId(2)));
@@ -626,8 +632,8 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_under_steady_load_is_in_sync_without_ever_having_everything() {
-        let mut leader = lead(&[1, 2]);
+    fn follower_stays_in_sync_under_steady_load() {
+        let mut leader = new_leader(&[1, 2]);
         for second in 1..100 {
             // It always reaches what was the log end offset at its previous fetch.
             fetch(&mut leader, 2, 10 + (second - 1) * 5, 10 + second * 5, second);
@@ -636,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_recovers_says_so_before_others_join() {
+    fn leader_reports_recovery_before_expanding_isr() {
         let recovering = Assignment { recovering: true, ..assignment(1, &[1]) };
         let mut leader = Leader::new(NodeId(1), &recovering, Offset(10), at(0));
         fetch(&mut leader, 2, 20, 20, 1);
@@ -649,8 +655,8 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_left_holds_no_record_up() {
-        let mut leader = lead(&[1, 2]);
+    fn inactive_broker_does_not_hold_back_the_high_watermark() {
+        let mut leader = new_leader(&[1, 2]);
         fetch(&mut leader, 2, 30, 20, 1);
         fetch(&mut leader, 3, 20, 20, 1);
         assert_eq!(
@@ -663,8 +669,8 @@ mod tests {
     }
 
     #[test]
-    fn who_was_taken_out_must_fetch_before_it_joins() {
-        let mut leader = lead(&[1, 2, 3]);
+    fn removed_follower_must_fetch_before_rejoining() {
+        let mut leader = new_leader(&[1, 2, 3]);
         fetch(&mut leader, 2, 20, 20, 1);
         fetch(&mut leader, 3, 20, 20, 1);
         leader.update(&assignment(2, &[1, 2]), at(2));
@@ -679,14 +685,14 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_refused() {
-        let stranger = Fetched {
+    fn fetch_from_unknown_replica_is_rejected() {
+        let unknown = Fetched {
             node: NodeId(9),
             broker_epoch: None,
             offset: Offset(0),
             log_start: Offset(0),
             eligible: true,
         };
-        assert_eq!(lead(&[1]).fetched(&stranger, Offset(0), at(0)), Err(UnknownReplica));
+        assert_eq!(new_leader(&[1]).fetched(&unknown, Offset(0), at(0)), Err(UnknownReplica));
     }
 }

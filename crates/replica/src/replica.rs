@@ -69,9 +69,9 @@ pub struct Replica<S: Storage> {
     high_watermark: Offset,
     settings: Settings,
     /// Whether the log is about to be truncated, in which case its recovery point must not be trusted.
-    to_be_cut: bool,
+    truncation_pending: bool,
     /// Whether this sole replica has just lost leadership, and the sync in progress will still commit its last records.
-    commits_last: bool,
+    final_commit_pending: bool,
 }
 
 impl<S: Storage> Replica<S> {
@@ -88,14 +88,20 @@ impl<S: Storage> Replica<S> {
         if let Role::Leader(leader) = &role {
             log.start_epoch(leader.epoch());
         }
-        let known = checkpoint.unwrap_or_default();
-        let high_watermark = known.clamp(log.log_start_offset(), log.end_offset());
-        let mut replica =
-            Self { log, role, high_watermark, settings, to_be_cut: false, commits_last: false };
+        let checkpointed = checkpoint.unwrap_or_default();
+        let high_watermark = checkpointed.clamp(log.log_start_offset(), log.end_offset());
+        let mut replica = Self {
+            log,
+            role,
+            high_watermark,
+            settings,
+            truncation_pending: false,
+            final_commit_pending: false,
+        };
         if replica.role.is_alone() {
             replica.high_watermark = replica.durable_to();
         }
-        replica.check();
+        replica.assert_invariants();
         replica
     }
 
@@ -167,18 +173,18 @@ impl<S: Storage> Replica<S> {
 
     fn has_too_many_unsynced(&self) -> bool {
         let unsynced = self.log.end_offset().since(self.log.flushed_to());
-        self.settings.flush_messages.is_some_and(|most| most <= unsynced)
+        self.settings.flush_messages.is_some_and(|limit| limit <= unsynced)
     }
 
     /// The offset from which recovery after a crash must check the log.
     pub fn recovery_point(&self) -> Offset {
-        if self.to_be_cut { Offset::ZERO } else { self.log.recovery_point() }
+        if self.truncation_pending { Offset::ZERO } else { self.log.recovery_point() }
     }
 
     /// Whether the high watermark may still reach the log end offset, so that a producer can wait for it: either this
     /// broker is the leader, or the sync in progress will commit the last records that it appended as leader.
     pub fn may_commit(&self) -> bool {
-        (self.leader().is_some() || self.commits_last) && !self.log.is_failed()
+        (self.leader().is_some() || self.final_commit_pending) && !self.log.is_failed()
     }
 
     /// Validates a reader's fetch offset and, if given, the epoch of its last record against the log.
@@ -186,7 +192,9 @@ impl<S: Storage> Replica<S> {
         if let Some(last) = last {
             match self.end_of_epoch(last) {
                 None => return Standing::Outside,
-                Some(known) if diverges(last, offset, known) => return Standing::Diverging(known),
+                Some(epoch_end) if diverges(last, offset, epoch_end) => {
+                    return Standing::Diverging(epoch_end);
+                }
                 Some(_) => {}
             }
         }
@@ -195,8 +203,8 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The log's largest epoch at or below `requested`, and its end offset, if there is one.
-    pub fn end_of_epoch(&self, asked: LeaderEpoch) -> Option<EpochEnd> {
-        let found = self.log.end_offset_for_epoch(asked)?;
+    pub fn end_of_epoch(&self, requested: LeaderEpoch) -> Option<EpochEnd> {
+        let found = self.log.end_offset_for_epoch(requested)?;
         Some(EpochEnd { epoch: found.epoch, end: found.end_offset })
     }
 
@@ -219,19 +227,19 @@ impl<S: Storage> Replica<S> {
             self.role.epoch()
         );
         let end = self.log.end_offset();
-        let turn = self.role.follow(new, end, now);
-        match turn {
+        let transition = self.role.follow(new, end, now);
+        match transition {
             Turn::LeadsOn => {}
             Turn::Leads => self.log.start_epoch(epoch),
             Turn::Follows { led } => {
-                self.commits_last = led
+                self.final_commit_pending = led
                     && self.role.is_alone()
                     && !self.log.is_failed()
                     && self.high_watermark < end;
-                return (turn, Changes::default());
+                return (transition, Changes::default());
             }
         }
-        (turn, self.settle())
+        (transition, self.advance_and_expand_isr())
     }
 
     /// Advances the high watermark to the current committed offset. The other methods do this themselves; call it after
@@ -240,22 +248,22 @@ impl<S: Storage> Replica<S> {
         let durable = self.durable_to();
         // A sync that started before a truncation may finish after it and cover fewer records.
         let committed = self.role.committed(durable, &self.settings.rules);
-        let committed = committed.and_then(|to| self.raise(to));
+        let committed = committed.and_then(|to| self.raise_high_watermark(to));
         Changes { committed, durable: Some(durable), ..Changes::default() }
     }
 
     /// Returns the new high watermark if it has advanced.
-    fn raise(&mut self, to: Offset) -> Option<Offset> {
+    fn raise_high_watermark(&mut self, to: Offset) -> Option<Offset> {
         if to <= self.high_watermark {
             return None;
         }
         self.high_watermark = to;
-        self.check();
+        self.assert_invariants();
         Some(to)
     }
 
     /// Advances the high watermark after a replica change, and lets followers join the ISR.
-    fn settle(&mut self) -> Changes {
+    fn advance_and_expand_isr(&mut self) -> Changes {
         let changes = self.advance();
         let isr_wanted = match &mut self.role {
             Role::Leader(leader) => leader.expand(self.high_watermark),
@@ -303,7 +311,7 @@ impl<S: Storage> Replica<S> {
             leader.limit_epoch_start(end);
             self.log.start_epoch(leader.epoch());
         }
-        self.check();
+        self.assert_invariants();
         self.advance()
     }
 
@@ -322,7 +330,7 @@ impl<S: Storage> Replica<S> {
     /// Fails if the offset is above the high watermark or the log has failed.
     pub fn delete_records(&mut self, before: Offset) -> Result<Offset, LogError> {
         let start = self.log.delete_records(before, self.high_watermark)?;
-        self.check();
+        self.assert_invariants();
         Ok(start)
     }
 
@@ -331,25 +339,25 @@ impl<S: Storage> Replica<S> {
     /// # Errors
     /// Fails on a disk error or a corrupt batch header.
     pub fn recount_epochs(&mut self) -> Result<(), LogError> {
-        let recounted = self.log.recount_epochs();
+        let rebuilt = self.log.recount_epochs();
         if let Role::Leader(leader) = &self.role {
             self.log.start_epoch(leader.epoch());
         }
-        recounted
+        rebuilt
     }
 
-    fn place(&self) -> LogPlace {
+    fn log_bounds(&self) -> LogPlace {
         let log = &self.log;
         let (start, end) = (log.log_start_offset(), log.end_offset());
         LogPlace { start, end, last_epoch: log.latest_epoch() }
     }
 
-    fn check(&self) {
+    fn assert_invariants(&self) {
         let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
-        let known = self.high_watermark;
+        let high_watermark = self.high_watermark;
         assert!(
-            start <= known && known <= end,
-            "high watermark {known} is outside the log range {start} to {end}"
+            start <= high_watermark && high_watermark <= end,
+            "high watermark {high_watermark} is outside the log range {start} to {end}"
         );
     }
 }

@@ -160,22 +160,24 @@ impl Role {
 
     /// The high watermark, if this broker can determine it locally. `durable_end` is the end offset of its durable
     /// records.
-    pub fn committed(&self, own: Offset, rules: &Rules) -> Option<Offset> {
+    pub fn committed(&self, durable_end: Offset, rules: &Rules) -> Option<Offset> {
         match self {
-            Self::Leader(leader) => leader.high_watermark(own, rules),
-            Self::Follower { alone, .. } => alone.then_some(own),
+            Self::Leader(leader) => leader.high_watermark(durable_end, rules),
+            Self::Follower { alone, .. } => alone.then_some(durable_end),
         }
     }
 
     /// The position for a fetch from `from`. Returns `None` if this broker is not following it.
     pub fn position(&self, from: NodeId, log: &LogPlace) -> Option<Position> {
         match self {
-            Self::Follower { epoch, leader: Some(led), .. } if *led == from => Some(Position {
-                leader_epoch: *epoch,
-                offset: log.end,
-                last_epoch: log.last_epoch,
-                log_start: log.start,
-            }),
+            Self::Follower { epoch, leader: Some(leader), .. } if *leader == from => {
+                Some(Position {
+                    leader_epoch: *epoch,
+                    offset: log.end,
+                    last_epoch: log.last_epoch,
+                    log_start: log.start,
+                })
+            }
             _ => None,
         }
     }
@@ -192,16 +194,16 @@ impl Role {
 ///
 /// # Errors
 /// Fails if the request's epoch is older or newer.
-pub fn check_epoch(ours: LeaderEpoch, theirs: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
-    match theirs {
-        Some(theirs) if theirs < ours => Err(ErrorCode::FencedLeaderEpoch),
-        Some(theirs) if theirs > ours => Err(ErrorCode::UnknownLeaderEpoch),
+pub fn check_epoch(current: LeaderEpoch, requested: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
+    match requested {
+        Some(requested) if requested < current => Err(ErrorCode::FencedLeaderEpoch),
+        Some(requested) if requested > current => Err(ErrorCode::UnknownLeaderEpoch),
         _ => Ok(()),
     }
 }
 
 /// Whether a reader has records that this log lacks. `last` is the epoch of the reader's last record, `offset` is its
 /// fetch offset, and `epoch_end` is the end of that epoch in this log.
-pub fn diverges(last: LeaderEpoch, offset: Offset, known: EpochEnd) -> bool {
-    known.epoch < last || known.end < offset
+pub fn diverges(last: LeaderEpoch, offset: Offset, epoch_end: EpochEnd) -> bool {
+    epoch_end.epoch < last || epoch_end.end < offset
 }

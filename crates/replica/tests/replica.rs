@@ -81,16 +81,16 @@ fn records_are_committed_once_all_replicas_have_them() {
 }
 
 #[test]
-fn a_sync_that_runs_commits_the_last_records_of_the_only_replica() {
-    let mut only = replica(&led_by(Some(1), 1, &[1]));
-    let _ = append(&mut only, 2);
-    let (turn, _) = only.follow(&led_by(None, 2, &[1]), MonoTime::ZERO);
+fn running_sync_commits_last_records_after_sole_replica_loses_leadership() {
+    let mut sole_replica = replica(&led_by(Some(1), 1, &[1]));
+    let _ = append(&mut sole_replica, 2);
+    let (turn, _) = sole_replica.follow(&led_by(None, 2, &[1]), MonoTime::ZERO);
     assert_eq!(turn, Turn::Follows { led: true });
-    assert!(only.may_commit());
-    assert_eq!(sync(&mut only).committed, Some(Offset(2)));
+    assert!(sole_replica.may_commit());
+    assert_eq!(sync(&mut sole_replica).committed, Some(Offset(2)));
     // Nothing is left to commit, and no producer may wait.
-    let _ = only.follow(&led_by(None, 3, &[1]), MonoTime::ZERO);
-    assert!(!only.may_commit());
+    let _ = sole_replica.follow(&led_by(None, 3, &[1]), MonoTime::ZERO);
+    assert!(!sole_replica.may_commit());
 }
 
 #[test]
@@ -100,8 +100,8 @@ fn a_follower_truncates_only_after_its_recovery_point_was_withdrawn() {
     let _ = sync(&mut follower);
     let _ = follower.follow(&led_by(Some(2), 2, &[1, 2]), MonoTime::ZERO);
     let sent = follower.position(NodeId(2)).unwrap();
-    let leaders = EpochEnd { epoch: LeaderEpoch(1), end: Offset(0) };
-    let to = follower.truncation_point(leaders);
+    let leader_epoch_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(0) };
+    let to = follower.truncation_point(leader_epoch_end);
     assert_eq!(to, Offset(0));
     assert_eq!(follower.recovery_point(), Offset(4));
     assert!(matches!(follower.truncate(&sent, to, NOW), Err(CutError::Moved)));
@@ -116,7 +116,7 @@ fn a_follower_truncates_only_after_its_recovery_point_was_withdrawn() {
 }
 
 #[test]
-fn a_follower_takes_records_high_watermark_and_log_start() {
+fn follower_applies_records_high_watermark_and_log_start() {
     let mut follower = replica(&led_by(Some(2), 1, &[1, 2]));
     let fetched = FromLeader {
         high_watermark: Some(Offset(9)),
@@ -127,19 +127,19 @@ fn a_follower_takes_records_high_watermark_and_log_start() {
     let changes = follower.append_from_leader(&sent, fetched.clone(), NOW).unwrap();
     assert_eq!((changes.grown, changes.committed), (true, Some(Offset(4))));
     assert_eq!((changes.log_start, follower.role().lag()), (Some(Offset(2)), 5));
-    let late = follower.append_from_leader(&sent, fetched, NOW);
-    assert!(matches!(late, Err(FollowError::Moved)), "{late:?}");
+    let stale = follower.append_from_leader(&sent, fetched, NOW);
+    assert!(matches!(stale, Err(FollowError::Moved)), "{stale:?}");
 }
 
 #[test]
-fn a_reader_learns_where_its_log_parts_from_this_one() {
+fn leader_reports_diverging_epoch() {
     let mut leader = replica(&led_by(Some(1), 1, &[1, 2]));
     let _ = append(&mut leader, 3);
     let _ = leader.follow(&led_by(Some(1), 4, &[1, 2]), MonoTime::ZERO);
     let _ = append(&mut leader, 1);
     let standing = |offset, epoch| leader.standing(Offset(offset), Some(LeaderEpoch(epoch)));
-    let known = EpochEnd { epoch: LeaderEpoch(1), end: Offset(3) };
+    let epoch_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(3) };
     assert_eq!(standing(3, 1), Standing::Within);
-    assert_eq!(standing(5, 2), Standing::Diverging(known));
+    assert_eq!(standing(5, 2), Standing::Diverging(epoch_end));
     assert_eq!(leader.standing(Offset(5), None), Standing::Outside);
 }

@@ -12,7 +12,7 @@ use ottla_replica::{
     Assignment, Changed, EpochEnd, Fetched, IsrAnswer, IsrRequest, Leader, Position, Rules,
     truncation,
 };
-use ottla_testkit::{Random, Replay, cases, seed};
+use ottla_testkit::{Random, ReplayHint, cases, seed};
 use ottla_types::{BrokerEpoch, LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch};
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
@@ -46,11 +46,11 @@ impl Log {
         self.records.push(record);
     }
 
-    fn end_of(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
+    fn epoch_end(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         if self.epochs.last()?.0 == epoch.0 {
             return Some(EpochEnd { epoch, end: self.end() });
         }
-        let next = self.epochs.partition_point(|(known, _)| *known <= epoch.0);
+        let next = self.epochs.partition_point(|(entry_epoch, _)| *entry_epoch <= epoch.0);
         let end = Offset(self.epochs.get(next)?.1 as u64);
         let floor = next.checked_sub(1).map_or(epoch, |at| LeaderEpoch(self.epochs[at].0));
         Some(EpochEnd { epoch: floor, end })
@@ -65,7 +65,7 @@ impl Log {
 
 /// The controller's state of the partition.
 #[derive(Clone)]
-struct State {
+struct ControllerState {
     leader: Option<NodeId>,
     leader_epoch: u32,
     partition_epoch: u32,
@@ -83,25 +83,25 @@ struct Node {
     log: Log,
     high_watermark: Offset,
     /// Offset up to which the node's committed records have been checked.
-    looked: usize,
+    checked_to: usize,
     up: bool,
     /// Index of the last controller state that the node has applied.
-    seen: usize,
+    applied_state: usize,
     role: Role,
     /// Whether a fetch is in progress.
     fetching: bool,
     /// Incremented on each crash, so that responses to an earlier process are dropped.
-    life: u32,
+    incarnation: u32,
 }
 
 enum Message {
-    Fetch { from: usize, to: NodeId, at: Position, life: u32 },
-    Fetched { to: usize, at: Position, life: u32, answer: Option<Answer> },
-    AlterIsr { from: usize, request: IsrRequest, life: u32 },
-    IsrAltered { to: usize, request: IsrRequest, answer: IsrAnswer, life: u32 },
+    Fetch { from: usize, to: NodeId, at: Position, incarnation: u32 },
+    Fetched { to: usize, at: Position, incarnation: u32, response: Option<Response> },
+    AlterIsr { from: usize, request: IsrRequest, incarnation: u32 },
+    IsrAltered { to: usize, request: IsrRequest, response: IsrAnswer, incarnation: u32 },
 }
 
-enum Answer {
+enum Response {
     Records { records: Vec<Record>, high_watermark: Offset },
     Diverging(EpochEnd),
 }
@@ -110,7 +110,7 @@ struct World {
     random: Random,
     now: MonoTime,
     rules: Rules,
-    states: Vec<State>,
+    states: Vec<ControllerState>,
     nodes: Vec<Node>,
     network: Vec<Message>,
     /// The committed record at each offset, as readers have seen it.
@@ -118,13 +118,13 @@ struct World {
     next_value: u64,
     /// Maximum number of records per write.
     burst: u64,
-    calm: bool,
+    faults_disabled: bool,
 }
 
 impl World {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        let first = State {
+        let first = ControllerState {
             leader: Some(NODES[0]),
             leader_epoch: 0,
             partition_epoch: 0,
@@ -135,12 +135,12 @@ impl World {
             id,
             log: Log::default(),
             high_watermark: Offset(0),
-            looked: 0,
+            checked_to: 0,
             up: true,
-            seen: 0,
+            applied_state: 0,
             role: Role::Follower { epoch: 0, leader: None },
             fetching: false,
-            life: 0,
+            incarnation: 0,
         };
         let min_isr = 1 + random.index(2);
         let burst = 1 + random.below(8);
@@ -155,14 +155,14 @@ impl World {
             committed: Vec::new(),
             next_value: 0,
             burst,
-            calm: false,
+            faults_disabled: false,
         }
     }
 
     fn step(&mut self) {
         self.now = self.now.after(Duration::from_millis(1 + self.random.below(100)));
         let at = self.random.index(self.nodes.len());
-        match self.random.below(if self.calm { 9 } else { 12 }) {
+        match self.random.below(if self.faults_disabled { 9 } else { 12 }) {
             0..=1 => self.produce(at),
             2..=3 => self.fetch(at),
             4..=6 => self.deliver(),
@@ -170,12 +170,12 @@ impl World {
             8 => self.pass_time(at),
             9 => self.crash(at),
             10 => self.start(at),
-            _ => self.notice(at),
+            _ => self.fence_if_down(at),
         }
-        (0..self.nodes.len()).for_each(|at| self.look(at));
+        (0..self.nodes.len()).for_each(|at| self.check_committed(at));
     }
 
-    fn state(&self) -> &State {
+    fn state(&self) -> &ControllerState {
         self.states.last().expect("there is always at least one state")
     }
 
@@ -206,7 +206,12 @@ impl World {
             last_epoch: node.log.epochs.last().map(|(epoch, _)| LeaderEpoch(*epoch)),
             log_start: Offset(0),
         };
-        self.network.push(Message::Fetch { from: at, to, at: position, life: node.life });
+        self.network.push(Message::Fetch {
+            from: at,
+            to,
+            at: position,
+            incarnation: node.incarnation,
+        });
     }
 
     fn deliver(&mut self) {
@@ -215,74 +220,92 @@ impl World {
         }
         let at = self.random.index(self.network.len());
         let message = self.network.swap_remove(at);
-        let lost = !self.calm && self.random.once_in(10);
+        let lost = !self.faults_disabled && self.random.once_in(10);
         match message {
             // If a message is lost, the follower's fetch eventually times out.
-            Message::Fetch { from, life, .. } | Message::Fetched { to: from, life, .. } if lost => {
-                if self.nodes[from].life == life {
+            Message::Fetch { from, incarnation, .. }
+            | Message::Fetched { to: from, incarnation, .. }
+                if lost =>
+            {
+                if self.nodes[from].incarnation == incarnation {
                     self.nodes[from].fetching = false;
                 }
             }
             Message::AlterIsr { .. } | Message::IsrAltered { .. } if lost => {}
-            Message::Fetch { from, to, at, life } => {
-                let answer = self.serve(from, to, &at);
-                self.network.push(Message::Fetched { to: from, at, life, answer });
+            Message::Fetch { from, to, at, incarnation } => {
+                let response = self.handle_fetch(from, to, &at);
+                self.network.push(Message::Fetched { to: from, at, incarnation, response });
             }
-            Message::Fetched { to, at, life, answer } => self.fetched(to, &at, life, answer),
-            Message::AlterIsr { from, request, life } => {
-                if let Some(answer) = self.alter(from, &request) {
-                    self.network.push(Message::IsrAltered { to: from, request, answer, life });
+            Message::Fetched { to, at, incarnation, response } => {
+                self.handle_fetch_response(to, &at, incarnation, response)
+            }
+            Message::AlterIsr { from, request, incarnation } => {
+                if let Some(response) = self.alter_isr(from, &request) {
+                    self.network.push(Message::IsrAltered {
+                        to: from,
+                        request,
+                        response,
+                        incarnation,
+                    });
                 }
             }
-            Message::IsrAltered { to, request, answer, life } => {
+            Message::IsrAltered { to, request, response, incarnation } => {
                 let node = &mut self.nodes[to];
-                if let (Role::Leader(leader), true) = (&mut node.role, node.life == life) {
-                    leader.answered(&request, answer);
+                if let (Role::Leader(leader), true) =
+                    (&mut node.role, node.incarnation == incarnation)
+                {
+                    leader.answered(&request, response);
                 }
             }
         }
     }
 
     /// Handles a fetch on the leader. `None` represents an error response.
-    fn serve(&mut self, from: usize, to: NodeId, at: &Position) -> Option<Answer> {
+    fn handle_fetch(&mut self, from: usize, to: NodeId, at: &Position) -> Option<Response> {
         let (rules, now) = (self.rules, self.now);
         let from = self.nodes[from].id;
         let node = &mut self.nodes[to.0 as usize];
-        let eligible = !self.states[node.seen].fenced.contains(&from);
+        let eligible = !self.states[node.applied_state].fenced.contains(&from);
         let Role::Leader(leader) = &mut node.role else { return None };
         if !node.up || leader.epoch() != at.leader_epoch {
             return None;
         }
         if let Some(last) = at.last_epoch {
-            let end = node.log.end_of(last)?;
+            let end = node.log.epoch_end(last)?;
             if end.epoch < last || end.end < at.offset {
-                return Some(Answer::Diverging(end));
+                return Some(Response::Diverging(end));
             }
         }
         if node.log.end() < at.offset {
             return None;
         }
-        let says = Fetched {
+        let fetched = Fetched {
             node: from,
             broker_epoch: Some(BrokerEpoch(0)),
             offset: at.offset,
             log_start: at.log_start,
             eligible,
         };
-        leader.fetched(&says, node.log.end(), now).ok()?;
+        leader.fetched(&fetched, node.log.end(), now).ok()?;
         if let Some(to) = leader.high_watermark(node.log.end(), &rules) {
             node.high_watermark = node.high_watermark.max(to);
         }
         leader.expand(node.high_watermark);
-        let most = 1 + self.random.index(4);
-        let records = node.log.records.iter().skip(at.offset.0 as usize).take(most).copied();
+        let max_records = 1 + self.random.index(4);
+        let records = node.log.records.iter().skip(at.offset.0 as usize).take(max_records).copied();
         let high_watermark = node.high_watermark;
-        Some(Answer::Records { records: records.collect(), high_watermark })
+        Some(Response::Records { records: records.collect(), high_watermark })
     }
 
-    fn fetched(&mut self, to: usize, at: &Position, life: u32, answer: Option<Answer>) {
+    fn handle_fetch_response(
+        &mut self,
+        to: usize,
+        at: &Position,
+        incarnation: u32,
+        response: Option<Response>,
+    ) {
         let node = &mut self.nodes[to];
-        if node.life != life {
+        if node.incarnation != incarnation {
             return;
         }
         node.fetching = false;
@@ -291,23 +314,24 @@ impl World {
         if !follows || node.log.end() != at.offset {
             return;
         }
-        match answer {
+        match response {
             None => {}
-            Some(Answer::Records { records, high_watermark }) => {
+            Some(Response::Records { records, high_watermark }) => {
                 records.into_iter().for_each(|record| node.log.append(record));
                 node.high_watermark = node.high_watermark.max(high_watermark.min(node.log.end()));
             }
-            Some(Answer::Diverging(leaders)) => {
-                let to = truncation(leaders, node.log.end(), |epoch| node.log.end_of(epoch));
+            Some(Response::Diverging(leader_epoch_end)) => {
+                let to =
+                    truncation(leader_epoch_end, node.log.end(), |epoch| node.log.epoch_end(epoch));
                 assert!(node.high_watermark <= to, "committed records would be truncated");
                 node.log.truncate(to);
-                node.looked = node.looked.min(to.0 as usize);
+                node.checked_to = node.checked_to.min(to.0 as usize);
             }
         }
     }
 
     /// Handles an ISR change request on the controller.
-    fn alter(&mut self, from: usize, request: &IsrRequest) -> Option<IsrAnswer> {
+    fn alter_isr(&mut self, from: usize, request: &IsrRequest) -> Option<IsrAnswer> {
         let state = self.state();
         if state.leader != Some(NODES[from]) || state.leader_epoch != request.leader_epoch.0 {
             return Some(IsrAnswer::Stale);
@@ -335,12 +359,12 @@ impl World {
     fn read_metadata(&mut self, at: usize) {
         let now = self.now;
         let node = &mut self.nodes[at];
-        if !node.up || node.seen + 1 >= self.states.len() {
+        if !node.up || node.applied_state + 1 >= self.states.len() {
             return;
         }
-        node.seen += 1;
-        let state = &self.states[node.seen];
-        take_role(node, state, now);
+        node.applied_state += 1;
+        let state = &self.states[node.applied_state];
+        apply_role(node, state, now);
     }
 
     fn pass_time(&mut self, at: usize) {
@@ -351,8 +375,8 @@ impl World {
         if node.up {
             leader.shrink(node.log.end(), &rules, now);
             if let Some(request) = leader.request() {
-                let life = node.life;
-                self.network.push(Message::AlterIsr { from: at, request, life });
+                let incarnation = node.incarnation;
+                self.network.push(Message::AlterIsr { from: at, request, incarnation });
             }
         }
     }
@@ -361,7 +385,7 @@ impl World {
         let node = &mut self.nodes[at];
         node.up = false;
         node.fetching = false;
-        node.life += 1;
+        node.incarnation += 1;
         // The checkpointed high watermark may be stale.
         node.high_watermark = Offset(self.random.below(node.high_watermark.0 + 1));
     }
@@ -381,17 +405,17 @@ impl World {
             state.partition_epoch += 1;
         }
         self.states.push(state);
-        let seen = self.states.len() - 1;
-        let (state, now) = (&self.states[seen], self.now);
+        let latest = self.states.len() - 1;
+        let (state, now) = (&self.states[latest], self.now);
         let node = &mut self.nodes[at];
         node.up = true;
-        node.seen = seen;
+        node.applied_state = latest;
         node.role = Role::Follower { epoch: 0, leader: None };
-        take_role(node, state, now);
+        apply_role(node, state, now);
     }
 
     /// Lets the controller detect and fence a node that is down.
-    fn notice(&mut self, at: usize) {
+    fn fence_if_down(&mut self, at: usize) {
         if !self.nodes[at].up {
             self.fence(self.nodes[at].id);
         }
@@ -417,7 +441,7 @@ impl World {
     }
 
     /// Checks that the node's committed records match those that readers have seen.
-    fn look(&mut self, at: usize) {
+    fn check_committed(&mut self, at: usize) {
         let rules = self.rules;
         let node = &mut self.nodes[at];
         if !node.up {
@@ -429,20 +453,20 @@ impl World {
             node.high_watermark = node.high_watermark.max(to);
         }
         assert!(node.high_watermark <= node.log.end(), "the high watermark is beyond the log end");
-        let news = node.log.records.iter().enumerate().take(node.high_watermark.0 as usize);
-        for (offset, record) in news.skip(node.looked) {
+        let committed = node.log.records.iter().enumerate().take(node.high_watermark.0 as usize);
+        for (offset, record) in committed.skip(node.checked_to) {
             match self.committed.get(offset) {
-                Some(seen) => assert_eq!(seen, record, "offset {offset} on {}", node.id),
+                Some(expected) => assert_eq!(expected, record, "offset {offset} on {}", node.id),
                 None => self.committed.push(*record),
             }
         }
-        node.looked = node.looked.max(node.high_watermark.0 as usize);
+        node.checked_to = node.checked_to.max(node.high_watermark.0 as usize);
     }
 
     /// Starts all nodes and repairs the network, then checks that all replicas converge and have all committed records.
-    fn heal(&mut self) {
+    fn recover_and_verify(&mut self) {
         (0..self.nodes.len()).for_each(|at| self.start(at));
-        self.calm = true;
+        self.faults_disabled = true;
         for _ in 0..STEPS {
             self.step();
         }
@@ -453,7 +477,7 @@ impl World {
                 self.fetch(at);
                 self.pass_time(at);
                 self.deliver();
-                self.look(at);
+                self.check_committed(at);
             }
         }
         for node in &self.nodes {
@@ -470,7 +494,7 @@ impl World {
     }
 }
 
-fn take_role(node: &mut Node, state: &State, now: MonoTime) {
+fn apply_role(node: &mut Node, state: &ControllerState, now: MonoTime) {
     let assignment = Assignment {
         leader_epoch: LeaderEpoch(state.leader_epoch),
         partition_epoch: PartitionEpoch(state.partition_epoch),
@@ -492,24 +516,24 @@ fn take_role(node: &mut Node, state: &State, now: MonoTime) {
         }
     }
     if let Role::Leader(leader) = &mut node.role {
-        state.fenced.iter().for_each(|gone| leader.left(*gone));
+        state.fenced.iter().for_each(|fenced| leader.left(*fenced));
     }
 }
 
 #[test]
-fn what_was_seen_as_committed_stays() {
+fn committed_records_survive_random_faults() {
     let first = seed(1);
-    let mut seen = 0;
+    let mut total_committed = 0;
     for seed in first..first + cases(300) {
-        let again =
+        let replay_command =
             format!("OTTLA_SEED={seed} OTTLA_CASES=1 cargo test -p ottla-replica --test replicas");
-        let _replay = Replay::with(again);
+        let _replay = ReplayHint::new(replay_command);
         let mut world = World::new(seed);
         for _ in 0..STEPS {
             world.step();
         }
-        world.heal();
-        seen += world.committed.len();
+        world.recover_and_verify();
+        total_committed += world.committed.len();
     }
-    assert!(seen > 0, "nothing was ever committed");
+    assert!(total_committed > 0, "nothing was ever committed");
 }

@@ -50,8 +50,8 @@ impl Decoder<'_> {
         let fields = self.fields(name);
         let mut values: Vec<Option<Value>> = Vec::with_capacity(fields.len());
         for field in fields {
-            let is_here = field.versions.contains(self.version) && self.tag(field).is_none();
-            values.push(if is_here { Some(self.field(field, reader)?) } else { None });
+            let is_inline = field.versions.contains(self.version) && self.tag(field).is_none();
+            values.push(if is_inline { Some(self.field(field, reader)?) } else { None });
         }
         if self.flexible {
             for _ in 0..reader.uvarint(FIELD)? {
@@ -70,14 +70,14 @@ impl Decoder<'_> {
             match self.style {
                 JsonStyle::Kafka => {
                     let is_default = |value: &Value| {
-                        self.tag(field).is_some() && *value == self.default_of(field)
+                        self.tag(field).is_some() && *value == self.default_value(field)
                     };
                     if let Some(value) = value.filter(|value| !is_default(value)) {
                         object.insert(field.json_name(), value);
                     }
                 }
                 JsonStyle::Ottla => {
-                    let value = value.unwrap_or_else(|| self.default_of(field));
+                    let value = value.unwrap_or_else(|| self.default_value(field));
                     object.insert(field.rust_name(), value);
                 }
             }
@@ -95,9 +95,9 @@ impl Decoder<'_> {
     }
 
     fn field(&self, field: &Field, reader: &mut Reader) -> Result<Value, DecodeError> {
-        let may_be_absent =
+        let is_nullable_struct =
             matches!(field.ty, Type::Struct(_)) && field.nullable.contains(self.version);
-        if may_be_absent && reader.i8(FIELD)? < 0 {
+        if is_nullable_struct && reader.i8(FIELD)? < 0 {
             return Ok(Value::Null);
         }
         self.value(&field.ty, self.flexible && !field.classic, reader)
@@ -107,7 +107,9 @@ impl Decoder<'_> {
         Ok(match ty {
             Type::Struct(name) => self.object(name, reader)?,
             Type::Array(element) => {
-                let Some(len) = len(compact, reader, Width::Long)? else { return Ok(Value::Null) };
+                let Some(len) = len(compact, reader, LengthWidth::Long)? else {
+                    return Ok(Value::Null);
+                };
                 let elements = (0..len).map(|_| self.value(element, compact, reader));
                 Value::Array(elements.collect::<Result<_, _>>()?)
             }
@@ -120,12 +122,12 @@ impl Decoder<'_> {
             Type::Plain("uint32") => Value::from(reader.u32(FIELD)?),
             Type::Plain("float64") => self.float(reader.f64(FIELD)?),
             Type::Plain("uuid") => Value::from(Uuid(reader.array16(FIELD)?).to_string()),
-            Type::Plain("string") => match blob(compact, reader, Width::Short)? {
+            Type::Plain("string") => match read_blob(compact, reader, LengthWidth::Short)? {
                 None => Value::Null,
                 Some(bytes) => self.text(&String::from_utf8_lossy(&bytes)),
             },
             // `bytes` and `records`.
-            Type::Plain(_) => match blob(compact, reader, Width::Long)? {
+            Type::Plain(_) => match read_blob(compact, reader, LengthWidth::Long)? {
                 None => Value::Null,
                 Some(bytes) => self.bytes(&bytes),
             },
@@ -154,7 +156,7 @@ impl Decoder<'_> {
     }
 
     /// The default value of an absent field.
-    fn default_of(&self, field: &Field) -> Value {
+    fn default_value(&self, field: &Field) -> Value {
         let default = field.default.as_deref();
         if default == Some("null") {
             return Value::Null;
@@ -171,7 +173,7 @@ impl Decoder<'_> {
             Type::Array(_) => Value::Array(Vec::new()),
             Type::Struct(name) => {
                 let fields = self.fields(name).iter();
-                fields.map(|inner| (inner.rust_name(), self.default_of(inner))).collect()
+                fields.map(|inner| (inner.rust_name(), self.default_value(inner))).collect()
             }
         }
     }
@@ -180,14 +182,14 @@ impl Decoder<'_> {
 /// Replaces non-printable characters with escapes such as `\0` and `\u{7}`.
 fn printable_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    let mut letters = text.escape_debug();
-    while let Some(letter) = letters.next() {
-        match if letter == '\\' { letters.next() } else { None } {
-            None => out.push(letter),
+    let mut chars = text.escape_debug();
+    while let Some(ch) = chars.next() {
+        match if ch == '\\' { chars.next() } else { None } {
+            None => out.push(ch),
             Some('n') => out.push('\n'),
             Some('t') => out.push('\t'),
             Some(plain @ ('\\' | '"' | '\'')) => out.push(plain),
-            Some(other) => out.extend([letter, other]),
+            Some(other) => out.extend([ch, other]),
         }
     }
     out
@@ -207,17 +209,25 @@ fn printable_bytes(bytes: &[u8]) -> String {
     text
 }
 
-fn blob(compact: bool, reader: &mut Reader, width: Width) -> Result<Option<Bytes>, DecodeError> {
+fn read_blob(
+    compact: bool,
+    reader: &mut Reader,
+    width: LengthWidth,
+) -> Result<Option<Bytes>, DecodeError> {
     let len = len(compact, reader, width)?;
     len.map(|len| reader.bytes_exact(FIELD, len)).transpose()
 }
 
 /// Reads the length of a field; `None` for null.
-fn len(compact: bool, reader: &mut Reader, width: Width) -> Result<Option<usize>, DecodeError> {
+fn len(
+    compact: bool,
+    reader: &mut Reader,
+    width: LengthWidth,
+) -> Result<Option<usize>, DecodeError> {
     let len = match width {
         _ if compact => i64::from(reader.uvarint(FIELD)?) - 1,
-        Width::Short => i64::from(reader.i16(FIELD)?),
-        Width::Long => i64::from(reader.i32(FIELD)?),
+        LengthWidth::Short => i64::from(reader.i16(FIELD)?),
+        LengthWidth::Long => i64::from(reader.i32(FIELD)?),
     };
     // An array cannot have more elements than there are bytes remaining.
     let len = usize::try_from(len).ok();
@@ -229,7 +239,7 @@ fn len(compact: bool, reader: &mut Reader, width: Width) -> Result<Option<usize>
 
 /// The width of a length prefix that is not a varint.
 #[derive(Clone, Copy)]
-enum Width {
+enum LengthWidth {
     Short,
     Long,
 }
@@ -262,16 +272,16 @@ message Second kind key=1 versions=0-2 flexible=1+
     fn check(version: i16, bytes: &[u8], expected: &str) {
         let message = TABLE.by_key("kind", 1).unwrap();
         assert!(message.versions.contains(version) && !message.versions.contains(3));
-        let read = {
+        let decoded = {
             let mut reader = Reader::new(Bytes::copy_from_slice(bytes));
             message.read_json(version, &mut reader, JsonStyle::Kafka)
         };
-        let text = read.map_or_else(|_| "unreadable".to_owned(), |value| value.to_string());
+        let text = decoded.map_or_else(|_| "unreadable".to_owned(), |value| value.to_string());
         assert_eq!(text, expected, "{bytes:?}");
     }
 
     #[test]
-    fn messages_are_read_by_their_table() {
+    fn messages_decode_to_json_using_their_schema() {
         let id = [0; 16];
         let old = [&[0, 1, b'x', 0, 0, 0, 1][..], &id].concat();
         let zero = Uuid::ZERO;

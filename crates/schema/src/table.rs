@@ -18,9 +18,9 @@ pub struct SchemaError {
 }
 
 /// The result of parsing part of a line; the error is the reason why the line is invalid.
-type Parsed<T> = Result<T, String>;
+type ParseResult<T> = Result<T, String>;
 
-fn number<T: std::str::FromStr<Err = ParseIntError>>(text: &str) -> Parsed<T> {
+fn number<T: std::str::FromStr<Err = ParseIntError>>(text: &str) -> ParseResult<T> {
     text.parse().map_err(|error| format!("{text:?}: {error}"))
 }
 
@@ -37,7 +37,7 @@ impl Versions {
     /// The empty range.
     pub const NONE: Self = Self { low: i16::MAX, high: i16::MIN };
 
-    fn parse(text: &str) -> Parsed<Self> {
+    fn parse(text: &str) -> ParseResult<Self> {
         if text == "none" {
             return Ok(Self::NONE);
         }
@@ -80,7 +80,7 @@ pub enum Type {
     Array(Box<Self>),
 }
 
-const PLAIN: &[&str] = &[
+const PRIMITIVE_TYPES: &[&str] = &[
     "bool", "int8", "int16", "uint16", "int32", "uint32", "int64", "float64", "string", "bytes",
     "records", "uuid",
 ];
@@ -90,7 +90,7 @@ impl Type {
         if let Some(element) = text.strip_prefix("[]") {
             return Self::Array(Box::new(Self::parse(element)));
         }
-        match PLAIN.iter().find(|plain| **plain == text) {
+        match PRIMITIVE_TYPES.iter().find(|plain| **plain == text) {
             Some(plain) => Self::Plain(plain),
             None => Self::Struct(text.to_owned()),
         }
@@ -208,7 +208,7 @@ pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
         for field in message.structs.iter_mut().flat_map(|inner| &mut inner.fields) {
             // A field that is nullable only in removed versions is not nullable.
             field.nullable = match field.nullable.within(versions) {
-                left if left.is_empty() => Versions::NONE,
+                remaining if remaining.is_empty() => Versions::NONE,
                 _ => field.nullable,
             };
         }
@@ -216,7 +216,11 @@ pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
     Ok(messages)
 }
 
-fn add_line(messages: &mut Vec<Message>, open: &mut Vec<(usize, usize)>, line: &str) -> Parsed<()> {
+fn add_line(
+    messages: &mut Vec<Message>,
+    open: &mut Vec<(usize, usize)>,
+    line: &str,
+) -> ParseResult<()> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let indent = line.len() - line.trim_start().len();
     if indent == 0 {
@@ -230,30 +234,30 @@ fn add_line(messages: &mut Vec<Message>, open: &mut Vec<(usize, usize)>, line: &
     }
     if words.first() == Some(&"struct") {
         let name = words.get(1).ok_or("struct has no name")?;
-        open.push((indent + 2, new_struct(message, name)));
+        open.push((indent + 2, find_or_add_struct(message, name)));
         return Ok(());
     }
     let field = field(&words)?;
-    let (_, place) = *open.last().ok_or("field outside any struct")?;
+    let (_, struct_index) = *open.last().ok_or("field outside any struct")?;
     if let Some(name) = field.ty.struct_name() {
         // The struct's fields may follow, indented by two more spaces; a shared struct is defined later.
         let inner = message.structs.iter().position(|inner| inner.name == name);
-        let inner = inner.unwrap_or_else(|| new_struct(message, name));
+        let inner = inner.unwrap_or_else(|| find_or_add_struct(message, name));
         open.push((indent + 2, inner));
     }
-    message.structs.get_mut(place).ok_or("field outside any struct")?.fields.push(field);
+    message.structs.get_mut(struct_index).ok_or("field outside any struct")?.fields.push(field);
     Ok(())
 }
 
-fn new_struct(message: &mut Message, name: &str) -> usize {
-    if let Some(place) = message.structs.iter().position(|inner| inner.name == name) {
-        return place;
+fn find_or_add_struct(message: &mut Message, name: &str) -> usize {
+    if let Some(struct_index) = message.structs.iter().position(|inner| inner.name == name) {
+        return struct_index;
     }
     message.structs.push(Struct { name: name.to_owned(), fields: Vec::new() });
     message.structs.len() - 1
 }
 
-fn message(words: &[&str]) -> Parsed<Message> {
+fn message(words: &[&str]) -> ParseResult<Message> {
     let [first, name, kind, attributes @ ..] = words else {
         return Err("expected `message NAME KIND`".to_owned());
     };
@@ -285,7 +289,7 @@ fn message(words: &[&str]) -> Parsed<Message> {
     Ok(message)
 }
 
-fn field(words: &[&str]) -> Parsed<Field> {
+fn field(words: &[&str]) -> ParseResult<Field> {
     let [name, ty, versions, attributes @ ..] = words else {
         return Err("expected `NAME TYPE VERSIONS`".to_owned());
     };
@@ -323,16 +327,16 @@ fn field(words: &[&str]) -> Parsed<Field> {
 pub fn rust_name(name: &str) -> String {
     let mut out = String::new();
     let name = name.replace("KRaft", "Kraft");
-    let mut letters = name.chars().peekable();
+    let mut chars = name.chars().peekable();
     let mut previous: Option<char> = None;
-    while let Some(letter) = letters.next() {
-        let next_lower = letters.peek().is_some_and(char::is_ascii_lowercase);
-        let begins_word = previous.is_some_and(|one| !one.is_ascii_uppercase() || next_lower);
-        if letter.is_ascii_uppercase() && begins_word {
+    while let Some(ch) = chars.next() {
+        let next_lower = chars.peek().is_some_and(char::is_ascii_lowercase);
+        let begins_word = previous.is_some_and(|it| !it.is_ascii_uppercase() || next_lower);
+        if ch.is_ascii_uppercase() && begins_word {
             out.push('_');
         }
-        out.push(letter.to_ascii_lowercase());
-        previous = Some(letter);
+        out.push(ch.to_ascii_lowercase());
+        previous = Some(ch);
     }
     match out.as_str() {
         "type" | "match" | "ref" | "self" | "move" => format!("{out}_"),

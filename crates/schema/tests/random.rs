@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use ottla_codec::Reader;
 use ottla_schema::{JsonStyle, parse};
-use ottla_testkit::wire::Shape;
-use ottla_testkit::{Random, Replay, cases, seed};
+use ottla_testkit::wire::MessageVersion;
+use ottla_testkit::{Random, ReplayHint, cases, seed};
 
 const TABLES: [&str; 6] = [
     include_str!("../../group/schemas/group-coordinator.schema"),
@@ -17,14 +17,15 @@ const TABLES: [&str; 6] = [
 ];
 
 #[test]
-fn json_is_that_of_kafkas_converters() {
+fn json_matches_kafka_converters() {
     let (seed, values) = (seed(1), cases(20));
-    let _replay =
-        Replay::with(format!("OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p ottla-schema"));
+    let _replay = ReplayHint::new(format!(
+        "OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p ottla-schema"
+    ));
     let mut random = Random::new(seed);
     for message in TABLES.iter().flat_map(|table| parse(table).unwrap()) {
         for version in message.versions.low..=message.versions.high {
-            let shape = Shape { message: &message, version };
+            let shape = MessageVersion { message: &message, version };
             for _ in 0..values {
                 let value = shape.random(&mut random);
                 let mut reader = Reader::new(Bytes::from(shape.bytes(&value)));

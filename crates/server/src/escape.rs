@@ -11,13 +11,13 @@ pub(crate) struct EscapedFields;
 
 impl<'writer> FormatFields<'writer> for EscapedFields {
     fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
-        DefaultFields::new().format_fields(Writer::new(&mut Escaping(writer)), fields)
+        DefaultFields::new().format_fields(Writer::new(&mut EscapingWriter(writer)), fields)
     }
 }
 
-struct Escaping<W>(W);
+struct EscapingWriter<W>(W);
 
-impl<W: Write> Write for Escaping<W> {
+impl<W: Write> Write for EscapingWriter<W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         text.chars().try_for_each(|char| match char {
             // Some log viewers treat Unicode's line and paragraph separators as line breaks.
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped_and_other_text_is_kept() {
-        let mut line = Escaping(String::new());
+        let mut line = EscapingWriter(String::new());
         line.write_str("a\r\nb\u{1b}[0m\u{85}\u{2028} \"grüße\"").unwrap();
         assert_eq!(line.0, r#"a\r\nb\u{1b}[0m\u{85}\u{2028} "grüße""#);
     }

@@ -12,20 +12,20 @@
 mod escape;
 mod logging;
 mod node;
-mod refusal;
 mod signals;
+mod startup_error;
 mod storage;
 
 use std::process::ExitCode;
 
-use ottla_cli::{Cli, Exit, Failure, Local, Tool};
+use ottla_cli::{BinaryCommand, Cli, Exit, Failure, Tool};
 
 fn main() -> ExitCode {
     ottla_cli::apply_java_trust_store();
     let mut arguments = std::env::args_os();
-    match arguments.next().as_deref().map_or(Ok(None), Tool::of_name) {
+    match arguments.next().as_deref().map_or(Ok(None), Tool::from_program_name) {
         Ok(Some(tool)) => {
-            return block_on(tool.run(arguments.collect(), &storage::Directories));
+            return block_on(tool.run(arguments.collect(), &storage::LocalDisk));
         }
         Ok(None) => {}
         Err(missing) => {
@@ -35,12 +35,12 @@ fn main() -> ExitCode {
     }
     let cli = Cli::from_arguments(std::env::args_os()).unwrap_or_else(|error| error.exit());
     block_on(async {
-        let exit = match cli.local() {
+        let exit = match cli.binary_command() {
             None => ottla_cli::run(cli).await,
             Some(local) => {
                 let terminal = cli.terminal();
                 run(local, terminal).await.unwrap_or_else(|failure| {
-                    terminal.fail(&failure);
+                    terminal.report_failure(&failure);
                     failure.exit
                 })
             }
@@ -61,12 +61,12 @@ fn block_on(command: impl Future<Output = u8>) -> ExitCode {
     ExitCode::from(code)
 }
 
-async fn run(local: Local, terminal: ottla_cli::Terminal) -> Result<Exit, Failure> {
+async fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit, Failure> {
     match local {
-        Local::Server(args) => node::server(args).await,
-        Local::Dev(args) if args.is_cluster() => node::dev_cluster(args).await,
-        Local::Dev(args) => node::dev(args).await,
-        Local::StorageFormat(args) => storage::format(&args, terminal),
-        Local::StorageInfo(args) => storage::info(&args, terminal),
+        BinaryCommand::Server(args) => node::run_server(args).await,
+        BinaryCommand::Dev(args) if args.is_cluster() => node::run_dev_cluster(args).await,
+        BinaryCommand::Dev(args) => node::run_dev_node(args).await,
+        BinaryCommand::StorageFormat(args) => storage::format(&args, terminal),
+        BinaryCommand::StorageInfo(args) => storage::info(&args, terminal),
     }
 }

@@ -8,24 +8,24 @@ use ottla_broker::{Node, StartOptions};
 use ottla_cli::{DevArgs, DevFormat, Exit, Failure, ServerArgs, read_settings};
 
 use crate::logging;
-use crate::refusal::{Ports, not_started};
-use crate::signals::Stop;
+use crate::signals::ShutdownSignals;
+use crate::startup_error::{PortSource, startup_failure};
 
 /// Shutdown timeout; connections that are still open after it are closed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A warning is logged if the open-file limit is below this.
-const FILES_FEW: u64 = 4096;
+const LOW_OPEN_FILE_LIMIT: u64 = 4096;
 
 /// Runs a node until it receives a shutdown signal.
-pub(crate) async fn server(args: ServerArgs) -> Result<Exit, Failure> {
-    let levels = logging::start(args.log_format, "info");
+pub(crate) async fn run_server(args: ServerArgs) -> Result<Exit, Failure> {
+    let levels = logging::init(args.log_format, "info");
     if let Some(parent) = args.parent {
         ottla_sys::end_with_parent(parent)
             .map_err(|error| Failure::new(Exit::Failed, format!("--parent {parent}: {error}")))?;
-        std::thread::spawn(slow_disk);
+        std::thread::spawn(apply_sync_delays);
     }
-    let mut stop = Stop::new()?;
+    let mut signals = ShutdownSignals::new()?;
     let rules = args.metrics_rules.map(|file| format!("ottla.metrics.rules={file}"));
     let overrides: Vec<_> = args.overrides.into_iter().chain(rules).collect();
     let loaded = read_settings(args.file.as_deref(), &overrides, args.strict)?;
@@ -36,25 +36,25 @@ pub(crate) async fn server(args: ServerArgs) -> Result<Exit, Failure> {
     // Without a config file the user is trying Ottla out, so empty directories are formatted. A configured node must be
     // formatted explicitly.
     options.format = args.file.is_none();
-    options.cluster_id = ottla_cli::given_cluster_id();
-    options.formatting = crate::storage::format_arguments(&options.loaded.config)?;
+    options.cluster_id = ottla_cli::cluster_id_from_env();
+    options.formatting = crate::storage::format_options_from_env(&options.loaded.config)?;
     options.log_levels = Some(levels);
-    let Some(node) = start(options, Ports::Configured, &mut stop).await? else {
+    let Some(node) = start_node(options, PortSource::ListenersConfig, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
-    tell_systemd("STATUS=waiting for the controllers and loading logs");
+    notify_systemd("STATUS=waiting for the controllers and loading logs");
     for (name, address) in node.addresses() {
         tracing::info!("listening on {address} ({name})");
     }
     tokio::select! {
         biased;
-        () = stop.first() => return Ok(finish(node, stop).await),
+        () = signals.wait_first() => return Ok(shut_down(node, signals).await),
         () = node.ready() => announce_ready(&node),
-        reason = node.failed() => return Err(given_up(&reason)),
+        reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
-        () = stop.first() => Ok(finish(node, stop).await),
-        reason = node.failed() => Err(given_up(&reason)),
+        () = signals.wait_first() => Ok(shut_down(node, signals).await),
+        reason = node.failed() => Err(fatal_failure(&reason)),
     }
 }
 
@@ -65,17 +65,17 @@ fn announce_ready(node: &Node) {
     if let Some(line) = std::env::var("OTTLA_READY_LINE").ok().filter(|line| !line.is_empty()) {
         let _ = writeln!(std::io::stdout(), "{line}");
     }
-    tell_systemd("READY=1\nSTATUS=ready");
+    notify_systemd("READY=1\nSTATUS=ready");
 }
 
-fn tell_systemd(state: &str) {
+fn notify_systemd(state: &str) {
     if let Err(error) = ottla_sys::tell_service_manager(state) {
         tracing::warn!(%error, "failed to notify systemd of the node's state (NOTIFY_SOCKET)");
     }
 }
 
 /// Applies the fsync delays that `ottla dev` sends on standard input.
-fn slow_disk() {
+fn apply_sync_delays() {
     ottla_devcluster::read_sync_delays(std::io::stdin().lock(), |delay| {
         let millis = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
         tracing::info!(millis, "delaying each fsync");
@@ -84,17 +84,18 @@ fn slow_disk() {
 }
 
 /// Runs a development cluster until it receives a shutdown signal.
-pub(crate) async fn dev_cluster(args: DevArgs) -> Result<Exit, Failure> {
-    let stop = Stop::new()?;
-    let data = Data::new(args.data.clone())?;
-    ottla_devcluster::run(&args, &data.path, stop.messages(), crate::storage::format_static).await
+pub(crate) async fn run_dev_cluster(args: DevArgs) -> Result<Exit, Failure> {
+    let signals = ShutdownSignals::new()?;
+    let data = DataDir::new(args.data.clone())?;
+    ottla_devcluster::run(&args, &data.path, signals.into_channel(), crate::storage::format_static)
+        .await
 }
 
 /// Runs a development node until it receives a shutdown signal.
-pub(crate) async fn dev(args: DevArgs) -> Result<Exit, Failure> {
-    let levels = logging::start(ottla_cli::LogFormat::Text, "warn");
-    let mut stop = Stop::new()?;
-    let data = Data::new(args.data)?;
+pub(crate) async fn run_dev_node(args: DevArgs) -> Result<Exit, Failure> {
+    let levels = logging::init(ottla_cli::LogFormat::Text, "warn");
+    let mut signals = ShutdownSignals::new()?;
+    let data = DataDir::new(args.data)?;
     let mut overrides = vec![
         format!("listeners=PLAINTEXT://127.0.0.1:{},CONTROLLER://127.0.0.1:0", args.port),
         format!("log.dirs={}", data.path.display()),
@@ -106,22 +107,22 @@ pub(crate) async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     options.format = true;
     options.http_optional = true;
     options.log_levels = Some(levels);
-    let Some(node) = start(options, Ports::Argument, &mut stop).await? else {
+    let Some(node) = start_node(options, PortSource::PortFlag, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
     tokio::select! {
         biased;
-        () = stop.first() => return Ok(finish(node, stop).await),
-        () = node.ready() => announce(&node, &data.path, args.format),
-        reason = node.failed() => return Err(given_up(&reason)),
+        () = signals.wait_first() => return Ok(shut_down(node, signals).await),
+        () = node.ready() => print_dev_endpoints(&node, &data.path, args.format),
+        reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
-        () = stop.first() => Ok(finish(node, stop).await),
-        reason = node.failed() => Err(given_up(&reason)),
+        () = signals.wait_first() => Ok(shut_down(node, signals).await),
+        reason = node.failed() => Err(fatal_failure(&reason)),
     }
 }
 
-fn given_up(reason: &str) -> Failure {
+fn fatal_failure(reason: &str) -> Failure {
     tracing::error!("{reason}; exiting");
     Failure::new(Exit::Failed, reason).with_hint(
         "Acknowledged records are on disk. Fix the cause, then restart the node. A failing disk can be removed \
@@ -131,13 +132,13 @@ fn given_up(reason: &str) -> Failure {
 
 /// Starts a node. After a signal during startup, the node finishes starting and then shuts down cleanly. A second
 /// signal aborts the startup, and `None` is returned.
-async fn start(
+async fn start_node(
     mut options: StartOptions,
-    ports: Ports,
-    stop: &mut Stop,
+    ports: PortSource,
+    signals: &mut ShutdownSignals,
 ) -> Result<Option<Node>, Failure> {
     match ottla_sys::raise_open_files_max() {
-        Ok(Some(max)) if max < FILES_FEW => tracing::warn!(
+        Ok(Some(max)) if max < LOW_OPEN_FILE_LIMIT => tracing::warn!(
             max,
             "the open-file limit is low; connections and active partitions need file descriptors: raise the \
              limit (ulimit -n)"
@@ -151,27 +152,27 @@ async fn start(
     let started = tokio::select! {
         biased;
         started = &mut starting => started,
-        () = stop.first() => {
+        () = signals.wait_first() => {
             tracing::info!("stopping once startup completes; a second signal exits immediately");
             let started = tokio::select! {
                 biased;
                 started = &mut starting => started,
-                () = stop.second() => {
+                () = signals.wait_second() => {
                     tracing::warn!("stopped during startup; the next startup will recover the logs");
                     return Ok(None);
                 }
             };
-            stop.again();
+            signals.set_pending();
             started
         }
     };
     match started {
-        Ok(started) => started.map(Some).map_err(|error| not_started(&error, ports)),
-        Err(panicked) => Err(Failure::new(Exit::Failed, format!("startup failed: {panicked}"))),
+        Ok(started) => started.map(Some).map_err(|error| startup_failure(&error, ports)),
+        Err(join_error) => Err(Failure::new(Exit::Failed, format!("startup failed: {join_error}"))),
     }
 }
 
-fn announce(node: &Node, data: &std::path::Path, format: DevFormat) {
+fn print_dev_endpoints(node: &Node, data: &std::path::Path, format: DevFormat) {
     let bootstrap: Vec<String> =
         node.bootstrap_addresses().iter().map(ToString::to_string).collect();
     let bootstrap = bootstrap.join(",");
@@ -199,15 +200,15 @@ fn announce(node: &Node, data: &std::path::Path, format: DevFormat) {
     }
 }
 
-async fn finish(node: Node, mut stop: Stop) -> Exit {
-    tell_systemd("STOPPING=1\nSTATUS=transferring leadership");
+async fn shut_down(node: Node, mut signals: ShutdownSignals) -> Exit {
+    notify_systemd("STOPPING=1\nSTATUS=transferring leadership");
     tracing::info!("stopping; a second signal exits immediately");
     tokio::select! {
-        () = node.shutdown(PATIENCE) => {
+        () = node.shutdown(SHUTDOWN_TIMEOUT) => {
             tracing::info!("stopped");
             Exit::Ok
         }
-        () = stop.second() => {
+        () = signals.wait_second() => {
             tracing::warn!("stopped without a clean shutdown; the next startup will recover the logs");
             Exit::Interrupted
         }
@@ -215,15 +216,15 @@ async fn finish(node: Node, mut stop: Stop) -> Exit {
 }
 
 /// The data directory of a development node; a temporary directory is deleted on drop.
-struct Data {
+struct DataDir {
     path: PathBuf,
-    temporary: bool,
+    is_temporary: bool,
 }
 
-impl Data {
+impl DataDir {
     fn new(path: Option<PathBuf>) -> Result<Self, Failure> {
         if let Some(path) = path {
-            return Ok(Self { path, temporary: false });
+            return Ok(Self { path, is_temporary: false });
         }
         let name = format!("ottla-dev-{}", ottla_broker::storage::random_uuid());
         let path = std::env::temp_dir().join(name);
@@ -232,13 +233,13 @@ impl Data {
             Failure::new(Exit::Failed, text)
                 .with_hint("Use --data DIR to choose another directory.")
         })?;
-        Ok(Self { path, temporary: true })
+        Ok(Self { path, is_temporary: true })
     }
 }
 
-impl Drop for Data {
+impl Drop for DataDir {
     fn drop(&mut self) {
-        if self.temporary
+        if self.is_temporary
             && let Err(error) = std::fs::remove_dir_all(&self.path)
         {
             eprintln!("warning: failed to remove {}: {error}", self.path.display());

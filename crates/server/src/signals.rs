@@ -7,17 +7,17 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
 /// Signals within this interval are treated as a single signal.
-const ECHO: Duration = Duration::from_millis(200);
+const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Handlers for SIGTERM and SIGINT.
-pub(crate) struct Stop {
+pub(crate) struct ShutdownSignals {
     /// Whether a signal arrived during startup and has not been handled yet.
-    kept: bool,
+    is_pending: bool,
     terminate: Signal,
     interrupt: Signal,
 }
 
-impl Stop {
+impl ShutdownSignals {
     pub(crate) fn new() -> Result<Self, Failure> {
         let signal = |kind| {
             signal(kind).map_err(|error| {
@@ -25,20 +25,20 @@ impl Stop {
             })
         };
         Ok(Self {
-            kept: false,
+            is_pending: false,
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
         })
     }
 
-    /// Makes the next call to `first` return immediately, for a signal that arrived during startup.
-    pub(crate) fn again(&mut self) {
-        self.kept = true;
+    /// Makes the next call to `wait_first` return immediately, for a signal that arrived during startup.
+    pub(crate) fn set_pending(&mut self) {
+        self.is_pending = true;
     }
 
     /// Waits for a shutdown signal.
-    pub(crate) async fn first(&mut self) {
-        if std::mem::take(&mut self.kept) {
+    pub(crate) async fn wait_first(&mut self) {
+        if std::mem::take(&mut self.is_pending) {
             return;
         }
         tokio::select! {
@@ -48,12 +48,12 @@ impl Stop {
     }
 
     /// Forwards the first and the second signal over a channel, for a task that does not handle signals itself.
-    pub(crate) fn messages(mut self) -> mpsc::Receiver<()> {
+    pub(crate) fn into_channel(mut self) -> mpsc::Receiver<()> {
         let (sender, receiver) = mpsc::channel(2);
         tokio::spawn(async move {
-            self.first().await;
+            self.wait_first().await;
             if sender.send(()).await.is_ok() {
-                self.second().await;
+                self.wait_second().await;
                 // Fails if the receiver has already shut down.
                 let _ = sender.send(()).await;
             }
@@ -63,11 +63,11 @@ impl Stop {
 
     /// Waits for a second shutdown signal. `timeout`, and a shell that runs a wrapper, signal a process and then its
     /// process group, so signals that closely follow the first are ignored.
-    pub(crate) async fn second(&mut self) {
-        let first = tokio::time::Instant::now();
+    pub(crate) async fn wait_second(&mut self) {
+        let first_at = tokio::time::Instant::now();
         loop {
-            self.first().await;
-            if ECHO < first.elapsed() {
+            self.wait_first().await;
+            if DEBOUNCE_INTERVAL < first_at.elapsed() {
                 return;
             }
         }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use ottla_broker::storage::{self, FirstVoters, FormatOptions};
 use ottla_cli::{
-    Cli, Disk, Exit, Failure, FormatOrder, Local, OrderedVoters, Render, StorageFormatArgs,
-    StorageInfoArgs, Terminal, Text, read_settings,
+    BinaryCommand, Cli, Exit, Failure, FormatRequest, InitialVoters, Render, StorageFormatArgs,
+    StorageFormatter, StorageInfoArgs, Terminal, Text, read_settings,
 };
 use ottla_config::BrokerConfig;
 use ottla_log::{FsStorage, LogDirectory};
@@ -15,11 +15,11 @@ use ottla_metadata::{Bootstrap, features::MetadataVersion};
 use ottla_types::{Uuid, WallTime};
 use serde::Serialize;
 
-use crate::refusal::of_storage;
+use crate::startup_error::storage_failure;
 
 /// Runs `ottla storage format`.
 pub(crate) fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let config = read(&args.config)?;
+    let config = read_config(&args.config)?;
     if args.cluster_id.parse::<Uuid>().is_err() {
         let text =
             format!("Cluster ID string {} does not appear to be a valid UUID", args.cluster_id);
@@ -27,17 +27,20 @@ pub(crate) fn format(args: &StorageFormatArgs, terminal: Terminal) -> Result<Exi
             Failure::usage(text).with_hint("Generate one with `ottla storage random-uuid`.")
         );
     }
-    let options = options_of(args, &config)?;
+    let options = format_options(args, &config)?;
     let version = options.bootstrap.metadata_version().name();
-    let done = format_for(&config, &options)?;
-    let formatted = done.iter().map(|path| path.display().to_string()).collect();
-    terminal.print(&Formatted { formatted, metadata_version: version })?;
+    let formatted_dirs = format_directories(&config, &options)?;
+    let formatted = formatted_dirs.iter().map(|path| path.display().to_string()).collect();
+    terminal.print(&FormatOutput { formatted, metadata_version: version })?;
     Ok(Exit::Ok)
 }
 
 /// Converts the command-line arguments to format options.
-fn options_of(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<FormatOptions, Failure> {
-    let voters = first_voters(args, config)?;
+fn format_options(
+    args: &StorageFormatArgs,
+    config: &BrokerConfig,
+) -> Result<FormatOptions, Failure> {
+    let voters = initial_voters(args, config)?;
     let release = match &args.release_version {
         None => None,
         Some(text) => Some(
@@ -49,7 +52,7 @@ fn options_of(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<FormatO
     let dynamic = voters != FirstVoters::Static;
     let mut bootstrap = Bootstrap::new(release, &levels, dynamic)
         .map_err(|error| Failure::usage(error.to_string()))?;
-    for user in credentials(&args.add_scram)? {
+    for user in read_credentials(&args.add_scram)? {
         let added = bootstrap.add_scram(&user, storage::random_uuid().bytes());
         added.map_err(|error| Failure::usage(error.to_string()))?;
     }
@@ -60,89 +63,101 @@ fn options_of(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<FormatO
 
 /// The SCRAM credentials in the arguments. `@FILE` reads them from a file, because arguments are visible in the process
 /// list.
-fn credentials(given: &[String]) -> Result<Vec<String>, Failure> {
+fn read_credentials(arguments: &[String]) -> Result<Vec<String>, Failure> {
     let mut all = Vec::new();
-    for one in given {
-        let Some(file) = one.strip_prefix('@') else {
-            all.push(one.clone());
+    for argument in arguments {
+        let Some(file) = argument.strip_prefix('@') else {
+            all.push(argument.clone());
             continue;
         };
         let text = std::fs::read_to_string(file)
-            .map_err(|error| Failure::usage(format!("--add-scram {one}: {error}")))?;
+            .map_err(|error| Failure::usage(format!("--add-scram {argument}: {error}")))?;
         all.extend(text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned));
     }
     Ok(all)
 }
 
 /// The environment variable in which Apache's container image takes arguments for `kafka-storage format`.
-const ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
+const FORMAT_ARGS_VARIABLE: &str = "STORAGE_FORMAT_ARGS";
 
 /// The options for formatting directories on a container's first startup, if the variable is set.
-pub(crate) fn format_arguments(config: &BrokerConfig) -> Result<Option<FormatOptions>, Failure> {
-    let text = std::env::var_os(ARGUMENTS).unwrap_or_default();
+pub(crate) fn format_options_from_env(
+    config: &BrokerConfig,
+) -> Result<Option<FormatOptions>, Failure> {
+    let text = std::env::var_os(FORMAT_ARGS_VARIABLE).unwrap_or_default();
     let text = text.to_string_lossy();
     if text.trim().is_empty() {
         return Ok(None);
     }
-    read_arguments(&text, config).map(Some).map_err(|failure| Failure {
-        message: format!("environment variable {ARGUMENTS}: {}", failure.message),
+    parse_format_args(&text, config).map(Some).map_err(|failure| Failure {
+        message: format!("environment variable {FORMAT_ARGS_VARIABLE}: {}", failure.message),
         ..failure
     })
 }
 
-fn read_arguments(text: &str, config: &BrokerConfig) -> Result<FormatOptions, Failure> {
+fn parse_format_args(text: &str, config: &BrokerConfig) -> Result<FormatOptions, Failure> {
     // Compose files keep quotes that a shell would remove.
-    let words: Vec<&str> =
+    let tokens: Vec<&str> =
         text.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
-    let known = ["ottla", "storage", "format", "--config", "-", "--cluster-id", "-"];
-    let read = Cli::from_arguments(known.into_iter().chain(words)).map_err(|error| {
+    let base_args = ["ottla", "storage", "format", "--config", "-", "--cluster-id", "-"];
+    let cli = Cli::from_arguments(base_args.into_iter().chain(tokens)).map_err(|error| {
         let text = error.render().to_string();
-        let first = text.lines().next().unwrap_or_default();
-        Failure::usage(first.trim_start_matches("error: ")).with_hint(
+        let first_line = text.lines().next().unwrap_or_default();
+        Failure::usage(first_line.trim_start_matches("error: ")).with_hint(
             "The variable accepts the arguments of `ottla storage format`; see its --help.",
         )
     })?;
-    let Some(Local::StorageFormat(mut args)) = read.local() else {
+    let Some(BinaryCommand::StorageFormat(mut args)) = cli.binary_command() else {
         return Err(Failure::usage("invalid arguments for `ottla storage format`"));
     };
-    let is_open = !(args.standalone || args.no_initial_controllers)
+    let voters_unspecified = !(args.standalone || args.no_initial_controllers)
         && args.initial_controllers.is_none()
         && config.quorum.voters.is_empty();
     // The same default as without the variable.
-    args.standalone |= is_open && storage::may_format_itself(config);
-    options_of(&args, config)
+    args.standalone |= voters_unspecified && storage::may_format_itself(config);
+    format_options(&args, config)
 }
 
 /// Formats the configured directories, and returns those that were not already formatted.
-fn format_for(config: &BrokerConfig, options: &FormatOptions) -> Result<Vec<PathBuf>, Failure> {
-    let mut directories = storage::open_directories(config).map_err(|e| of_storage(&e))?;
-    storage::format(config, &mut directories, options, wall_time()).map_err(|e| of_storage(&e))
+fn format_directories(
+    config: &BrokerConfig,
+    options: &FormatOptions,
+) -> Result<Vec<PathBuf>, Failure> {
+    let mut directories = storage::open_directories(config).map_err(|e| storage_failure(&e))?;
+    storage::format(config, &mut directories, options, wall_time()).map_err(|e| storage_failure(&e))
 }
 
-/// Formats any unformatted directories of a node with a static quorum, and returns the cluster id. If `cluster` is
+/// Formats any unformatted directories of a node with a static quorum, and returns the cluster id. If `cluster_id` is
 /// `None`, the id is read from the directories or generated.
-pub(crate) fn format_static(properties: &Path, cluster: Option<&str>) -> Result<String, Failure> {
+pub(crate) fn format_static(
+    properties: &Path,
+    cluster_id: Option<&str>,
+) -> Result<String, Failure> {
     let config = read_settings(Some(properties), &[], false)?.config;
     let bootstrap = Bootstrap::new(None, &BTreeMap::new(), false).map_err(|error| {
         Failure::new(Exit::Failed, format!("failed to create the bootstrap metadata: {error}"))
     })?;
     let voters = if config.roles.controller { FirstVoters::Static } else { FirstVoters::None };
-    let found = || storage::look(&config).into_iter().find_map(|(_, found)| found.ok().flatten());
-    let cluster = cluster
+    let found = || {
+        storage::read_meta_properties(&config)
+            .into_iter()
+            .find_map(|(_, found)| found.ok().flatten())
+    };
+    let cluster_id = cluster_id
         .map(str::to_owned)
         .or_else(|| found().map(|meta| meta.cluster_id))
         .unwrap_or_else(|| storage::random_uuid().to_string());
-    let mut options = FormatOptions::new(cluster.clone(), voters, bootstrap);
+    let mut options = FormatOptions::new(cluster_id.clone(), voters, bootstrap);
     options.ignore_formatted = true;
-    format_for(&config, &options)?;
-    Ok(cluster)
+    format_directories(&config, &options)?;
+    Ok(cluster_id)
 }
 
-fn first_voters(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<FirstVoters, Failure> {
+fn initial_voters(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<FirstVoters, Failure> {
     let is_static = !config.quorum.voters.is_empty();
-    let chosen =
+    let has_voter_flag =
         args.standalone || args.initial_controllers.is_some() || args.no_initial_controllers;
-    if is_static && chosen {
+    if is_static && has_voter_flag {
         return Err(Failure::usage(
             "controller.quorum.voters is set, so --standalone, --initial-controllers and \
              --no-initial-controllers cannot be used",
@@ -175,29 +190,29 @@ fn first_voters(args: &StorageFormatArgs, config: &BrokerConfig) -> Result<First
 }
 
 /// Log directory access for `kafka-storage`.
-pub(crate) struct Directories;
+pub(crate) struct LocalDisk;
 
-impl Disk for Directories {
+impl StorageFormatter for LocalDisk {
     fn check_voters(&self, text: &str, config: &BrokerConfig) -> Result<(), String> {
         storage::parse_voters(text, config).map(|_| ())
     }
 
-    fn format(&self, directory: &str, order: &FormatOrder) -> Result<(), String> {
-        let config = &order.config;
-        let voters = match &order.voters {
-            OrderedVoters::Static => FirstVoters::Static,
-            OrderedVoters::Standalone => FirstVoters::Standalone,
-            OrderedVoters::Initial(text) => {
+    fn format(&self, directory: &str, request: &FormatRequest) -> Result<(), String> {
+        let config = &request.config;
+        let voters = match &request.voters {
+            InitialVoters::Static => FirstVoters::Static,
+            InitialVoters::Standalone => FirstVoters::Standalone,
+            InitialVoters::Initial(text) => {
                 FirstVoters::Initial(storage::parse_voters(text, config)?)
             }
-            OrderedVoters::None => FirstVoters::None,
+            InitialVoters::None => FirstVoters::None,
         };
-        let options = FormatOptions::new(&order.cluster_id, voters, order.bootstrap.clone());
+        let options = FormatOptions::new(&request.cluster_id, voters, request.bootstrap.clone());
         let opened = LogDirectory::open(Arc::new(FsStorage::default()), Path::new(directory));
-        let done = opened
+        let formatted_dirs = opened
             .map_err(Into::into)
             .and_then(|opened| storage::format(config, &mut [opened], &options, wall_time()));
-        done.map(|_| ()).map_err(|error| ottla_cli::with_causes(&error))
+        formatted_dirs.map(|_| ()).map_err(|error| ottla_cli::with_causes(&error))
     }
 }
 
@@ -208,11 +223,11 @@ fn wall_time() -> WallTime {
 
 /// Prints each directory's `meta.properties`.
 pub(crate) fn info(args: &StorageInfoArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let config = read(args)?;
-    let directories: Vec<Directory> = storage::look(&config)
+    let config = read_config(args)?;
+    let directories: Vec<DirectoryInfo> = storage::read_meta_properties(&config)
         .into_iter()
         .map(|(path, found)| match found {
-            Ok(Some(meta)) => Directory {
+            Ok(Some(meta)) => DirectoryInfo {
                 path,
                 state: "formatted",
                 cluster_id: Some(meta.cluster_id),
@@ -220,28 +235,31 @@ pub(crate) fn info(args: &StorageInfoArgs, terminal: Terminal) -> Result<Exit, F
                 directory_id: meta.directory_id.map(|id| id.to_string()),
                 problem: None,
             },
-            Ok(None) => Directory { path, state: "not formatted", ..Default::default() },
-            Err(problem) => {
-                Directory { path, state: "unusable", problem: Some(problem), ..Default::default() }
-            }
+            Ok(None) => DirectoryInfo { path, state: "not formatted", ..Default::default() },
+            Err(problem) => DirectoryInfo {
+                path,
+                state: "unusable",
+                problem: Some(problem),
+                ..Default::default()
+            },
         })
         .collect();
     let healthy = directories.iter().all(|directory| directory.state == "formatted");
-    terminal.print(&Info { directories })?;
+    terminal.print(&InfoOutput { directories })?;
     Ok(if healthy { Exit::Ok } else { Exit::Failed })
 }
 
-fn read(args: &StorageInfoArgs) -> Result<BrokerConfig, Failure> {
+fn read_config(args: &StorageInfoArgs) -> Result<BrokerConfig, Failure> {
     Ok(read_settings(Some(&args.config), &args.overrides, false)?.config)
 }
 
 #[derive(Serialize)]
-struct Formatted {
+struct FormatOutput {
     formatted: Vec<String>,
     metadata_version: &'static str,
 }
 
-impl Render for Formatted {
+impl Render for FormatOutput {
     fn text(&self, text: &mut Text) {
         if self.formatted.is_empty() {
             text.line("All of the log directories are already formatted.");
@@ -256,7 +274,7 @@ impl Render for Formatted {
 }
 
 #[derive(Default, Serialize)]
-struct Directory {
+struct DirectoryInfo {
     path: String,
     state: &'static str,
     cluster_id: Option<String>,
@@ -266,17 +284,17 @@ struct Directory {
 }
 
 #[derive(Serialize)]
-struct Info {
-    directories: Vec<Directory>,
+struct InfoOutput {
+    directories: Vec<DirectoryInfo>,
 }
 
-impl Render for Info {
+impl Render for InfoOutput {
     fn text(&self, text: &mut Text) {
         for directory in &self.directories {
             text.line(format!("{}: {}", directory.path, directory.state));
-            if let (Some(cluster), Some(node)) = (&directory.cluster_id, directory.node_id) {
+            if let (Some(cluster_id), Some(node)) = (&directory.cluster_id, directory.node_id) {
                 let id = directory.directory_id.as_deref().unwrap_or("none");
-                text.line(format!("  cluster.id={cluster} node.id={node} directory.id={id}"));
+                text.line(format!("  cluster.id={cluster_id} node.id={node} directory.id={id}"));
             }
             if let Some(problem) = &directory.problem {
                 text.line(format!("  {problem}"));

@@ -12,177 +12,183 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use ottla_testkit::{DevNode, Ran, run_bounded, use_binary};
+use ottla_testkit::{DevNode, ProgramOutput, run_with_timeout, use_binary};
 use serde_json::{Value, json};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A development node, with helpers that run commands against it.
-struct Bench {
+struct TestNode {
     dev: DevNode,
 }
 
-impl Bench {
+impl TestNode {
     fn start() -> Result<Self> {
         use_binary(PathBuf::from(env!("CARGO_BIN_EXE_ottla")));
         let dev = DevNode::start(&["--override", "ottla.http.listener=none"])?;
         Ok(Self { dev })
     }
 
-    fn run(&self, arguments: &[&str], stdin: &str) -> Ran {
+    fn run(&self, arguments: &[&str], stdin: &str) -> ProgramOutput {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
         command.args(arguments).env("OTTLA_BROKERS", self.dev.bootstrap());
-        run_bounded(&mut command, stdin, LIMIT).unwrap()
+        run_with_timeout(&mut command, stdin, TIMEOUT).unwrap()
     }
 
     /// Standard output of a command that must succeed.
-    fn text(&self, arguments: &[&str]) -> String {
-        self.input(arguments, "")
+    fn stdout(&self, arguments: &[&str]) -> String {
+        self.stdout_with_input(arguments, "")
     }
 
-    fn input(&self, arguments: &[&str], stdin: &str) -> String {
-        let ran = self.run(arguments, stdin);
-        assert_eq!(ran.code, Some(0), "{arguments:?}: {}{}", ran.stdout, ran.stderr);
-        ran.stdout
+    fn stdout_with_input(&self, arguments: &[&str], stdin: &str) -> String {
+        let result = self.run(arguments, stdin);
+        assert_eq!(result.code, Some(0), "{arguments:?}: {}{}", result.stdout, result.stderr);
+        result.stdout
     }
 
     /// Standard error of a command that must succeed.
-    fn said(&self, arguments: &[&str]) -> String {
-        let ran = self.run(arguments, "");
-        assert_eq!(ran.code, Some(0), "{arguments:?}: {}{}", ran.stdout, ran.stderr);
-        ran.stderr
+    fn stderr(&self, arguments: &[&str]) -> String {
+        let result = self.run(arguments, "");
+        assert_eq!(result.code, Some(0), "{arguments:?}: {}{}", result.stdout, result.stderr);
+        result.stderr
     }
 
     fn json(&self, arguments: &[&str]) -> Value {
-        let text = self.text(&[arguments, &["--output", "json"]].concat());
+        let text = self.stdout(&[arguments, &["--output", "json"]].concat());
         serde_json::from_str(&text).with_context(|| text).unwrap()
     }
 
     /// Standard error of a command that must exit with this code.
-    fn fails(&self, code: i32, arguments: &[&str]) -> String {
-        let ran = self.run(arguments, "");
-        assert_eq!(ran.code, Some(code), "{arguments:?}: {}{}", ran.stdout, ran.stderr);
-        assert!(ran.stderr.starts_with("error: "), "{}", ran.stderr);
-        ran.stderr
+    fn expect_failure(&self, code: i32, arguments: &[&str]) -> String {
+        let result = self.run(arguments, "");
+        assert_eq!(result.code, Some(code), "{arguments:?}: {}{}", result.stdout, result.stderr);
+        assert!(result.stderr.starts_with("error: "), "{}", result.stderr);
+        result.stderr
     }
 
-    fn data(&self, path: &str) -> String {
+    fn data_path(&self, path: &str) -> String {
         format!("{}/{path}", self.dev.ready["data"].as_str().unwrap_or_default())
     }
 }
 
 #[test]
-fn topics() {
-    let node = Bench::start().unwrap();
-    let dry = ["topic", "create", "orders", "-p", "3", "--dry-run"];
-    assert_eq!(node.text(&dry), "orders would be created, 3 partitions, 1 replica\n");
+fn topic_commands() {
+    let node = TestNode::start().unwrap();
+    let dry_run = ["topic", "create", "orders", "-p", "3", "--dry-run"];
+    assert_eq!(node.stdout(&dry_run), "orders would be created, 3 partitions, 1 replica\n");
     assert_eq!(node.json(&["topic", "list"]), json!([]));
     let create = ["topic", "create", "orders", "-p", "3", "-c", "retention.ms=60000"];
-    assert_eq!(node.text(&create), "orders created, 3 partitions, 1 replica\n");
-    assert!(node.fails(7, &create).contains("already exists"));
+    assert_eq!(node.stdout(&create), "orders created, 3 partitions, 1 replica\n");
+    assert!(node.expect_failure(7, &create).contains("already exists"));
     let again = ["topic", "create", "orders", "--if-not-exists"];
-    assert_eq!(node.text(&again), "orders exists already\n");
-    assert!(node.fails(1, &["topic", "create", "or ders"]).contains("or ders"));
+    assert_eq!(node.stdout(&again), "orders exists already\n");
+    assert!(node.expect_failure(1, &["topic", "create", "or ders"]).contains("or ders"));
     let listed = "NAME    PARTITIONS  REPLICAS\norders           3         1\n";
-    assert_eq!(node.text(&["topic", "list"]), listed);
-    assert_eq!(node.text(&["topic", "list", "-o", "yaml"]).lines().next(), Some("- name: orders"));
+    assert_eq!(node.stdout(&["topic", "list"]), listed);
+    assert_eq!(
+        node.stdout(&["topic", "list", "-o", "yaml"]).lines().next(),
+        Some("- name: orders")
+    );
     let described = node.json(&["topic", "describe", "orders"]);
     assert_eq!(described[0]["configs"]["retention.ms"], "60000");
     assert_eq!(described[0]["partitions"][2]["leader"], 1);
-    let text = node.text(&["topic", "describe", "orders", "--offsets"]);
+    let text = node.stdout(&["topic", "describe", "orders", "--offsets"]);
     assert!(text.contains("retention.ms=60000") && text.contains("RECORDS"), "{text}");
     let alter = ["topic", "alter", "orders", "-p", "4", "-d", "retention.ms"];
-    let said = node.said(&alter);
-    assert_eq!(said, "orders: raised to 4 partitions\norders: 1 config changed\n");
-    node.fails(1, &["topic", "alter", "orders", "-p", "2"]);
-    node.input(&["produce", "orders", "-p", "0"], "a\nb\nc\n");
+    let stderr = node.stderr(&alter);
+    assert_eq!(stderr, "orders: raised to 4 partitions\norders: 1 config changed\n");
+    node.expect_failure(1, &["topic", "alter", "orders", "-p", "2"]);
+    node.stdout_with_input(&["produce", "orders", "-p", "0"], "a\nb\nc\n");
     let trim = ["topic", "trim", "orders", "--before", "2", "-p", "0"];
-    assert!(node.fails(2, &trim).contains("--yes"));
-    assert!(node.said(&[&trim[..], &["-y"]].concat()).contains("orders-0 begins at 2"));
-    assert_eq!(node.text(&["consume", "orders", "--from-beginning", "-e"]), "c\n");
-    assert!(node.said(&["topic", "delete", "orders", "--dry-run"]).contains("orders"));
-    assert!(node.fails(2, &["topic", "delete", "orders"]).contains("--yes"));
-    node.said(&["topic", "delete", "orders", "-y"]);
-    let gone = node.fails(6, &["topic", "describe", "orders"]);
-    assert!(gone.contains("does not exist") && gone.contains("ottla topic list"), "{gone}");
-    node.fails(6, &["topic", "delete", "orders", "-y"]);
-    node.said(&["topic", "delete", "orders", "-y", "--if-exists"]);
+    assert!(node.expect_failure(2, &trim).contains("--yes"));
+    assert!(node.stderr(&[&trim[..], &["-y"]].concat()).contains("orders-0 begins at 2"));
+    assert_eq!(node.stdout(&["consume", "orders", "--from-beginning", "-e"]), "c\n");
+    assert!(node.stderr(&["topic", "delete", "orders", "--dry-run"]).contains("orders"));
+    assert!(node.expect_failure(2, &["topic", "delete", "orders"]).contains("--yes"));
+    node.stderr(&["topic", "delete", "orders", "-y"]);
+    let not_found = node.expect_failure(6, &["topic", "describe", "orders"]);
+    assert!(
+        not_found.contains("does not exist") && not_found.contains("ottla topic list"),
+        "{not_found}"
+    );
+    node.expect_failure(6, &["topic", "delete", "orders", "-y"]);
+    node.stderr(&["topic", "delete", "orders", "-y", "--if-exists"]);
 }
 
 #[test]
-fn records() {
-    let node = Bench::start().unwrap();
-    node.text(&["topic", "create", "mixed", "-p", "1"]);
+fn produce_and_consume_commands() {
+    let node = TestNode::start().unwrap();
+    node.stdout(&["topic", "create", "mixed", "-p", "1"]);
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let produce = ["produce", "mixed", "-z", codec, "-K", ":", "-H", "codec=x"];
-        node.input(&produce, &format!("{codec}:eins\n{codec}:zwei\n"));
+        node.stdout_with_input(&produce, &format!("{codec}:eins\n{codec}:zwei\n"));
     }
     let consume = ["consume", "mixed", "--from-beginning", "--exit-at-end"];
     let format = ["--format", "%t %p %o %k %v %h\\n"];
-    let text = node.text(&[&consume[..], &format].concat());
+    let text = node.stdout(&[&consume[..], &format].concat());
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines.len(), 10);
     assert_eq!(lines.first(), Some(&"mixed 0 0 none eins codec=x"));
     assert_eq!(lines.last(), Some(&"mixed 0 9 zstd zwei codec=x"));
-    let text = node.text(&["consume", "mixed", "--offset", "-1", "-c", "1", "-o", "json"]);
+    let text = node.stdout(&["consume", "mixed", "--offset", "-1", "-c", "1", "-o", "json"]);
     let record: Value = serde_json::from_str(&text).unwrap();
     assert_eq!((&record["offset"], &record["key"]), (&json!(9), &json!("zstd")));
     assert_eq!(record["headers"].as_array().unwrap().len(), 1, "{record}");
-    node.input(&["produce", "mixed", "-k", "gone", "-Z"], "\n");
-    node.input(&["produce", "mixed", "--whole", "--acks", "1"], "two\nlines");
+    node.stdout_with_input(&["produce", "mixed", "-k", "gone", "-Z"], "\n");
+    node.stdout_with_input(&["produce", "mixed", "--whole", "--acks", "1"], "two\nlines");
     // With acks=1 a record is acknowledged before it is synced, and consumers get it only after the sync.
-    let tail = node.text(&["consume", "mixed", "--offset", "10", "-c", "2", "-f", "[%k=%v]"]);
+    let tail = node.stdout(&["consume", "mixed", "--offset", "10", "-c", "2", "-f", "[%k=%v]"]);
     assert_eq!(tail, "[gone=][=two\nlines]");
     // The first record creates the topic (`auto.create.topics.enable`).
-    node.input(&["produce", "by-itself"], "x\n");
-    assert_eq!(node.text(&["consume", "by-itself", "--from-beginning", "-e"]), "x\n");
-    node.fails(6, &["consume", "nowhere", "--from-beginning", "-e"]);
-    let text = node.fails(6, &["produce", "mixed", "-P", "/nowhere"]);
+    node.stdout_with_input(&["produce", "by-itself"], "x\n");
+    assert_eq!(node.stdout(&["consume", "by-itself", "--from-beginning", "-e"]), "x\n");
+    node.expect_failure(6, &["consume", "nowhere", "--from-beginning", "-e"]);
+    let text = node.expect_failure(6, &["produce", "mixed", "-P", "/nowhere"]);
     assert!(text.contains("/nowhere") && !text.contains("mean"), "{text}");
 }
 
 #[test]
-fn groups() {
-    let node = Bench::start().unwrap();
-    node.text(&["topic", "create", "orders", "-p", "2"]);
-    node.input(&["produce", "orders", "-p", "0"], "a\nb\n");
-    node.input(&["produce", "orders", "-p", "1"], "c\n");
+fn group_commands() {
+    let node = TestNode::start().unwrap();
+    node.stdout(&["topic", "create", "orders", "-p", "2"]);
+    node.stdout_with_input(&["produce", "orders", "-p", "0"], "a\nb\n");
+    node.stdout_with_input(&["produce", "orders", "-p", "1"], "c\n");
     assert_eq!(node.json(&["group", "list"]), json!([]));
     let read = ["consume", "orders", "--group", "readers", "--from-beginning", "-e"];
-    let mut lines: Vec<_> = node.text(&read).lines().map(String::from).collect();
+    let mut lines: Vec<_> = node.stdout(&read).lines().map(String::from).collect();
     lines.sort();
     assert_eq!(lines, ["a", "b", "c"]);
-    assert_eq!(node.text(&read), "", "all offsets are committed");
+    assert_eq!(node.stdout(&read), "", "all offsets are committed");
     assert_eq!(node.json(&["group", "list"])[0]["group"], "readers");
-    assert!(node.text(&["group", "list"]).starts_with("GROUP"));
+    assert!(node.stdout(&["group", "list"]).starts_with("GROUP"));
     let described = node.json(&["group", "describe", "readers"]);
     assert_eq!((&described[0]["state"], &described[0]["total_lag"]), (&json!("Empty"), &json!(0)));
     let reset = ["group", "reset-offsets", "readers", "--to-earliest", "-t", "orders:0"];
-    let dry = node.text(&[&reset[..], &["--dry-run"]].concat());
-    assert!(dry.contains("orders") && dry.lines().count() == 2, "{dry}");
+    let dry_run = node.stdout(&[&reset[..], &["--dry-run"]].concat());
+    assert!(dry_run.contains("orders") && dry_run.lines().count() == 2, "{dry_run}");
     assert_eq!(node.json(&["group", "describe", "readers"])[0]["total_lag"], 0);
-    node.text(&[&reset[..], &["-y"]].concat());
+    node.stdout(&[&reset[..], &["-y"]].concat());
     assert_eq!(node.json(&["group", "describe", "readers"])[0]["total_lag"], 2);
-    assert_eq!(node.text(&read), "a\nb\n");
-    let said = node.said(&["group", "delete-offsets", "readers", "orders", "-y"]);
-    assert_eq!(said, "readers: 2 offsets in orders deleted\n");
-    assert_eq!(node.said(&["group", "delete", "readers", "-y"]), "readers deleted\n");
-    let gone = node.fails(6, &["group", "describe", "readers"]);
-    assert!(gone.contains("readers"), "{gone}");
-    node.fails(6, &["group", "delete", "readers", "-y"]);
+    assert_eq!(node.stdout(&read), "a\nb\n");
+    let stderr = node.stderr(&["group", "delete-offsets", "readers", "orders", "-y"]);
+    assert_eq!(stderr, "readers: 2 offsets in orders deleted\n");
+    assert_eq!(node.stderr(&["group", "delete", "readers", "-y"]), "readers deleted\n");
+    let not_found = node.expect_failure(6, &["group", "describe", "readers"]);
+    assert!(not_found.contains("readers"), "{not_found}");
+    node.expect_failure(6, &["group", "delete", "readers", "-y"]);
 }
 
 #[test]
-fn configs() {
-    let node = Bench::start().unwrap();
-    node.text(&["topic", "create", "t"]);
+fn config_commands() {
+    let node = TestNode::start().unwrap();
+    node.stdout(&["topic", "create", "t"]);
     let set = ["config", "alter", "topic", "t", "-s", "cleanup.policy=delete"];
     assert_eq!(
-        node.said(&[&set[..], &["--dry-run"]].concat()),
+        node.stderr(&[&set[..], &["--dry-run"]].concat()),
         "topic t: 1 config would be changed\n"
     );
-    assert_eq!(node.said(&set), "topic t: 1 config changed\n");
-    node.said(&["config", "alter", "topic", "t", "-s", "retention.ms=77"]);
+    assert_eq!(node.stderr(&set), "topic t: 1 config changed\n");
+    node.stderr(&["config", "alter", "topic", "t", "-s", "retention.ms=77"]);
     let row = |rows: &Value, key: &str| {
         rows.as_array().unwrap().iter().find(|row| row["key"] == key || row["name"] == key).cloned()
     };
@@ -190,82 +196,86 @@ fn configs() {
     assert_eq!(row(&rows, "retention.ms").unwrap()["value"], "77", "{rows}");
     let all = node.json(&["config", "describe", "topic", "t", "--all"]);
     assert!(rows.as_array().unwrap().len() < all.as_array().unwrap().len());
-    node.said(&["config", "alter", "topic", "t", "-d", "retention.ms"]);
+    node.stderr(&["config", "alter", "topic", "t", "-d", "retention.ms"]);
     assert_eq!(row(&node.json(&["config", "describe", "topic", "t"]), "retention.ms"), None);
-    let wrong = node.fails(1, &["config", "alter", "topic", "t", "-s", "retention.mss=1"]);
-    assert!(wrong.contains("Did you mean retention.ms?"), "{wrong}");
-    node.said(&["config", "alter", "broker", "1", "-s", "log.retention.ms=1000000"]);
-    node.said(&["config", "alter", "broker", "-s", "message.max.bytes=2000"]);
+    let unknown_key =
+        node.expect_failure(1, &["config", "alter", "topic", "t", "-s", "retention.mss=1"]);
+    assert!(unknown_key.contains("Did you mean retention.ms?"), "{unknown_key}");
+    node.stderr(&["config", "alter", "broker", "1", "-s", "log.retention.ms=1000000"]);
+    node.stderr(&["config", "alter", "broker", "-s", "message.max.bytes=2000"]);
     let rows = node.json(&["config", "describe", "broker", "1"]);
     assert_eq!(row(&rows, "log.retention.ms").unwrap()["value"], "1000000", "{rows}");
     assert_eq!(row(&rows, "message.max.bytes").unwrap()["value"], "2000", "{rows}");
     let large = "x".repeat(3000);
-    let ran = node.run(&["produce", "t"], &large);
-    assert_eq!(ran.code, Some(1), "{}", ran.stderr);
-    node.said(&["config", "alter", "broker", "-d", "message.max.bytes"]);
-    node.input(&["produce", "t"], &large);
-    node.said(&["config", "alter", "group", "g", "-s", "consumer.session.timeout.ms=50000"]);
-    assert!(node.text(&["config", "list"]).contains("group"));
-    assert!(node.text(&["config", "explain", "retention.ms"]).contains("default     604800000"));
+    let result = node.run(&["produce", "t"], &large);
+    assert_eq!(result.code, Some(1), "{}", result.stderr);
+    node.stderr(&["config", "alter", "broker", "-d", "message.max.bytes"]);
+    node.stdout_with_input(&["produce", "t"], &large);
+    node.stderr(&["config", "alter", "group", "g", "-s", "consumer.session.timeout.ms=50000"]);
+    assert!(node.stdout(&["config", "list"]).contains("group"));
+    assert!(node.stdout(&["config", "explain", "retention.ms"]).contains("default     604800000"));
     assert_eq!(node.json(&["config", "explain", "retention.ms"])["key"], "retention.ms");
     assert!(
-        node.text(&["config", "keys", "linger"]).contains("group.coordinator.append.linger.ms")
+        node.stdout(&["config", "keys", "linger"]).contains("group.coordinator.append.linger.ms")
     );
-    assert!(node.fails(6, &["config", "explain", "retention.mss"]).contains("retention.ms"));
+    assert!(
+        node.expect_failure(6, &["config", "explain", "retention.mss"]).contains("retention.ms")
+    );
 }
 
 #[test]
-fn the_cluster() {
-    let node = Bench::start().unwrap();
+fn cluster_commands() {
+    let node = TestNode::start().unwrap();
     let id = node.dev.ready["cluster_id"].clone();
     assert_eq!(node.json(&["cluster", "info"])["cluster_id"], id);
-    assert!(node.text(&["cluster", "info"]).contains(node.dev.bootstrap()));
-    assert_eq!(node.text(&["cluster", "id"]).trim(), id);
-    assert!(node.text(&["cluster", "features"]).contains("metadata.version"));
+    assert!(node.stdout(&["cluster", "info"]).contains(node.dev.bootstrap()));
+    assert_eq!(node.stdout(&["cluster", "id"]).trim(), id);
+    assert!(node.stdout(&["cluster", "features"]).contains("metadata.version"));
     assert!(node.json(&["cluster", "features"]).as_array().is_some());
-    assert!(node.text(&["cluster", "api-versions"]).contains("Produce"));
-    assert!(node.text(&["cluster", "log-dirs"]).contains(&node.data("")[..8]));
+    assert!(node.stdout(&["cluster", "api-versions"]).contains("Produce"));
+    assert!(node.stdout(&["cluster", "log-dirs"]).contains(&node.data_path("")[..8]));
     assert_eq!(node.json(&["cluster", "log-dirs"])[0]["broker"], 1);
     let quorum = node.json(&["quorum", "describe"]);
     assert_eq!((&quorum["leader"], &quorum["replicas"][0]["lag"]), (&json!(1), &json!(0)));
-    assert!(node.text(&["quorum", "describe"]).contains("leader"));
-    assert!(node.text(&["doctor"]).ends_with("healthy\n"));
+    assert!(node.stdout(&["quorum", "describe"]).contains("leader"));
+    assert!(node.stdout(&["doctor"]).ends_with("healthy\n"));
     assert_eq!(node.json(&["doctor"])["healthy"], true);
-    assert!(node.text(&["version"]).starts_with("ottla "));
+    assert!(node.stdout(&["version"]).starts_with("ottla "));
     assert!(node.json(&["version"]).is_object());
     for shell in ["bash", "zsh", "fish"] {
-        assert!(node.text(&["completion", shell]).contains("reset-offsets"), "{shell}");
+        assert!(node.stdout(&["completion", shell]).contains("reset-offsets"), "{shell}");
     }
-    let nobody = node.fails(4, &["-b", "127.0.0.1:1", "--timeout", "2", "topic", "list"]);
-    assert!(nobody.contains("Is the broker running"), "{nobody}");
+    let unreachable =
+        node.expect_failure(4, &["-b", "127.0.0.1:1", "--timeout", "2", "topic", "list"]);
+    assert!(unreachable.contains("Is the broker running"), "{unreachable}");
     assert_eq!(node.run(&["topic", "lsit"], "").code, Some(2));
 }
 
 #[test]
-fn files_are_read_without_a_broker() {
-    let mut node = Bench::start().unwrap();
-    node.text(&["topic", "create", "dumped", "-p", "1"]);
-    node.input(&["produce", "dumped", "-K", ":", "-z", "zstd"], "k:v\nl:w\n");
-    let log = node.data("dumped-0/00000000000000000000.log");
-    let text = node.text(&["log", "dump", &log, "--records"]);
+fn dump_commands_read_files_without_a_broker() {
+    let mut node = TestNode::start().unwrap();
+    node.stdout(&["topic", "create", "dumped", "-p", "1"]);
+    node.stdout_with_input(&["produce", "dumped", "-K", ":", "-z", "zstd"], "k:v\nl:w\n");
+    let log = node.data_path("dumped-0/00000000000000000000.log");
+    let text = node.stdout(&["log", "dump", &log, "--records"]);
     assert!(text.contains("zstd") && text.contains('k') && text.contains('w'), "{text}");
     let dump = node.json(&["log", "dump", &log]);
     assert_eq!((&dump["batches"][0]["count"], &dump["damage"]), (&json!(2), &Value::Null));
-    let text = node.text(&["metadata", "dump", &node.data(""), "--only", "topic"]);
+    let text = node.stdout(&["metadata", "dump", &node.data_path(""), "--only", "topic"]);
     assert!(text.contains("Topic v") && text.contains("\"name\":\"dumped\""), "{text}");
     assert!(text.contains("__cluster_metadata-0"), "{text}");
-    node.fails(6, &["log", "dump", "/nowhere.log"]);
+    node.expect_failure(6, &["log", "dump", "/nowhere.log"]);
     node.dev.process.kill9().unwrap();
     let mut bytes = std::fs::read(&log).unwrap();
     let at = 65;
     bytes[at] ^= 1;
     let copy = std::env::temp_dir().join(format!("ottla-damaged-{}", std::process::id()));
     std::fs::create_dir_all(&copy).unwrap();
-    let damaged = copy.join("00000000000000000000.log");
-    std::fs::write(&damaged, bytes).unwrap();
-    let ran = node.run(&["log", "dump", damaged.to_str().unwrap()], "");
-    assert_eq!(ran.code, Some(10), "{}{}", ran.stdout, ran.stderr);
+    let corrupt = copy.join("00000000000000000000.log");
+    std::fs::write(&corrupt, bytes).unwrap();
+    let result = node.run(&["log", "dump", corrupt.to_str().unwrap()], "");
+    assert_eq!(result.code, Some(10), "{}{}", result.stdout, result.stderr);
     std::fs::remove_dir_all(&copy).unwrap();
     // A killed development node leaves its data behind, so the test deletes it.
-    std::fs::remove_dir_all(node.data("")).unwrap();
+    std::fs::remove_dir_all(node.data_path("")).unwrap();
 }

@@ -22,7 +22,7 @@ use ottla_types::{MonoTime, Offset};
 
 use crate::api::{Member, ShareError};
 use crate::spans::{Revision, Span, Spans};
-use crate::state::{DeliveryState, StateBatch, Update, combine, push};
+use crate::state::{DeliveryState, StateBatch, Update, combine, push_merged};
 
 /// A share group's delivery settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,17 +54,21 @@ impl Default for Rules {
 }
 
 impl Rules {
-    fn given_up(&self) -> DeliveryState {
+    fn undeliverable_state(&self) -> DeliveryState {
         if self.dead_letters { DeliveryState::Archiving } else { DeliveryState::Archived }
     }
 
     /// The maximum number of the span's records to deliver together; `None` means no limit. Repeatedly redelivered
     /// records are delivered in ever smaller groups, and finally one at a time, so that a poison record does not get
     /// its neighbors archived too.
-    fn part_of(&self, span: &Span) -> Option<u64> {
-        let beyond = span.deliveries.checked_sub(self.deliveries_max.div_ceil(2).max(2))?;
+    fn delivery_batch_limit(&self, span: &Span) -> Option<u64> {
+        let excess = span.deliveries.checked_sub(self.deliveries_max.div_ceil(2).max(2))?;
         let is_last = self.deliveries_max <= span.deliveries + 1;
-        Some(if is_last { 1 } else { span.width.unbounded_shr(u32::from(beyond) + 1).max(1) })
+        Some(if is_last {
+            1
+        } else {
+            span.first_delivery_size.unbounded_shr(u32::from(excess) + 1).max(1)
+        })
     }
 }
 
@@ -123,10 +127,10 @@ pub struct DeadLetters {
 #[derive(Debug)]
 pub struct SharePartition {
     spans: Spans,
-    changed: Revision,
+    revision: Revision,
     saved: Revision,
     /// A lower bound on the next lock expiry.
-    expiry: Option<MonoTime>,
+    next_expiry: Option<MonoTime>,
 }
 
 impl SharePartition {
@@ -137,11 +141,11 @@ impl SharePartition {
             spans.grow(offsets.start);
             spans.grow(offsets.end);
             spans
-                .exactly(offsets)
+                .split_range(offsets)
                 .for_each(|span| (span.state, span.deliveries) = (state, deliveries));
         }
         spans.advance(start);
-        Self { spans, changed: Revision::default(), saved: Revision::default(), expiry: None }
+        Self { spans, revision: Revision::default(), saved: Revision::default(), next_expiry: None }
     }
 
     /// The in-flight offsets: from the oldest incomplete record to the last delivered record.
@@ -157,30 +161,30 @@ impl SharePartition {
     /// Whether the share-partition can be dropped safely: all changes are persisted, and no record is acquired or
     /// archiving.
     pub fn is_idle(&self) -> bool {
-        self.saved == self.changed
-            && self.spans.all.values().all(|it| it.is_free() || it.is_complete())
+        self.saved == self.revision
+            && self.spans.by_start.values().all(|it| it.is_acquirable() || it.is_complete())
     }
 
     /// The offset range to read to deliver the next `records` records; it may extend past the log end offset. Returns
     /// `None` while the in-flight limit is reached.
     pub fn wanted(&self, rules: &Rules, records: u32) -> Option<Range<Offset>> {
-        let room = u64::from(rules.in_flight_max).saturating_sub(self.spans.len());
-        let again = self.deliverable().map(|(first, span)| (first, span.end.since(first)));
-        let (mut left, mut wanted) = (u64::from(records), None::<Range<Offset>>);
-        for (first, count) in again.chain([(self.spans.end, room)]) {
-            let count = count.min(left);
+        let capacity = u64::from(rules.in_flight_max).saturating_sub(self.spans.len());
+        let redeliverable = self.deliverable().map(|(first, span)| (first, span.end.since(first)));
+        let (mut remaining, mut wanted) = (u64::from(records), None::<Range<Offset>>);
+        for (first, count) in redeliverable.chain([(self.spans.end, capacity)]) {
+            let count = count.min(remaining);
             if count == 0 {
                 break;
             }
             wanted = Some(wanted.map_or(first, |wanted| wanted.start)..first.plus(count));
-            left -= count;
+            remaining -= count;
         }
         wanted
     }
 
     fn deliverable(&self) -> impl Iterator<Item = (Offset, &Span)> {
-        let all = self.spans.all.iter().map(|(first, span)| (*first, span));
-        all.filter(|(_, it)| it.is_free() && it.changed <= self.saved)
+        let all = self.spans.by_start.iter().map(|(first, span)| (*first, span));
+        all.filter(|(_, it)| it.is_acquirable() && it.revision <= self.saved)
     }
 
     /// Acquires records for a member. The caller has read the [wanted](Self::wanted) offset range, in complete batches
@@ -200,45 +204,50 @@ impl SharePartition {
             Mode::BatchOptimized => read_to,
         };
         self.spans.grow(end);
-        let (chosen, until) = (self.choose(rules, end), now.after(rules.lock));
-        for Acquired { offsets, deliveries } in &chosen {
-            for span in self.spans.exactly(offsets.clone()) {
+        let (selected, until) = (self.select_records(rules, end), now.after(rules.lock));
+        for Acquired { offsets, deliveries } in &selected {
+            for span in self.spans.split_range(offsets.clone()) {
                 assert!(span.lock.is_none(), "a record can be acquired by only one member");
                 (span.lock, span.deliveries) = (Some((member.clone(), until)), *deliveries);
             }
-            self.expiry = Some(self.expiry.map_or(until, |earlier| earlier.min(until)));
+            self.next_expiry = Some(self.next_expiry.map_or(until, |earlier| earlier.min(until)));
         }
-        chosen
+        selected
     }
 
-    fn choose(&self, rules: &Rules, end: Offset) -> Vec<Acquired> {
-        let (mut chosen, mut left) = (Vec::<Acquired>::new(), None);
+    fn select_records(&self, rules: &Rules, end: Offset) -> Vec<Acquired> {
+        let (mut selected, mut remaining) = (Vec::<Acquired>::new(), None);
         for (first, span) in self.deliverable().take_while(|(first, _)| *first < end) {
-            let (part, deliveries) = (rules.part_of(span), span.deliveries.saturating_add(1));
-            match chosen.first() {
-                None => left = part,
-                Some(one) if (part.or(left).is_some() && one.deliveries != deliveries) => break,
-                Some(_) if left == Some(0) => break,
+            let (limit, deliveries) =
+                (rules.delivery_batch_limit(span), span.deliveries.saturating_add(1));
+            match selected.first() {
+                None => remaining = limit,
+                Some(first_range)
+                    if (limit.or(remaining).is_some() && first_range.deliveries != deliveries) =>
+                {
+                    break;
+                }
+                Some(_) if remaining == Some(0) => break,
                 Some(_) => {}
             }
-            let count = span.end.min(end).since(first).min(left.unwrap_or(u64::MAX));
-            left = left.map(|left| left - count);
-            match chosen.last_mut() {
+            let count = span.end.min(end).since(first).min(remaining.unwrap_or(u64::MAX));
+            remaining = remaining.map(|remaining| remaining - count);
+            match selected.last_mut() {
                 Some(last) if (last.offsets.end, last.deliveries) == (first, deliveries) => {
                     last.offsets.end = first.plus(count);
                 }
-                _ => chosen.push(Acquired { offsets: first..first.plus(count), deliveries }),
+                _ => selected.push(Acquired { offsets: first..first.plus(count), deliveries }),
             }
         }
-        chosen
+        selected
     }
 
     /// Archives records that must not be delivered, because compaction removed them or their transaction was aborted.
     pub fn pass_over(&mut self, offsets: Range<Offset>) {
         self.spans.grow(offsets.end);
-        let changed = self.change();
-        for span in self.spans.exactly(offsets).filter(|it| it.is_free()) {
-            (span.state, span.changed) = (DeliveryState::Archived, changed);
+        let changed = self.bump_revision();
+        for span in self.spans.split_range(offsets).filter(|it| it.is_acquirable()) {
+            (span.state, span.revision) = (DeliveryState::Archived, changed);
         }
         self.spans.advance(self.spans.start);
     }
@@ -246,7 +255,7 @@ impl SharePartition {
     /// Advances the start offset to the log start offset, dropping the records that retention has deleted.
     pub fn log_starts_at(&mut self, start: Offset) {
         if self.spans.start < start {
-            self.change();
+            self.bump_revision();
             self.spans.advance(start);
         }
     }
@@ -267,7 +276,7 @@ impl SharePartition {
             if self.spans.end < offsets.end && 0 < self.spans.len() {
                 return Err(ShareError::NeverDelivered);
             }
-            let mut spans = self.spans.touching(offsets.clone());
+            let mut spans = self.spans.overlapping(offsets.clone());
             if self.spans.end < offsets.end || !spans.all(|span| span.is_held_by(member)) {
                 return Err(ShareError::NotHeld);
             }
@@ -275,56 +284,61 @@ impl SharePartition {
                 return Err(ShareError::NoRenewals);
             }
         }
-        let (changed, until) = (Revision(self.changed.0 + 1), now.after(rules.lock));
+        let (changed, until) = (Revision(self.revision.0 + 1), now.after(rules.lock));
         for (offsets, ack) in acks {
-            for span in self.spans.exactly(offsets.clone()).filter(|it| it.is_held_by(member)) {
+            for span in self.spans.split_range(offsets.clone()).filter(|it| it.is_held_by(member)) {
                 let state = match ack {
                     Ack::Renew => {
                         span.lock = Some((member.clone(), until));
-                        self.expiry = self.expiry.min(Some(until));
+                        self.next_expiry = self.next_expiry.min(Some(until));
                         continue;
                     }
                     Ack::Accept => DeliveryState::Acknowledged,
-                    Ack::Release => released(rules, span),
+                    Ack::Release => state_after_release(rules, span),
                     Ack::Gap => DeliveryState::Archived,
-                    Ack::Reject => rules.given_up(),
+                    Ack::Reject => rules.undeliverable_state(),
                 };
                 span.is_rejected = *ack == Ack::Reject;
-                (span.state, span.lock, span.changed, self.changed) =
+                (span.state, span.lock, span.revision, self.revision) =
                     (state, None, changed, changed);
             }
         }
         self.spans.advance(self.spans.start);
-        Ok(self.changed)
+        Ok(self.revision)
     }
 
     /// Releases the records of a member whose session has ended. Returns the revision that includes the release.
     pub fn release_all(&mut self, rules: &Rules, member: &Member) -> Revision {
-        self.release(rules, |holder, _| holder == member);
-        self.changed
+        self.release(rules, |owner, _| owner == member);
+        self.revision
     }
 
     /// Releases the records whose locks have expired, and returns how many there were.
     pub fn handle_timeout(&mut self, now: MonoTime, rules: &Rules) -> u64 {
-        if self.expiry.is_none_or(|expiry| now < expiry) {
+        if self.next_expiry.is_none_or(|expiry| now < expiry) {
             return 0;
         }
         let expired = self.release(rules, |_, until| until <= now);
-        self.expiry = self.spans.all.values().filter_map(|it| Some(it.lock.as_ref()?.1)).min();
+        self.next_expiry =
+            self.spans.by_start.values().filter_map(|it| Some(it.lock.as_ref()?.1)).min();
         expired
     }
 
     /// When [`Self::handle_timeout`] must be called next.
     pub fn poll_timeout(&self) -> Option<MonoTime> {
-        self.expiry
+        self.next_expiry
     }
 
-    fn release(&mut self, rules: &Rules, ends: impl Fn(&Member, MonoTime) -> bool) -> u64 {
-        let (changed, mut count) = (Revision(self.changed.0 + 1), 0);
-        for (first, span) in &mut self.spans.all {
-            if span.lock.take_if(|(holder, until)| ends(holder, *until)).is_some() {
-                (span.state, span.changed, self.changed) =
-                    (released(rules, span), changed, changed);
+    fn release(
+        &mut self,
+        rules: &Rules,
+        should_release: impl Fn(&Member, MonoTime) -> bool,
+    ) -> u64 {
+        let (changed, mut count) = (Revision(self.revision.0 + 1), 0);
+        for (first, span) in &mut self.spans.by_start {
+            if span.lock.take_if(|(owner, until)| should_release(owner, *until)).is_some() {
+                (span.state, span.revision, self.revision) =
+                    (state_after_release(rules, span), changed, changed);
                 count += span.end.since(*first);
             }
         }
@@ -334,8 +348,9 @@ impl SharePartition {
 
     /// The delivered but incomplete records, each range with the member that has acquired it, if any.
     pub fn pending(&self) -> impl Iterator<Item = (Acquired, Option<&Member>)> {
-        let open = self.spans.all.iter().filter(|(_, it)| !it.is_complete() && 0 < it.deliveries);
-        open.map(|(first, it)| {
+        let incomplete =
+            self.spans.by_start.iter().filter(|(_, it)| !it.is_complete() && 0 < it.deliveries);
+        incomplete.map(|(first, it)| {
             let records = Acquired { offsets: *first..it.end, deliveries: it.deliveries };
             (records, it.lock.as_ref().map(|lock| &lock.0))
         })
@@ -343,7 +358,7 @@ impl SharePartition {
 
     /// The number of incomplete records before `end`.
     pub fn lag(&self, end: Offset) -> u64 {
-        let complete = self.spans.all.iter().filter(|(_, it)| it.is_complete());
+        let complete = self.spans.by_start.iter().filter(|(_, it)| it.is_complete());
         let complete: u64 = complete.map(|(first, it)| it.end.since(*first)).sum();
         end.0.saturating_sub(self.spans.start.0 + complete)
     }
@@ -360,17 +375,17 @@ impl SharePartition {
         offsets: Range<Offset>,
         rejects: bool,
     ) -> Result<Revision, ShareError> {
-        let is_open = |span: &Span| span.state == DeliveryState::Available;
+        let is_available = |span: &Span| span.state == DeliveryState::Available;
         if offsets.start < self.spans.start
             || self.spans.end < offsets.end
-            || !self.spans.touching(offsets.clone()).all(is_open)
+            || !self.spans.overlapping(offsets.clone()).all(is_available)
         {
             return Err(ShareError::NotInFlight);
         }
-        let changed = self.change();
-        let state = if rejects { rules.given_up() } else { DeliveryState::Available };
-        for span in self.spans.exactly(offsets) {
-            (span.state, span.lock, span.is_rejected, span.changed) =
+        let changed = self.bump_revision();
+        let state = if rejects { rules.undeliverable_state() } else { DeliveryState::Available };
+        for span in self.spans.split_range(offsets) {
+            (span.state, span.lock, span.is_rejected, span.revision) =
                 (state, None, rejects, changed);
         }
         self.spans.advance(self.spans.start);
@@ -380,31 +395,33 @@ impl SharePartition {
     /// The records that are ready for the dead-letter queue: their archiving state is persisted, so they are never
     /// redelivered.
     pub fn dead_letters(&self, rules: &Rules) -> Vec<DeadLetters> {
-        let is_due = |it: &Span| it.state == DeliveryState::Archiving && it.changed <= self.saved;
+        let is_due = |it: &Span| it.state == DeliveryState::Archiving && it.revision <= self.saved;
         let letters = |(first, it): (&Offset, &Span)| DeadLetters {
             records: Acquired { offsets: *first..it.end, deliveries: it.deliveries },
             are_rejected: it.is_rejected || it.deliveries < rules.deliveries_max,
         };
-        self.spans.all.iter().filter(|(_, it)| is_due(it)).map(letters).collect()
+        self.spans.by_start.iter().filter(|(_, it)| is_due(it)).map(letters).collect()
     }
 
     /// Archives records whose dead letters have been written, or cannot be written.
     pub fn archive(&mut self, offsets: Range<Offset>) {
-        let changed = self.change();
-        for span in self.spans.exactly(offsets).filter(|it| it.state == DeliveryState::Archiving) {
-            (span.state, span.changed) = (DeliveryState::Archived, changed);
+        let changed = self.bump_revision();
+        for span in
+            self.spans.split_range(offsets).filter(|it| it.state == DeliveryState::Archiving)
+        {
+            (span.state, span.revision) = (DeliveryState::Archived, changed);
         }
         self.spans.advance(self.spans.start);
     }
 
-    fn change(&mut self) -> Revision {
-        self.changed.0 += 1;
-        self.changed
+    fn bump_revision(&mut self) -> Revision {
+        self.revision.0 += 1;
+        self.revision
     }
 
     /// Whether [`Self::unsaved`] would return an update.
     pub fn has_unsaved(&self) -> bool {
-        self.saved < self.changed
+        self.saved < self.revision
     }
 
     /// All changes that the coordinator has not confirmed, as one update.
@@ -413,15 +430,18 @@ impl SharePartition {
             return None;
         }
         let (mut batches, mut complete) = (Vec::new(), 0);
-        for (first, span) in &self.spans.all {
+        for (first, span) in &self.spans.by_start {
             complete += if span.is_complete() { span.end.since(*first) } else { 0 };
-            if self.saved < span.changed {
+            if self.saved < span.revision {
                 let (state, deliveries) = (span.state, span.deliveries);
-                push(&mut batches, StateBatch { offsets: *first..span.end, state, deliveries });
+                push_merged(
+                    &mut batches,
+                    StateBatch { offsets: *first..span.end, state, deliveries },
+                );
             }
         }
         let complete = u32::try_from(complete).ok();
-        Some((self.changed, Update { start: Some(self.spans.start), complete, batches }))
+        Some((self.revision, Update { start: Some(self.spans.start), complete, batches }))
     }
 
     /// Records that the coordinator has persisted this revision.
@@ -429,14 +449,14 @@ impl SharePartition {
     /// # Panics
     /// Panics if the revision is newer than any returned by [`Self::unsaved`].
     pub fn saved(&mut self, revision: Revision) {
-        assert!(revision <= self.changed, "cannot save a revision that does not exist yet");
+        assert!(revision <= self.revision, "cannot save a revision that does not exist yet");
         self.saved = self.saved.max(revision);
     }
 }
 
-fn released(rules: &Rules, span: &Span) -> DeliveryState {
+fn state_after_release(rules: &Rules, span: &Span) -> DeliveryState {
     match span.deliveries < rules.deliveries_max {
         true => DeliveryState::Available,
-        false => rules.given_up(),
+        false => rules.undeliverable_state(),
     }
 }

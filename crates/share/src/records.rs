@@ -70,7 +70,7 @@ pub(crate) fn write(key: &ShareKey, change: &Change) -> Record {
                 write_timestamp: written.as_millis(),
                 state_batches: wire_batches!(share_snapshot_value, stored.records),
             };
-            (SNAPSHOT, Some(led(0, &value)))
+            (SNAPSHOT, Some(encode_prefixed(0, &value)))
         }
         Change::Update { snapshot_epoch, leader_epoch, update } => {
             let (start_offset, delivery_complete_count) = update.to_wire();
@@ -81,16 +81,19 @@ pub(crate) fn write(key: &ShareKey, change: &Change) -> Record {
                 delivery_complete_count,
                 state_batches: wire_batches!(share_update_value, update),
             };
-            (UPDATE, Some(led(0, &value)))
+            (UPDATE, Some(encode_prefixed(0, &value)))
         }
     };
     // Snapshot keys and update keys have the same fields.
     let (group_id, partition) = (Str::from(&*key.group), key.partition.to_wire());
-    Record { key: led(id, &ShareSnapshotKey { group_id, topic_id: key.topic.0, partition }), value }
+    Record {
+        key: encode_prefixed(id, &ShareSnapshotKey { group_id, topic_id: key.topic.0, partition }),
+        value,
+    }
 }
 
-fn led(lead: i16, message: &impl Message) -> Bytes {
-    encode_led(lead, message, 0).expect("a group id must fit its length field")
+fn encode_prefixed(prefix: i16, message: &impl Message) -> Bytes {
+    encode_led(prefix, message, 0).expect("a group id must fit its length field")
 }
 
 /// Decodes a record; returns `None` if this release does not know the record type.
@@ -103,7 +106,7 @@ pub(crate) fn read(
     let change = match (id, value) {
         (SNAPSHOT, None) => Change::Deleted,
         (SNAPSHOT, Some(value)) => {
-            let value: ShareSnapshotValue = versioned(value)?;
+            let value: ShareSnapshotValue = read_versioned(value)?;
             let stored = Stored {
                 state_epoch: StateEpoch(value.state_epoch),
                 leader_epoch: LeaderEpoch::from_wire(value.leader_epoch).unwrap_or_default(),
@@ -114,7 +117,7 @@ pub(crate) fn read(
             Change::Snapshot(Snapshot { stored, epoch: value.snapshot_epoch, created, written })
         }
         (UPDATE, Some(value)) => {
-            let value: ShareUpdateValue = versioned(value)?;
+            let value: ShareUpdateValue = read_versioned(value)?;
             let leader_epoch = LeaderEpoch::from_wire(value.leader_epoch);
             let update = update_of!(value);
             Change::Update { snapshot_epoch: value.snapshot_epoch, leader_epoch, update }
@@ -127,7 +130,7 @@ pub(crate) fn read(
     Ok(partition.map(|partition| (ShareKey { group, topic, partition }, change)))
 }
 
-fn versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
+fn read_versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
     let mut reader = Reader::new(value);
     let version = reader.i16("value version")?;
     M::decode(&mut reader, version)

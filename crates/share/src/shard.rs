@@ -44,10 +44,10 @@ impl Default for ShardConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Redundant(pub Offset);
 
-type Answer = Result<Stored, ShareError>;
+type ShareResponse = Result<Stored, ShareError>;
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct StateEntry {
     snapshot: Snapshot,
     /// The number of updates since the last snapshot.
     updates: u32,
@@ -55,9 +55,9 @@ struct Entry {
 
 /// An uncommitted record.
 #[derive(Debug)]
-struct Pending {
+struct PendingChange {
     key: ShareKey,
-    before: Option<Entry>,
+    before: Option<StateEntry>,
     /// Set if the record is a snapshot (`true`) or a tombstone (`false`), with a lower bound on its offset.
     replaces: Option<(Offset, bool)>,
 }
@@ -68,16 +68,16 @@ struct Pending {
 pub struct ShareShard {
     phase: Phase,
     config: ShardConfig,
-    entries: BTreeMap<ShareKey, Entry>,
+    entries: BTreeMap<ShareKey, StateEntry>,
     /// A lower bound on the offset of each share-partition's latest committed snapshot.
     snapshots: BTreeMap<ShareKey, Offset>,
-    journal: Journal<Pending, (Token, Answer)>,
+    journal: Journal<PendingChange, (Token, ShareResponse)>,
     steps: VecDeque<Step<Self>>,
     end: Offset,
     high_watermark: Offset,
     prune_at: Option<MonoTime>,
     /// Topics that were deleted while the shard was loading.
-    deleted: Vec<TopicId>,
+    deleted_topics: Vec<TopicId>,
 }
 
 impl ShareShard {
@@ -93,60 +93,60 @@ impl ShareShard {
             end: Offset::ZERO,
             high_watermark: Offset::ZERO,
             prune_at: None,
-            deleted: Vec::new(),
+            deleted_topics: Vec::new(),
         }
     }
 
     /// Removes the state of all groups for these topics.
     pub fn topics_deleted(&mut self, topics: &[TopicId]) {
         if self.phase == Phase::Loading {
-            return self.deleted.extend_from_slice(topics);
+            return self.deleted_topics.extend_from_slice(topics);
         }
-        let gone = self.entries.keys().filter(|key| topics.contains(&key.topic));
-        for key in Vec::from_iter(gone.cloned()) {
+        let keys = self.entries.keys().filter(|key| topics.contains(&key.topic));
+        for key in Vec::from_iter(keys.cloned()) {
             self.append(key, Change::Deleted);
         }
     }
 
-    fn decide(
+    fn process_request(
         &self,
         now: Now,
         key: &ShareKey,
-        ask: Ask,
+        request: Ask,
     ) -> Result<(Stored, Option<Change>), ShareError> {
         let entry = self.entries.get(key);
-        let known = entry.map(|entry| &entry.snapshot.stored);
-        let fences = |epoch: Option<StateEpoch>| match epoch.zip(known) {
-            Some((epoch, known)) if epoch < known.state_epoch => Err(ShareError::FencedState),
+        let current = entry.map(|entry| &entry.snapshot.stored);
+        let check_state_epoch = |epoch: Option<StateEpoch>| match epoch.zip(current) {
+            Some((epoch, current)) if epoch < current.state_epoch => Err(ShareError::FencedState),
             _ => Ok(()),
         };
-        Ok(match ask {
+        Ok(match request {
             Ask::Initialize(epoch, start) => {
-                fences(epoch)?;
-                let state_epoch = epoch.or_else(|| Some(known?.state_epoch)).unwrap_or_default();
+                check_state_epoch(epoch)?;
+                let state_epoch = epoch.or_else(|| Some(current?.state_epoch)).unwrap_or_default();
                 // A retried request may arrive after the first deliveries.
-                let is_repeated =
-                    start.is_none() && known.is_some_and(|it| it.state_epoch == state_epoch);
+                let is_retry =
+                    start.is_none() && current.is_some_and(|it| it.state_epoch == state_epoch);
                 let records = Update { start, complete: start.map(|_| 0), batches: Vec::new() };
-                let leader_epoch = known.map(|known| known.leader_epoch).unwrap_or_default();
+                let leader_epoch = current.map(|current| current.leader_epoch).unwrap_or_default();
                 let stored = Stored { state_epoch, leader_epoch, records };
-                (Stored::default(), (!is_repeated).then(|| snapshot(now, entry, stored)))
+                (Stored::default(), (!is_retry).then(|| snapshot(now, entry, stored)))
             }
             Ask::Read(leader) => {
-                let entry = led(entry, leader)?;
+                let entry = check_leader_epoch(entry, leader)?;
                 let stored = entry.snapshot.stored.clone();
                 let update = Update { batches: Vec::new(), ..stored.records };
-                let later = leader.filter(|leader| stored.leader_epoch < *leader);
-                (stored, later.map(|leader| self.update(now, entry, leader, update)))
+                let newer_leader = leader.filter(|leader| stored.leader_epoch < *leader);
+                (stored, newer_leader.map(|leader| self.update(now, entry, leader, update)))
             }
             Ask::Summarize => {
-                let mut stored = known.cloned().unwrap_or_default();
+                let mut stored = current.cloned().unwrap_or_default();
                 stored.records.batches.clear();
                 (stored, None)
             }
             Ask::Write(epoch, leader, mut update) => {
-                let entry = led(entry, leader)?;
-                fences(epoch)?;
+                let entry = check_leader_epoch(entry, leader)?;
+                check_state_epoch(epoch)?;
                 let stored = &entry.snapshot.stored;
                 // An update that its sender has abandoned may arrive after a newer update.
                 if update.start.is_some_and(|start| Some(start) < stored.records.start) {
@@ -159,20 +159,26 @@ impl ShareShard {
         })
     }
 
-    fn update(&self, now: Now, entry: &Entry, leader_epoch: LeaderEpoch, update: Update) -> Change {
+    fn update(
+        &self,
+        now: Now,
+        entry: &StateEntry,
+        leader_epoch: LeaderEpoch,
+        update: Update,
+    ) -> Change {
         if entry.updates < self.config.updates_per_snapshot {
             let snapshot_epoch = entry.snapshot.epoch;
             return Change::Update { snapshot_epoch, leader_epoch: Some(leader_epoch), update };
         }
         let mut stored = Stored { leader_epoch, ..entry.snapshot.stored.clone() };
-        stored.records.add(&update);
+        stored.records.merge(&update);
         snapshot(now, Some(entry), stored)
     }
 
     fn append(&mut self, key: ShareKey, change: Change) {
         let (record, before) = (records::write(&key, &change), self.entries.get(&key).cloned());
         let replaces = self.apply(&key, change).map(|exists| (self.end, exists));
-        let pending = Pending { key, before, replaces };
+        let pending = PendingChange { key, before, replaces };
         self.journal.push(Writer::Coordinator, vec![record], [pending], [], APPEND_BYTES);
     }
 
@@ -181,14 +187,14 @@ impl ShareShard {
         match change {
             Change::Deleted => drop(self.entries.remove(key)),
             Change::Snapshot(snapshot) => {
-                self.entries.insert(key.clone(), Entry { snapshot, updates: 0 });
+                self.entries.insert(key.clone(), StateEntry { snapshot, updates: 0 });
             }
             // If the update's snapshot was pruned, skip the update: a later snapshot follows.
             Change::Update { leader_epoch, update, .. } => {
-                let Entry { snapshot: Snapshot { stored, .. }, updates } =
+                let StateEntry { snapshot: Snapshot { stored, .. }, updates } =
                     self.entries.get_mut(key)?;
                 stored.leader_epoch = stored.leader_epoch.max(leader_epoch.unwrap_or_default());
-                stored.records.add(&update);
+                stored.records.merge(&update);
                 *updates += 1;
                 return None;
             }
@@ -204,17 +210,19 @@ impl ShareShard {
         };
     }
 
-    fn release(&mut self, now: Now) {
+    fn complete_committed(&mut self, now: Now) {
         while let Some(committed) = self.journal.next_committed(self.high_watermark) {
             match committed {
-                Committed::Change(Pending { key, replaces, .. }) => self.commit(key, replaces),
+                Committed::Change(PendingChange { key, replaces, .. }) => {
+                    self.commit(key, replaces)
+                }
                 Committed::Waiting((token, response)) => self.reply(token, response),
             }
         }
         self.prune_at.get_or_insert_with(|| now.mono.after(self.config.prune_interval));
     }
 
-    fn reply(&mut self, token: Token, response: Answer) {
+    fn reply(&mut self, token: Token, response: ShareResponse) {
         self.steps.push_back(Step::Reply { token, response });
     }
 
@@ -222,8 +230,9 @@ impl ShareShard {
         let oldest = self.snapshots.values().min().copied().unwrap_or(self.high_watermark);
         self.steps.push_back(Step::Effect(Redundant(oldest)));
         // If nothing has changed, the log does not grow and no snapshot needs rewriting.
-        let is_fresh = |it: &Entry| 0 < it.updates || it.snapshot.created == it.snapshot.written;
-        if !self.entries.values().any(is_fresh) {
+        let has_changed =
+            |it: &StateEntry| 0 < it.updates || it.snapshot.created == it.snapshot.written;
+        if !self.entries.values().any(has_changed) {
             return;
         }
         let age = self.config.snapshot_age_max;
@@ -236,7 +245,10 @@ impl ShareShard {
 }
 
 /// Returns the entry, unless it is uninitialized or a newer leader has fenced this one.
-fn led(entry: Option<&Entry>, leader: Option<LeaderEpoch>) -> Result<&Entry, ShareError> {
+fn check_leader_epoch(
+    entry: Option<&StateEntry>,
+    leader: Option<LeaderEpoch>,
+) -> Result<&StateEntry, ShareError> {
     let entry = entry.ok_or(ShareError::Uninitialized)?;
     match leader.is_some_and(|leader| leader < entry.snapshot.stored.leader_epoch) {
         true => Err(ShareError::FencedLeader),
@@ -244,14 +256,14 @@ fn led(entry: Option<&Entry>, leader: Option<LeaderEpoch>) -> Result<&Entry, Sha
     }
 }
 
-fn snapshot(now: Now, before: Option<&Entry>, stored: Stored) -> Change {
+fn snapshot(now: Now, before: Option<&StateEntry>, stored: Stored) -> Change {
     let epoch = before.map_or(0, |entry| entry.snapshot.epoch.wrapping_add(1));
     Change::Snapshot(Snapshot { stored, epoch, created: now.wall, written: now.wall })
 }
 
 impl Machine for ShareShard {
     type Request = (ShareKey, Ask);
-    type Response = Answer;
+    type Response = ShareResponse;
     type Effect = Redundant;
 
     fn phase(&self) -> Phase {
@@ -278,22 +290,22 @@ impl Machine for ShareShard {
     fn begin(&mut self, before: Self, now: Now, end: Offset) {
         assert!(self.phase == Phase::Loading, "a shard can only be loaded once");
         (self.phase, self.end, self.high_watermark) = (Phase::Active, end, end);
-        self.topics_deleted(&before.deleted);
-        self.release(now);
+        self.topics_deleted(&before.deleted_topics);
+        self.complete_committed(now);
     }
 
-    fn handle(&mut self, now: Now, (key, ask): Self::Request, token: Token) {
-        let decided = match self.phase {
+    fn handle(&mut self, now: Now, (key, request): Self::Request, token: Token) {
+        let outcome = match self.phase {
             Phase::Loading => return self.reply(token, Err(ShareError::Loading)),
             Phase::Closed => return self.reply(token, Err(ShareError::NotCoordinator)),
-            Phase::Active => self.decide(now, &key, ask),
+            Phase::Active => self.process_request(now, &key, request),
         };
-        let answer = decided.map(|(stored, change)| {
+        let response = outcome.map(|(stored, change)| {
             change.into_iter().for_each(|change| self.append(key.clone(), change));
             stored
         });
-        if let Some((token, answer)) = self.journal.after_all((token, answer)) {
-            self.reply(token, answer);
+        if let Some((token, response)) = self.journal.after_all((token, response)) {
+            self.reply(token, response);
         }
     }
 
@@ -321,12 +333,12 @@ impl Machine for ShareShard {
     fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
         self.end = end;
         self.journal.appended(id, end, now.mono, self.config.commit_timeout);
-        self.release(now);
+        self.complete_committed(now);
     }
 
     fn append_failed(&mut self, _: Now, id: AppendId, failure: AppendFailure) {
         let failed = self.journal.failed_with_later(id);
-        for Pending { key, before, .. } in failed.changes.into_iter().rev() {
+        for PendingChange { key, before, .. } in failed.changes.into_iter().rev() {
             match before {
                 Some(before) => self.entries.insert(key, before),
                 None => self.entries.remove(&key),
@@ -338,7 +350,7 @@ impl Machine for ShareShard {
     fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
         if self.phase == Phase::Active && self.high_watermark < high_watermark {
             self.high_watermark = high_watermark;
-            self.release(now);
+            self.complete_committed(now);
         }
     }
 

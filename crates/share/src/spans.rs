@@ -22,11 +22,11 @@ pub(crate) struct Span {
     pub(crate) lock: Option<(Member, MonoTime)>,
     pub(crate) deliveries: u16,
     /// The size of the range in which these records were first delivered.
-    pub(crate) width: u64,
+    pub(crate) first_delivery_size: u64,
     /// Whether a member rejected the records. Not persisted.
     pub(crate) is_rejected: bool,
     /// The revision of the last state change or release.
-    pub(crate) changed: Revision,
+    pub(crate) revision: Revision,
 }
 
 impl Span {
@@ -35,7 +35,7 @@ impl Span {
     }
 
     /// Whether the records are available and not acquired.
-    pub(crate) fn is_free(&self) -> bool {
+    pub(crate) fn is_acquirable(&self) -> bool {
         self.state == DeliveryState::Available && self.lock.is_none()
     }
 
@@ -49,12 +49,12 @@ impl Span {
 pub(crate) struct Spans {
     pub(crate) start: Offset,
     pub(crate) end: Offset,
-    pub(crate) all: BTreeMap<Offset, Span>,
+    pub(crate) by_start: BTreeMap<Offset, Span>,
 }
 
 impl Spans {
     pub(crate) fn new(start: Offset) -> Self {
-        Self { start, end: start, all: BTreeMap::new() }
+        Self { start, end: start, by_start: BTreeMap::new() }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -64,39 +64,44 @@ impl Spans {
     /// Extends the range to `end` with records that were never delivered.
     pub(crate) fn grow(&mut self, end: Offset) {
         if self.end < end {
-            let (state, width) = (DeliveryState::Available, end.since(self.end));
+            let (state, first_delivery_size) = (DeliveryState::Available, end.since(self.end));
             let span = Span {
                 end,
                 state,
                 lock: None,
                 deliveries: 0,
-                width,
+                first_delivery_size,
                 is_rejected: false,
-                changed: Revision(0),
+                revision: Revision(0),
             };
-            self.all.insert(std::mem::replace(&mut self.end, end), span);
+            self.by_start.insert(std::mem::replace(&mut self.end, end), span);
         }
     }
 
     /// Splits the span that contains `at`, if any, so that a span starts there.
     fn split(&mut self, at: Offset) {
-        if let Some((_, span)) = self.all.range_mut(..at).next_back().filter(|it| at < it.1.end) {
+        if let Some((_, span)) =
+            self.by_start.range_mut(..at).next_back().filter(|it| at < it.1.end)
+        {
             let rest = span.clone();
             span.end = at;
-            self.all.insert(at, rest);
+            self.by_start.insert(at, rest);
         }
     }
 
     /// Splits spans at the bounds of `offsets` and returns the spans within that range.
-    pub(crate) fn exactly(&mut self, offsets: Range<Offset>) -> impl Iterator<Item = &mut Span> {
+    pub(crate) fn split_range(
+        &mut self,
+        offsets: Range<Offset>,
+    ) -> impl Iterator<Item = &mut Span> {
         self.split(offsets.start);
         self.split(offsets.end);
-        self.all.range_mut(offsets).map(|(_, span)| span)
+        self.by_start.range_mut(offsets).map(|(_, span)| span)
     }
 
     /// The spans that overlap `offsets`.
-    pub(crate) fn touching(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Span> {
-        let before = self.all.range(..offsets.end).rev().map(|(_, span)| span);
+    pub(crate) fn overlapping(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Span> {
+        let before = self.by_start.range(..offsets.end).rev().map(|(_, span)| span);
         before.take_while(move |span| offsets.start < span.end)
     }
 
@@ -104,13 +109,13 @@ impl Spans {
     pub(crate) fn advance(&mut self, start: Offset) {
         self.grow(start);
         self.split(start);
-        while let Some(first) = self.all.first_entry()
+        while let Some(first) = self.by_start.first_entry()
             && (*first.key() < start || first.get().is_complete())
         {
             self.start = first.remove().end;
         }
         assert!(
-            self.all.is_empty() == (self.start == self.end),
+            self.by_start.is_empty() == (self.start == self.end),
             "the spans must cover the in-flight range"
         );
     }

@@ -90,7 +90,7 @@ impl Update {
     }
 
     /// Merges a later update into this one.
-    pub(crate) fn add(&mut self, later: &Self) {
+    pub(crate) fn merge(&mut self, later: &Self) {
         (self.start, self.complete) = (later.start.or(self.start), later.complete);
         let all = self.batches.iter().chain(&later.batches);
         self.batches = combine(all, self.start.unwrap_or_default());
@@ -121,13 +121,13 @@ pub(crate) fn combine<'a>(
     }
     edges.sort_unstable();
     let (mut open, mut from, mut all) = (BTreeMap::new(), start, Vec::new());
-    for (at, step, rank) in edges {
+    for (at, delta, rank) in edges {
         if let Some(&(deliveries, state)) = open.keys().next_back().filter(|_| from < at) {
-            push(&mut all, StateBatch { offsets: from..at, state, deliveries });
+            push_merged(&mut all, StateBatch { offsets: from..at, state, deliveries });
         }
         from = at;
         let count: &mut i32 = open.entry(rank).or_default();
-        *count += step;
+        *count += delta;
         if *count == 0 {
             open.remove(&rank);
         }
@@ -136,7 +136,7 @@ pub(crate) fn combine<'a>(
 }
 
 /// Appends a batch, or extends the last batch if the two are adjacent and have the same state and delivery count.
-pub(crate) fn push(all: &mut Vec<StateBatch>, next: StateBatch) {
+pub(crate) fn push_merged(all: &mut Vec<StateBatch>, next: StateBatch) {
     match all.last_mut() {
         Some(last)
             if (last.offsets.end, last.state, last.deliveries)
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_higher_count_wins_and_then_the_later_state() {
+    fn combine_prefers_higher_delivery_count_then_later_state() {
         let wire = [(0, 9, 0, 1), (3, 4, 2, 1), (4, 6, 0, 2), (10, 11, 0, 1), (20, 20, 4, 0)];
         let mut batches = wire.map(|batch| StateBatch::from_wire(batch).unwrap());
         for _ in 0..2 {
@@ -164,9 +164,10 @@ mod tests {
             );
             batches.reverse();
         }
-        for wrong in [(-1, 0, 0, 0), (1, 0, 0, 0), (0, i64::MAX, 0, 0), (0, 0, 5, 0), (0, 0, 0, -1)]
+        for invalid in
+            [(-1, 0, 0, 0), (1, 0, 0, 0), (0, i64::MAX, 0, 0), (0, 0, 5, 0), (0, 0, 0, -1)]
         {
-            assert_eq!(StateBatch::from_wire(wrong), None);
+            assert_eq!(StateBatch::from_wire(invalid), None);
         }
     }
 }

@@ -10,52 +10,52 @@ use std::time::Duration;
 use ottla_quorum::{ReplicaKey, Voter, VoterChange};
 use ottla_replica::{Durability, Rules};
 
-use crate::cluster::{Cluster, GroupSettings, Terms};
-use crate::controlled::Controlled;
-use crate::machine::Chain;
-use crate::network::Weather;
-use crate::world::{Action, Plan, Violation, Voters, World};
+use crate::cluster::{Cluster, ClusterSettings, GroupSettings};
+use crate::controller_machine::ControllerMachine;
+use crate::machine::HashChain;
+use crate::network::NetworkConditions;
+use crate::world::{Action, RunPlan, Violation, VoterMode, World};
 
 /// The state of fault injection.
 #[derive(Debug)]
-pub(crate) struct Chaos {
+pub(crate) struct FaultState {
     /// A voter that has lost its disk and is still in the voter set.
-    lost: Option<ReplicaKey>,
-    mend_at: u64,
+    lost_voter: Option<ReplicaKey>,
+    heal_at_step: u64,
 }
 
 /// The plan for a seed, with the real controller on one or three voters.
-pub fn controller_plan(seed: u64) -> Plan {
-    let mut plan = plan(seed);
+pub fn controller_plan(seed: u64) -> RunPlan {
+    let mut plan = quorum_plan(seed);
     plan.voters = plan.voters.min(3);
-    Plan { machine: Controlled::make, arguments: " --controller", ..plan }
+    RunPlan { machine: ControllerMachine::create, arguments: " --controller", ..plan }
 }
 
 /// The plan for a seed, with three nodes that are both controllers and brokers.
-pub fn cluster_plan(seed: u64) -> Plan {
+pub fn cluster_plan(seed: u64) -> RunPlan {
     let mut random = ottla_testkit::Random::new(seed ^ 0x3c3c_3c3c);
     let lag_max = Duration::from_secs(*random.choose(&[2, 5, 15]));
     let rules = Rules { min_isr: 2, lag_max };
     let durability = *random.choose(&[Durability::Fsync, Durability::Os]);
     // In this mode neither followers nor producers wait for syncs.
-    let lazy = durability == Durability::Os && seed.is_multiple_of(2);
-    let weather = Weather {
+    let syncs_lazily = durability == Durability::Os && seed.is_multiple_of(2);
+    let conditions = NetworkConditions {
         loss: *random.choose(&[0, 5, 50]),
         duplication: *random.choose(&[0, 20]),
         delay_us: *random.choose(&[500, 5_000, 50_000]),
-        stray_one_in: *random.choose(&[u64::MAX, 500, 50]),
+        straggler_one_in: *random.choose(&[u64::MAX, 500, 50]),
     };
-    Plan {
+    RunPlan {
         voters: 3,
-        kind: Voters::Static,
-        weather,
-        machine: Controlled::make_for_brokers,
-        brokers: Some(Terms {
+        voter_mode: VoterMode::Static,
+        conditions,
+        machine: ControllerMachine::create_for_brokers,
+        brokers: Some(ClusterSettings {
             rules,
             durability,
-            moves: seed % 4 == 1,
-            lazy,
-            transactions: false,
+            has_reassignments: seed % 4 == 1,
+            syncs_lazily,
+            has_transactions: false,
             groups: None,
         }),
         arguments: " --cluster",
@@ -63,42 +63,51 @@ pub fn cluster_plan(seed: u64) -> Plan {
 }
 
 /// Like [`cluster_plan`], with transactional clients.
-pub fn transaction_plan(seed: u64) -> Plan {
+pub fn transaction_plan(seed: u64) -> RunPlan {
     let plan = cluster_plan(seed);
-    let brokers = plan.brokers.map(|terms| Terms { transactions: true, ..terms });
-    Plan { brokers, arguments: " --transactions", ..plan }
+    let brokers =
+        plan.brokers.map(|settings| ClusterSettings { has_transactions: true, ..settings });
+    RunPlan { brokers, arguments: " --transactions", ..plan }
 }
 
 /// Like [`cluster_plan`], with share groups and a streams group.
-pub fn group_plan(seed: u64) -> Plan {
+pub fn group_plan(seed: u64) -> RunPlan {
     let (plan, groups) = (cluster_plan(seed), Some(GroupSettings::from_seed(seed)));
-    let brokers = plan.brokers.map(|terms| Terms { groups, ..terms });
-    Plan { brokers, arguments: " --groups", ..plan }
+    let brokers = plan.brokers.map(|settings| ClusterSettings { groups, ..settings });
+    RunPlan { brokers, arguments: " --groups", ..plan }
 }
 
 /// The plan for a seed, with a sole voter whose directory Kafka occasionally takes over.
-pub fn adoption_plan(seed: u64) -> Plan {
-    let kind = if seed.is_multiple_of(2) { Voters::Static } else { Voters::Dynamic { spares: 0 } };
-    let machine = if seed % 4 < 2 { Chain::make } else { Controlled::make };
-    Plan { voters: 1, kind, machine, arguments: " --adoption", ..plan(seed) }
+pub fn adoption_plan(seed: u64) -> RunPlan {
+    let voter_mode =
+        if seed.is_multiple_of(2) { VoterMode::Static } else { VoterMode::Dynamic { spares: 0 } };
+    let machine = if seed % 4 < 2 { HashChain::create } else { ControllerMachine::create };
+    RunPlan { voters: 1, voter_mode, machine, arguments: " --adoption", ..quorum_plan(seed) }
 }
 
 /// The plan for a seed, with only the metadata quorum.
-pub fn plan(seed: u64) -> Plan {
+pub fn quorum_plan(seed: u64) -> RunPlan {
     let mut random = ottla_testkit::Random::new(seed ^ 0x5151_5151);
-    let (voters, kind) = match random.below(6) {
-        0 => (1, Voters::Static),
-        1 | 2 => (3, Voters::Static),
-        3 | 4 => (3, Voters::Dynamic { spares: 2 }),
-        _ => (5, Voters::Static),
+    let (voters, voter_mode) = match random.below(6) {
+        0 => (1, VoterMode::Static),
+        1 | 2 => (3, VoterMode::Static),
+        3 | 4 => (3, VoterMode::Dynamic { spares: 2 }),
+        _ => (5, VoterMode::Static),
     };
-    let weather = Weather {
+    let conditions = NetworkConditions {
         loss: *random.choose(&[0, 5, 50, 150]),
         duplication: *random.choose(&[0, 20, 100]),
         delay_us: *random.choose(&[500, 5_000, 50_000]),
-        stray_one_in: *random.choose(&[u64::MAX, 500, 50]),
+        straggler_one_in: *random.choose(&[u64::MAX, 500, 50]),
     };
-    Plan { voters, kind, weather, machine: Chain::make, brokers: None, arguments: "" }
+    RunPlan {
+        voters,
+        voter_mode,
+        conditions,
+        machine: HashChain::create,
+        brokers: None,
+        arguments: "",
+    }
 }
 
 /// Runs one seed: a fault phase, then a fault-free recovery phase in which the cluster must make progress.
@@ -107,13 +116,13 @@ pub fn plan(seed: u64) -> Plan {
 /// Fails if an invariant is violated or the cluster does not recover.
 pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<(), Violation> {
     world.start()?;
-    world.chaos = Some(Chaos { lost: None, mend_at: 0 });
-    world.later(0, Action::Chaos);
+    world.chaos = Some(FaultState { lost_voter: None, heal_at_step: 0 });
+    world.schedule(0, Action::InjectFault);
     world.run(chaos_ms, until)?;
     if until.is_some_and(|until| world.steps() >= until) {
         return Ok(());
     }
-    world.calm()?;
+    world.stop_faults()?;
     world.run(if world.cluster.is_some() { 45_000 } else { 15_000 }, until)?;
     let before = world.acknowledgements();
     world.run(5_000, until)?;
@@ -123,9 +132,9 @@ pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<
     if world.acknowledgements() == before {
         return Err(world.violation("no progress after the faults stopped".to_owned()));
     }
-    world.everybody_has_caught_up()?;
-    match world.cluster.as_mut().and_then(Cluster::unhealed) {
-        Some(what) => Err(world.violation(what)),
+    world.check_voters_caught_up()?;
+    match world.cluster.as_mut().and_then(Cluster::find_unrecovered) {
+        Some(problem) => Err(world.violation(problem)),
         None => world.check_groups_catch_up(until),
     }
 }
@@ -135,13 +144,13 @@ impl World {
     ///
     /// # Errors
     /// Fails if an invariant is violated.
-    pub fn calm(&mut self) -> Result<(), Violation> {
+    pub fn stop_faults(&mut self) -> Result<(), Violation> {
         self.chaos = None;
         self.slow_disk = None;
-        self.network.mend();
-        self.network.set_weather(Weather::CALM);
+        self.network.heal();
+        self.network.set_conditions(NetworkConditions::RELIABLE);
         if let Some(cluster) = &mut self.cluster {
-            cluster.calm();
+            cluster.stop_faults();
         }
         for node in 0..self.nodes.len() {
             self.start_node(node)?;
@@ -149,109 +158,110 @@ impl World {
         Ok(())
     }
 
-    fn everybody_has_caught_up(&self) -> Result<(), Violation> {
+    fn check_voters_caught_up(&self) -> Result<(), Violation> {
         let Some(leader) = self.leader() else {
             return Err(self.violation("no leader after the faults stopped".to_owned()));
         };
-        let end = self.log_end(leader);
+        let leader_end = self.log_end(leader);
         let voters = self.voters_at(leader).unwrap_or_default();
         for node in (0..self.len()).filter(|node| voters.is_voter(self.key(*node))) {
             // Records that the leader has just committed may still be in flight.
-            if self.log_end(node) + 200 < end {
-                let (name, have) = (node + 1, self.log_end(node));
+            if self.log_end(node) + 200 < leader_end {
+                let (name, log_end) = (node + 1, self.log_end(node));
                 return Err(self.violation(format!(
-                    "node {name} has not caught up: its log ends at {have}, the leader's at {end}"
+                    "node {name} has not caught up: its log ends at {log_end}, the leader's at {leader_end}"
                 )));
             }
         }
         Ok(())
     }
 
-    pub(crate) fn make_chaos(&mut self) -> Result<(), Violation> {
+    pub(crate) fn run_fault_step(&mut self) -> Result<(), Violation> {
         let Some(mut chaos) = self.chaos.take() else { return Ok(()) };
-        if chaos.mend_at <= self.steps() {
-            self.network.mend();
+        if chaos.heal_at_step <= self.steps() {
+            self.network.heal();
             self.slow_disk = None;
         }
-        let result = self.one_fault(&mut chaos);
+        let result = self.inject_random_fault(&mut chaos);
         self.chaos = Some(chaos);
         let pause = 20 + self.random.below(if self.cluster.is_some() { 20_000 } else { 3_000 });
-        self.later(pause * 1_000_000, Action::Chaos);
+        self.schedule(pause * 1_000_000, Action::InjectFault);
         result
     }
 
-    fn one_fault(&mut self, chaos: &mut Chaos) -> Result<(), Violation> {
+    fn inject_random_fault(&mut self, chaos: &mut FaultState) -> Result<(), Violation> {
         let nodes = self.nodes.len();
-        let at = self.random.index(nodes);
+        let node_index = self.random.index(nodes);
         let other = self.random.index(nodes);
         match self.random.below(12) {
-            0 if self.cluster.is_some() => self.stop_for_a_while(at)?,
-            0..=2 => self.crash_for_a_while(at),
+            0 if self.cluster.is_some() => self.stop_and_schedule_restart(node_index)?,
+            0..=2 => self.crash_and_schedule_restart(node_index),
             3 => {
                 for node in 0..nodes {
-                    self.crash_for_a_while(node);
+                    self.crash_and_schedule_restart(node);
                 }
             }
-            4 => self.network.isolate(at, nodes),
+            4 => self.network.isolate(node_index, nodes),
             5 => {
                 // Isolate the leader instead of a random node.
-                let leader = self.leader().unwrap_or(at);
+                let leader = self.leader().unwrap_or(node_index);
                 self.network.isolate(leader, nodes);
             }
             // A single node gets a Kafka takeover in place of the faults that need several nodes.
-            6 | 10 | 11 if nodes == 1 => self.kafka_takes_a_turn(at)?,
-            6 if at != other => self.network.cut(at, other),
-            7 if self.cluster.is_some() && self.random.once_in(2) => self.jump_clock(at),
-            7 => self.slow_disk = Some(at),
-            8 | 9 => self.snapshot(at)?,
-            10 => self.change_somebody(chaos)?,
-            11 => self.lose_a_disk(chaos, at),
+            6 | 10 | 11 if nodes == 1 => self.run_kafka_takeover(node_index)?,
+            6 if node_index != other => self.network.cut_links(node_index, other),
+            7 if self.cluster.is_some() && self.random.once_in(2) => self.jump_clock(node_index),
+            7 => self.slow_disk = Some(node_index),
+            8 | 9 => self.take_snapshot(node_index)?,
+            10 => self.change_random_voter(chaos)?,
+            11 => self.maybe_wipe_disk(chaos, node_index),
             _ => {}
         }
-        chaos.mend_at = self.steps() + self.random.below(2_000);
+        chaos.heal_at_step = self.steps() + self.random.below(2_000);
         Ok(())
     }
 
-    pub(crate) fn crash_for_a_while(&mut self, at: usize) {
-        let needed = self.cluster.as_ref().is_some_and(|cluster| cluster.needs(at));
-        if self.nodes[at].running.is_some() && !needed {
-            self.crash(at);
-            let down = 1 + self.random.below(4_000);
-            self.later(down * 1_000_000, Action::Restart { node: at });
+    pub(crate) fn crash_and_schedule_restart(&mut self, node_index: usize) {
+        let must_stay_up =
+            self.cluster.as_ref().is_some_and(|cluster| cluster.must_stay_up(node_index));
+        if self.nodes[node_index].running.is_some() && !must_stay_up {
+            self.crash(node_index);
+            let downtime_ms = 1 + self.random.below(4_000);
+            self.schedule(downtime_ms * 1_000_000, Action::Restart { node: node_index });
         }
     }
 
     /// Shuts a node down cleanly and schedules its restart.
-    fn stop_for_a_while(&mut self, at: usize) -> Result<(), Violation> {
-        if self.nodes[at].running.is_some() {
-            self.say(at, "stops");
-            self.stop_broker(at);
-            self.stop_cleanly(at)?;
-            let down = 1 + self.random.below(4_000);
-            self.later(down * 1_000_000, Action::Restart { node: at });
+    fn stop_and_schedule_restart(&mut self, node_index: usize) -> Result<(), Violation> {
+        if self.nodes[node_index].running.is_some() {
+            self.log(node_index, "stops");
+            self.stop_broker(node_index);
+            self.stop_cleanly(node_index)?;
+            let downtime_ms = 1 + self.random.below(4_000);
+            self.schedule(downtime_ms * 1_000_000, Action::Restart { node: node_index });
         }
         Ok(())
     }
 
-    fn change_somebody(&mut self, chaos: &mut Chaos) -> Result<(), Violation> {
+    fn change_random_voter(&mut self, chaos: &mut FaultState) -> Result<(), Violation> {
         let Some(leader) = self.leader() else { return Ok(()) };
         let voters = self.voters_at(leader).unwrap_or_default();
-        if chaos.lost.is_some_and(|lost| !voters.is_voter(lost)) {
-            chaos.lost = None;
+        if chaos.lost_voter.is_some_and(|lost_voter| !voters.is_voter(lost_voter)) {
+            chaos.lost_voter = None;
         }
         if !self.nodes[leader].static_voters.is_empty() {
             return Ok(());
         }
         let keys: Vec<_> = (0..self.nodes.len()).map(|node| self.key(node)).collect();
-        let free = |key: &&ReplicaKey| voters.get(key.node).is_none();
-        let joiners: Vec<_> = keys.iter().filter(free).copied().collect();
-        let change = if let Some(lost) = chaos.lost {
-            VoterChange::Remove(lost)
-        } else if voters.len() < 3 || (!joiners.is_empty() && self.random.once_in(2)) {
-            if joiners.is_empty() {
+        let is_non_voter = |key: &&ReplicaKey| voters.get(key.node).is_none();
+        let candidates: Vec<_> = keys.iter().filter(is_non_voter).copied().collect();
+        let change = if let Some(lost_voter) = chaos.lost_voter {
+            VoterChange::Remove(lost_voter)
+        } else if voters.len() < 3 || (!candidates.is_empty() && self.random.once_in(2)) {
+            if candidates.is_empty() {
                 return Ok(());
             }
-            VoterChange::Add(Voter::new(*self.random.choose(&joiners), Vec::new()))
+            VoterChange::Add(Voter::new(*self.random.choose(&candidates), Vec::new()))
         } else {
             let all: Vec<_> = voters.keys().collect();
             VoterChange::Remove(*self.random.choose(&all))
@@ -260,21 +270,26 @@ impl World {
     }
 
     // Wipes a disk only if no voter's disk is already lost and a majority of voters remains.
-    fn lose_a_disk(&mut self, chaos: &mut Chaos, at: usize) {
-        let dynamic = self.nodes[at].static_voters.is_empty();
-        let sets: Vec<_> = (0..self.len()).filter_map(|node| self.voters_at(node)).collect();
-        let everybody_runs = sets.len() == self.len();
-        let votes = sets.iter().any(|set| set.is_voter(self.key(at)));
-        let enough = sets.iter().all(|set| set.len() >= 3);
-        let same = sets.windows(2).all(|pair| pair[0] == pair[1]);
-        if !dynamic || !everybody_runs || chaos.lost.is_some() || !enough || !same {
+    fn maybe_wipe_disk(&mut self, chaos: &mut FaultState, node_index: usize) {
+        let is_dynamic = self.nodes[node_index].static_voters.is_empty();
+        let voter_sets: Vec<_> = (0..self.len()).filter_map(|node| self.voters_at(node)).collect();
+        let all_running = voter_sets.len() == self.len();
+        let is_voter = voter_sets.iter().any(|set| set.is_voter(self.key(node_index)));
+        let has_enough_voters = voter_sets.iter().all(|set| set.len() >= 3);
+        let voter_sets_agree = voter_sets.windows(2).all(|pair| pair[0] == pair[1]);
+        if !is_dynamic
+            || !all_running
+            || chaos.lost_voter.is_some()
+            || !has_enough_voters
+            || !voter_sets_agree
+        {
             return;
         }
-        if votes {
-            chaos.lost = Some(self.key(at));
+        if is_voter {
+            chaos.lost_voter = Some(self.key(node_index));
         }
-        self.wipe(at);
-        let down = 1 + self.random.below(4_000);
-        self.later(down * 1_000_000, Action::Restart { node: at });
+        self.wipe_disk(node_index);
+        let downtime_ms = 1 + self.random.below(4_000);
+        self.schedule(downtime_ms * 1_000_000, Action::Restart { node: node_index });
     }
 }

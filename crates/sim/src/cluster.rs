@@ -1,6 +1,6 @@
 //! Brokers and their clients on top of the simulated quorum: every node is both a controller and a broker.
 //!
-//! A [`Broker`] drives the real state machines, one [`Step`] at a time. Its outputs are collected in an [`Out`], which
+//! A [`Broker`] drives the real state machines, one [`Step`] at a time. Its outputs are collected in an [`StepOutput`], which
 //! the world executes: messages are delayed or lost, syncs take time, and events are passed to the invariants.
 
 use std::collections::BTreeMap;
@@ -21,46 +21,46 @@ use crate::group_event::StreamsEvent;
 use crate::node::Effects;
 use crate::world::{Action, Violation, World};
 
-mod admission;
 mod broker;
-mod calm;
 mod clients;
 mod connection;
 mod coordinator;
 mod copier;
-mod follow;
+mod follower;
 mod group_clients;
 mod group_settings;
 mod groups;
-mod lead;
+mod leader;
 mod member;
 mod message;
+mod read_committed;
+mod recovery;
 mod replica;
 mod share;
-mod stable;
 mod streams;
 mod transactions;
+mod txn_write;
 
 use broker::Broker;
 use clients::Clients;
-use copier::Answer;
+use copier::CopierResponse;
 use group_clients::{FIRST_ADDRESS, GroupClients};
 pub use group_settings::GroupSettings;
-use message::{About, Ask, Message};
+use message::{CallPurpose, ControllerCall, Message};
 
 /// The topic and workload settings of a simulated cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct ClusterSettings {
     /// `min.insync.replicas` and `replica.lag.time.max.ms`.
     pub rules: Rules,
     /// `ottla.durability`.
     pub durability: Durability,
     /// Whether partitions are reassigned while they are in use.
-    pub moves: bool,
+    pub has_reassignments: bool,
     /// Whether data stays unsynced for a long time, as it does when no client waits for a sync.
-    pub lazy: bool,
+    pub syncs_lazily: bool,
     /// Whether the run has transactional clients.
-    pub transactions: bool,
+    pub has_transactions: bool,
     /// The settings of share groups and the streams group, if the run has them.
     pub groups: Option<GroupSettings>,
 }
@@ -69,145 +69,211 @@ pub struct Terms {
 /// dropped.
 #[derive(Debug)]
 pub(crate) enum Step {
-    Deliver { to: usize, message: Box<Message> },
-    Image { at: usize },
-    Beat { at: usize, life: u64 },
-    Upkeep { at: usize, life: u64 },
-    Fetch { at: usize, life: u64, leader: NodeId },
-    FetchLate { at: usize, life: u64, leader: NodeId, exchange: u64 },
-    Unpark { at: usize, life: u64, from: usize, exchange: u64 },
-    Synced { at: usize, life: u64, partition: Partition },
-    IsrLate { at: usize, life: u64, number: u64, partition: Partition },
-    Coordinators { at: usize, life: u64 },
-    Outgoing { at: usize, life: u64 },
-    Client { client: usize },
-    GroupClient { address: usize },
-    InitializeShareState { at: usize, group: GroupId, work: StateWork },
+    Deliver {
+        to: usize,
+        message: Box<Message>,
+    },
+    PublishImage {
+        node_index: usize,
+    },
+    Heartbeat {
+        node_index: usize,
+        generation: u64,
+    },
+    Housekeeping {
+        node_index: usize,
+        generation: u64,
+    },
+    Fetch {
+        node_index: usize,
+        generation: u64,
+        leader: NodeId,
+    },
+    FetchTimeout {
+        node_index: usize,
+        generation: u64,
+        leader: NodeId,
+        fetch_id: u64,
+    },
+    CompleteDelayedFetch {
+        node_index: usize,
+        generation: u64,
+        from: usize,
+        fetch_id: u64,
+    },
+    Synced {
+        node_index: usize,
+        generation: u64,
+        partition: Partition,
+    },
+    AlterPartitionTimeout {
+        node_index: usize,
+        generation: u64,
+        request_id: u64,
+        partition: Partition,
+    },
+    PollCoordinators {
+        node_index: usize,
+        generation: u64,
+    },
+    RetryTxnRequests {
+        node_index: usize,
+        generation: u64,
+    },
+    Client {
+        client: usize,
+    },
+    GroupClient {
+        address: usize,
+    },
+    InitializeShareState {
+        node_index: usize,
+        group: GroupId,
+        work: StateWork,
+    },
 }
 
 /// The outputs of a step.
 #[derive(Debug, Default)]
-pub(crate) struct Out {
+pub(crate) struct StepOutput {
     events: Vec<Event>,
-    lines: Vec<(usize, String)>,
-    sends: Vec<(usize, usize, Message)>,
-    asks: Vec<Ask>,
+    log_lines: Vec<(usize, String)>,
+    messages: Vec<(usize, usize, Message)>,
+    controller_calls: Vec<ControllerCall>,
     steps: Vec<(Duration, Step)>,
     syncs: Vec<(usize, Step)>,
 }
 
-impl Out {
-    fn line(&mut self, at: usize, line: String) {
-        self.lines.push((at, line));
+impl StepOutput {
+    fn log(&mut self, node_index: usize, line: String) {
+        self.log_lines.push((node_index, line));
     }
 
     fn send(&mut self, from: usize, to: usize, message: Message) {
-        self.sends.push((from, to, message));
+        self.messages.push((from, to, message));
     }
 
-    fn ask(&mut self, ask: Ask) {
-        self.asks.push(ask);
+    fn call_controller(&mut self, call: ControllerCall) {
+        self.controller_calls.push(call);
     }
 
-    fn step(&mut self, after: Duration, step: Step) {
-        self.steps.push((after, step));
+    fn schedule(&mut self, delay: Duration, step: Step) {
+        self.steps.push((delay, step));
     }
 
-    fn sync(&mut self, at: usize, step: Step) {
-        self.syncs.push((at, step));
+    fn schedule_sync(&mut self, node_index: usize, step: Step) {
+        self.syncs.push((node_index, step));
     }
 }
 
 /// Pending controller requests, keyed by the controller's node, incarnation and token. The value holds the requesting
 /// broker, its generation and the request's purpose.
-type Questions = BTreeMap<(usize, u64, Token), (usize, u64, About)>;
+type PendingCalls = BTreeMap<(usize, u64, Token), (usize, u64, CallPurpose)>;
 
 /// All brokers and clients.
 pub(crate) struct Cluster {
     brokers: Vec<Broker>,
     clients: Clients,
     group_clients: GroupClients,
-    terms: Terms,
+    settings: ClusterSettings,
     /// The latest committed metadata.
-    truth: ClusterImage,
-    questions: Questions,
+    committed_image: ClusterImage,
+    pending_calls: PendingCalls,
     /// For each broker, whether a new image is scheduled to be published.
-    publishing: Vec<bool>,
+    is_publish_scheduled: Vec<bool>,
     /// The wall clock skew of each node, in milliseconds.
-    skews: Vec<i64>,
+    clock_skews_ms: Vec<i64>,
     /// The last process to lose power while its unsynced data existed only in the memory of other brokers.
-    dark: Option<(NodeId, IncarnationId)>,
+    last_power_loss: Option<(NodeId, IncarnationId)>,
     /// The high watermarks at the start of the recovery phase. The next field holds the copy positions at that time.
-    calm: BTreeMap<Partition, Offset>,
-    copied: Vec<u64>,
+    recovery_start_offsets: BTreeMap<Partition, Offset>,
+    recovery_start_copy_positions: Vec<u64>,
 }
 
 impl Cluster {
-    pub(crate) fn new(nodes: usize, terms: Terms) -> Self {
-        let node = |at: usize| NodeId(u32::try_from(at).expect("node ids are small") + 1);
+    pub(crate) fn new(nodes: usize, settings: ClusterSettings) -> Self {
+        let node =
+            |node_index: usize| NodeId(u32::try_from(node_index).expect("node ids are small") + 1);
         Self {
-            brokers: (0..nodes).map(|at| Broker::new(at, node(at))).collect(),
-            clients: Clients::new(nodes, terms),
-            group_clients: terms.groups.map(|_| GroupClients::new()).unwrap_or_default(),
-            terms,
-            truth: ClusterImage::new(),
-            questions: Questions::new(),
-            publishing: vec![false; nodes],
-            skews: vec![0; nodes],
-            dark: None,
-            calm: BTreeMap::new(),
-            copied: Vec::new(),
+            brokers: (0..nodes)
+                .map(|node_index| Broker::new(node_index, node(node_index)))
+                .collect(),
+            clients: Clients::new(nodes, settings),
+            group_clients: settings.groups.map(|_| GroupClients::new()).unwrap_or_default(),
+            settings,
+            committed_image: ClusterImage::new(),
+            pending_calls: PendingCalls::new(),
+            is_publish_scheduled: vec![false; nodes],
+            clock_skews_ms: vec![0; nodes],
+            last_power_loss: None,
+            recovery_start_offsets: BTreeMap::new(),
+            recovery_start_copy_positions: Vec::new(),
         }
     }
 
     /// The time on a node's clocks, including its skew.
-    fn now(&self, at: usize, now: Now) -> Now {
-        let skew = self.skews.get(at).copied().unwrap_or_default();
+    fn now(&self, node_index: usize, now: Now) -> Now {
+        let skew = self.clock_skews_ms.get(node_index).copied().unwrap_or_default();
         Now { wall: WallTime::from_millis(now.wall.as_millis() + skew), ..now }
     }
 
-    fn broker(&mut self, at: usize, life: u64) -> Option<&mut Broker> {
-        self.brokers.get_mut(at).filter(|broker| broker.life == life)
+    fn broker(&mut self, node_index: usize, generation: u64) -> Option<&mut Broker> {
+        self.brokers.get_mut(node_index).filter(|broker| broker.generation == generation)
     }
 
-    fn act(&mut self, step: Step, now: Now, random: &mut Random, out: &mut Out) -> Option<()> {
+    fn run_step(
+        &mut self,
+        step: Step,
+        now: Now,
+        random: &mut Random,
+        out: &mut StepOutput,
+    ) -> Option<()> {
         match step {
             Step::Deliver { to, message } => self.deliver(to, *message, now, random, out)?,
-            Step::Image { .. } => {}
-            Step::Beat { at, life } => self.broker(at, life)?.beat(now.mono, out),
-            Step::Upkeep { at, life } => {
-                let now = self.now(at, now);
-                self.broker(at, life)?.upkeep(now, random, out);
+            Step::PublishImage { .. } => {}
+            Step::Heartbeat { node_index, generation } => {
+                self.broker(node_index, generation)?.send_heartbeat(now.mono, out)
             }
-            Step::Fetch { at, life, leader } => self.broker(at, life)?.fetch(leader, now, out),
-            Step::FetchLate { at, life, leader, exchange } => {
-                self.broker(at, life)?.fetch_late(leader, exchange, now, out);
+            Step::Housekeeping { node_index, generation } => {
+                let now = self.now(node_index, now);
+                self.broker(node_index, generation)?.run_housekeeping(now, random, out);
             }
-            Step::Unpark { at, life, from, exchange } => {
-                self.broker(at, life)?.unpark(from, exchange, now, out);
+            Step::Fetch { node_index, generation, leader } => {
+                self.broker(node_index, generation)?.send_fetch(leader, now, out)
             }
-            Step::Synced { at, life, partition } => {
-                let now = self.now(at, now);
-                self.broker(at, life)?.synced(partition, now, out);
+            Step::FetchTimeout { node_index, generation, leader, fetch_id } => {
+                self.broker(node_index, generation)?
+                    .handle_fetch_timeout(leader, fetch_id, now, out);
             }
-            Step::IsrLate { at, life, number, partition } => {
-                self.broker(at, life)?.isr_answered(number, partition, None, now, out);
+            Step::CompleteDelayedFetch { node_index, generation, from, fetch_id } => {
+                self.broker(node_index, generation)?
+                    .complete_expired_fetch(from, fetch_id, now, out);
             }
-            Step::Coordinators { at, life } => {
-                let now = self.now(at, now);
-                self.broker(at, life)?.after(now, out);
+            Step::Synced { node_index, generation, partition } => {
+                let now = self.now(node_index, now);
+                self.broker(node_index, generation)?.handle_sync_complete(partition, now, out);
             }
-            Step::Outgoing { at, life } => self.broker(at, life)?.repeat_outgoing(out),
+            Step::AlterPartitionTimeout { node_index, generation, request_id, partition } => {
+                self.broker(node_index, generation)?
+                    .handle_alter_partition_response(request_id, partition, None, now, out);
+            }
+            Step::PollCoordinators { node_index, generation } => {
+                let now = self.now(node_index, now);
+                self.broker(node_index, generation)?.process_outputs(now, out);
+            }
+            Step::RetryTxnRequests { node_index, generation } => {
+                self.broker(node_index, generation)?.retry_txn_requests(out)
+            }
             Step::Client { client } => {
-                let Self { clients, brokers, truth, terms, .. } = self;
-                clients.act(client, (brokers, truth, *terms), now, random, out);
+                let Self { clients, brokers, committed_image, settings, .. } = self;
+                clients.step(client, (brokers, committed_image, *settings), now, random, out);
             }
             Step::GroupClient { address } => {
                 self.group_clients.step(address, &self.brokers, now.mono, random, out);
             }
-            Step::InitializeShareState { at, group, work } => {
-                let now = self.now(at, now);
-                self.brokers[at].initialize_share_state(group, work, now, out);
+            Step::InitializeShareState { node_index, group, work } => {
+                let now = self.now(node_index, now);
+                self.brokers[node_index].initialize_share_state(group, work, now, out);
             }
         }
         Some(())
@@ -219,75 +285,108 @@ impl Cluster {
         message: Message,
         now: Now,
         random: &mut Random,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) -> Option<()> {
         let now = self.now(to, now);
         match message {
             // The world passes it to the controller.
-            Message::Ask(_) => {}
-            Message::Answer { life, about, response } => {
-                let broker = self.broker(to, life)?;
-                match about {
-                    About::Lifecycle(asked) => broker.beaten(&response, asked, out),
-                    About::Isr { number, partition, wanted } => {
-                        let answer = Some((wanted, response));
-                        broker.isr_answered(number, partition, answer, now, out);
+            Message::ControllerRequest(_) => {}
+            Message::ControllerResponse { generation, purpose, response } => {
+                let broker = self.broker(to, generation)?;
+                match purpose {
+                    CallPurpose::Lifecycle(sent_at) => {
+                        broker.handle_heartbeat_response(&response, sent_at, out)
                     }
-                    About::ProducerId => {
+                    CallPurpose::AlterPartition { request_id, partition, isr_request } => {
+                        let outcome = Some((isr_request, response));
+                        broker.handle_alter_partition_response(
+                            request_id, partition, outcome, now, out,
+                        );
+                    }
+                    CallPurpose::ProducerId => {
                         if let Response::ProducerIds { first, .. } = response {
-                            broker.take_producer_id(first, now, out);
+                            broker.handle_producer_id_block(first, now, out);
                         }
                     }
-                    About::Nothing => {}
+                    CallPurpose::FireAndForget => {}
                 }
             }
-            Message::Fetch(request) => self.brokers.get_mut(to)?.fetched(request, now, out),
-            Message::Fetched { life, leader, exchange, answers } => {
-                self.broker(to, life)?.take(leader, exchange, answers, now, out);
+            Message::Fetch(request) => self.brokers.get_mut(to)?.handle_fetch(request, now, out),
+            Message::FetchResponse { generation, leader, fetch_id, responses } => {
+                self.broker(to, generation)?
+                    .handle_fetch_response(leader, fetch_id, responses, now, out);
             }
-            Message::Group { client, number, sent, request } => {
-                let waits = now.mono.since(sent).as_millis() < member::PATIENCE_MS.into();
-                if waits && self.group_clients.admit_request(client, number) {
-                    self.brokers.get_mut(to)?.ask_groups((client, number), *request, now, out);
+            Message::GroupRequest { client, request_id, sent_at: sent, request } => {
+                let is_client_waiting =
+                    now.mono.since(sent).as_millis() < member::REQUEST_TIMEOUT_MS.into();
+                if is_client_waiting && self.group_clients.admit_request(client, request_id) {
+                    self.brokers.get_mut(to)?.handle_group_request(
+                        (client, request_id),
+                        *request,
+                        now,
+                        out,
+                    );
                 }
             }
-            Message::GroupAnswer { number, response } if FIRST_ADDRESS <= to => {
-                self.group_clients.handle_group_response(to, number, *response, now.mono);
+            Message::GroupResponse { request_id, response } if FIRST_ADDRESS <= to => {
+                self.group_clients.handle_group_response(to, request_id, *response, now.mono);
             }
             // The response to a broker's report that share-partitions are initialized.
-            Message::GroupAnswer { .. } if to < self.brokers.len() => {}
-            Message::GroupAnswer { number, response } => {
-                self.clients.answered(to, number, Answer::Group(*response), now, random);
+            Message::GroupResponse { .. } if to < self.brokers.len() => {}
+            Message::GroupResponse { request_id, response } => {
+                self.clients.handle_response(
+                    to,
+                    request_id,
+                    CopierResponse::Group(*response),
+                    now,
+                    random,
+                );
             }
-            Message::Coordinate { from, number, request } => {
+            Message::TxnRequest { from, request_id, request } => {
                 let process = self.brokers.get_mut(to)?.process.as_mut();
                 let process = process.filter(|process| !process.fenced)?;
-                process.transactions.as_mut()?.ask(from, number, *request, now);
-                self.brokers[to].after(now, out);
+                process.transactions.as_mut()?.handle_request(from, request_id, *request, now);
+                self.brokers[to].process_outputs(now, out);
             }
-            Message::Coordinated { number, response } => match self.brokers.get_mut(to) {
-                Some(broker) => broker.coordinated(number, &response, now, out),
-                None => {
-                    let answer = Answer::Coordinator(*response);
-                    self.clients.answered(to, number, answer, now, random);
-                }
-            },
-            Message::Write(write) => self.brokers.get_mut(to)?.write(*write, now, out),
-            Message::Mark { from, number, marker, epoch } => {
-                self.brokers.get_mut(to)?.mark((from, number), &marker, epoch, now, out);
-            }
-            Message::Written { number, result } => match self.brokers.get_mut(to) {
+            Message::TxnResponse { request_id, response } => match self.brokers.get_mut(to) {
                 Some(broker) => {
-                    broker.handle_dead_letter_response(number, result, now, out);
-                    broker.marked(number, result, now, out);
+                    broker.handle_add_partitions_response(request_id, &response, now, out)
                 }
-                None => self.clients.answered(to, number, Answer::Leader(result), now, random),
+                None => {
+                    let outcome = CopierResponse::Coordinator(*response);
+                    self.clients.handle_response(to, request_id, outcome, now, random);
+                }
             },
-            Message::Produce { partition, records, all } => {
-                self.brokers.get_mut(to)?.produce(partition, records, all, now, out);
+            Message::TxnWrite(write) => {
+                self.brokers.get_mut(to)?.handle_txn_write(*write, now, out)
+            }
+            Message::WriteTxnMarker { from, request_id, marker, epoch } => {
+                self.brokers.get_mut(to)?.handle_txn_marker(
+                    (from, request_id),
+                    &marker,
+                    epoch,
+                    now,
+                    out,
+                );
+            }
+            Message::WriteResponse { request_id, result } => match self.brokers.get_mut(to) {
+                Some(broker) => {
+                    broker.handle_dead_letter_response(request_id, result, now, out);
+                    broker.handle_marker_response(request_id, result, now, out);
+                }
+                None => self.clients.handle_response(
+                    to,
+                    request_id,
+                    CopierResponse::Leader(result),
+                    now,
+                    random,
+                ),
+            },
+            Message::Produce { partition, records, acks_all } => {
+                self.brokers.get_mut(to)?.handle_produce(partition, records, acks_all, now, out);
             }
             Message::Share(message) => self.brokers[to].handle_share_message(message, now, out),
-            Message::ShareFetched(response) => {
+            Message::ShareFetchResponse(response) => {
                 self.group_clients.handle_fetch_response(to, response)
             }
         }
@@ -295,166 +394,196 @@ impl Cluster {
     }
 
     /// Records newly committed metadata and reports it to the invariants, as soon as the first node has applied it.
-    fn learn(&mut self, image: &ClusterImage, out: &mut Out) {
-        if image.end() <= self.truth.end() {
+    fn record_committed_image(&mut self, image: &ClusterImage, out: &mut StepOutput) {
+        if image.end() <= self.committed_image.end() {
             return;
         }
-        let delta = ImageDelta::between(&self.truth, image);
+        let delta = ImageDelta::between(&self.committed_image, image);
         for changed in delta.partitions {
             let Some(state) = changed.state.new else { continue };
             let partition = Partition(changed.topic.id, changed.partition);
-            let away = state.isr.iter().copied().filter(|node| !image.is_active(*node)).collect();
-            if self.terms.groups.is_some() && changed.topic.name.as_str() == groups::OFFSETS {
+            let inactive =
+                state.isr.iter().copied().filter(|node| !image.is_active(*node)).collect();
+            if self.settings.groups.is_some()
+                && changed.topic.name.as_str() == groups::OFFSETS_TOPIC
+            {
                 out.events
                     .push(Event::Streams(StreamsEvent::CoordinatorElected(state.leader_epoch)));
             }
-            out.events.push(Event::Metadata { partition, state, away });
+            out.events.push(Event::Metadata { partition, state, inactive });
         }
         for (node, changed) in delta.brokers {
-            let of =
-                |broker: Option<Arc<BrokerRegistration>>| broker.map(|known| known.incarnation);
-            let (old, new) = (of(changed.old), of(changed.new));
+            let incarnation_of = |broker: Option<Arc<BrokerRegistration>>| {
+                broker.map(|registration| registration.incarnation)
+            };
+            let (old, new) = (incarnation_of(changed.old), incarnation_of(changed.new));
             if new.is_some() && old != new {
-                let process = self.brokers[place(node)].process.as_ref();
-                let own = process.filter(|process| Some(process.incarnation) == new);
-                let clean = own.is_none_or(|process| process.previous.is_some());
+                let process = self.brokers[broker_index(node)].process.as_ref();
+                let registered_process = process.filter(|process| Some(process.incarnation) == new);
+                let clean =
+                    registered_process.is_none_or(|process| process.previous_epoch.is_some());
                 out.events.push(Event::Registered { node: node.0, clean });
             }
         }
-        self.truth = image.clone();
+        self.committed_image = image.clone();
     }
 }
 
 /// The index of a node.
-fn place(node: NodeId) -> usize {
+fn broker_index(node: NodeId) -> usize {
     usize::try_from(node.0).expect("node ids are small") - 1
 }
 
 impl World {
-    pub(crate) fn cluster_step(&mut self, step: Step) -> Result<(), Violation> {
+    pub(crate) fn run_cluster_step(&mut self, step: Step) -> Result<(), Violation> {
         let step = match step {
-            Step::Deliver { to, message } if matches!(*message, Message::Ask(_)) => {
-                let Message::Ask(ask) = *message else { return Ok(()) };
-                return self.ask_controller(to, ask);
+            Step::Deliver { to, message } if matches!(*message, Message::ControllerRequest(_)) => {
+                let Message::ControllerRequest(call) = *message else { return Ok(()) };
+                return self.deliver_to_controller(to, call);
             }
             step => step,
         };
         let now = self.now();
-        let mut out = Out::default();
+        let mut out = StepOutput::default();
         let Some(cluster) = &mut self.cluster else { return Ok(()) };
-        if let Step::Image { at } = step {
-            cluster.publishing[at] = false;
-            let running = self.nodes[at].running.as_ref();
+        if let Step::PublishImage { node_index } = step {
+            cluster.is_publish_scheduled[node_index] = false;
+            let running = self.nodes[node_index].running.as_ref();
             if let Some(image) = running.and_then(|running| running.machine.image()) {
-                let (now, terms) = (cluster.now(at, now), cluster.terms);
-                cluster.brokers[at].publish(image.stable().clone(), now, terms, &mut out);
+                let (now, settings) = (cluster.now(node_index, now), cluster.settings);
+                cluster.brokers[node_index].publish(
+                    image.stable().clone(),
+                    now,
+                    settings,
+                    &mut out,
+                );
             }
         } else {
-            cluster.act(step, now, &mut self.random, &mut out);
+            cluster.run_step(step, now, &mut self.random, &mut out);
         }
-        self.carry_out(out)
+        self.execute_output(out)
     }
 
-    fn carry_out(&mut self, out: Out) -> Result<(), Violation> {
-        for (at, line) in out.lines {
-            self.say(at, &line);
+    fn execute_output(&mut self, out: StepOutput) -> Result<(), Violation> {
+        for (node_index, line) in out.log_lines {
+            self.log(node_index, &line);
         }
-        for ask in out.asks {
-            let serves = |at: &usize| {
-                self.nodes[*at].running.as_ref().is_some_and(|running| running.serves.is_some())
+        for call in out.controller_calls {
+            let is_active_controller = |node_index: &usize| {
+                self.nodes[*node_index]
+                    .running
+                    .as_ref()
+                    .is_some_and(|running| running.leader_epoch.is_some())
             };
             // This includes a deposed controller that has not yet learned of its successor.
-            let controllers: Vec<usize> = (0..self.nodes.len()).filter(serves).collect();
+            let controllers: Vec<usize> =
+                (0..self.nodes.len()).filter(is_active_controller).collect();
             if !controllers.is_empty() {
                 let to = *self.random.choose(&controllers);
-                self.send(ask.from, to, Message::Ask(ask));
+                self.send(call.from, to, Message::ControllerRequest(call));
             }
         }
-        for (from, to, message) in out.sends {
+        for (from, to, message) in out.messages {
             self.send(from, to, message);
         }
-        for (after, step) in out.steps {
-            self.later(u64::try_from(after.as_nanos()).expect("soon"), Action::Cluster(step));
+        for (delay, step) in out.steps {
+            self.schedule(u64::try_from(delay.as_nanos()).expect("soon"), Action::Cluster(step));
         }
-        let lazy = self.cluster.as_ref().is_some_and(|cluster| cluster.terms.lazy);
-        for (at, step) in out.syncs {
-            let slow = if self.slow_disk == Some(at) { 2_000_000 } else { 8_000 };
-            let micros = 100 + self.random.below(if lazy { 20_000_000 } else { slow });
-            self.later(micros * 1_000, Action::Cluster(step));
+        let syncs_lazily =
+            self.cluster.as_ref().is_some_and(|cluster| cluster.settings.syncs_lazily);
+        for (node_index, step) in out.syncs {
+            let max_micros = if self.slow_disk == Some(node_index) { 2_000_000 } else { 8_000 };
+            let micros =
+                100 + self.random.below(if syncs_lazily { 20_000_000 } else { max_micros });
+            self.schedule(micros * 1_000, Action::Cluster(step));
         }
         out.events.iter().try_for_each(|event| self.observe(event))
     }
 
     fn send(&mut self, from: usize, to: usize, message: Message) {
-        for delay in self.network.deliveries(&mut self.random, from, to) {
+        for delay in self.network.delivery_delays(&mut self.random, from, to) {
             let message = Box::new(message.clone());
-            self.later(delay, Action::Cluster(Step::Deliver { to, message }));
+            self.schedule(delay, Action::Cluster(Step::Deliver { to, message }));
         }
     }
 
-    fn ask_controller(&mut self, at: usize, ask: Ask) -> Result<(), Violation> {
+    fn deliver_to_controller(
+        &mut self,
+        node_index: usize,
+        call: ControllerCall,
+    ) -> Result<(), Violation> {
         let now = self.now();
-        let incarnation = self.nodes[at].incarnation;
-        let Some(running) = &mut self.nodes[at].running else { return Ok(()) };
-        let Ask { from, life, about, request } = ask;
-        if let Some(token) = running.machine.ask(now, request)
+        let incarnation = self.nodes[node_index].incarnation;
+        let Some(running) = &mut self.nodes[node_index].running else { return Ok(()) };
+        let ControllerCall { from, generation, purpose, request } = call;
+        if let Some(token) = running.machine.handle_request(now, request)
             && let Some(cluster) = &mut self.cluster
         {
-            cluster.questions.insert((at, incarnation, token), (from, life, about));
+            cluster
+                .pending_calls
+                .insert((node_index, incarnation, token), (from, generation, purpose));
         }
-        self.propose_all(at)
+        self.propose_all(node_index)
     }
 
     /// Proposes all pending batches of a node's controller.
-    pub(crate) fn propose_all(&mut self, at: usize) -> Result<(), Violation> {
+    pub(crate) fn propose_all(&mut self, node_index: usize) -> Result<(), Violation> {
         let now = self.now();
         let mut effects = Effects::default();
-        while self.nodes[at].propose(now, &mut self.random, &mut effects) {}
-        self.finish(at, effects)
+        while self.nodes[node_index].propose(now, &mut self.random, &mut effects) {}
+        self.process_effects(node_index, effects)
     }
 
     /// Runs after each quorum step of a node: sends its controller's responses and schedules the publication of new
     /// metadata to its broker.
-    pub(crate) fn metadata_moved(&mut self, at: usize) -> Result<(), Violation> {
-        let incarnation = self.nodes[at].incarnation;
-        let (Some(cluster), Some(running)) = (&mut self.cluster, &mut self.nodes[at].running)
+    pub(crate) fn handle_metadata_progress(&mut self, node_index: usize) -> Result<(), Violation> {
+        let incarnation = self.nodes[node_index].incarnation;
+        let (Some(cluster), Some(running)) =
+            (&mut self.cluster, &mut self.nodes[node_index].running)
         else {
             return Ok(());
         };
-        let mut out = Out::default();
-        for (token, response) in running.machine.answers() {
-            let question = cluster.questions.remove(&(at, incarnation, token));
-            if let Some((from, life, about)) = question {
-                out.send(at, from, Message::Answer { life, about, response });
+        let mut out = StepOutput::default();
+        for (token, response) in running.machine.take_responses() {
+            let pending = cluster.pending_calls.remove(&(node_index, incarnation, token));
+            if let Some((from, generation, purpose)) = pending {
+                out.send(
+                    node_index,
+                    from,
+                    Message::ControllerResponse { generation, purpose, response },
+                );
             }
         }
         if let Some(image) = running.machine.image() {
-            cluster.learn(image.stable(), &mut out);
-            let effective = cluster.brokers[at].process.as_ref().map(|process| process.image.end());
-            let news = effective.is_some_and(|end| end < image.stable().end());
-            if news && !std::mem::replace(&mut cluster.publishing[at], true) {
+            cluster.record_committed_image(image.stable(), &mut out);
+            let published_end =
+                cluster.brokers[node_index].process.as_ref().map(|process| process.image.end());
+            let has_new_metadata = published_end.is_some_and(|end| end < image.stable().end());
+            if has_new_metadata
+                && !std::mem::replace(&mut cluster.is_publish_scheduled[node_index], true)
+            {
                 // Occasionally the metadata publisher stalls.
-                let most = if self.random.once_in(50) { 3_000_000 } else { 10_000 };
-                let wait = Duration::from_micros(self.random.below(most));
-                out.step(wait, Step::Image { at });
+                let max_micros = if self.random.once_in(50) { 3_000_000 } else { 10_000 };
+                let wait = Duration::from_micros(self.random.below(max_micros));
+                out.schedule(wait, Step::PublishImage { node_index });
             }
         }
-        self.carry_out(out)
+        self.execute_output(out)
     }
 
     /// Starts the broker on a node that has just started.
-    pub(crate) fn start_broker(&mut self, at: usize) -> Result<(), Violation> {
-        let mut out = Out::default();
+    pub(crate) fn start_broker(&mut self, node_index: usize) -> Result<(), Violation> {
+        let mut out = StepOutput::default();
         let Some(cluster) = &mut self.cluster else { return Ok(()) };
-        cluster.brokers[at].start(&mut self.random, &mut out);
-        self.carry_out(out)
+        cluster.brokers[node_index].start(&mut self.random, &mut out);
+        self.execute_output(out)
     }
 
     /// Crashes the broker on a node.
-    pub(crate) fn crash_broker(&mut self, at: usize) {
+    pub(crate) fn crash_broker(&mut self, node_index: usize) {
         let Some(cluster) = &mut self.cluster else { return };
         let (seed, killed) = (self.random.bits(), self.random.once_in(3));
-        let power = match seed % 4 {
+        let power_loss_mode = match seed % 4 {
             0 => CrashMode::Nothing,
             1 => CrashMode::Prefix(seed),
             2 => CrashMode::Subset(seed),
@@ -462,34 +591,36 @@ impl World {
         };
         // With `ottla.durability=os`, data destroyed by a power loss must survive in the memory of other brokers, so
         // power is lost only while all replicas are in sync.
-        let os = cluster.terms.durability == Durability::Os;
-        let spared = os && !cluster.is_whole();
-        let mode = if killed || spared { CrashMode::Everything } else { power };
-        let broker = &mut cluster.brokers[at];
-        if let Some(process) = broker.process.as_ref().filter(|_| os && !killed && !spared) {
-            cluster.dark = Some((broker.node, process.incarnation));
+        let is_os_durability = cluster.settings.durability == Durability::Os;
+        let keeps_power = is_os_durability && !cluster.is_healthy();
+        let mode = if killed || keeps_power { CrashMode::Everything } else { power_loss_mode };
+        let broker = &mut cluster.brokers[node_index];
+        if let Some(process) =
+            broker.process.as_ref().filter(|_| is_os_durability && !killed && !keeps_power)
+        {
+            cluster.last_power_loss = Some((broker.node, process.incarnation));
         }
         broker.crash(mode);
-        cluster.questions.retain(|(asked, ..), _| *asked != at);
+        cluster.pending_calls.retain(|(controller, ..), _| *controller != node_index);
     }
 
     /// Shuts down the broker on a node cleanly.
-    pub(crate) fn stop_broker(&mut self, at: usize) {
+    pub(crate) fn stop_broker(&mut self, node_index: usize) {
         let Some(cluster) = &mut self.cluster else { return };
-        cluster.brokers[at].stop();
-        cluster.questions.retain(|(asked, ..), _| *asked != at);
+        cluster.brokers[node_index].stop();
+        cluster.pending_calls.retain(|(controller, ..), _| *controller != node_index);
     }
 
     /// Skews the wall clock of a node by a random amount of up to a day in either direction.
-    pub(crate) fn jump_clock(&mut self, at: usize) {
+    pub(crate) fn jump_clock(&mut self, node_index: usize) {
         const DAY_MS: u64 = 24 * 3600 * 1000;
         let skew = i64::try_from(self.random.below(2 * DAY_MS))
             .expect("two days in milliseconds fit in i64");
         if let Some(cluster) = &mut self.cluster {
-            cluster.skews[at] =
+            cluster.clock_skews_ms[node_index] =
                 skew - i64::try_from(DAY_MS).expect("a day in milliseconds fits in i64");
         }
-        self.say(at, "has a wall clock jump");
+        self.log(node_index, "has a wall clock jump");
     }
 
     /// Starts the clients.
@@ -497,7 +628,7 @@ impl World {
         let Some(cluster) = &self.cluster else { return };
         for client in 0..cluster.clients.len() {
             let wait = self.random.below(2_000_000_000);
-            self.later(wait, Action::Cluster(Step::Client { client }));
+            self.schedule(wait, Action::Cluster(Step::Client { client }));
         }
         self.start_group_clients();
     }

@@ -12,7 +12,7 @@ use ottla_testkit::Random;
 use ottla_types::{DirectoryId, Offset, Timestamp, WallTime};
 
 use crate::event::{BatchId, DiskId};
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 
 /// One metadata directory.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ impl SimDisk {
 
     /// Loads a state machine from the latest snapshot and the log after it. Returns false if records are missing
     /// between the two; they are then in a snapshot beyond the log end, which is installed next.
-    pub fn load(&self, machine: &mut dyn Machine) -> bool {
+    pub fn load(&self, machine: &mut dyn StateMachine) -> bool {
         let (snapshot, ahead) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = snapshot.map_or(Offset::ZERO, |id| id.end);
         if covered < self.log_start {
@@ -99,12 +99,12 @@ impl SimDisk {
             }
         }
         // Discard the replayed events; they were reported when they first happened.
-        machine.said();
+        machine.take_events();
         true
     }
 
     /// The disk contents as a starting node reads them.
-    pub fn found(&self) -> Disk {
+    pub fn contents(&self) -> Disk {
         let (snapshot, ahead) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = snapshot.map_or(Offset::ZERO, |id| id.end);
         let mut control = snapshot.map(|id| self.snapshot(id).control).unwrap_or_default();
@@ -137,8 +137,8 @@ impl SimDisk {
 
     /// Syncs the metadata log up to an offset.
     pub fn sync_log(&mut self, end: Offset) {
-        let before = |bytes: &&Bytes| batch(bytes).header().next_offset() <= end;
-        let synced = self.log.iter().take_while(before).count();
+        let is_covered = |bytes: &&Bytes| batch(bytes).header().next_offset() <= end;
+        let synced = self.log.iter().take_while(is_covered).count();
         self.synced = self.synced.max(synced);
     }
 
@@ -164,29 +164,29 @@ impl SimDisk {
 
     /// Deletes the prefix of the metadata log that a snapshot covers; returns the new log start offset. As in Kafka,
     /// only synced batches are deleted.
-    pub fn cut_log(&mut self) -> Offset {
+    pub fn delete_log_prefix(&mut self) -> Offset {
         // Ignore a fetched snapshot that is not installed yet: it is ahead of this log.
         let (covered, _) = choose_snapshots(self.snapshots.keys().copied(), self.log_end());
         let covered = covered.map_or(Offset::ZERO, |id| id.end);
-        let gone = |bytes: &&Bytes| batch(bytes).header().next_offset() <= covered;
-        let gone = self.log.iter().take_while(gone).count().min(self.synced);
-        if let Some(last) = self.log.drain(..gone).next_back() {
+        let deletable = |bytes: &&Bytes| batch(bytes).header().next_offset() <= covered;
+        let deletable = self.log.iter().take_while(deletable).count().min(self.synced);
+        if let Some(last) = self.log.drain(..deletable).next_back() {
             self.log_start = batch(&last).header().next_offset();
         }
-        self.synced -= gone;
+        self.synced -= deletable;
         self.log_start
     }
 
     /// Simulates a power loss while `writing` is in progress.
     pub fn crash(&mut self, random: &mut Random, writing: Option<&Persist>) {
         let unsynced = self.log.len() - self.synced;
-        let kept = if unsynced == 0 { 0 } else { random.index(unsynced + 1) };
-        self.log.truncate(self.synced + kept);
+        let surviving = if unsynced == 0 { 0 } else { random.index(unsynced + 1) };
+        self.log.truncate(self.synced + surviving);
         // Recovery syncs whatever it finds after a crash.
         self.synced = self.log.len();
         let Some(persist) = writing else { return };
-        let done = random.index(persist.writes.len() + 1);
-        let (complete, rest) = persist.writes.split_at(done);
+        let completed_count = random.index(persist.writes.len() + 1);
+        let (complete, rest) = persist.writes.split_at(completed_count);
         for write in complete {
             self.write(write);
         }

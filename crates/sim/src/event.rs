@@ -57,15 +57,15 @@ impl fmt::Debug for BatchId {
 
 /// An event that a state machine reports: a controller request, a response or a state change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum MachineEvent {
     /// A client sent a request that may undo earlier acknowledged results.
-    Asked(Ask),
+    Requested(DestructiveRequest),
     /// A result was acknowledged to a client.
-    Answered(Answer),
+    Acknowledged(AcknowledgedResult),
     /// The controller became active with this state.
-    Leads(Arc<View>),
+    BecameActive(Arc<ControllerView>),
     /// A committed batch changed a partition.
-    Partition {
+    PartitionChanged {
         /// The topic id.
         topic: Uuid,
         /// The partition index.
@@ -77,7 +77,7 @@ pub enum Said {
 
 /// A request that may undo an acknowledged result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum DestructiveRequest {
     /// Deletes this topic.
     DeleteTopic(Uuid),
     /// Unregisters a broker, covering every registration up to this epoch.
@@ -91,7 +91,7 @@ pub enum Ask {
 
 /// A result that was acknowledged to a client, which may rely on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum AcknowledgedResult {
     /// The topic exists.
     TopicCreated(Uuid),
     /// The topic does not exist and never will again.
@@ -121,7 +121,7 @@ pub enum Answer {
 
 /// A controller's state at the moment it becomes active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
+pub struct ControllerView {
     /// The topics, each with the value of the config that clients set.
     pub topics: BTreeMap<Uuid, Option<u64>>,
     /// Brokers and their epochs.
@@ -142,7 +142,7 @@ impl fmt::Debug for Partition {
 
 /// A number that was copied from one of several inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Copied {
+pub struct CopiedRecord {
     /// The transaction's id, as assigned by its client.
     pub attempt: u64,
     /// The input.
@@ -151,7 +151,7 @@ pub struct Copied {
     pub number: u64,
 }
 
-impl Copied {
+impl CopiedRecord {
     pub(crate) fn to_bytes(self) -> [u8; 20] {
         let mut bytes = [0; 20];
         bytes[..8].copy_from_slice(&self.attempt.to_be_bytes());
@@ -161,18 +161,18 @@ impl Copied {
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Self {
-        let long = |at: usize| {
+        let read_u64 = |at: usize| {
             bytes[at..at + 8].iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
         };
-        let input =
-            u32::try_from(long(4) & u64::from(u32::MAX)).expect("the value is masked to 32 bits");
-        Self { attempt: long(0), input, number: long(12) }
+        let input = u32::try_from(read_u64(4) & u64::from(u32::MAX))
+            .expect("the value is masked to 32 bits");
+        Self { attempt: read_u64(0), input, number: read_u64(12) }
     }
 }
 
 /// A transactional batch, as a consumer reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InTransaction {
+pub struct TxnBatch {
     /// The offset of the first record.
     pub base: u64,
     /// The producer id.
@@ -180,9 +180,9 @@ pub struct InTransaction {
     /// The producer's epoch.
     pub epoch: u16,
     /// Whether the consumer treats the transaction as committed.
-    pub counts: bool,
+    pub is_committed: bool,
     /// The records in the batch.
-    pub copied: Vec<Copied>,
+    pub records: Vec<CopiedRecord>,
 }
 
 /// An event of a broker's partition replica.
@@ -193,14 +193,14 @@ pub enum BrokerEvent {
         /// The log start offset.
         start: u64,
         /// The offset up to which the process knows the log to be synced.
-        synced: u64,
+        synced_to: u64,
         /// The batches in the log.
         batches: Vec<BatchId>,
     },
     /// Batches were appended.
     Appended(Vec<BatchId>),
     /// The log was truncated.
-    Cut {
+    Truncated {
         /// The new log start offset.
         start: u64,
         /// The new log end offset.
@@ -209,12 +209,12 @@ pub enum BrokerEvent {
     /// The replica was deleted because the partition was reassigned to other brokers.
     Removed,
     /// A client requested the deletion of all records before an offset.
-    DeletionAsked {
+    DeletionRequested {
         /// The offset.
         before: u64,
     },
     /// The log start offset advanced.
-    Deleted {
+    LogStartAdvanced {
         /// The new log start offset.
         start: u64,
     },
@@ -228,12 +228,12 @@ pub enum BrokerEvent {
         /// The new high watermark.
         to: u64,
         /// The leader epoch, if this broker is the leader.
-        leads: Option<u32>,
+        leader_epoch: Option<u32>,
         /// Whether the topic's durability setting requires committed records to be synced.
-        synced: bool,
+        requires_sync: bool,
     },
     /// The broker became the leader.
-    Leads {
+    BecameLeader {
         /// The leader epoch.
         epoch: u32,
     },
@@ -242,22 +242,22 @@ pub enum BrokerEvent {
         /// The batch.
         batch: BatchId,
         /// `min.insync.replicas`.
-        copies: usize,
+        min_isr: usize,
         /// Whether the topic's durability setting requires the replicas to have synced the batch.
-        synced: bool,
+        requires_sync: bool,
     },
     /// A consumer read committed batches.
     Read(Vec<BatchId>),
     /// A `read_committed` consumer read batches below the last stable offset.
-    ReadStable {
+    ReadCommitted {
         /// The consumer.
         reader: usize,
         /// The last stable offset.
-        stable: u64,
+        last_stable_offset: u64,
         /// The high watermark.
         high_watermark: u64,
         /// The batches that the consumer had not read before.
-        batches: Vec<InTransaction>,
+        batches: Vec<TxnBatch>,
     },
     /// A coordinator confirmed a producer's current epoch, so no transaction of an older epoch is open.
     Fenced {
@@ -269,7 +269,7 @@ pub enum BrokerEvent {
     /// An offset commit was acknowledged to a group member.
     OffsetCommitted {
         /// The partition index.
-        of: u32,
+        partition_index: u32,
         /// The offset.
         offset: u64,
         /// The member's client.
@@ -282,7 +282,7 @@ pub enum BrokerEvent {
     /// A group member fetched the group's committed offset.
     OffsetFetched {
         /// The partition index.
-        of: u32,
+        partition_index: u32,
         /// The offset, or 0 if there is none.
         offset: u64,
         /// The coordinator's leader epoch.
@@ -334,7 +334,7 @@ pub enum Event {
         /// Their batches.
         batches: Vec<BatchId>,
         /// Whether all previously stored entries are discarded, as when a snapshot is installed.
-        anew: bool,
+        replaces_all: bool,
     },
     /// A process appended a committed batch to its metadata log.
     Appended {
@@ -378,11 +378,11 @@ pub enum Event {
         state: u64,
     },
     /// A state machine reported an event.
-    Said {
+    Machine {
         /// The disk of its process.
         disk: DiskId,
         /// The event.
-        said: Said,
+        machine_event: MachineEvent,
     },
     /// An event of a broker's partition replica.
     Replica {
@@ -394,7 +394,7 @@ pub enum Event {
         broker_event: BrokerEvent,
     },
     /// A client is about to request a transaction commit.
-    CommitAsked {
+    CommitRequested {
         /// The transaction's id, as assigned by the client.
         attempt: u64,
     },
@@ -412,7 +412,7 @@ pub enum Event {
         /// Its new state.
         state: Arc<PartitionState>,
         /// The ISR members whose brokers are fenced or shutting down.
-        away: Vec<NodeId>,
+        inactive: Vec<NodeId>,
     },
     /// An event of a share-partition.
     Share {
@@ -426,7 +426,7 @@ pub enum Event {
     /// An event of the streams group.
     Streams(StreamsEvent),
     /// A prefix of a metadata log was deleted.
-    LogCut {
+    LogPrefixDeleted {
         /// The disk.
         disk: DiskId,
         /// The new log start offset.

@@ -81,7 +81,7 @@ pub use start_offset_skips_nothing::StartOffsetSkipsNothing;
 pub use unclean_is_out_of_sync::UncleanIsOutOfSync;
 pub use zombies_commit_nothing::ZombiesCommitNothing;
 
-use crate::cluster::{GroupSettings, Terms};
+use crate::cluster::{ClusterSettings, GroupSettings};
 use crate::event::Event;
 
 /// A property of event histories.
@@ -114,7 +114,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
 }
 
 /// The additional invariants for runs with brokers.
-pub fn of_brokers(terms: Terms) -> Vec<Box<dyn Invariant>> {
+pub fn broker_invariants(settings: ClusterSettings) -> Vec<Box<dyn Invariant>> {
     let mut invariants: Vec<Box<dyn Invariant>> = vec![
         Box::new(OneLeaderAnEpoch::default()),
         Box::new(LogsMatch::default()),
@@ -133,12 +133,12 @@ pub fn of_brokers(terms: Terms) -> Vec<Box<dyn Invariant>> {
         Box::new(OlderEpochsWriteNothing::default()),
         Box::new(StableIsSound::default()),
     ];
-    invariants.extend(terms.groups.into_iter().flat_map(of_groups));
+    invariants.extend(settings.groups.into_iter().flat_map(group_invariants));
     invariants
 }
 
 /// The invariants of share groups and streams groups.
-fn of_groups(settings: GroupSettings) -> Vec<Box<dyn Invariant>> {
+fn group_invariants(settings: GroupSettings) -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(InitializedBeforeAssigned::default()),
         Box::new(AcquisitionIsExclusive::new(settings.share.lock)),
@@ -204,7 +204,7 @@ pub(crate) mod testing {
             leader_epoch: LeaderEpoch(epoch),
             partition_epoch: PartitionEpoch(epoch),
         };
-        Event::Metadata { partition: partition(), state: Arc::new(state), away: Vec::new() }
+        Event::Metadata { partition: partition(), state: Arc::new(state), inactive: Vec::new() }
     }
 
     pub(crate) fn appended(n: u32, batch: BatchId) -> Event {

@@ -15,63 +15,63 @@ use ottla_types::{LeaderEpoch, NodeId, Timestamp, Uuid};
 
 use crate::disk::{SimDisk, committed};
 use crate::event::{BatchId, Event};
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::world::{Action, Violation, World};
 
 /// One run of Kafka.
-struct Turn<'a> {
+struct KafkaRun<'a> {
     node: NodeId,
     epoch: LeaderEpoch,
     disk: &'a mut SimDisk,
-    machine: &'a mut dyn Machine,
+    machine: &'a mut dyn StateMachine,
     events: Vec<Event>,
 }
 
 impl World {
     /// Shuts a node down cleanly, runs Kafka on its directory and restarts the node. Half of the time the node crashes
     /// soon afterwards.
-    pub(crate) fn kafka_takes_a_turn(&mut self, at: usize) -> Result<(), Violation> {
-        if self.nodes[at].running.is_none() {
+    pub(crate) fn run_kafka_takeover(&mut self, node_index: usize) -> Result<(), Violation> {
+        if self.nodes[node_index].running.is_none() {
             // After a crash, Ottla's files may hold entries that are not in Kafka's.
             return Ok(());
         }
-        self.stop_cleanly(at)?;
-        self.say(at, "hands its directory over to Kafka");
+        self.stop_cleanly(node_index)?;
+        self.log(node_index, "hands its directory over to Kafka");
         let (now, seed) = (self.now(), self.random.bits());
-        let mut machine = self.machine(at, seed);
-        let node = &mut self.nodes[at];
-        let events = take_turn(node.node, &mut node.disk, &mut *machine, now, &mut self.random);
+        let mut machine = self.create_machine(node_index, seed);
+        let node = &mut self.nodes[node_index];
+        let events = run_kafka(node.node, &mut node.disk, &mut *machine, now, &mut self.random);
         for event in events {
             self.observe(&event)?;
         }
-        let down = self.random.below(500_000);
-        self.later(down * 1_000, Action::Restart { node: at });
+        let downtime_us = self.random.below(500_000);
+        self.schedule(downtime_us * 1_000, Action::Restart { node: node_index });
         if self.random.once_in(2) {
             // Crash during the node's first few writes.
-            let after = down + 1 + self.random.below(30_000);
-            self.later(after * 1_000, Action::Crash { node: at });
+            let crash_delay_us = downtime_us + 1 + self.random.below(30_000);
+            self.schedule(crash_delay_us * 1_000, Action::Crash { node: node_index });
         }
         Ok(())
     }
 }
 
-fn take_turn(
+fn run_kafka(
     node: NodeId,
     disk: &mut SimDisk,
-    machine: &mut dyn Machine,
+    machine: &mut dyn StateMachine,
     now: Now,
     random: &mut Random,
 ) -> Vec<Event> {
-    let found = disk.found();
-    let control = found.control.clone();
-    let state = found.quorum_state.as_ref().map(|text| QuorumState::parse(text));
-    let named = state.map(|state| state.expect("quorum-state is written atomically").epoch);
-    let newest = named.max(found.log.last_epoch).unwrap_or_default();
-    let more = u32::try_from(random.below(3)).expect("the epoch increment is small");
-    let epoch = LeaderEpoch(newest.0 + 1 + more);
+    let contents = disk.contents();
+    let control = contents.control.clone();
+    let state = contents.quorum_state.as_ref().map(|text| QuorumState::parse(text));
+    let stored_epoch = state.map(|state| state.expect("quorum-state is written atomically").epoch);
+    let latest_epoch = stored_epoch.max(contents.log.last_epoch).unwrap_or_default();
+    let skipped_epochs = u32::try_from(random.below(3)).expect("the epoch increment is small");
+    let epoch = LeaderEpoch(latest_epoch.0 + 1 + skipped_epochs);
     let loaded = disk.load(machine);
     assert!(loaded, "a clean shutdown leaves a complete log");
-    let snapshot = found.snapshot.map(|id| id.end.0);
+    let snapshot = contents.snapshot.map(|id| id.end.0);
     let (start, log) = (disk.log_start.0, disk.batches());
     let mut events = vec![Event::Started { disk: disk.id, start, log, snapshot }];
     let elected = QuorumState { epoch, leader: Some(node), voted: None, voters: vec![node] };
@@ -83,30 +83,30 @@ fn take_turn(
         // Kafka stops before it appends its first batch.
         return events;
     }
-    let mut turn = Turn { node, epoch, disk, machine, events };
-    turn.append(turn.epoch_start(now));
-    turn.machine.leads(Some(epoch));
-    turn.listen();
+    let mut run = KafkaRun { node, epoch, disk, machine, events };
+    run.append(run.leader_change_batch(now));
+    run.machine.set_leadership(Some(epoch));
+    run.collect_machine_events();
     for _ in 0..random.below(6) {
-        let next = turn.disk.log_end();
-        if let Some(batch) = turn.machine.propose(now, random, next) {
-            turn.listen();
-            turn.append(batch);
+        let next = run.disk.log_end();
+        if let Some(batch) = run.machine.propose(now, random, next) {
+            run.collect_machine_events();
+            run.append(batch);
         }
     }
-    turn.disk.sync_log(turn.disk.log_end());
+    run.disk.sync_log(run.disk.log_end());
     if random.once_in(3) {
-        turn.snapshot(now);
+        run.snapshot(now);
         if random.once_in(2) {
-            let start = turn.disk.cut_log().0;
-            turn.events.push(Event::LogCut { disk: turn.disk.id, start });
+            let start = run.disk.delete_log_prefix().0;
+            run.events.push(Event::LogPrefixDeleted { disk: run.disk.id, start });
         }
     }
-    turn.events
+    run.events
 }
 
-impl Turn<'_> {
-    fn epoch_start(&self, now: Now) -> Bytes {
+impl KafkaRun<'_> {
+    fn leader_change_batch(&self, now: Now) -> Bytes {
         let voter = leader_change_message::Voter {
             voter_id: self.node.to_wire(),
             voter_directory_id: Uuid::ZERO,
@@ -137,20 +137,25 @@ impl Turn<'_> {
         let (disk, batch) = (self.disk.id, BatchId::of(&committed.batch));
         let state = self.machine.digest();
         let voters = Some([vec![disk], vec![disk]]);
-        self.events.push(Event::Stored { disk, batches: vec![batch], anew: false });
+        self.events.push(Event::Stored { disk, batches: vec![batch], replaces_all: false });
         self.events.push(Event::Appended { disk, batch, state, voters });
         self.events.push(Event::Acknowledged { batch });
-        self.listen();
+        self.collect_machine_events();
     }
 
-    fn listen(&mut self) {
+    fn collect_machine_events(&mut self) {
         let disk = self.disk.id;
-        self.events.extend(self.machine.said().into_iter().map(|said| Event::Said { disk, said }));
+        self.events.extend(
+            self.machine
+                .take_events()
+                .into_iter()
+                .map(|machine_event| Event::Machine { disk, machine_event }),
+        );
     }
 
     fn snapshot(&mut self, now: Now) {
         let id = SnapshotId { end: self.disk.log_end(), epoch: self.epoch };
-        let control = self.disk.found().control;
+        let control = self.disk.contents().control;
         let mut builder = SnapshotBuilder::new(id, now.wall, Timestamp(0), &control);
         let records = self.machine.snapshot();
         if !records.is_empty() {

@@ -1,6 +1,6 @@
 //! The state machine on top of the quorum: the interface through which the controller joins the simulation.
 //!
-//! Quorum-only runs use [`Chain`], whose state is a digest of all applied batches, so two replicas that applied
+//! Quorum-only runs use [`HashChain`], whose state is a digest of all applied batches, so two replicas that applied
 //! different batches never converge.
 
 use bytes::Bytes;
@@ -11,34 +11,34 @@ use ottla_record::{BatchBuilder, Compression, DecompressLimits};
 use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
-use crate::event::{BatchId, Said};
+use crate::event::{BatchId, MachineEvent};
 
 /// The state machine on top of the quorum on a simulated node.
-pub trait Machine {
+pub trait StateMachine {
     /// Returns a batch to propose at offset `next`, if there is one. Called only on an active leader.
     fn propose(&mut self, now: Now, random: &mut Random, next: Offset) -> Option<Bytes>;
 
     /// Called when the last proposed batch was rejected, which invalidates all decisions that build on it.
-    fn refused(&mut self) {}
+    fn handle_rejected_proposal(&mut self) {}
 
     /// Applies a committed batch, which may be a control batch.
     fn apply(&mut self, committed: &Committed);
 
     /// Called when leadership begins (`Some`) or ends (`None`). Uncommitted decisions are discarded.
-    fn leads(&mut self, epoch: Option<LeaderEpoch>);
+    fn set_leadership(&mut self, epoch: Option<LeaderEpoch>);
 
     /// Returns the client requests, responses and state changes since the last call.
-    fn said(&mut self) -> Vec<Said> {
+    fn take_events(&mut self) -> Vec<MachineEvent> {
         Vec::new()
     }
 
-    /// Handles a broker's request; [`Machine::answers`] later returns the response.
-    fn ask(&mut self, _now: Now, _request: Request) -> Option<Token> {
+    /// Handles a broker's request; [`StateMachine::take_responses`] later returns the response.
+    fn handle_request(&mut self, _now: Now, _request: Request) -> Option<Token> {
         None
     }
 
     /// Returns the responses to brokers since the last call.
-    fn answers(&mut self) -> Vec<(Token, Response)> {
+    fn take_responses(&mut self) -> Vec<(Token, Response)> {
         Vec::new()
     }
 
@@ -58,22 +58,22 @@ pub trait Machine {
 }
 
 /// Creates an empty state machine for a node, with a seed for its random choices.
-pub type MakeMachine = fn(NodeId, u64) -> Box<dyn Machine>;
+pub type StateMachineFactory = fn(NodeId, u64) -> Box<dyn StateMachine>;
 
 /// A state machine that hashes every committed batch in order.
 #[derive(Clone, Debug, Default)]
-pub struct Chain {
+pub struct HashChain {
     digest: u64,
 }
 
-impl Chain {
-    /// A [`MakeMachine`] for this state machine.
-    pub fn make(_node: NodeId, _seed: u64) -> Box<dyn Machine> {
+impl HashChain {
+    /// A [`StateMachineFactory`] for this state machine.
+    pub fn create(_node: NodeId, _seed: u64) -> Box<dyn StateMachine> {
         Box::new(Self::default())
     }
 }
 
-impl Machine for Chain {
+impl StateMachine for HashChain {
     fn propose(&mut self, _now: Now, random: &mut Random, next: Offset) -> Option<Bytes> {
         let mut builder = BatchBuilder::new(Compression::None).base_offset(next);
         for _ in 0..1 + random.below(4) {
@@ -90,7 +90,7 @@ impl Machine for Chain {
         }
     }
 
-    fn leads(&mut self, _epoch: Option<LeaderEpoch>) {}
+    fn set_leadership(&mut self, _epoch: Option<LeaderEpoch>) {}
 
     fn snapshot(&self) -> Vec<Vec<u8>> {
         vec![self.digest.to_be_bytes().to_vec()]

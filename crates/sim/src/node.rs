@@ -1,7 +1,7 @@
 //! A simulated node: a quorum, a state machine, a disk, and the driver that connects them.
 //!
 //! The driver is a minimal user of `ottla_quorum`. Operations that take time (writes, messages, snapshot fetches)
-//! become a [`Request`] that the world completes later.
+//! become a [`IoRequest`] that the world completes later.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use ottla_types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 use crate::disk::SimDisk;
 use crate::event::{BatchId, DiskId, Event};
-use crate::machine::{Machine, MakeMachine};
+use crate::machine::{StateMachine, StateMachineFactory};
 
 /// A node operation that takes time.
 #[derive(Clone, Debug)]
-pub(crate) enum Request {
+pub(crate) enum IoRequest {
     /// Complete the pending writes.
     Write,
     /// Deliver a message.
@@ -36,25 +36,30 @@ pub(crate) enum Request {
 /// The results of one step of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
-    pub(crate) requests: Vec<Request>,
+    pub(crate) requests: Vec<IoRequest>,
     pub(crate) events: Vec<Event>,
     pub(crate) lines: Vec<String>,
 }
 
 impl Effects {
-    fn said(&mut self, disk: DiskId, machine: &mut dyn Machine) {
-        self.events.extend(machine.said().into_iter().map(|said| Event::Said { disk, said }));
+    fn collect_machine_events(&mut self, disk: DiskId, machine: &mut dyn StateMachine) {
+        self.events.extend(
+            machine
+                .take_events()
+                .into_iter()
+                .map(|machine_event| Event::Machine { disk, machine_event }),
+        );
     }
 }
 
 /// A running node process.
-pub(crate) struct Running {
+pub(crate) struct NodeProcess {
     pub(crate) quorum: Quorum,
-    pub(crate) machine: Box<dyn Machine>,
+    pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) writing: Option<Persist>,
     blocked: VecDeque<Output>,
     /// The epoch in which this process is the active leader.
-    pub(crate) serves: Option<LeaderEpoch>,
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
     proposed: VecDeque<BatchId>,
     voters: [VoterSet; 2],
 }
@@ -64,7 +69,7 @@ pub(crate) struct SimNode {
     /// Incremented at each start and crash, so that completions for an earlier process are dropped.
     pub(crate) incarnation: u64,
     pub(crate) disk: SimDisk,
-    pub(crate) running: Option<Running>,
+    pub(crate) running: Option<NodeProcess>,
     pub(crate) static_voters: VoterSet,
 }
 
@@ -77,7 +82,7 @@ impl SimNode {
         &mut self,
         now: Now,
         seed: u64,
-        make: MakeMachine,
+        factory: StateMachineFactory,
         fetch_timeout: Duration,
     ) -> Result<Effects, OpenError> {
         self.incarnation += 1;
@@ -87,20 +92,20 @@ impl SimNode {
         config.keep_for_peers = 16 << 10;
         config.election_backoff_max = Duration::from_millis(1000);
         config.fetch_timeout = fetch_timeout;
-        let found = self.disk.found();
-        let ahead = found.ahead.iter().map(|(id, _)| *id).max();
-        let snapshot = found.snapshot.max(ahead).map(|id| id.end.0);
-        let quorum = Quorum::open(config, &found, now)?;
-        let mut machine = make(self.node, seed);
+        let contents = self.disk.contents();
+        let ahead = contents.ahead.iter().map(|(id, _)| *id).max();
+        let snapshot = contents.snapshot.max(ahead).map(|id| id.end.0);
+        let quorum = Quorum::open(config, &contents, now)?;
+        let mut machine = factory(self.node, seed);
         let loaded = self.disk.load(&mut *machine);
         let voters = [quorum.voters().clone(), quorum.voters().clone()];
         let (blocked, proposed) = (VecDeque::new(), VecDeque::new());
-        self.running = Some(Running {
+        self.running = Some(NodeProcess {
             quorum,
             machine,
             writing: None,
             blocked,
-            serves: None,
+            leader_epoch: None,
             proposed,
             voters,
         });
@@ -113,7 +118,7 @@ impl SimNode {
         }
         // A write that the crash interrupted may still have reached the disk.
         let survived = self.disk.wal.clone().map(FileWrite::NewWal);
-        effects.events.extend(survived.and_then(|wal| stored(&self.disk, &wal)));
+        effects.events.extend(survived.and_then(|wal| persisted_event(&self.disk, &wal)));
         Ok(effects)
     }
 
@@ -125,7 +130,7 @@ impl SimNode {
         self.incarnation += 1;
     }
 
-    pub(crate) fn input(&mut self, now: Now, input: Input, effects: &mut Effects) {
+    pub(crate) fn handle_input(&mut self, now: Now, input: Input, effects: &mut Effects) {
         let Some(running) = &mut self.running else { return };
         if let Err(error) = running.quorum.handle(now, input) {
             effects.lines.push(format!("rejects input: {error}"));
@@ -135,11 +140,11 @@ impl SimNode {
     /// Proposes the next batch of the leader's state machine; returns false if there is none or it was rejected.
     pub(crate) fn propose(&mut self, now: Now, random: &mut Random, effects: &mut Effects) -> bool {
         let Some(running) = &mut self.running else { return false };
-        let (Some(next), Some(epoch)) = (running.quorum.next_offset(), running.serves) else {
+        let (Some(next), Some(epoch)) = (running.quorum.next_offset(), running.leader_epoch) else {
             return false;
         };
         let proposed = running.machine.propose(now, random, next);
-        effects.said(self.disk.id, &mut *running.machine);
+        effects.collect_machine_events(self.disk.id, &mut *running.machine);
         let Some(bytes) = proposed else { return false };
         match running.quorum.propose(now, epoch, &bytes) {
             Ok(_) => {
@@ -149,7 +154,7 @@ impl SimNode {
                 true
             }
             Err(error) => {
-                running.machine.refused();
+                running.machine.handle_rejected_proposal();
                 effects.lines.push(format!("fails to propose: {error}"));
                 false
             }
@@ -160,25 +165,25 @@ impl SimNode {
     pub(crate) fn drain(&mut self, disks: &dyn Fn(ReplicaKey) -> DiskId, effects: &mut Effects) {
         loop {
             let Some(running) = &mut self.running else { return };
-            let waits = running.writing.is_some();
+            let is_writing = running.writing.is_some();
             let output = match running.blocked.front() {
-                Some(_) if !waits => running.blocked.pop_front(),
+                Some(_) if !is_writing => running.blocked.pop_front(),
                 _ => running.quorum.poll_output(),
             };
             let Some(output) = output else { return };
-            let ordered = matches!(output, Output::Append(_) | Output::InstallSnapshot(_));
+            let must_wait = matches!(output, Output::Append(_) | Output::InstallSnapshot(_));
             // A new leader must have applied everything that was committed before.
-            let follows =
+            let is_role_change =
                 matches!(output, Output::BecameLeader { .. } | Output::LostLeadership { .. });
-            if waits && (ordered || follows && !running.blocked.is_empty()) {
+            if is_writing && (must_wait || is_role_change && !running.blocked.is_empty()) {
                 running.blocked.push_back(output);
             } else {
-                self.carry_out(output, disks, effects);
+                self.execute_output(output, disks, effects);
             }
         }
     }
 
-    fn carry_out(
+    fn execute_output(
         &mut self,
         output: Output,
         disks: &dyn Fn(ReplicaKey) -> DiskId,
@@ -190,28 +195,28 @@ impl SimNode {
             Output::Persist(persist) => {
                 assert!(running.writing.is_none(), "only one write may be in progress");
                 running.writing = Some(persist);
-                effects.requests.push(Request::Write);
+                effects.requests.push(IoRequest::Write);
             }
             Output::Append(committed) => self.append(&committed, disks, effects),
-            Output::Send { to, message } => effects.requests.push(Request::Send { to, message }),
+            Output::Send { to, message } => effects.requests.push(IoRequest::Send { to, message }),
             Output::LeaderChanged { epoch, leader } => {
                 let leader = leader.map_or_else(|| "nobody".to_owned(), |id| id.to_string());
                 effects.lines.push(format!("sees epoch {epoch} led by {leader}"));
                 effects.events.push(Event::EpochSeen { disk, epoch: epoch.0 });
             }
             Output::BecameLeader { epoch } => {
-                running.serves = Some(epoch);
-                running.machine.leads(Some(epoch));
-                effects.said(disk, &mut *running.machine);
+                running.leader_epoch = Some(epoch);
+                running.machine.set_leadership(Some(epoch));
+                effects.collect_machine_events(disk, &mut *running.machine);
                 effects.lines.push(format!("becomes leader in epoch {epoch}"));
                 let end = self.disk.log_end().0;
                 effects.events.push(Event::BecameLeader { disk, epoch: epoch.0, end });
             }
             Output::LostLeadership { epoch } => {
-                running.serves = None;
+                running.leader_epoch = None;
                 running.proposed.clear();
-                running.machine.leads(None);
-                effects.said(disk, &mut *running.machine);
+                running.machine.set_leadership(None);
+                effects.collect_machine_events(disk, &mut *running.machine);
                 effects.lines.push(format!("loses leadership of epoch {epoch}"));
             }
             Output::VotersChanged { voters, .. } => {
@@ -224,11 +229,11 @@ impl SimNode {
             Output::VoterChangeDone(result) => {
                 effects.lines.push(format!("completes a voter change: {result:?}"));
             }
-            Output::SyncLog(end) => effects.requests.push(Request::SyncLog(end)),
-            Output::SnapshotNeeded => effects.requests.push(Request::TakeSnapshot),
+            Output::SyncLog(end) => effects.requests.push(IoRequest::SyncLog(end)),
+            Output::SnapshotNeeded => effects.requests.push(IoRequest::TakeSnapshot),
             Output::FetchSnapshot { from, id } => {
                 effects.lines.push(format!("fetches snapshot {id}"));
-                effects.requests.push(Request::Fetch { from, id });
+                effects.requests.push(IoRequest::Fetch { from, id });
             }
             Output::InstallSnapshot(id) => self.install(id, effects),
         }
@@ -244,8 +249,8 @@ impl SimNode {
         let running = self.running.as_mut().expect("only running nodes append");
         running.machine.apply(committed);
         let batch = BatchId::of(&committed.batch);
-        let leads = running.quorum.next_offset().is_some() && running.serves.is_some();
-        let voters = leads.then(|| {
+        let is_leader = running.quorum.next_offset().is_some() && running.leader_epoch.is_some();
+        let voters = is_leader.then(|| {
             running.voters.each_ref().map(|set| set.keys().map(disks).collect::<Vec<_>>())
         });
         let state = running.machine.digest();
@@ -255,7 +260,7 @@ impl SimNode {
             running.proposed.pop_front();
             effects.events.push(Event::Acknowledged { batch });
         }
-        effects.said(self.disk.id, &mut *running.machine);
+        effects.collect_machine_events(self.disk.id, &mut *running.machine);
     }
 
     fn install(&mut self, id: SnapshotId, effects: &mut Effects) {
@@ -271,14 +276,14 @@ impl SimNode {
     }
 
     /// Completes the write in progress.
-    pub(crate) fn written(&mut self, now: Now, effects: &mut Effects) {
+    pub(crate) fn complete_write(&mut self, now: Now, effects: &mut Effects) {
         let Some(running) = &mut self.running else { return };
         let persist = running.writing.take().expect("a write is in progress");
         for write in &persist.writes {
-            effects.events.extend(stored(&self.disk, write));
+            effects.events.extend(persisted_event(&self.disk, write));
             self.disk.write(write);
         }
-        self.input(now, Input::Persisted(persist.number), effects);
+        self.handle_input(now, Input::Persisted(persist.number), effects);
     }
 
     /// Writes a snapshot of the applied state.
@@ -289,7 +294,7 @@ impl SimNode {
         let newest = self.disk.snapshots.last_key_value().map(|(id, _)| *id);
         if let Some(newest) = newest.filter(|newest| newest.end >= end) {
             // The snapshot already exists.
-            self.input(now, Input::SnapshotWritten(newest), effects);
+            self.handle_input(now, Input::SnapshotWritten(newest), effects);
             return;
         }
         let Some(last) = last else { return };
@@ -303,13 +308,13 @@ impl SimNode {
         self.disk.snapshots.insert(id, builder.finish());
         effects.lines.push(format!("takes snapshot {id}"));
         effects.events.push(Event::SnapshotTaken { disk: self.disk.id, end: id.end.0 });
-        self.input(now, Input::SnapshotWritten(id), effects);
+        self.handle_input(now, Input::SnapshotWritten(id), effects);
     }
 }
 
-fn stored(old: &SimDisk, write: &FileWrite) -> Option<Event> {
+fn persisted_event(old: &SimDisk, write: &FileWrite) -> Option<Event> {
     let disk = old.id;
-    let mut anew = false;
+    let mut replaces_all = false;
     let contents = match write {
         FileWrite::State(bytes) => {
             let state = StateFile::decode(bytes).expect("the state file was just encoded");
@@ -319,13 +324,13 @@ fn stored(old: &SimDisk, write: &FileWrite) -> Option<Event> {
         FileWrite::QuorumState(_) => return None,
         FileWrite::NewWal(bytes) => {
             let generation = |wal| read_wal(wal).map(|wal| wal.generation).ok();
-            anew = old.wal.as_ref().and_then(generation) != generation(bytes);
+            replaces_all = old.wal.as_ref().and_then(generation) != generation(bytes);
             read_wal(bytes)
         }
         FileWrite::Wal(bytes) => read_wal_append(bytes),
     };
     let contents = contents.expect("the WAL is valid except for a torn tail");
-    let whole = |entry: &&LogEntry| !entry.batch.is_empty();
-    let batches = contents.entries.iter().filter(whole).map(|entry| BatchId::of(&entry.batch));
-    Some(Event::Stored { disk, batches: batches.collect(), anew })
+    let has_batch = |entry: &&LogEntry| !entry.batch.is_empty();
+    let batches = contents.entries.iter().filter(has_batch).map(|entry| BatchId::of(&entry.batch));
+    Some(Event::Stored { disk, batches: batches.collect(), replaces_all })
 }

@@ -9,14 +9,14 @@ use ottla_quorum::PeerMessage;
 use crate::event::{BrokerEvent, Event};
 
 // The number of lines kept for a failure report.
-const KEPT: usize = 60;
+const TAIL_LINES: usize = 60;
 
 /// How much of the log to keep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Detail {
+pub enum TraceDetail {
     /// Keep only the last few lines.
     #[default]
-    Last,
+    Tail,
     /// Keep all lines, but no network messages.
     Lines,
     /// Keep all lines and network messages.
@@ -27,22 +27,22 @@ pub enum Detail {
 #[derive(Debug, Default)]
 pub struct Trace {
     /// How much of the log is kept.
-    pub detail: Detail,
+    pub detail: TraceDetail,
     lines: VecDeque<String>,
     digest: u64,
 }
 
 impl Trace {
-    pub(crate) fn line(&mut self, step: u64, micros: u64, what: &str) {
+    pub(crate) fn line(&mut self, step: u64, micros: u64, text: &str) {
         let mut line = String::new();
-        let _ = write!(line, "{step:6} {:5}.{:06} {what}", micros / 1_000_000, micros % 1_000_000);
+        let _ = write!(line, "{step:6} {:5}.{:06} {text}", micros / 1_000_000, micros % 1_000_000);
         self.hash(line.as_bytes());
-        self.keep(line);
+        self.push_line(line);
     }
 
     pub(crate) fn message(&mut self, step: u64, from: usize, to: usize, message: &Bytes) {
         self.hash(message);
-        if self.detail == Detail::Messages
+        if self.detail == TraceDetail::Messages
             && let Ok(parsed) = PeerMessage::parse(message.clone())
         {
             let PeerMessage { kind, term, index, log_term, commit, reject, .. } = parsed;
@@ -50,7 +50,7 @@ impl Trace {
             let mut line = format!("{step:6}   {from} -> {to} type {kind} term {term}");
             let _ = write!(line, " at {index}@{log_term} +{entries} commit {commit}");
             line.push_str(if reject { " rejected" } else { "" });
-            self.keep(line);
+            self.push_line(line);
         }
     }
 
@@ -63,12 +63,12 @@ impl Trace {
             _ => None,
         };
         group_line.iter().for_each(|line| self.hash(line.as_bytes()));
-        if self.detail != Detail::Messages {
+        if self.detail != TraceDetail::Messages {
             return;
         }
         match event {
             Event::Replica { node, partition, broker_event } => {
-                let what = match broker_event {
+                let text = match broker_event {
                     // Omit the batches, since there may be many.
                     BrokerEvent::Opened { start, batches, .. } => {
                         format!(
@@ -78,18 +78,18 @@ impl Trace {
                     }
                     broker_event => format!("{broker_event:?}"),
                 };
-                self.keep(format!("{step:6}   {node} {partition:?} {what}"));
+                self.push_line(format!("{step:6}   {node} {partition:?} {text}"));
             }
             Event::Metadata { partition, state, .. } => {
-                self.keep(format!("{step:6}   metadata {partition:?} {state:?}"));
+                self.push_line(format!("{step:6}   metadata {partition:?} {state:?}"));
             }
-            _ => group_line.into_iter().for_each(|line| self.keep(line)),
+            _ => group_line.into_iter().for_each(|line| self.push_line(line)),
         }
     }
 
-    fn keep(&mut self, line: String) {
+    fn push_line(&mut self, line: String) {
         self.lines.push_back(line);
-        if self.detail == Detail::Last && self.lines.len() > KEPT {
+        if self.detail == TraceDetail::Tail && self.lines.len() > TAIL_LINES {
             self.lines.pop_front();
         }
     }

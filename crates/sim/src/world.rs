@@ -15,19 +15,19 @@ use ottla_quorum::{
 use ottla_testkit::Random;
 use ottla_types::{DirectoryId, MonoTime, NodeId, Offset, Uuid, WallTime};
 
-use crate::chaos::Chaos;
-use crate::cluster::{Cluster, Step, Terms};
+use crate::chaos::FaultState;
+use crate::cluster::{Cluster, ClusterSettings, Step};
 use crate::disk::SimDisk;
 use crate::event::{BrokerEvent, DiskId, Event};
 use crate::invariants::{self, Invariant};
-use crate::machine::{Machine, MakeMachine};
-use crate::network::{Network, Weather};
-use crate::node::{Effects, Request, SimNode};
+use crate::machine::{StateMachine, StateMachineFactory};
+use crate::network::{Network, NetworkConditions};
+use crate::node::{Effects, IoRequest, SimNode};
 use crate::trace::Trace;
 
 /// How the voter set is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Voters {
+pub enum VoterMode {
     /// A static list (kraft.version 0).
     Static,
     /// Stored in the log (kraft.version 1), with spare nodes that may join.
@@ -39,17 +39,17 @@ pub enum Voters {
 
 /// The parameters of a simulation run.
 #[derive(Clone, Copy, Debug)]
-pub struct Plan {
+pub struct RunPlan {
     /// The number of initial voters.
     pub voters: usize,
     /// How the voter set is configured.
-    pub kind: Voters,
+    pub voter_mode: VoterMode,
     /// The network conditions during the fault phase.
-    pub weather: Weather,
+    pub conditions: NetworkConditions,
     /// Creates the state machine of each node.
-    pub machine: MakeMachine,
+    pub machine: StateMachineFactory,
     /// The cluster settings, if the run has brokers.
-    pub brokers: Option<Terms>,
+    pub brokers: Option<ClusterSettings>,
     /// The `sim` arguments that select this plan.
     pub arguments: &'static str,
 }
@@ -62,16 +62,16 @@ pub struct Violation {
     /// The step.
     pub step: u64,
     /// A description of the failure.
-    pub what: String,
+    pub description: String,
     /// The arguments that reproduce the run, apart from the seed.
     pub arguments: &'static str,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, step, what, arguments } = self;
-        let again = format!("cargo xtask sim -- --seed {seed} --until {step}{arguments}");
-        write!(f, "{what} at step {step}; to reproduce: {again}")
+        let Self { seed, step, description, arguments } = self;
+        let command = format!("cargo xtask sim -- --seed {seed} --until {step}{arguments}");
+        write!(f, "{description} at step {step}; to reproduce: {command}")
     }
 }
 
@@ -80,14 +80,14 @@ impl std::error::Error for Violation {}
 #[derive(Debug)]
 pub(crate) enum Action {
     Deliver { to: usize, message: Bytes },
-    Written { node: usize, incarnation: u64 },
+    WriteCompleted { node: usize, incarnation: u64 },
     LogSynced { node: usize, incarnation: u64, end: Offset },
     TakeSnapshot { node: usize, incarnation: u64 },
-    Fetched { node: usize, incarnation: u64, from: ReplicaKey, id: SnapshotId },
+    SnapshotFetched { node: usize, incarnation: u64, from: ReplicaKey, id: SnapshotId },
     Restart { node: usize },
     Crash { node: usize },
-    Clients,
-    Chaos,
+    PollClients,
+    InjectFault,
     Cluster(Step),
 }
 
@@ -97,7 +97,7 @@ pub struct World {
     pub(crate) random: Random,
     now_ns: u64,
     step: u64,
-    order: u64,
+    next_sequence: u64,
     queue: BTreeMap<(u64, u64), Action>,
     pub(crate) nodes: Vec<SimNode>,
     pub(crate) network: Network,
@@ -105,10 +105,10 @@ pub struct World {
     invariants: Vec<Box<dyn Invariant>>,
     /// The log of the run.
     pub trace: Trace,
-    plan: Plan,
-    pub(crate) chaos: Option<Chaos>,
+    plan: RunPlan,
+    pub(crate) chaos: Option<FaultState>,
     /// The offset after the last acknowledged proposal.
-    acknowledged: u64,
+    acknowledged_end: u64,
     /// The number of acknowledged batches.
     acknowledgements: u64,
     /// The node whose disk writes are currently very slow.
@@ -118,32 +118,32 @@ pub struct World {
 
 impl World {
     /// Creates a cluster with formatted disks and no running nodes.
-    pub fn new(seed: u64, plan: Plan) -> Self {
-        let spares = match plan.kind {
-            Voters::Static => 0,
-            Voters::Dynamic { spares } => spares,
+    pub fn new(seed: u64, plan: RunPlan) -> Self {
+        let spares = match plan.voter_mode {
+            VoterMode::Static => 0,
+            VoterMode::Dynamic { spares } => spares,
         };
         let mut world = Self {
             seed,
             random: Random::new(seed),
             now_ns: 0,
             step: 0,
-            order: 0,
+            next_sequence: 0,
             queue: BTreeMap::new(),
             nodes: Vec::new(),
-            network: Network::new(plan.weather),
+            network: Network::new(plan.conditions),
             disks: BTreeMap::new(),
             invariants: invariants::all(),
             trace: Trace::default(),
             plan,
             chaos: None,
-            acknowledged: 0,
+            acknowledged_end: 0,
             acknowledgements: 0,
             slow_disk: None,
-            cluster: plan.brokers.map(|terms| Cluster::new(plan.voters + spares, terms)),
+            cluster: plan.brokers.map(|settings| Cluster::new(plan.voters + spares, settings)),
         };
-        if let Some(terms) = plan.brokers {
-            world.invariants.extend(invariants::of_brokers(terms));
+        if let Some(settings) = plan.brokers {
+            world.invariants.extend(invariants::broker_invariants(settings));
         }
         let ids = |count: usize| (1..=u32::try_from(count).unwrap_or(u32::MAX)).map(NodeId);
         let keys: Vec<_> = ids(plan.voters + spares).map(|node| world.new_disk(node)).collect();
@@ -151,13 +151,14 @@ impl World {
         let dynamic = VoterSet::new(keys.iter().take(plan.voters).map(voter));
         let by_node = ids(plan.voters).map(ReplicaKey::of_node);
         let by_node = VoterSet::new(by_node.map(|key| voter(&key)));
-        for (at, key) in keys.into_iter().enumerate() {
-            let bootstrap = (plan.kind != Voters::Static && at < plan.voters).then_some(&dynamic);
+        for (node_index, key) in keys.into_iter().enumerate() {
+            let bootstrap = (plan.voter_mode != VoterMode::Static && node_index < plan.voters)
+                .then_some(&dynamic);
             let directory = key.directory.expect("every disk has an id");
             let disk = SimDisk::format(world.disk_of(key), directory, bootstrap);
-            let static_voters = match plan.kind {
-                Voters::Static => by_node.clone(),
-                Voters::Dynamic { .. } => VoterSet::default(),
+            let static_voters = match plan.voter_mode {
+                VoterMode::Static => by_node.clone(),
+                VoterMode::Dynamic { .. } => VoterSet::default(),
             };
             let node = key.node;
             world.nodes.push(SimNode { node, incarnation: 0, disk, running: None, static_voters });
@@ -186,7 +187,7 @@ impl World {
         for node in 0..self.nodes.len() {
             self.start_node(node)?;
         }
-        self.later(0, Action::Clients);
+        self.schedule(0, Action::PollClients);
         self.start_clients();
         Ok(())
     }
@@ -215,14 +216,16 @@ impl World {
 
     /// The active leader, if any; if there are several, the one with the highest epoch.
     pub fn leader(&self) -> Option<usize> {
-        let serves = |node: &SimNode| node.running.as_ref().and_then(|running| running.serves);
-        let leaders = (0..self.nodes.len()).filter_map(|n| Some((serves(self.nodes.get(n)?)?, n)));
+        let leader_epoch =
+            |node: &SimNode| node.running.as_ref().and_then(|running| running.leader_epoch);
+        let leaders =
+            (0..self.nodes.len()).filter_map(|n| Some((leader_epoch(self.nodes.get(n)?)?, n)));
         leaders.max().map(|(_, node)| node)
     }
 
-    pub(crate) fn later(&mut self, delay_ns: u64, action: Action) {
-        self.order += 1;
-        self.queue.insert((self.now_ns + delay_ns, self.order), action);
+    pub(crate) fn schedule(&mut self, delay_ns: u64, action: Action) {
+        self.next_sequence += 1;
+        self.queue.insert((self.now_ns + delay_ns, self.next_sequence), action);
     }
 
     /// Runs for `millis` milliseconds of simulated time, or until step `until`.
@@ -233,16 +236,16 @@ impl World {
         let end = self.now_ns + millis * 1_000_000;
         while until.is_none_or(|until| self.step < until) {
             let timer = self.next_timer();
-            let action = self.queue.first_key_value().map(|((at, _), _)| *at);
-            let next = timer.map(|(at, _)| at).into_iter().chain(action).min();
+            let action = self.queue.first_key_value().map(|((due_ns, _), _)| *due_ns);
+            let next = timer.map(|(due_ns, _)| due_ns).into_iter().chain(action).min();
             let Some(next) = next.filter(|next| *next <= end) else { break };
             self.now_ns = self.now_ns.max(next);
             self.step += 1;
-            match timer.filter(|(at, _)| action.is_none_or(|action| *at <= action)) {
+            match timer.filter(|(due_ns, _)| action.is_none_or(|action| *due_ns <= action)) {
                 Some((_, node)) => self.tick(node)?,
                 None => {
                     let (_, action) = self.queue.pop_first().expect("the queue is not empty");
-                    self.act(action)?;
+                    self.execute(action)?;
                 }
             }
         }
@@ -263,31 +266,31 @@ impl World {
         if let Some(running) = self.running(node) {
             running.quorum.handle_timeout(now);
         }
-        self.finish(node, Effects::default())
+        self.process_effects(node, Effects::default())
     }
 
-    fn running(&mut self, node: usize) -> Option<&mut crate::node::Running> {
+    fn running(&mut self, node: usize) -> Option<&mut crate::node::NodeProcess> {
         self.nodes.get_mut(node)?.running.as_mut()
     }
 
-    fn act(&mut self, action: Action) -> Result<(), Violation> {
+    fn execute(&mut self, action: Action) -> Result<(), Violation> {
         let now = self.now();
         let mut effects = Effects::default();
         let node = match action {
             Action::Deliver { to, message } => {
-                self.nodes[to].input(now, Input::Message(message), &mut effects);
+                self.nodes[to].handle_input(now, Input::Message(message), &mut effects);
                 to
             }
-            Action::Written { node, incarnation } => {
+            Action::WriteCompleted { node, incarnation } => {
                 if self.is_current(node, incarnation) {
-                    self.nodes[node].written(now, &mut effects);
+                    self.nodes[node].complete_write(now, &mut effects);
                 }
                 node
             }
             Action::LogSynced { node, incarnation, end } => {
                 if self.is_current(node, incarnation) {
                     self.nodes[node].disk.sync_log(end);
-                    self.nodes[node].input(now, Input::LogSynced(end), &mut effects);
+                    self.nodes[node].handle_input(now, Input::LogSynced(end), &mut effects);
                 }
                 node
             }
@@ -297,92 +300,105 @@ impl World {
                 }
                 node
             }
-            Action::Fetched { node, incarnation, from, id } => {
+            Action::SnapshotFetched { node, incarnation, from, id } => {
                 if self.is_current(node, incarnation) {
-                    self.fetched(node, from, id, &mut effects);
+                    self.complete_snapshot_fetch(node, from, id, &mut effects);
                 }
                 node
             }
             Action::Restart { node } => return self.start_node(node),
             Action::Crash { node } => {
-                self.crash_for_a_while(node);
+                self.crash_and_schedule_restart(node);
                 return Ok(());
             }
-            Action::Clients => return self.clients(),
-            Action::Cluster(step) => return self.cluster_step(step),
-            Action::Chaos => return self.make_chaos(),
+            Action::PollClients => return self.poll_clients(),
+            Action::Cluster(step) => return self.run_cluster_step(step),
+            Action::InjectFault => return self.run_fault_step(),
         };
-        self.finish(node, effects)
+        self.process_effects(node, effects)
     }
 
     fn is_current(&self, node: usize, incarnation: u64) -> bool {
         self.nodes[node].running.is_some() && self.nodes[node].incarnation == incarnation
     }
 
-    fn fetched(&mut self, node: usize, from: ReplicaKey, id: SnapshotId, effects: &mut Effects) {
+    fn complete_snapshot_fetch(
+        &mut self,
+        node: usize,
+        from: ReplicaKey,
+        id: SnapshotId,
+        effects: &mut Effects,
+    ) {
         let source = self.nodes.iter().position(|other| other.key() == from);
         let source = source.filter(|source| {
-            self.network.reaches(node, *source)
-                && self.network.reaches(*source, node)
+            self.network.is_reachable(node, *source)
+                && self.network.is_reachable(*source, node)
                 && self.nodes[*source].running.is_some()
         });
         let bytes = source.and_then(|source| self.nodes[source].disk.snapshots.get(&id)).cloned();
         let now = self.now();
         let Some(bytes) = bytes else {
-            self.nodes[node].input(now, Input::SnapshotFailed(id), effects);
+            self.nodes[node].handle_input(now, Input::SnapshotFailed(id), effects);
             return;
         };
         let control = Snapshot::read(id, bytes.clone()).expect("snapshots are complete").control;
         self.nodes[node].disk.snapshots.insert(id, bytes);
         let disk = self.nodes[node].disk.id;
         effects.events.push(Event::SnapshotTaken { disk, end: id.end.0 });
-        self.nodes[node].input(now, Input::SnapshotFetched { id, control }, effects);
+        self.nodes[node].handle_input(now, Input::SnapshotFetched { id, control }, effects);
     }
 
     // Executes a node's outputs, and schedules those that take time.
-    pub(crate) fn finish(&mut self, at: usize, mut effects: Effects) -> Result<(), Violation> {
+    pub(crate) fn process_effects(
+        &mut self,
+        node_index: usize,
+        mut effects: Effects,
+    ) -> Result<(), Violation> {
         let disks = &self.disks;
-        self.nodes[at].drain(&|key| find_disk(disks, key), &mut effects);
-        let name = self.nodes[at].node;
+        self.nodes[node_index].drain(&|key| find_disk(disks, key), &mut effects);
+        let name = self.nodes[node_index].node;
         for line in effects.lines {
             self.trace.line(self.step, self.now_ns / 1_000, &format!("node {name} {line}"));
         }
-        let incarnation = self.nodes[at].incarnation;
+        let incarnation = self.nodes[node_index].incarnation;
         for request in effects.requests {
-            self.request(at, incarnation, request);
+            self.schedule_io(node_index, incarnation, request);
         }
         for event in effects.events {
             self.observe(&event)?;
         }
-        self.metadata_moved(at)
+        self.handle_metadata_progress(node_index)
     }
 
-    fn request(&mut self, node: usize, incarnation: u64, request: Request) {
+    fn schedule_io(&mut self, node: usize, incarnation: u64, request: IoRequest) {
         match request {
-            Request::Write => {
+            IoRequest::Write => {
                 let slow = self.slow_disk == Some(node);
                 let micros = 100 + self.random.below(if slow { 2_000_000 } else { 8_000 });
-                self.later(micros * 1_000, Action::Written { node, incarnation });
+                self.schedule(micros * 1_000, Action::WriteCompleted { node, incarnation });
             }
-            Request::SyncLog(end) => {
+            IoRequest::SyncLog(end) => {
                 let micros = 100 + self.random.below(20_000);
-                self.later(micros * 1_000, Action::LogSynced { node, incarnation, end });
+                self.schedule(micros * 1_000, Action::LogSynced { node, incarnation, end });
             }
-            Request::TakeSnapshot => {
+            IoRequest::TakeSnapshot => {
                 let micros = self.random.below(50_000);
-                self.later(micros * 1_000, Action::TakeSnapshot { node, incarnation });
+                self.schedule(micros * 1_000, Action::TakeSnapshot { node, incarnation });
             }
-            Request::Fetch { from, id } => {
+            IoRequest::Fetch { from, id } => {
                 let micros = 1_000 + self.random.below(200_000);
-                self.later(micros * 1_000, Action::Fetched { node, incarnation, from, id });
+                self.schedule(
+                    micros * 1_000,
+                    Action::SnapshotFetched { node, incarnation, from, id },
+                );
             }
-            Request::Send { to, message } => {
+            IoRequest::Send { to, message } => {
                 let Some(to) = self.nodes.iter().position(|other| other.node == to.node) else {
                     return;
                 };
                 self.trace.message(self.step, node, to, &message);
-                for delay in self.network.deliveries(&mut self.random, node, to) {
-                    self.later(delay, Action::Deliver { to, message: message.clone() });
+                for delay in self.network.delivery_delays(&mut self.random, node, to) {
+                    self.schedule(delay, Action::Deliver { to, message: message.clone() });
                 }
             }
         }
@@ -391,7 +407,7 @@ impl World {
     pub(crate) fn observe(&mut self, event: &Event) -> Result<(), Violation> {
         match event {
             Event::Acknowledged { batch } => {
-                self.acknowledged = self.acknowledged.max(batch.end);
+                self.acknowledged_end = self.acknowledged_end.max(batch.end);
                 self.acknowledgements += u64::from(self.cluster.is_none());
             }
             Event::Replica { broker_event: BrokerEvent::Acknowledged { .. }, .. } => {
@@ -401,10 +417,10 @@ impl World {
         }
         self.trace.event(self.step, event);
         for invariant in &mut self.invariants {
-            invariant.observe(event).map_err(|what| Violation {
+            invariant.observe(event).map_err(|description| Violation {
                 seed: self.seed,
                 step: self.step,
-                what: format!("{}: {what}", invariant.name()),
+                description: format!("{}: {description}", invariant.name()),
                 arguments: self.plan.arguments,
             })?;
         }
@@ -415,73 +431,73 @@ impl World {
     ///
     /// # Errors
     /// Fails if the node rejects its directory or an invariant is violated.
-    pub fn start_node(&mut self, at: usize) -> Result<(), Violation> {
-        if self.nodes[at].running.is_some() {
+    pub fn start_node(&mut self, node_index: usize) -> Result<(), Violation> {
+        if self.nodes[node_index].running.is_some() {
             return Ok(());
         }
-        let (now, seed, make) = (self.now(), self.random.bits(), self.plan.machine);
-        let name = self.nodes[at].node;
+        let (now, seed, factory) = (self.now(), self.random.bits(), self.plan.machine);
+        let name = self.nodes[node_index].node;
         self.trace.line(self.step, self.now_ns / 1_000, &format!("node {name} starts"));
-        let patience = Duration::from_secs(if self.cluster.is_some() { 4 } else { 2 });
-        let started = self.nodes[at].start(now, seed, make, patience);
+        let fetch_timeout = Duration::from_secs(if self.cluster.is_some() { 4 } else { 2 });
+        let started = self.nodes[node_index].start(now, seed, factory, fetch_timeout);
         let effects = started
             .map_err(|error| self.violation(format!("node {name} failed to start: {error}")))?;
-        self.start_broker(at)?;
-        self.finish(at, effects)
+        self.start_broker(node_index)?;
+        self.process_effects(node_index, effects)
     }
 
-    pub(crate) fn violation(&self, what: String) -> Violation {
-        Violation { seed: self.seed, step: self.step, what, arguments: self.plan.arguments }
+    pub(crate) fn violation(&self, description: String) -> Violation {
+        Violation { seed: self.seed, step: self.step, description, arguments: self.plan.arguments }
     }
 
     /// Crashes a node.
-    pub fn crash(&mut self, at: usize) {
-        self.say(at, "crashes");
-        self.nodes[at].crash(&mut self.random);
-        self.crash_broker(at);
+    pub fn crash(&mut self, node_index: usize) {
+        self.log(node_index, "crashes");
+        self.nodes[node_index].crash(&mut self.random);
+        self.crash_broker(node_index);
     }
 
     /// Notifies the other nodes that a node's process has exited, as their closed connections to it would.
     ///
     /// # Errors
     /// Fails if an invariant is violated.
-    pub fn tell_of_end(&mut self, at: usize) -> Result<(), Violation> {
-        let (now, ended) = (self.now(), self.nodes[at].node);
-        for other in (0..self.nodes.len()).filter(|other| *other != at) {
+    pub fn notify_peers_of_exit(&mut self, node_index: usize) -> Result<(), Violation> {
+        let (now, exited) = (self.now(), self.nodes[node_index].node);
+        for other in (0..self.nodes.len()).filter(|other| *other != node_index) {
             if let Some(running) = &mut self.nodes[other].running {
-                running.quorum.peer_ended(now, ended);
-                self.finish(other, Effects::default())?;
+                running.quorum.peer_ended(now, exited);
+                self.process_effects(other, Effects::default())?;
             }
         }
         Ok(())
     }
 
     /// Shuts down a running node after its write in progress has completed.
-    pub(crate) fn stop_cleanly(&mut self, at: usize) -> Result<(), Violation> {
+    pub(crate) fn stop_cleanly(&mut self, node_index: usize) -> Result<(), Violation> {
         let now = self.now();
-        while self.running(at).is_some_and(|running| running.writing.is_some()) {
+        while self.running(node_index).is_some_and(|running| running.writing.is_some()) {
             let mut effects = Effects::default();
-            self.nodes[at].written(now, &mut effects);
-            self.finish(at, effects)?;
+            self.nodes[node_index].complete_write(now, &mut effects);
+            self.process_effects(node_index, effects)?;
         }
-        let end = self.nodes[at].disk.log_end();
-        self.nodes[at].disk.sync_log(end);
-        self.nodes[at].crash(&mut self.random);
+        let end = self.nodes[node_index].disk.log_end();
+        self.nodes[node_index].disk.sync_log(end);
+        self.nodes[node_index].crash(&mut self.random);
         Ok(())
     }
 
     /// Creates an empty state machine for a node.
-    pub(crate) fn machine(&self, at: usize, seed: u64) -> Box<dyn Machine> {
-        (self.plan.machine)(self.nodes[at].node, seed)
+    pub(crate) fn create_machine(&self, node_index: usize, seed: u64) -> Box<dyn StateMachine> {
+        (self.plan.machine)(self.nodes[node_index].node, seed)
     }
 
     /// Crashes a node and replaces its disk with an empty, formatted one that has a new directory id.
-    pub fn wipe(&mut self, at: usize) {
-        self.say(at, "loses its disk");
-        self.nodes[at].crash(&mut self.random);
-        let key = self.new_disk(self.nodes[at].node);
+    pub fn wipe_disk(&mut self, node_index: usize) {
+        self.log(node_index, "loses its disk");
+        self.nodes[node_index].crash(&mut self.random);
+        let key = self.new_disk(self.nodes[node_index].node);
         let directory = key.directory.expect("every disk has an id");
-        self.nodes[at].disk = SimDisk::format(self.disk_of(key), directory, None);
+        self.nodes[node_index].disk = SimDisk::format(self.disk_of(key), directory, None);
     }
 
     /// Requests a voter change from the leader; returns whether the leader accepted it.
@@ -492,10 +508,10 @@ impl World {
         let Some(leader) = self.leader() else { return Ok(false) };
         let now = self.now();
         let line = format!("receives voter change {change:?}");
-        let asked = self.running(leader).map(|r| r.quorum.change_voters(now, change));
-        let result = asked.expect("the leader is running");
-        self.say(leader, &format!("{line}: {result:?}"));
-        self.finish(leader, Effects::default())?;
+        let outcome = self.running(leader).map(|r| r.quorum.change_voters(now, change));
+        let result = outcome.expect("the leader is running");
+        self.log(leader, &format!("{line}: {result:?}"));
+        self.process_effects(leader, Effects::default())?;
         Ok(result.is_ok())
     }
 
@@ -503,29 +519,26 @@ impl World {
     ///
     /// # Errors
     /// Fails if an invariant is violated.
-    pub fn greet(&mut self, at: usize) -> Result<(), Violation> {
+    pub fn send_handshake(&mut self, node_index: usize) -> Result<(), Violation> {
         let Some(leader) = self.leader() else { return Ok(()) };
-        let (now, own) = (self.now(), Voter::new(self.key(at), Vec::new()));
-        let greeting = PeerGreeting::new("sim", &own).encode();
-        let greeted = self.running(leader).map(|running| running.quorum.greeted(now, greeting));
-        assert!(
-            greeted.is_some_and(|greeted| greeted.is_ok()),
-            "the leader rejected the handshake"
-        );
-        self.finish(leader, Effects::default())
+        let (now, voter) = (self.now(), Voter::new(self.key(node_index), Vec::new()));
+        let handshake = PeerGreeting::new("sim", &voter).encode();
+        let result = self.running(leader).map(|running| running.quorum.greeted(now, handshake));
+        assert!(result.is_some_and(|result| result.is_ok()), "the leader rejected the handshake");
+        self.process_effects(leader, Effects::default())
     }
 
     /// Sends a voter a vote request from `candidate` for `term`, claiming a log longer than any other.
-    pub fn ask_for_vote(&mut self, to: usize, candidate: usize, term: u64) {
+    pub fn send_vote_request(&mut self, to: usize, candidate: usize, term: u64) {
         let key = self.key(candidate);
         let directory = key.directory.expect("every disk has an id");
-        let number = |node: NodeId| u64::from(node.0) + 1;
+        let raft_id = |node: NodeId| u64::from(node.0) + 1;
         let request = PeerMessage {
             cluster_id: "sim".to_owned(),
-            from: number(key.node),
+            from: raft_id(key.node),
             from_node: key.node.0,
             from_directory: Bytes::copy_from_slice(&directory.0.bytes()),
-            to: number(self.key(to).node),
+            to: raft_id(self.key(to).node),
             // Raft's MsgRequestVote.
             kind: 5,
             term,
@@ -533,20 +546,22 @@ impl World {
             index: u64::from(u32::MAX),
             ..PeerMessage::default()
         };
-        self.later(0, Action::Deliver { to, message: request.encode() });
+        self.schedule(0, Action::Deliver { to, message: request.encode() });
     }
 
     /// Makes a node take a snapshot and delete the log prefix that it covers.
     ///
     /// # Errors
     /// Fails if an invariant is violated.
-    pub fn snapshot(&mut self, at: usize) -> Result<(), Violation> {
+    pub fn take_snapshot(&mut self, node_index: usize) -> Result<(), Violation> {
         let mut effects = Effects::default();
         let now = self.now();
-        self.nodes[at].take_snapshot(now, &mut effects);
-        let start = self.nodes[at].disk.cut_log().0;
-        effects.events.push(Event::LogCut { disk: self.nodes[at].disk.id, start });
-        self.finish(at, effects)
+        self.nodes[node_index].take_snapshot(now, &mut effects);
+        let start = self.nodes[node_index].disk.delete_log_prefix().0;
+        effects
+            .events
+            .push(Event::LogPrefixDeleted { disk: self.nodes[node_index].disk.id, start });
+        self.process_effects(node_index, effects)
     }
 
     /// The network.
@@ -555,13 +570,13 @@ impl World {
     }
 
     /// The voter set as a node sees it; `None` while the node is down.
-    pub fn voters_at(&self, at: usize) -> Option<VoterSet> {
-        self.nodes[at].running.as_ref().map(|running| running.quorum.voters().clone())
+    pub fn voters_at(&self, node_index: usize) -> Option<VoterSet> {
+        self.nodes[node_index].running.as_ref().map(|running| running.quorum.voters().clone())
     }
 
     /// The key of a node's replica.
-    pub fn key(&self, at: usize) -> ReplicaKey {
-        self.nodes[at].key()
+    pub fn key(&self, node_index: usize) -> ReplicaKey {
+        self.nodes[node_index].key()
     }
 
     /// The number of nodes.
@@ -575,36 +590,36 @@ impl World {
     }
 
     /// The end offset of a node's metadata log.
-    pub fn log_end(&self, at: usize) -> u64 {
-        self.nodes[at].disk.log_end().0
+    pub fn log_end(&self, node_index: usize) -> u64 {
+        self.nodes[node_index].disk.log_end().0
     }
 
     /// The offset after the last acknowledged proposal.
-    pub fn acknowledged(&self) -> u64 {
-        self.acknowledged
+    pub fn acknowledged_end(&self) -> u64 {
+        self.acknowledged_end
     }
 
-    pub(crate) fn say(&mut self, at: usize, line: &str) {
-        let name = self.nodes[at].node;
+    pub(crate) fn log(&mut self, node_index: usize, line: &str) {
+        let name = self.nodes[node_index].node;
         self.trace.line(self.step, self.now_ns / 1_000, &format!("node {name} {line}"));
     }
 
-    fn clients(&mut self) -> Result<(), Violation> {
+    fn poll_clients(&mut self) -> Result<(), Violation> {
         if self.cluster.is_some() {
             // Brokers send requests on their own timers; this tick drives the controller's timers.
-            self.later(250_000_000, Action::Clients);
-            return (0..self.nodes.len()).try_for_each(|at| self.propose_all(at));
+            self.schedule(250_000_000, Action::PollClients);
+            return (0..self.nodes.len()).try_for_each(|node_index| self.propose_all(node_index));
         }
         let now = self.now();
-        for at in 0..self.nodes.len() {
+        for node_index in 0..self.nodes.len() {
             let mut effects = Effects::default();
             for _ in 0..self.random.below(3) {
-                self.nodes[at].propose(now, &mut self.random, &mut effects);
+                self.nodes[node_index].propose(now, &mut self.random, &mut effects);
             }
-            self.finish(at, effects)?;
+            self.process_effects(node_index, effects)?;
         }
         let pause = 1 + self.random.below(40);
-        self.later(pause * 1_000_000, Action::Clients);
+        self.schedule(pause * 1_000_000, Action::PollClients);
         Ok(())
     }
 }
@@ -612,6 +627,6 @@ impl World {
 fn find_disk(disks: &BTreeMap<ReplicaKey, DiskId>, key: ReplicaKey) -> DiskId {
     let exact = disks.get(&key);
     // Static voters have no directory id; their disks are never replaced in a simulation.
-    let by_node = || disks.iter().find(|(known, _)| known.matches(key)).map(|(_, id)| id);
+    let by_node = || disks.iter().find(|(disk_key, _)| disk_key.matches(key)).map(|(_, id)| id);
     *exact.or_else(by_node).expect("every replica has a disk")
 }

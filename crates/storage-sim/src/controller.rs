@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_links::{Clock, SharedImage};
 use ottla_metadata::controller::{
     Activation, ConfigRules, Controller, ControllerConfig, EffectiveConfig, Outcome, Output,
     ReplicaLog, Request, Response, TopicLayers,
 };
 use ottla_metadata::{Bootstrap, ClusterImage, ConfigKind, ConfigResource, Record};
+use ottla_node_context::{Clock, SharedImage};
 use ottla_types::{BrokerEpoch, LeaderEpoch, NodeId};
 
 use crate::scheduler::random;
@@ -32,7 +32,7 @@ impl ActiveController {
         config.session_timeout = SESSION_TIMEOUT;
         config.idle_interval = None;
         config.balance_interval = Some(Duration::from_secs(15));
-        let core = Controller::new(config, Box::new(Rules));
+        let core = Controller::new(config, Box::new(PermissiveConfigRules));
         let image = ClusterImage::new().into();
         let mut controller = Self { core, clock: Clock::start(), epoch: LeaderEpoch::ZERO, image };
         controller.fail_over();
@@ -99,9 +99,9 @@ impl ActiveController {
 }
 
 /// Accepts all configs.
-struct Rules;
+struct PermissiveConfigRules;
 
-impl ConfigRules for Rules {
+impl ConfigRules for PermissiveConfigRules {
     fn validate(
         &self,
         _: &ConfigResource,

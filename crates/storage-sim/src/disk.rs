@@ -39,11 +39,12 @@ impl Tripwire {
         self.calls_left.store(0, Relaxed);
     }
 
-    fn pass(&self, changes_name: bool) {
+    fn on_disk_call(&self, changes_name: bool) {
         preempt();
         let counts = changes_name || !self.names_only.load(Relaxed);
         if counts
-            && self.calls_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)) == Ok(1)
+            && self.calls_left.fetch_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1))
+                == Ok(1)
         {
             self.tripped.notify();
             // Simulated time advances only after the waiting thread has run.
@@ -65,10 +66,11 @@ pub(crate) struct Device {
 impl Device {
     /// Simulates a sync, which covers the data written before some instant during its duration.
     fn sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.tripwire.pass(false);
-        let most = self.sync_micros * if random(|random| random.once_in(200)) { 50 } else { 1 };
+        self.tripwire.on_disk_call(false);
+        let max_micros =
+            self.sync_micros * if random(|random| random.once_in(200)) { 50 } else { 1 };
         let [before, after] =
-            [(); 2].map(|()| Duration::from_micros(random(|it| it.below(most / 2))));
+            [(); 2].map(|()| Duration::from_micros(random(|it| it.below(max_micros / 2))));
         pause(before);
         let synced = sync();
         pause(after);
@@ -115,13 +117,13 @@ impl Storage for Disk {
     }
 
     fn create(&self, path: &Path) -> io::Result<File> {
-        self.device.tripwire.pass(false);
+        self.device.tripwire.on_disk_call(false);
         logged(format_args!("create"), path, self.storage.create(path))
             .map(|file| self.file(file, path))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.device.tripwire.pass(true);
+        self.device.tripwire.on_disk_call(true);
         logged(format_args!("create directory"), path, self.storage.create_dir(path))
     }
 
@@ -132,17 +134,17 @@ impl Storage for Disk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         // Checkpoints are replaced constantly, and would otherwise attract most of the faults.
-        self.device.tripwire.pass(from.extension().is_none_or(|suffix| suffix != "tmp"));
+        self.device.tripwire.on_disk_call(from.extension().is_none_or(|suffix| suffix != "tmp"));
         logged(format_args!("rename to {}", to.display()), from, self.storage.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.device.tripwire.pass(true);
+        self.device.tripwire.on_disk_call(true);
         logged(format_args!("remove"), path, self.storage.remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.device.tripwire.pass(true);
+        self.device.tripwire.on_disk_call(true);
         logged(format_args!("remove directory"), path, self.storage.remove_dir_all(path))
     }
 
@@ -169,7 +171,7 @@ impl StorageFile for File {
     }
 
     fn write_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        self.device.tripwire.pass(false);
+        self.device.tripwire.on_disk_call(false);
         let len: usize = parts.iter().map(|part| part.len()).sum();
         logged(
             format_args!("write {len} at {position}"),
@@ -179,12 +181,12 @@ impl StorageFile for File {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.device.tripwire.pass(true);
+        self.device.tripwire.on_disk_call(true);
         logged(format_args!("set length {len}"), &self.path, self.file.set_len(len))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        self.device.tripwire.pass(false);
+        self.device.tripwire.on_disk_call(false);
         logged(format_args!("allocate {len}"), &self.path, self.file.allocate(len))
     }
 

@@ -52,9 +52,9 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
             .by_id(partition.id())
             .is_some_and(|it| std::ptr::eq(&*it, partition))
     };
-    if let Some(what) = partition.with_log(check).flatten().filter(|_| is_served()) {
+    if let Some(problem) = partition.with_log(check).flatten().filter(|_| is_served()) {
         let name = partition.topic_partition();
-        world.violate(format_args!("{name} on broker {id} {what} after a power cut"));
+        world.report_violation(format_args!("{name} on broker {id} {problem} after a power cut"));
     }
 }
 
@@ -71,13 +71,13 @@ fn recovered_end(
     let kinds = [PartitionDirKind::Live(name.clone()), PartitionDirKind::Future(name.clone())];
     let found = kinds.iter().find_map(|kind| all.iter().find(|dir| dir.kind == *kind));
     let Some(found) = found else { return Ok(None) };
-    let line = |which| directory.read_checkpoint(which).map(|all| all.get(name).copied());
+    let read_entry = |which| directory.read_checkpoint(which).map(|all| all.get(name).copied());
     let info = OpenInfo {
         partition: name.clone(),
         topic_id: log.topic_id(),
         clean: false,
-        recovery_point: line(Checkpoint::RecoveryPoints)?.unwrap_or_default(),
-        log_start: line(Checkpoint::LogStarts)?.unwrap_or_default(),
+        recovery_point: read_entry(Checkpoint::RecoveryPoints)?.unwrap_or_default(),
+        log_start: read_entry(Checkpoint::LogStarts)?.unwrap_or_default(),
         config: log.config().clone(),
         accept_damage: false,
         now,
@@ -99,7 +99,7 @@ fn recovered_end(
 
 /// Checks that no segment in a directory with a clean-shutdown marker has unsynced records, since the next startup will
 /// not check them.
-pub(crate) fn check_clean_marks(world: &World, id: NodeId) {
+pub(crate) fn check_clean_shutdown_markers(world: &World, id: NodeId) {
     let copy = |it: &Volume| {
         (
             it.path.clone(),
@@ -111,10 +111,10 @@ pub(crate) fn check_clean_marks(world: &World, id: NodeId) {
     for (path, written, synced) in volumes {
         match unsynced_segment(Path::new(&path), written, &synced) {
             Ok(None) => {}
-            Ok(Some(segment)) => world.violate(format_args!(
+            Ok(Some(segment)) => world.report_violation(format_args!(
                 "broker {id} wrote a clean-shutdown marker, but {segment} is not synced"
             )),
-            Err(error) => world.violate(format_args!("{path} of broker {id}: {error}")),
+            Err(error) => world.report_violation(format_args!("{path} of broker {id}: {error}")),
         }
     }
 }

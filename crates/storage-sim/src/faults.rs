@@ -16,11 +16,13 @@ use crate::scheduler::{millis_below, now, random};
 use crate::world::{Stage, World};
 
 /// Injects faults until the fault stage is over, and returns once all of them have ended.
-pub(crate) fn keep_injecting(world: &Arc<World>) {
+pub(crate) fn run_fault_injector(world: &Arc<World>) {
     let (kinds, mut running) = (&world.plan.faults, Vec::new());
-    while !kinds.is_empty() && world.pause_in(Stage::Faults, millis_below(world.plan.fault_millis))
+    while !kinds.is_empty()
+        && world.sleep_in_stage(Stage::Faults, millis_below(world.plan.fault_millis))
     {
-        let (kind, id) = random(|random| (*random.choose(kinds), *random.choose(&world.ids())));
+        let (kind, id) =
+            random(|random| (*random.choose(kinds), *random.choose(&world.broker_ids())));
         running.push(world.spawn(format!("fault-{id}"), move |world| {
             if random(|random| random.once_in(2)) {
                 world
@@ -37,25 +39,29 @@ pub(crate) fn keep_injecting(world: &Arc<World>) {
 
 fn inject(world: &World, kind: FaultKind, id: NodeId) {
     let host = |change: &dyn Fn(&mut Host)| world.with(|state| change(state.host(id)));
-    let last =
-        |most: &[u64]| world.pause_in(Stage::Faults, millis_below(random(|it| *it.choose(most))));
+    let hold_fault = |bounds: &[u64]| {
+        world.sleep_in_stage(Stage::Faults, millis_below(random(|it| *it.choose(bounds))))
+    };
     match kind {
         FaultKind::Kill | FaultKind::PowerCut => crash(world, id, kind == FaultKind::PowerCut),
         FaultKind::KillAll | FaultKind::PowerCutAll => {
-            world.ids().into_iter().for_each(|id| crash(world, id, kind == FaultKind::PowerCutAll));
+            world
+                .broker_ids()
+                .into_iter()
+                .for_each(|id| crash(world, id, kind == FaultKind::PowerCutAll));
         }
         FaultKind::CleanRestart => host(&|host| host.process.iter().for_each(|it| it.terminate())),
         FaultKind::Isolate => {
             host(&|host| host.isolated = true);
-            last(&[1_000, 6_000]);
+            hold_fault(&[1_000, 6_000]);
             host(&|host| host.isolated = false);
         }
         FaultKind::FullDisk => {
             let at = random(|random| random.index(world.plan.directories));
-            let most = random(|random| *random.choose(&[1, 5_000, 50_000]));
-            let free = random(|random| random.index(most));
+            let bounds = random(|random| *random.choose(&[1, 5_000, 50_000]));
+            let free = random(|random| random.index(bounds));
             host(&|host| set_capacity(host, at, |used| used + free));
-            last(&[50, 2_000, 20_000]);
+            hold_fault(&[50, 2_000, 20_000]);
             host(&|host| set_capacity(host, at, |_| world.plan.disk_bytes));
         }
         FaultKind::NoDescriptors if random(|random| random.once_in(2)) => host(&|host| {
@@ -66,7 +72,7 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
         }),
         FaultKind::NoDescriptors => {
             host(&|host| limit_descriptors(host, Some(random(|it| it.index(8)))));
-            last(&[20, 1_000, 6_000]);
+            hold_fault(&[20, 1_000, 6_000]);
             host(&|host| limit_descriptors(host, None));
         }
         FaultKind::IoError => {
@@ -80,13 +86,13 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
                 any_disk(host).inject(fault.nth(1 + random(|random| random.index(10))));
             });
             // An ignored error becomes visible only if the machine goes down before a later sync.
-            if random(|random| random.once_in(2)) && last(&[300, 1_000]) {
+            if random(|random| random.once_in(2)) && hold_fault(&[300, 1_000]) {
                 crash(world, id, true);
             }
         }
         FaultKind::RemoveDirectory => _ = remove_directory(world, id),
         FaultKind::OffloadSegments => _ = offload_segments(world, id),
-        FaultKind::ControllerFailover => world.control(|controller| controller.fail_over()),
+        FaultKind::ControllerFailover => world.with_controller(|controller| controller.fail_over()),
     }
 }
 
@@ -109,8 +115,8 @@ fn set_capacity(host: &mut Host, at: usize, capacity: impl Fn(usize) -> usize) {
     host.apply_limits();
 }
 
-fn limit_descriptors(host: &mut Host, most: Option<usize>) {
-    host.descriptors_max = most;
+fn limit_descriptors(host: &mut Host, limit: Option<usize>) {
+    host.descriptors_max = limit;
     host.lacked_descriptors_until =
         host.lacked_descriptors_until.max(now() + Duration::from_secs(3));
     host.apply_limits();
@@ -118,7 +124,7 @@ fn limit_descriptors(host: &mut Host, most: Option<usize>) {
 
 /// Kills a broker and returns the directory of a random replica on it. `fits` filters the candidates by replication
 /// factor and `min.insync.replicas`.
-fn stop_and_choose(
+fn kill_and_choose_replica(
     world: &World,
     id: NodeId,
     fits: impl Fn(usize, &str) -> bool,
@@ -135,7 +141,7 @@ fn stop_and_choose(
     })?;
     crash(world, id, false);
     world.with(|state| {
-        let history = state.history.of(partition);
+        let history = state.history.partition_mut(partition);
         (history.removed_from.is_none() && history.offloaded.is_none()).then_some(())?;
         state.host(id).volumes.iter().find_map(|volume| {
             let path = Path::new(&volume.path).join(&name);
@@ -154,7 +160,7 @@ fn shut_down_all(world: &World) {
             host.process.iter().for_each(|process| process.terminate());
         }
     });
-    world.pause_in(Stage::Faults, Duration::from_secs(2));
+    world.sleep_in_stage(Stage::Faults, Duration::from_secs(2));
 }
 
 /// Removes, empties or shortens one replica of a partition whose committed records all exist on another replica.
@@ -163,12 +169,12 @@ fn remove_directory(world: &World, id: NodeId) -> Option<()> {
         shut_down_all(world);
     }
     let (partition, disk, path) =
-        stop_and_choose(world, id, |replicas, min_isr| 1 < replicas && min_isr == "2")?;
+        kill_and_choose_replica(world, id, |replicas, min_isr| 1 < replicas && min_isr == "2")?;
     tracing::warn!(path = %path.display(), "removing");
     world.with(|state| {
-        let history = state.history.of(partition);
+        let history = state.history.partition_mut(partition);
         history.removed_from = Some(id);
-        history.promised.remove(&id);
+        history.reported_durable.remove(&id);
         state.history.has_lost_replicas = true;
     });
     let has_sizes = matches!(disk.read_small(&path.with_file_name("ottla-log-sizes")), Ok(Some(_)));
@@ -178,7 +184,7 @@ fn remove_directory(world: &World, id: NodeId) -> Option<()> {
     let is_pair =
         world.with(|state| state.partition(partition)).is_some_and(|it| it.replicas.len() == 2);
     if has_sizes && is_clean && is_pair && random(|random| random.once_in(2)) {
-        world.with(|state| state.history.of(partition).is_shortened = true);
+        world.with(|state| state.history.partition_mut(partition).is_shortened = true);
         return shorten_segment(&disk, &path);
     }
     disk.remove_dir_all(&path).ok()?;
@@ -199,7 +205,7 @@ fn shorten_segment(disk: &SimStorage, partition: &Path) -> Option<()> {
 }
 
 fn offload_segments(world: &World, id: NodeId) -> Option<()> {
-    let (partition, disk, path) = stop_and_choose(world, id, |replicas, _| replicas == 1)?;
+    let (partition, disk, path) = kill_and_choose_replica(world, id, |replicas, _| replicas == 1)?;
     let mut files = disk.list(&path).ok()?;
     files.sort_by(|one, other| one.name.cmp(&other.name));
     // Kafka would complete a compaction first.
@@ -208,9 +214,10 @@ fn offload_segments(world: &World, id: NodeId) -> Option<()> {
     let (first, second) = (bases.next()?, Offset(bases.next()?.parse().ok()?));
     // The remaining files must be durable, as they are after a broker has shut down.
     files.iter().try_for_each(|file| disk.open(&file.path)?.sync()).ok()?;
-    (second < world.with(|state| state.history.of(partition).committed_end())).then_some(())?;
+    (second < world.with(|state| state.history.partition_mut(partition).committed_end()))
+        .then_some(())?;
     tracing::warn!(path = %path.display(), %second, "offloading");
-    world.with(|state| state.history.of(partition).offloaded = Some((id, second)));
+    world.with(|state| state.history.partition_mut(partition).offloaded = Some((id, second)));
     files
         .iter()
         .filter(|file| file.name.starts_with(first))

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::ReadBuffers;
-use ottla_partitions::{Cut, Partition, Reach, ReadOutcome, ReadSpec, Reader, Seek, until_durable};
+use ottla_partitions::{
+    FetchIsolation, OffsetSpec, Partition, ReadOutcome, ReadSpec, Reader, Truncation,
+    wait_until_durable,
+};
 use ottla_replica::{EpochEnd, Fetched, FollowError, FromLeader, Position};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -19,18 +22,19 @@ use crate::world::World;
 /// How long a fetch waits for records.
 const FETCH_WAIT: Duration = Duration::from_millis(250);
 
-type Followed = (Arc<Partition<Disk>>, Position);
+type FollowedPartition = (Arc<Partition<Disk>>, Position);
 
-pub(crate) fn follow(world: &World, broker: &Broker, leader: NodeId) {
+pub(crate) fn run_follower(world: &World, broker: &Broker, leader: NodeId) {
     let buffers = Arc::new(ReadBuffers::new(4));
     let appended = world.with(|state| state.host(leader).appended);
     while broker.process.is_serving() {
-        let position =
-            |partition: Arc<Partition<Disk>>| partition.position(leader).map(|at| (partition, at));
+        let position = |partition: Arc<Partition<Disk>>| {
+            partition.fetch_position(leader).map(|at| (partition, at))
+        };
         let mut followed: Vec<_> =
             broker.replicas.partitions.all().into_iter().filter_map(position).collect();
-        wait_until_durable(broker, &followed);
-        followed.retain(|(partition, at)| partition.position(leader) == Some(*at));
+        block_until_durable(broker, &followed);
+        followed.retain(|(partition, at)| partition.fetch_position(leader) == Some(*at));
         let source =
             world.broker(leader).filter(|it| broker.process.is_serving() && it.is_connected(world));
         let fetch = source.filter(|_| broker.is_connected(world)).map(|source| Fetch {
@@ -46,9 +50,9 @@ pub(crate) fn follow(world: &World, broker: &Broker, leader: NodeId) {
 }
 
 /// A fetch offset implies that all earlier records are durable.
-fn wait_until_durable(broker: &Broker, followed: &[Followed]) {
+fn block_until_durable(broker: &Broker, followed: &[FollowedPartition]) {
     let partitions: Vec<_> = followed.iter().map(|(partition, _)| partition.clone()).collect();
-    let mut durable = pin!(until_durable(&partitions));
+    let mut durable = pin!(wait_until_durable(&partitions));
     while broker.process.is_serving()
         && broker.process.wait_for(Duration::from_secs(60), &mut durable).is_none()
     {}
@@ -64,12 +68,17 @@ struct Fetch<'a> {
 
 impl Fetch<'_> {
     /// Runs the fetch, and returns whether any log has changed.
-    fn run(&self, followed: Vec<Followed>) -> bool {
+    fn run(&self, followed: Vec<FollowedPartition>) -> bool {
         if followed.is_empty() {
             return false;
         }
         followed.iter().for_each(|(it, at)| {
-            invariants::note_promise(self.world, self.broker, it, (at.leader_epoch, at.offset))
+            invariants::check_fetch_offset(
+                self.world,
+                self.broker,
+                it,
+                (at.leader_epoch, at.offset),
+            )
         });
         let responses: Vec<_> =
             followed.iter().map(|(partition, at)| self.read(partition, at)).collect();
@@ -82,8 +91,8 @@ impl Fetch<'_> {
             changed |= match response {
                 Ok(read) => self.apply(&partition, &sent, &read),
                 Err(ErrorCode::OffsetOutOfRange) => {
-                    self.find_range(&partition, &sent)
-                        .inspect(|cut| _ = self.cut(&partition, &sent, *cut));
+                    self.truncation_for_out_of_range(&partition, &sent)
+                        .inspect(|truncation| _ = self.truncate(&partition, &sent, *truncation));
                     false
                 }
                 Err(_) => false,
@@ -93,20 +102,20 @@ impl Fetch<'_> {
     }
 
     fn read(&self, partition: &Partition<Disk>, at: &Position) -> Result<ReadOutcome, ErrorCode> {
-        let (own, replicas) = (&self.broker.replicas.node, &self.source.replicas);
+        let (local_node, replicas) = (&self.broker.replicas.node, &self.source.replicas);
         let leader =
             replicas.partitions.by_id(partition.id()).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let broker_epoch = own.registration.epoch();
+        let broker_epoch = local_node.registration.epoch();
         let registered = replicas
             .node
             .image
             .load()
-            .broker(own.id())
+            .broker(local_node.id())
             .filter(|it| it.is_active())
             .map(|it| it.epoch);
         let eligible = registered.is_some() && registered == broker_epoch;
         let fetched = Fetched {
-            node: own.id(),
+            node: local_node.id(),
             broker_epoch,
             offset: at.offset,
             log_start: at.log_start,
@@ -116,15 +125,15 @@ impl Fetch<'_> {
             offset: at.offset.to_wire(),
             max_bytes: 16 << 10,
             at_least_one: true,
-            reach: Reach::End,
+            isolation: FetchIsolation::LogEnd,
             current_leader_epoch: at.leader_epoch.to_wire(),
             last_fetched_epoch: LeaderEpoch::option_to_wire(at.last_epoch),
-            reader: Reader::Replica(own.id(), Some((fetched, replicas.node.clock.now()))),
+            reader: Reader::Replica(local_node.id(), Some((fetched, replicas.node.clock.now()))),
             avoids_disk: false,
         };
         let read = leader.read(&spec, self.buffers)?;
-        if read.isr_changes {
-            replicas.isr_changes.ask(&leader);
+        if read.needs_isr_change {
+            replicas.isr_changes.enqueue(&leader);
         }
         Ok(read)
     }
@@ -134,7 +143,7 @@ impl Fetch<'_> {
             let to = epoch.map_or(Some(sent.log_start), |epoch| {
                 partition.truncation_point(EpochEnd { epoch, end })
             });
-            return to.is_some_and(|to| self.cut(partition, sent, Cut::To(to)));
+            return to.is_some_and(|to| self.truncate(partition, sent, Truncation::To(to)));
         }
         let fetched = FromLeader {
             high_watermark: Some(read.high_watermark),
@@ -144,7 +153,7 @@ impl Fetch<'_> {
         let now = self.broker.replicas.node.clock.wall();
         match partition.append_from_leader(sent, fetched.clone(), now) {
             Err(FollowError::Begins(first)) => {
-                self.cut(partition, sent, Cut::StartOver(first));
+                self.truncate(partition, sent, Truncation::FullyAndStartAt(first));
                 partition
                     .append_from_leader(&Position { offset: first, ..*sent }, fetched, now)
                     .unwrap_or(false)
@@ -153,23 +162,39 @@ impl Fetch<'_> {
         }
     }
 
-    fn find_range(&self, partition: &Partition<Disk>, sent: &Position) -> Option<Cut> {
+    fn truncation_for_out_of_range(
+        &self,
+        partition: &Partition<Disk>,
+        sent: &Position,
+    ) -> Option<Truncation> {
         let leader = self.source.replicas.partitions.by_id(partition.id())?;
-        let find = |seek| -> Option<Offset> {
-            leader.seek(seek, Reach::End, sent.leader_epoch.to_wire()).ok()??.offset
+        let find = |spec| -> Option<Offset> {
+            leader
+                .list_offset(spec, FetchIsolation::LogEnd, sent.leader_epoch.to_wire())
+                .ok()??
+                .offset
         };
-        let (end, start) = (find(Seek::Latest)?, find(Seek::Earliest)?);
+        let (end, start) = (find(OffsetSpec::Latest)?, find(OffsetSpec::Earliest)?);
         self.source.process.is_alive().then_some(match () {
-            () if end < sent.offset => Cut::To(end),
-            () if sent.offset < start => Cut::StartOver(start),
-            () => Cut::RecountEpochs,
+            () if end < sent.offset => Truncation::To(end),
+            () if sent.offset < start => Truncation::FullyAndStartAt(start),
+            () => Truncation::RebuildEpochs,
         })
     }
 
-    fn cut(&self, partition: &Arc<Partition<Disk>>, sent: &Position, cut: Cut) -> bool {
-        tracing::info!(partition = %partition.topic_partition(), from = %sent.offset, ?cut, "truncating");
-        invariants::note_cut(self.world, self.broker, partition, cut);
+    fn truncate(
+        &self,
+        partition: &Arc<Partition<Disk>>,
+        sent: &Position,
+        truncation: Truncation,
+    ) -> bool {
+        tracing::info!(partition = %partition.topic_partition(), from = %sent.offset, cut = ?truncation, "truncating");
+        invariants::record_truncation(self.world, self.broker, partition, truncation);
         self.world.count("truncations", 1);
-        self.broker.replicas.directories.cut(vec![(partition.clone(), *sent, cut)]).is_empty()
+        self.broker
+            .replicas
+            .directories
+            .truncate_logs(vec![(partition.clone(), *sent, truncation)])
+            .is_empty()
     }
 }

@@ -14,25 +14,25 @@ use ottla_types::{LeaderEpoch, NodeId, Offset, TopicId};
 pub(crate) type Serial = usize;
 
 #[derive(Debug)]
-struct Sent {
+struct SentRecord {
     partition: PartitionId,
     key: Bytes,
     len: usize,
-    at: Duration,
+    sent_at: Duration,
     /// Whether the broker reported that it did not append the record.
     rejected: bool,
 }
 
 /// The most permissive cleanup settings that a topic has ever had.
 #[derive(Debug, Default)]
-pub(crate) struct Policy {
+pub(crate) struct CleanupPolicy {
     compacts: bool,
     limits_size: bool,
     shortest_retention: Option<Duration>,
 }
 
-impl Policy {
-    pub(crate) fn note(&mut self, key: &str, value: &str) {
+impl CleanupPolicy {
+    pub(crate) fn apply_config(&mut self, key: &str, value: &str) {
         match (key, value.parse().ok().map(Duration::from_millis)) {
             ("cleanup.policy", _) => self.compacts |= value.contains("compact"),
             ("retention.bytes", Some(_)) => self.limits_size = true,
@@ -64,7 +64,7 @@ pub(crate) struct PartitionHistory {
     /// The last broker to reject a batch because of a resource shortage, and when.
     pub(crate) last_rejection: Option<(NodeId, Duration)>,
     /// The leader epoch and offset up to which each follower has told its leader that its records are durable.
-    pub(crate) promised: BTreeMap<NodeId, (LeaderEpoch, Offset)>,
+    pub(crate) reported_durable: BTreeMap<NodeId, (LeaderEpoch, Offset)>,
     /// For each broker, the metadata end offset at which it was last removed from the replicas.
     pub(crate) unassigned_at: BTreeMap<NodeId, Offset>,
 }
@@ -87,15 +87,15 @@ pub(crate) struct LogContent {
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    sent: Vec<Sent>,
+    sent: Vec<SentRecord>,
     /// Whether a broker has had reason to report a replica as lost, so that data loss warnings are legitimate.
     pub(crate) has_lost_replicas: bool,
-    pub(crate) policies: BTreeMap<TopicId, Policy>,
+    pub(crate) policies: BTreeMap<TopicId, CleanupPolicy>,
     partitions: BTreeMap<PartitionId, PartitionHistory>,
 }
 
 impl History {
-    pub(crate) fn of(&mut self, partition: PartitionId) -> &mut PartitionHistory {
+    pub(crate) fn partition_mut(&mut self, partition: PartitionId) -> &mut PartitionHistory {
         self.partitions.entry(partition).or_default()
     }
 
@@ -108,8 +108,8 @@ impl History {
         at: Duration,
     ) -> (Serial, Vec<u8>) {
         let serial = self.sent.len();
-        self.of(partition).by_key.entry(key.clone()).or_default().push(serial);
-        self.sent.push(Sent { partition, key, len, at, rejected: false });
+        self.partition_mut(partition).by_key.entry(key.clone()).or_default().push(serial);
+        self.sent.push(SentRecord { partition, key, len, sent_at: at, rejected: false });
         (serial, value(serial, len))
     }
 
@@ -123,7 +123,7 @@ impl History {
         offset: Offset,
         serial: Serial,
     ) -> Result<(), String> {
-        match self.of(partition).committed.insert(offset, serial) {
+        match self.partition_mut(partition).committed.insert(offset, serial) {
             Some(other) if other != serial => Err(format!(
                 "offset {offset} has record {serial}, but had committed record {other}"
             )),
@@ -147,7 +147,7 @@ impl History {
                 let record = record.map_err(corrupt)?;
                 let (offset, key) = (record.offset, record.key.unwrap_or_default());
                 let serial = self.identify(id, &key, &record.value.unwrap_or_default());
-                let serial = serial.map_err(|what| format!("offset {offset} has {what}"))?;
+                let serial = serial.map_err(|problem| format!("offset {offset} has {problem}"))?;
                 if found.last_key_value().is_some_and(|(last, _)| offset <= *last) {
                     return Err(format!("offset {offset} is out of order"));
                 }
@@ -158,7 +158,7 @@ impl History {
         for (offset, serial) in found.range(committed.clone()) {
             self.commit(id, *offset, *serial)?;
         }
-        let offloaded = self.of(id).offloaded.map_or(Offset::ZERO, |(_, to)| to);
+        let offloaded = self.partition_mut(id).offloaded.map_or(Offset::ZERO, |(_, to)| to);
         if offloaded < log.start {
             self.check_start(id, log.start, now)?;
         }
@@ -176,7 +176,7 @@ impl History {
     /// Whether the record may have been compacted away: its topic has had compaction enabled, and a later record with
     /// the same key may be committed.
     fn may_be_compacted(&self, serial: Serial) -> bool {
-        let Some(Sent { partition, key, .. }) = self.sent.get(serial) else { return false };
+        let Some(SentRecord { partition, key, .. }) = self.sent.get(serial) else { return false };
         let all = self.partitions.get(partition).and_then(|partition| partition.by_key.get(key));
         let mut later = all.into_iter().flatten().filter(|other| serial < **other);
         self.policies.get(&partition.0).is_some_and(|policy| policy.compacts)
@@ -201,7 +201,8 @@ impl History {
         else {
             return Ok(());
         };
-        if policy.limits_size || policy.shortest_retention.is_some_and(|time| sent.at + time <= now)
+        if policy.limits_size
+            || policy.shortest_retention.is_some_and(|time| sent.sent_at + time <= now)
         {
             return Ok(());
         }
@@ -254,9 +255,9 @@ mod tests {
     /// Records 0 to 2 are committed at offsets 0 to 2, with keys a, b, a. Record 3 belongs to another topic.
     fn history(policy: &[(&str, &str)]) -> History {
         let mut history = History::default();
-        policy
-            .iter()
-            .for_each(|(key, value)| history.policies.entry(ID.0).or_default().note(key, value));
+        policy.iter().for_each(|(key, value)| {
+            history.policies.entry(ID.0).or_default().apply_config(key, value)
+        });
         history.policies.entry(ID.0).or_default();
         for (offset, key) in (0..).zip(["a", "b", "a"]) {
             let (serial, _) = history.send(ID, key.into(), 20, Duration::ZERO);
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_lost_changed_and_foreign_records() {
+    fn detects_lost_changed_and_misplaced_records() {
         let [a, b, c] =
             [(0, "a"), (1, "b"), (2, "a")].map(|(at, key)| (at as u64, key, value(at, 20)));
         let with = |second| verify(history(&[]), 0, &[a.clone(), second, c.clone()]);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_log::{Checkpoint, LogDirectory, PartitionLog, ReadError, Shortage};
 use ottla_metrics::table;
-use ottla_partitions::{Assignment, Cut, Partition};
+use ottla_partitions::{Assignment, Partition, Truncation};
 use ottla_record::Batches;
 use ottla_types::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicPartition};
 
@@ -12,14 +12,15 @@ use crate::disk::Disk;
 use crate::durability::check_flushed;
 use crate::history::LogContent;
 use crate::process::Broker;
-use crate::producer::BATCH_RECORDS_MAX;
+use crate::producer::MAX_BATCH_RECORDS;
 use crate::scheduler::{millis_below, now, random};
 use crate::world::{Stage, World};
 
 /// Periodically verifies a random replica.
-pub(crate) fn keep_verifying(world: &World) {
-    while world.pause_in(Stage::Faults, millis_below(1_000)) {
-        let Some(broker) = world.broker(random(|random| *random.choose(&world.ids()))) else {
+pub(crate) fn run_verifier(world: &World) {
+    while world.sleep_in_stage(Stage::Faults, millis_below(1_000)) {
+        let Some(broker) = world.broker(random(|random| *random.choose(&world.broker_ids())))
+        else {
             continue;
         };
         let partitions = broker.replicas.partitions.all();
@@ -41,7 +42,7 @@ pub(crate) fn verify_replica(
     let (id, node) = (partition.id(), broker.id());
     let Some(_request) = broker.process.begin_request() else { return false };
     let (committed, before) =
-        world.with(|state| (state.history.of(id).committed_end(), state.partition(id)));
+        world.with(|state| (state.history.partition_mut(id).committed_end(), state.partition(id)));
     let read = partition
         .with_log(|log| (!log.is_failed()).then(|| read_log(log, partition.high_watermark())));
     let (Some(read), true) = (read.flatten(), broker.process.is_alive()) else { return false };
@@ -66,8 +67,11 @@ pub(crate) fn verify_replica(
         state.history.verify(id, &log, now()).map(|()| true)
     });
     world.count("replicas verified", 1);
-    verified.unwrap_or_else(|what| {
-        world.violate(format_args!("{} on broker {node}: {what}", partition.topic_partition()));
+    verified.unwrap_or_else(|problem| {
+        world.report_violation(format_args!(
+            "{} on broker {node}: {problem}",
+            partition.topic_partition()
+        ));
         false
     })
 }
@@ -98,10 +102,13 @@ pub(crate) fn check_broker(world: &World, broker: &Broker) {
         return;
     }
     if 0 < broker.replicas.directories.offline_directory_count() && !has_io_error {
-        world.violate(format_args!("a log directory of broker {id} failed without an I/O error"));
+        world.report_violation(format_args!(
+            "a log directory of broker {id} failed without an I/O error"
+        ));
     }
     if 0 < warnings && !has_lost_replicas {
-        world.violate(format_args!("broker {id} warns that committed records may be lost"));
+        world
+            .report_violation(format_args!("broker {id} warns that committed records may be lost"));
     }
 }
 
@@ -118,7 +125,7 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
             .is_none_or(|it| it.counts_on(id) || it.last_known_elr.contains(&id));
         let excused = world.with(|state| {
             state.history.has_lost_replicas = true;
-            let history = state.history.of((topic.id, index));
+            let history = state.history.partition_mut((topic.id, index));
             // The broker may have stopped before it had durably created the replica.
             let is_new =
                 history.committed_end() == Offset::ZERO || history.lost_when_new.contains(&id);
@@ -126,12 +133,12 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
             let was_removed = history.removed_from == Some(id);
             // The checkpoints may still have entries from an earlier replica with this name.
             let is_uncreated = !is_trusted
-                && history.promised.get(&id).is_none_or(|(_, end)| *end == Offset::ZERO);
+                && history.reported_durable.get(&id).is_none_or(|(_, end)| *end == Offset::ZERO);
             is_new || is_uncreated || was_removed || state.host(id).has_io_error
         });
         world.count("replicas reported as lost", 1);
         if !excused {
-            world.violate(format_args!("broker {id} has lost {name}"));
+            world.report_violation(format_args!("broker {id} has lost {name}"));
         }
     }
 }
@@ -139,7 +146,7 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
 /// Checks that every journal entry matches its segment, and that no checkpoint marks records as deleted that are not.
 pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogDirectory<Disk>) {
     if let Some(path) = directory.quarantined().first() {
-        world.violate(format_args!(
+        world.report_violation(format_args!(
             "the journal of broker {id} does not match its segment: {}",
             path.display()
         ));
@@ -155,22 +162,24 @@ pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogD
         else {
             continue;
         };
-        let checked = world.with(|state| match state.history.of(partition).offloaded {
+        let checked = world.with(|state| match state.history.partition_mut(partition).offloaded {
             // Any other entry may belong to a deleted topic.
             Some((node, to)) if (node, to) == (id, start) => {
                 state.history.check_start(partition, start, now())
             }
             _ => Ok(()),
         });
-        if let Err(what) = checked {
-            world.violate(format_args!("the checkpoint of {name} on broker {id}: {what}"));
+        if let Err(problem) = checked {
+            world.report_violation(format_args!(
+                "the checkpoint of {name} on broker {id}: {problem}"
+            ));
         }
     }
 }
 
 /// Records a follower's fetch offset and checks that it has not moved back: a follower must keep all records below an
 /// earlier fetch offset, unless its leader tells it to truncate.
-pub(crate) fn note_promise(
+pub(crate) fn check_fetch_offset(
     world: &World,
     broker: &Broker,
     partition: &Partition<Disk>,
@@ -182,33 +191,40 @@ pub(crate) fn note_promise(
         return;
     }
     let earlier = world.with(|state| {
-        let history = state.history.of(partition.id());
+        let history = state.history.partition_mut(partition.id());
         let is_current = history.unassigned_at.get(&id).is_none_or(|at| *at <= applied);
         // A fetch from a former leader may arrive late.
-        let is_latest = history.promised.get(&id).is_none_or(|(latest, _)| *latest <= epoch);
-        (is_current && is_latest).then(|| history.promised.insert(id, (epoch, offset)))?
+        let is_latest =
+            history.reported_durable.get(&id).is_none_or(|(latest, _)| *latest <= epoch);
+        (is_current && is_latest).then(|| history.reported_durable.insert(id, (epoch, offset)))?
     });
     if let Some((_, earlier)) = earlier.filter(|(_, earlier)| offset < *earlier) {
         let name = partition.topic_partition();
-        world.violate(format_args!(
+        world.report_violation(format_args!(
             "{name} on broker {id} ends at {offset}, but was durable up to {earlier}"
         ));
     }
 }
 
-pub(crate) fn note_cut(world: &World, broker: &Broker, partition: &Partition<Disk>, cut: Cut) {
+pub(crate) fn record_truncation(
+    world: &World,
+    broker: &Broker,
+    partition: &Partition<Disk>,
+    truncation: Truncation,
+) {
     world.with(|state| {
-        let Some((_, promised)) = state.history.of(partition.id()).promised.get_mut(&broker.id())
+        let Some((_, durable)) =
+            state.history.partition_mut(partition.id()).reported_durable.get_mut(&broker.id())
         else {
             return;
         };
-        match cut {
+        match truncation {
             // The offset may be inside a batch.
-            Cut::To(to) => {
-                *promised = Offset(to.0.saturating_sub(BATCH_RECORDS_MAX - 1)).min(*promised)
+            Truncation::To(to) => {
+                *durable = Offset(to.0.saturating_sub(MAX_BATCH_RECORDS - 1)).min(*durable)
             }
-            Cut::StartOver(_) => *promised = Offset::ZERO,
-            Cut::RecountEpochs => {}
+            Truncation::FullyAndStartAt(_) => *durable = Offset::ZERO,
+            Truncation::RebuildEpochs => {}
         }
     });
 }

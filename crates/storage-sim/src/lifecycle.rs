@@ -36,7 +36,7 @@ fn send(world: &World, broker: &Broker, request: Request) -> Option<Response> {
 }
 
 /// Registers the broker and sends heartbeats. Returns when the broker is killed, hits a fatal error, or may shut down.
-pub(crate) fn keep_registered(world: &World, broker: &Broker) {
+pub(crate) fn run_lifecycle(world: &World, broker: &Broker) {
     let (process, directories, node) =
         (&broker.process, &broker.replicas.directories, &broker.replicas.node);
     let mut deadline = None;
@@ -55,16 +55,16 @@ pub(crate) fn keep_registered(world: &World, broker: &Broker) {
             return;
         }
         let is_steady = reply.is_some_and(|reply| !reply.fenced) && !process.is_terminated();
-        let (mut soon, mut assigned) =
-            (pin!(directories.beat_soon.notified()), pin!(directories.assignments_ready()));
-        let event = poll_fn(|context| match assigned.as_mut().poll(context) {
+        let (mut heartbeat_due, mut assignments_ready) =
+            (pin!(directories.heartbeat_soon.notified()), pin!(directories.assignments_ready()));
+        let event = poll_fn(|context| match assignments_ready.as_mut().poll(context) {
             Poll::Ready(()) => Poll::Ready(true),
-            Poll::Pending => soon.as_mut().poll(context).map(|()| false),
+            Poll::Pending => heartbeat_due.as_mut().poll(context).map(|()| false),
         });
         if process.wait_for(if is_steady { HEARTBEAT_INTERVAL } else { BACKOFF }, event)
             == Some(true)
         {
-            assign(world, broker, epoch);
+            send_assignments(world, broker, epoch);
         }
     }
 }
@@ -85,7 +85,7 @@ fn register(world: &World, broker: &Broker) {
         knows_clean_shutdown: true,
     };
     match send(world, broker, Request::RegisterBroker(registration)) {
-        Some(Response::BrokerRegistered(epoch)) => node.registration.registered(epoch.to_wire()),
+        Some(Response::BrokerRegistered(epoch)) => node.registration.set_epoch(epoch.to_wire()),
         _ => _ = broker.process.pause(2 * BACKOFF),
     }
 }
@@ -105,7 +105,7 @@ fn heartbeat(world: &World, broker: &Broker, epoch: BrokerEpoch) -> Option<Heart
     };
     let logs = replicas.directories.leaderless_logs(&image);
     if !logs.is_empty() && broker.is_connected(world) {
-        world.control(|controller| controller.report_logs((node.id(), epoch), logs));
+        world.with_controller(|controller| controller.report_logs((node.id(), epoch), logs));
     }
     match send(world, broker, Request::Heartbeat(heartbeat))? {
         Response::Heartbeat(reply) => Some(reply),
@@ -113,7 +113,7 @@ fn heartbeat(world: &World, broker: &Broker, epoch: BrokerEpoch) -> Option<Heart
     }
 }
 
-fn assign(world: &World, broker: &Broker, epoch: BrokerEpoch) {
+fn send_assignments(world: &World, broker: &Broker, epoch: BrokerEpoch) {
     let directories = &broker.replicas.directories;
     let assignments = directories.take_assignments();
     if assignments.is_empty() {
@@ -130,26 +130,26 @@ fn assign(world: &World, broker: &Broker, epoch: BrokerEpoch) {
                 topic,
                 partition,
             });
-            directories.assigned(&accepted.collect::<Vec<_>>());
+            directories.on_assignments_accepted(&accepted.collect::<Vec<_>>());
         }
         _ => {
             broker.process.pause(BACKOFF);
-            directories.return_assignments(assignments);
+            directories.requeue_assignments(assignments);
         }
     }
 }
 
 /// Sends this broker's pending ISR changes to the controller.
-pub(crate) fn change_isrs(world: &World, broker: &Broker) {
+pub(crate) fn run_isr_changes(world: &World, broker: &Broker) {
     let changes = &broker.replicas.isr_changes;
     while broker.process.is_serving() {
-        let wanted = broker.process.wait_for(Duration::from_secs(60), changes.next());
-        for (_, partition, request) in wanted.into_iter().flatten() {
-            match change_isr(world, broker, &partition, &request) {
-                Some(answer) if !partition.isr_answered(&request, answer.clone()) => {}
-                Some(_) => changes.ask(&partition),
+        let batch = broker.process.wait_for(Duration::from_secs(60), changes.next());
+        for (_, partition, request) in batch.into_iter().flatten() {
+            match send_isr_change(world, broker, &partition, &request) {
+                Some(response) if !partition.on_isr_response(&request, response.clone()) => {}
+                Some(_) => changes.enqueue(&partition),
                 None => {
-                    changes.ask(&partition);
+                    changes.enqueue(&partition);
                     broker.process.pause(BACKOFF);
                 }
             }
@@ -157,17 +157,17 @@ pub(crate) fn change_isrs(world: &World, broker: &Broker) {
     }
 }
 
-fn change_isr(
+fn send_isr_change(
     world: &World,
     broker: &Broker,
     partition: &Partition<Disk>,
     request: &IsrRequest,
 ) -> Option<IsrAnswer> {
     let ((topic, index), epoch) = (partition.id(), broker.replicas.node.registration.epoch()?);
-    let member = |(node, theirs): &(_, _)| {
+    let member = |(node, broker_epoch): &(_, _)| {
         (
             ottla_types::NodeId::to_wire(*node),
-            if *node == broker.id() { Some(epoch) } else { *theirs },
+            if *node == broker.id() { Some(epoch) } else { *broker_epoch },
         )
     };
     let change = IsrChange {

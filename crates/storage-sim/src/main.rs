@@ -44,21 +44,21 @@ struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, seed: u64, report: Report, all: u64) {
+    fn add(&mut self, seed: u64, report: Report, total_seeds: u64) {
         self.seeds += 1;
         self.time += report.time;
         self.turns += report.turns;
         report
             .counts
             .into_iter()
-            .for_each(|(what, count)| *self.counts.entry(what).or_default() += count);
+            .for_each(|(event, count)| *self.counts.entry(event).or_default() += count);
         if let Some(violation) = report.violation {
             println!("seed {seed}: {violation}");
             self.failed.push(seed);
         }
         let mut terminal = std::io::stderr();
         if terminal.is_terminal() && self.seeds.is_multiple_of(100) {
-            let _ = write!(terminal, "{} of {all} seeds\r", self.seeds);
+            let _ = write!(terminal, "{} of {total_seeds} seeds\r", self.seeds);
         }
     }
 }
@@ -71,22 +71,22 @@ fn main() -> Result<()> {
     let (next, stop, totals) =
         (AtomicU64::new(seed), AtomicBool::new(false), Mutex::new(Totals::default()));
     let work = || {
-        let draw = || {
+        let next_seed = || {
             Some(next.fetch_add(1, Relaxed)).filter(|it| *it < seed + seeds && !stop.load(Relaxed))
         };
-        for seed in std::iter::from_fn(draw) {
+        for seed in std::iter::from_fn(next_seed) {
             let report = run_seed(seed);
             let mut totals = totals.lock();
             totals.add(seed, report, seeds);
             stop.store(failures <= totals.failed.len(), Relaxed);
         }
     };
-    let (jobs, begun) =
+    let (jobs, start_time) =
         (jobs.unwrap_or(std::thread::available_parallelism()?.get()), Instant::now());
     std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
     let Totals { seeds, time, turns, counts, failed } = totals.into_inner();
-    counts.iter().for_each(|(what, count)| println!("{count:>12}  {what}"));
-    let (hours, took) = (time.as_secs_f64() / 3600.0, begun.elapsed().as_secs_f64());
+    counts.iter().for_each(|(event, count)| println!("{count:>12}  {event}"));
+    let (hours, took) = (time.as_secs_f64() / 3600.0, start_time.elapsed().as_secs_f64());
     println!("{seeds} seeds, {hours:.1} simulated hours, {turns} scheduler turns, in {took:.1} s");
     ensure!(
         failed.is_empty(),

@@ -14,16 +14,16 @@ use crate::plan::{Operation, TOPIC_CONFIGS};
 use crate::scheduler::{millis_below, random};
 use crate::world::{Stage, World};
 
-const PARTITIONS_MAX: usize = 5;
+const MAX_PARTITIONS: usize = 5;
 
-pub(crate) fn keep_operating(world: &World) {
+pub(crate) fn run_operator(world: &World) {
     loop {
         for name in (0..world.plan.topics).map(|number| format!("topic{number}")) {
             if world.image().topic(&name).is_none() {
                 create_topic(world, name);
             }
         }
-        if !world.pause_in(Stage::Faults, millis_below(world.plan.operation_millis)) {
+        if !world.sleep_in_stage(Stage::Faults, millis_below(world.plan.operation_millis)) {
             return;
         }
         let (operations, partitions) = (&world.plan.operations, world.partitions());
@@ -52,7 +52,7 @@ fn operate(
         Operation::DeleteRecords => return delete_records(world, id, state),
         Operation::Reassign => {
             // A new replica would copy the log start offset, which the model would mistake for a deletion.
-            world.with(|it| it.history.of(id).offloaded.is_none()).then_some(())?;
+            world.with(|it| it.history.partition_mut(id).offloaded.is_none()).then_some(())?;
             let replicas =
                 state.adding.is_empty().then(|| draw_replicas(world, replication_factor(state)));
             let topics = vec![(name, vec![(id.1.to_wire(), replicas)])];
@@ -63,8 +63,10 @@ fn operate(
                 name: Some(name),
                 id: TopicId::default(),
             }]));
-            world
-                .pause_in(Stage::Faults, millis_below(random(|it| *it.choose(&[1, 1, 50, 2_000]))));
+            world.sleep_in_stage(
+                Stage::Faults,
+                millis_below(random(|it| *it.choose(&[1, 1, 50, 2_000]))),
+            );
             return Some(());
         }
         Operation::AddPartition => add_partition(world, &topic, state)?,
@@ -72,7 +74,7 @@ fn operate(
             let (key, values) = random(|random| *random.choose(&TOPIC_CONFIGS));
             let value = draw_config(world, key, values);
             tracing::info!("{key}={value}");
-            world.with(|it| it.history.policies.entry(id.0).or_default().note(key, value));
+            world.with(|it| it.history.policies.entry(id.0).or_default().apply_config(key, value));
             let change = (key.to_owned(), ConfigOp::Set(Some(value.to_owned())));
             let resources = vec![(ConfigResource::topic(&name), vec![change])];
             Request::AlterConfigs(AlterConfigs { resources, validate_only: false, forwarded: true })
@@ -89,8 +91,9 @@ fn operate(
 pub(crate) fn elect_for_corrupt_leaders(world: &World) {
     let image = world.image();
     for (id, _) in world.partitions().into_iter().filter(|(_, state)| state.leader.is_none()) {
-        let topic =
-            image.topic_by_id(id.0).filter(|_| world.with(|it| it.history.of(id).is_shortened));
+        let topic = image
+            .topic_by_id(id.0)
+            .filter(|_| world.with(|it| it.history.partition_mut(id).is_shortened));
         if let Some(topic) = topic {
             let partitions = Some(vec![(topic.name.to_string(), vec![id.1.to_wire()])]);
             world.request(Request::ElectLeaders(ElectLeaders { kind: 1, partitions }));
@@ -99,7 +102,7 @@ pub(crate) fn elect_for_corrupt_leaders(world: &World) {
 }
 
 fn create_topic(world: &World, name: String) {
-    let factor = 1 + random(|random| random.index(world.ids().len()));
+    let factor = 1 + random(|random| random.index(world.broker_ids().len()));
     let min_isr = if random(|random| random.once_in(3)) { "1" } else { "2" };
     let mut configs: Vec<_> =
         TOPIC_CONFIGS.map(|(key, values)| (key, draw_config(world, key, values))).into();
@@ -121,7 +124,7 @@ fn create_topic(world: &World, name: String) {
     for created in results.into_iter().flat_map(|created| created.result) {
         world.with(|state| {
             let policy = state.history.policies.entry(created.id).or_default();
-            configs.iter().for_each(|(key, value)| policy.note(key, value));
+            configs.iter().for_each(|(key, value)| policy.apply_config(key, value));
         });
     }
 }
@@ -138,7 +141,7 @@ fn replication_factor(state: &PartitionState) -> usize {
 }
 
 fn draw_replicas(world: &World, factor: usize) -> Vec<i32> {
-    let mut ids = world.ids();
+    let mut ids = world.broker_ids();
     random(|random| random.shuffle(&mut ids));
     ids.into_iter().take(factor).map(NodeId::to_wire).collect()
 }
@@ -150,7 +153,7 @@ fn add_partition(
 ) -> Option<Request> {
     let count = i32::try_from(topic.partitions.len() + 1)
         .ok()
-        .filter(|_| topic.partitions.len() < PARTITIONS_MAX)?;
+        .filter(|_| topic.partitions.len() < MAX_PARTITIONS)?;
     let assignments = Some(vec![draw_replicas(world, replication_factor(state))]);
     let topics = vec![MorePartitions { name: topic.name.to_string(), count, assignments }];
     Some(Request::CreatePartitions(CreatePartitions { topics, validate_only: false }))
@@ -160,13 +163,15 @@ fn add_partition(
 fn move_replica(world: &World, id: PartitionId, state: &PartitionState) -> Option<()> {
     let broker = world.broker(random(|random| *random.choose(&state.replicas)))?;
     let _request = broker.process.begin_request()?;
-    let (all, directories) = (random(|random| random.once_in(3)), &broker.replicas.directories);
+    let (move_all, directories) =
+        (random(|random| random.once_in(3)), &broker.replicas.directories);
     let mut moved = None;
-    for partition in broker.replicas.partitions.all().iter().filter(|it| all || it.id() == id) {
+    for partition in broker.replicas.partitions.all().iter().filter(|it| move_all || it.id() == id)
+    {
         let path = format!("/data-{}", random(|random| random.index(world.plan.directories)));
         let target = directories.check_target(&path, partition.topic_partition());
-        let begun = target.and_then(|target| directories.begin_move(partition, target)).ok();
-        moved = moved.or(begun);
+        let started = target.and_then(|target| directories.begin_move(partition, target)).ok();
+        moved = moved.or(started);
     }
     moved
 }
@@ -178,7 +183,7 @@ fn delete_records(world: &World, id: PartitionId, state: &PartitionState) -> Opt
     let end = partition.high_watermark();
     let before = random(|it| if it.once_in(3) { end } else { Offset(it.below(end.0 + 1)) });
     world.with(|state| {
-        let history = state.history.of(id);
+        let history = state.history.partition_mut(id);
         history.deleted_to = history.deleted_to.max(before);
     });
     partition.delete_records(before.to_wire()).ok()?;

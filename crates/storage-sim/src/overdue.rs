@@ -14,19 +14,19 @@ use crate::scheduler::now;
 use crate::world::{Stage, World};
 
 /// Number of consecutive checks, one per second, after which a pending action is overdue.
-const CHECKS_MAX: u32 = 6;
+const MAX_CHECKS: u32 = 6;
 
-pub(crate) fn keep_checking(world: &World) {
+pub(crate) fn run_overdue_checker(world: &World) {
     let mut ages: BTreeMap<String, u32> = BTreeMap::new();
-    while world.pause_in(Stage::Faults, Duration::from_secs(1)) {
-        let brokers = world.ids().into_iter().filter_map(|id| world.broker(id));
-        let duties = brokers.flat_map(|broker| duties(world, &broker));
-        ages = duties
-            .map(|duty| (ages.get(&duty).map_or(1, |age| age + 1), duty))
-            .map(|(age, duty)| (duty, age))
+    while world.sleep_in_stage(Stage::Faults, Duration::from_secs(1)) {
+        let brokers = world.broker_ids().into_iter().filter_map(|id| world.broker(id));
+        let pending_actions = brokers.flat_map(|broker| pending_actions(world, &broker));
+        ages = pending_actions
+            .map(|action| (ages.get(&action).map_or(1, |age| age + 1), action))
+            .map(|(age, action)| (action, age))
             .collect();
-        if let Some((duty, _)) = ages.iter().find(|(_, age)| CHECKS_MAX < **age) {
-            world.violate(format_args!("after {CHECKS_MAX} s with a full disk, {duty}"));
+        if let Some((action, _)) = ages.iter().find(|(_, age)| MAX_CHECKS < **age) {
+            world.report_violation(format_args!("after {MAX_CHECKS} s with a full disk, {action}"));
         }
     }
 }
@@ -44,17 +44,18 @@ fn full_disks(world: &World, broker: &Broker) -> Option<Vec<(usize, String, SimS
             shortages.contains(&(&it.path, Shortage::Space))
                 || it.capacity < it.storage.used() + world.plan.disk_bytes / 16
         });
-        let full = full.map(|(place, it)| (place, it.path.clone(), it.storage.clone())).collect();
+        let full =
+            full.map(|(dir_index, it)| (dir_index, it.path.clone(), it.storage.clone())).collect();
         (is_active && !host.isolated && !host.is_unreliable()).then_some(full)
     })
 }
 
-fn duties(world: &World, broker: &Broker) -> Vec<String> {
-    let (id, node, mut duties) = (broker.id(), &broker.replicas.node, Vec::new());
-    let Some(_request) = broker.process.begin_request() else { return duties };
+fn pending_actions(world: &World, broker: &Broker) -> Vec<String> {
+    let (id, node, mut pending_actions) = (broker.id(), &broker.replicas.node, Vec::new());
+    let Some(_request) = broker.process.begin_request() else { return pending_actions };
     // Including the epoch restarts the count for each new process.
-    let who = format!("broker {id} (epoch {})", node.registration.raw_epoch());
-    for (place, path, disk) in full_disks(world, broker).unwrap_or_default() {
+    let broker_label = format!("broker {id} (epoch {})", node.registration.raw_epoch());
+    for (dir_index, path, disk) in full_disks(world, broker).unwrap_or_default() {
         world.count("seconds with a full disk", 1);
         let image = node.image.load_full();
         for entry in disk.list(Path::new(&path)).unwrap_or_default() {
@@ -69,11 +70,12 @@ fn duties(world: &World, broker: &Broker) -> Vec<String> {
             if entry.name.ends_with("-delete")
                 || TopicPartition::parse(&entry.name).is_some_and(is_deleted)
             {
-                duties.push(format!("{who} has not removed {}", entry.path.display()));
+                pending_actions
+                    .push(format!("{broker_label} has not removed {}", entry.path.display()));
             }
         }
         for partition in
-            broker.replicas.partitions.all().iter().filter(|it| it.directory() == place)
+            broker.replicas.partitions.all().iter().filter(|it| it.directory() == dir_index)
         {
             let name = partition.topic_partition();
             let expired = partition.with_log(|log| {
@@ -85,13 +87,16 @@ fn duties(world: &World, broker: &Broker) -> Vec<String> {
                     .map(|it| it.base_offset)
                     .filter(|_| 1 < log.segment_count() && !log.is_failed())
             });
-            duties.extend(
+            pending_actions.extend(
                 expired
                     .flatten()
-                    .map(|base| format!("{who} has not deleted segment {base} of {name}")),
+                    .map(|base| format!("{broker_label} has not deleted segment {base} of {name}")),
             );
             let (state, rejection) = world.with(|it| {
-                (it.partition(partition.id()), it.history.of(partition.id()).last_rejection)
+                (
+                    it.partition(partition.id()),
+                    it.history.partition_mut(partition.id()).last_rejection,
+                )
             });
             let rejects =
                 rejection.is_some_and(|(by, at)| by == id && now() < at + Duration::from_secs(5));
@@ -104,10 +109,11 @@ fn duties(world: &World, broker: &Broker) -> Vec<String> {
             if state.is_some_and(|state| {
                 rejects && state.leader == Some(id) && state.isr.iter().any(can_write)
             }) {
-                duties
-                    .push(format!("{who} still leads {name}, although another replica can write"));
+                pending_actions.push(format!(
+                    "{broker_label} still leads {name}, although another replica can write"
+                ));
             }
         }
     }
-    duties
+    pending_actions
 }

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use ottla_config::Layers;
-use ottla_links::{Clock, Identity, NodeContext, Outgoing};
 use ottla_log::{DirectoryError, LogDirectory, Shortage};
 use ottla_metadata::{ClusterImage, ImageDelta};
-use ottla_partitions::{Found, Machine, MoverThread, OpenedDirectory, ReplicaManager};
+use ottla_node_context::{Clock, NodeContext, NodeIdentity, OutgoingSecurity};
+use ottla_partitions::{
+    ConfiguredDirectory, HostInfo, MoverThread, OpenedDirectory, ReplicaManager,
+};
 use ottla_sys::threads::Thread;
 use ottla_types::{DirectoryId, IncarnationId, NodeId, Uuid};
 use parking_lot::Mutex;
@@ -80,7 +82,7 @@ impl Process {
         timeout: Duration,
         future: impl Future<Output = T>,
     ) -> Option<T> {
-        self.is_serving().then(|| self.interrupted.interrupts(timeout, future))?
+        self.is_serving().then(|| self.interrupted.block_on(timeout, future))?
     }
 
     /// Keeps the logs open until the returned guard is dropped. Returns `None` if the process is no longer serving.
@@ -112,7 +114,7 @@ impl Broker {
 
 /// Starts a broker whenever it is down, as a service manager does.
 pub(crate) fn supervise(world: &Arc<World>, id: NodeId) {
-    while world.stage() < Stage::Over {
+    while world.stage() < Stage::Finished {
         let process = world.with(|state| {
             let host = state.host(id);
             (host.process.is_none() && host.down_until <= now()).then(|| {
@@ -133,7 +135,7 @@ pub(crate) fn supervise(world: &Arc<World>, id: NodeId) {
         if let Some((process, disks, boot)) = process {
             world.spawn(format!("{id}:main"), move |world| run(world, &process, disks, boot));
         }
-        world.pause_in(Stage::Recovery, Duration::from_millis(250));
+        world.sleep_in_stage(Stage::Recovery, Duration::from_millis(250));
     }
     world.with(|state| state.host(id).kill(false));
 }
@@ -154,7 +156,7 @@ fn exit(world: &World, process: &Process, failure: Option<String>) {
     tracing::info!(failure, "process exiting");
     if let Some(failure) = failure.filter(|_| !world.with(|it| it.host(process.id).is_unreliable()))
     {
-        world.violate(format_args!("broker {} exited: {failure}", process.id));
+        world.report_violation(format_args!("broker {} exited: {failure}", process.id));
     }
     world.with(|state| state.host(process.id).kill(false));
 }
@@ -171,7 +173,7 @@ fn open(
     settings.insert("node.id".to_owned(), process.id.to_string());
     let layers = Layers::new(settings);
     let config = layers.config().expect("the plan's settings are valid");
-    let mut found: Vec<Found<Disk>> = Vec::new();
+    let mut found: Vec<ConfiguredDirectory<Disk>> = Vec::new();
     for (path, disk) in disks {
         let log = match LogDirectory::open(disk, Path::new(&path)) {
             Err(DirectoryError::Disk { source, .. }) if Shortage::of(&source).is_none() => {
@@ -183,24 +185,29 @@ fn open(
         if process.is_alive() {
             invariants::check_opened_directory(world, process.id, &log);
         }
-        found.push((path, Ok(OpenedDirectory { mark: log.take_clean_mark()?, log })));
+        found.push((path, Ok(OpenedDirectory { clean_marker: log.take_clean_mark()?, log })));
     }
     anyhow::ensure!(found.iter().any(|(_, dir)| dir.is_ok()), "all log directories have failed");
-    let identity = Identity {
+    let identity = NodeIdentity {
         cluster_id: CLUSTER_ID.to_owned(),
         node_id: process.id,
         incarnation: IncarnationId(Uuid(ottla_sys::random_bytes())),
         directory: DirectoryId::default(),
     };
-    let node =
-        Arc::new(NodeContext::new(Clock::start(), identity, layers, config, Outgoing::default()));
-    let machine = Machine {
+    let node = Arc::new(NodeContext::new(
+        Clock::start(),
+        identity,
+        layers,
+        config,
+        OutgoingSecurity::default(),
+    ));
+    let host_info = HostInfo {
         boot_id: Some(boot.to_string().into_bytes()),
         open_partitions_max: world.plan.open_partitions_max,
         open_partitions_hard_max: 2 * world.plan.open_partitions_max,
         journal_bytes: world.plan.journal_bytes,
     };
-    Ok(ReplicaManager::open(node, found, &machine)?)
+    Ok(ReplicaManager::open(node, found, &host_info)?)
 }
 
 /// The body of a broker thread.
@@ -218,15 +225,16 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     }
     let mut workers = vec![
         spawn("publisher", Box::new(publish)),
-        spawn("housekeeping", Box::new(|_, broker| keep_house(broker))),
-        spawn("isr", Box::new(lifecycle::change_isrs)),
+        spawn("housekeeping", Box::new(|_, broker| run_housekeeping(broker))),
+        spawn("isr", Box::new(lifecycle::run_isr_changes)),
     ];
-    for leader in world.ids().into_iter().filter(|other| *other != process.id) {
-        let work = move |world: &World, broker: &Broker| follower::follow(world, broker, leader);
+    for leader in world.broker_ids().into_iter().filter(|other| *other != process.id) {
+        let work =
+            move |world: &World, broker: &Broker| follower::run_follower(world, broker, leader);
         workers.push(spawn(&format!("fetcher-{leader}"), Box::new(work)));
     }
     let mover = MoverThread::start(replicas.node.clone(), replicas.directories.clone());
-    lifecycle::keep_registered(world, broker);
+    lifecycle::run_lifecycle(world, broker);
     let failure = replicas.node.fatal.borrow().clone();
     if failure.is_some() {
         exit(world, process, failure);
@@ -242,7 +250,7 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     replicas.scrub.stop();
     replicas.directories.shut_down(replicas.node.registration.epoch(), None);
     if process.is_alive() {
-        durability::check_clean_marks(world, process.id);
+        durability::check_clean_shutdown_markers(world, process.id);
     }
     exit(world, process, None);
 }
@@ -256,7 +264,7 @@ fn publish(world: &World, broker: &Broker) {
         let image = if broker.is_connected(world) { world.image() } else { last.clone() };
         if last.end() == image.end() {
             let retry = replicas.directories.retry_due();
-            if world.published.interrupts(Duration::from_secs(1), retry).is_none() {
+            if world.published.block_on(Duration::from_secs(1), retry).is_none() {
                 pause(millis_below(if random(|random| random.once_in(20)) { 500 } else { 5 }));
                 continue;
             }
@@ -274,9 +282,9 @@ fn publish(world: &World, broker: &Broker) {
             replicas.apply_configs(&delta, &image, false);
             replicas.apply(&delta, &image);
         }
-        let may_lack =
-            replicas.directories.has_lacking_replicas() || 0 < replicas.directories.offline_count();
-        if world.plan.may_mislead_recovery() && may_lack {
+        let may_be_incomplete = replicas.directories.has_incomplete_replicas()
+            || 0 < replicas.directories.offline_count();
+        if world.plan.may_mislead_recovery() && may_be_incomplete {
             world.with(|state| state.history.has_lost_replicas = true);
         }
         node.image.store(image.clone());
@@ -285,14 +293,14 @@ fn publish(world: &World, broker: &Broker) {
     }
 }
 
-fn keep_house(Broker { process, replicas }: &Broker) {
+fn run_housekeeping(Broker { process, replicas }: &Broker) {
     let housekeeping = replicas.housekeeping();
     let mut due = now() + Duration::from_secs(1);
     while process.is_serving() {
         if due <= now() {
             housekeeping.tick();
             due = now() + Duration::from_secs(1);
-        } else if process.wait_for(due - now(), replicas.directories.alarmed()).is_some() {
+        } else if process.wait_for(due - now(), replicas.directories.wait_for_alarm()).is_some() {
             housekeeping.handle_alarm();
         }
     }

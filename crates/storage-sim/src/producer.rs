@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_log::Admission;
-use ottla_partitions::{Acks, Appended, FromClient, Partition, PartitionId};
+use ottla_partitions::{Acks, AppendResult, ClientBatch, Partition, PartitionId};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::{ErrorCode, NodeId, Offset, ProducerEpoch, ProducerId, Sequence};
 
@@ -15,21 +15,21 @@ use crate::process::Broker;
 use crate::scheduler::{millis_below, now, random};
 use crate::world::{Stage, World};
 
-pub(crate) const BATCH_RECORDS_MAX: u64 = 3;
+pub(crate) const MAX_BATCH_RECORDS: u64 = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sends requests until the faults stop.
-pub(crate) fn keep_producing(world: &World, producer: u8) {
-    while world.pause_in(Stage::Faults, millis_below(world.plan.produce_millis)) {
-        let id = random(|random| *random.choose(&world.ids()));
+pub(crate) fn run_producer(world: &World, producer: u8) {
+    while world.sleep_in_stage(Stage::Faults, millis_below(world.plan.produce_millis)) {
+        let id = random(|random| *random.choose(&world.broker_ids()));
         let acks = random(|random| *random.choose(&[Acks::All, Acks::All, Acks::Leader]));
         for _ in 0..random(|random| *random.choose(&[1, 1, 1, 5])) {
-            let only = world.plan.is_serial_at(now()).then(|| {
+            let single_partition = world.plan.is_serial_at(now()).then(|| {
                 let partitions = world.partitions();
                 partitions.get(random(|it| it.index(partitions.len().max(1)))).map(|(id, _)| *id)
             });
-            produce(world, (producer, acks), id, |partition| match only {
-                Some(only) => only == Some(partition),
+            produce(world, (producer, acks), id, |partition| match single_partition {
+                Some(single_partition) => single_partition == Some(partition),
                 None => !random(|random| random.once_in(3)),
             });
         }
@@ -60,19 +60,19 @@ pub(crate) fn produce(
     world.with(|state| state.host(id).appended).notify();
     let (deadline, mut acknowledged) = (now() + REQUEST_TIMEOUT, Vec::new());
     for (partition, (appended, serials)) in appended.into_iter().filter(|_| acks == Acks::All) {
-        let covered = partition.committed(&appended);
-        let covered = broker.process.wait_for(deadline.saturating_sub(now()), covered);
-        if covered != Some(Ok(())) || !broker.process.is_alive() {
+        let committed = partition.wait_until_committed(&appended);
+        let committed = broker.process.wait_for(deadline.saturating_sub(now()), committed);
+        if committed != Some(Ok(())) || !broker.process.is_alive() {
             continue;
         }
         world.count("records acknowledged", serials.len());
         acknowledged.push(partition.id());
         for (offset, serial) in (appended.base_offset.0..).map(Offset).zip(serials) {
-            if let Err(what) =
+            if let Err(problem) =
                 world.with(|state| state.history.commit(partition.id(), offset, serial))
             {
-                world.violate(format_args!(
-                    "{} on broker {id}: {what}",
+                world.report_violation(format_args!(
+                    "{} on broker {id}: {problem}",
                     partition.topic_partition()
                 ));
             }
@@ -86,7 +86,7 @@ fn append(
     broker: &Broker,
     partition: &Arc<Partition<Disk>>,
     (producer, acks): (u8, Acks),
-) -> Option<(Appended, Vec<Serial>)> {
+) -> Option<(AppendResult, Vec<Serial>)> {
     // A shutdown finishes all requests before it closes the logs.
     let _request = broker.process.begin_request()?;
     let wall = broker.replicas.node.clock.wall();
@@ -106,22 +106,22 @@ fn append(
         serial
     };
     let serials: Vec<_> =
-        (0..=random(|random| random.below(BATCH_RECORDS_MAX))).map(record).collect();
+        (0..=random(|random| random.below(MAX_BATCH_RECORDS))).map(record).collect();
     let records = batch.build().expect("the batch is small");
-    let request = FromClient { records, version: 13, acks, admission: Admission::default() };
+    let request = ClientBatch { records, version: 13, acks, admission: Admission::default() };
     let code = match partition.append_from_client(std::iter::once(request), wall).pop()? {
         Ok(appended) => return Some((appended, serials)),
-        Err(refusal) => refusal.code,
+        Err(rejection) => rejection.code,
     };
     if broker.process.is_alive() && !world.with(|state| state.host(broker.id()).has_io_error) {
         world.with(|state| serials.iter().for_each(|serial| state.history.reject(*serial)));
         if code == ErrorCode::KafkaStorageError {
             world.count("batches rejected by a shortage", 1);
             world.with(|it| {
-                it.history.of(partition.id()).last_rejection = Some((broker.id(), now()))
+                it.history.partition_mut(partition.id()).last_rejection = Some((broker.id(), now()))
             });
         } else if !code.retriable() {
-            world.violate(format_args!(
+            world.report_violation(format_args!(
                 "{} returned non-retriable error {code} to a producer",
                 partition.topic_partition()
             ));

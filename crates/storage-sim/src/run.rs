@@ -43,34 +43,36 @@ pub fn run_seed(seed: u64) -> Report {
         .expect("building a runtime without drivers cannot fail");
     let _entered = runtime.enter();
     let findings = Arc::new(Mutex::new(Findings::default()));
-    let theirs = findings.clone();
-    let ending = scheduler::simulate(seed, move || direct(&World::new(random(Plan::draw), theirs)));
+    let world_findings = findings.clone();
+    let outcome = scheduler::simulate(seed, move || {
+        run_stages(&World::new(random(Plan::draw), world_findings))
+    });
     let Findings { violation, counts } = std::mem::take(&mut *findings.lock());
-    let (time, turns, digest) = (ending.time, ending.turns, ending.digest);
-    Report { violation: violation.or(ending.failure), counts, time, turns, digest }
+    let (time, turns, digest) = (outcome.time, outcome.turns, outcome.digest);
+    Report { violation: violation.or(outcome.failure), counts, time, turns, digest }
 }
 
-fn direct(world: &Arc<World>) {
+fn run_stages(world: &Arc<World>) {
     tracing::info!(plan = ?world.plan, "starting the run");
     world.spawn("controller".to_owned(), |world| {
-        while world.pause_in(Stage::Recovery, Duration::from_millis(250)) {
-            world.control(|controller| controller.tick());
+        while world.sleep_in_stage(Stage::Recovery, Duration::from_millis(250)) {
+            world.with_controller(|controller| controller.tick());
         }
     });
-    for id in world.ids() {
+    for id in world.broker_ids() {
         world.spawn(format!("{id}:supervisor"), move |world| process::supervise(world, id));
     }
     wait_for(world, || check_brokers(world));
     let clients = [
-        world.spawn("operator".to_owned(), |world| operator::keep_operating(world)),
-        world.spawn("producer-0".to_owned(), |world| producer::keep_producing(world, 0)),
-        world.spawn("producer-1".to_owned(), |world| producer::keep_producing(world, 1)),
-        world.spawn("verifier".to_owned(), |world| invariants::keep_verifying(world)),
-        world.spawn("overdue".to_owned(), |world| overdue::keep_checking(world)),
-        world.spawn("faults".to_owned(), faults::keep_injecting),
+        world.spawn("operator".to_owned(), |world| operator::run_operator(world)),
+        world.spawn("producer-0".to_owned(), |world| producer::run_producer(world, 0)),
+        world.spawn("producer-1".to_owned(), |world| producer::run_producer(world, 1)),
+        world.spawn("verifier".to_owned(), |world| invariants::run_verifier(world)),
+        world.spawn("overdue".to_owned(), |world| overdue::run_overdue_checker(world)),
+        world.spawn("faults".to_owned(), faults::run_fault_injector),
     ];
-    world.pause_in(Stage::Faults, world.plan.duration);
-    world.enter(Stage::Recovery);
+    world.sleep_in_stage(Stage::Faults, world.plan.duration);
+    world.enter_stage(Stage::Recovery);
     clients.into_iter().for_each(|thread| _ = thread.join());
     tracing::warn!("the faults have stopped");
     repair_hosts(world);
@@ -78,7 +80,7 @@ fn direct(world: &Arc<World>) {
     tracing::warn!("crashing all brokers");
     world.with(|state| state.hosts.iter_mut().for_each(|host| host.kill(world.plan.cuts_power())));
     wait_until_healthy(world);
-    world.enter(Stage::Over);
+    world.enter_stage(Stage::Finished);
 }
 
 /// Clears the disk faults and enlarges all disks. Only machines with an I/O error are restarted.
@@ -101,11 +103,11 @@ fn repair_hosts(world: &World) {
 /// Waits until `check` succeeds.
 fn wait_for(world: &World, mut check: impl FnMut() -> Result<(), String>) {
     let deadline = now() + RECOVERY_TIMEOUT;
-    while world.pause_in(Stage::Recovery, Duration::from_millis(500)) {
+    while world.sleep_in_stage(Stage::Recovery, Duration::from_millis(500)) {
         match check() {
             Ok(()) => return,
-            Err(what) if deadline < now() => {
-                world.violate(format_args!("the cluster did not recover: {what}"))
+            Err(problem) if deadline < now() => {
+                world.report_violation(format_args!("the cluster did not recover: {problem}"))
             }
             Err(_) => {}
         }
@@ -113,7 +115,7 @@ fn wait_for(world: &World, mut check: impl FnMut() -> Result<(), String>) {
 }
 
 fn check_brokers(world: &World) -> Result<(), String> {
-    for id in world.ids() {
+    for id in world.broker_ids() {
         let broker = world.broker(id).ok_or_else(|| format!("broker {id} is down"))?;
         invariants::check_broker(world, &broker);
         let (node, directories) = (&broker.replicas.node, &broker.replicas.directories);
@@ -143,7 +145,7 @@ fn wait_until_healthy(world: &World) {
     wait_for(world, || {
         check_brokers(world)?;
         operator::elect_for_corrupt_leaders(world);
-        for id in world.ids() {
+        for id in world.broker_ids() {
             let acknowledged =
                 producer::produce(world, (2, Acks::All), id, |it| !written.contains(&it));
             written.extend(acknowledged);

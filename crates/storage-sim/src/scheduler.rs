@@ -67,7 +67,7 @@ struct Thread {
 }
 
 /// The outcome of a simulation.
-pub(crate) struct Ending {
+pub(crate) struct SimulationOutcome {
     pub(crate) time: Duration,
     pub(crate) turns: u64,
     /// The next random number, which depends on every decision of the run.
@@ -77,7 +77,7 @@ pub(crate) struct Ending {
 }
 
 /// Runs `main` and all threads that it spawns to completion.
-pub(crate) fn simulate(seed: u64, main: impl FnOnce() + Send + 'static) -> Ending {
+pub(crate) fn simulate(seed: u64, main: impl FnOnce() + Send + 'static) -> SimulationOutcome {
     let mut random = Random::new(seed);
     let state = State {
         switch_odds: *random.choose(&[2, 10, 100]),
@@ -104,7 +104,7 @@ pub(crate) fn simulate(seed: u64, main: impl FnOnce() + Send + 'static) -> Endin
     let mut state = executor.state.borrow_mut();
     // Dropping a suspended coroutine would run destructors that wait for other threads.
     state.threads.drain(..).filter_map(|thread| thread.coroutine).for_each(std::mem::forget);
-    Ending { time: state.now, turns: state.turns, digest: state.random.bits(), failure }
+    SimulationOutcome { time: state.now, turns: state.turns, digest: state.random.bits(), failure }
 }
 
 impl Executor {
@@ -130,9 +130,9 @@ impl Executor {
     }
 
     /// Ends the running thread's turn, after `record_wait` has recorded what it is waiting for.
-    fn suspend(&self, note: impl FnOnce(&mut State, usize)) -> usize {
+    fn suspend(&self, record_wait: impl FnOnce(&mut State, usize)) -> usize {
         let id = self.state.borrow().running.expect("only a simulated thread can wait");
-        note(&mut self.state.borrow_mut(), id);
+        record_wait(&mut self.state.borrow_mut(), id);
         #[expect(deprecated, reason = "a scope cannot be passed through the simulated code")]
         generator::yield_with(());
         id
@@ -154,12 +154,12 @@ impl State {
         }
         self.turns += 1;
         if self.runnable.is_empty() || TURNS_MAX < self.turns || TIME_MAX < self.now {
-            let left = self.threads.iter().filter(|thread| thread.coroutine.is_some());
-            let left: Vec<_> = left.map(|thread| thread.name.as_str()).collect();
-            return if left.is_empty() {
+            let unfinished = self.threads.iter().filter(|thread| thread.coroutine.is_some());
+            let unfinished: Vec<_> = unfinished.map(|thread| thread.name.as_str()).collect();
+            return if unfinished.is_empty() {
                 Ok(None)
             } else {
-                Err(format!("threads did not finish: {left:?}"))
+                Err(format!("threads did not finish: {unfinished:?}"))
             };
         }
         let id = self.runnable.swap_remove(self.random.index(self.runnable.len()));
@@ -193,8 +193,8 @@ impl Scheduler for Executor {
         state.progressed = true;
         let State { random, stall_odds, switch_odds, runnable, .. } = &mut *state;
         if random.once_in(*stall_odds) {
-            let most = *random.choose(&[100, 3_000, 3_000, 30_000, 300_000]);
-            let stall = Duration::from_micros(random.below(most));
+            let limit = *random.choose(&[100, 3_000, 3_000, 30_000, 300_000]);
+            let stall = Duration::from_micros(random.below(limit));
             drop(state);
             self.block(SLEEP, Some(stall));
         } else if !runnable.is_empty() && random.once_in(*switch_odds) {
@@ -219,9 +219,9 @@ impl Scheduler for Executor {
         self.state.borrow_mut().thread(id).timed_out
     }
 
-    fn wake(&self, key: usize, most: usize) {
+    fn wake(&self, key: usize, limit: usize) {
         let state = &mut *self.state.borrow_mut();
-        for _ in 0..most {
+        for _ in 0..limit {
             let Some(&(_, id)) = state.blocked.iter().find(|(other, _)| *other == key) else {
                 return;
             };
@@ -264,8 +264,8 @@ pub(crate) fn random<T>(draw: impl FnOnce(&mut Random) -> T) -> T {
 }
 
 /// A random duration below `limit` milliseconds.
-pub(crate) fn millis_below(most: u64) -> Duration {
-    Duration::from_micros(random(|random| random.below(most * 1_000)))
+pub(crate) fn millis_below(limit: u64) -> Duration {
+    Duration::from_micros(random(|random| random.below(limit * 1_000)))
 }
 
 /// May let other threads run.
@@ -302,12 +302,12 @@ impl Signal {
     }
 
     /// Runs a future until it completes, this signal is notified, or the timeout expires.
-    pub(crate) fn interrupts<T>(
+    pub(crate) fn block_on<T>(
         self,
         timeout: Duration,
         future: impl Future<Output = T>,
     ) -> Option<T> {
-        let woken = Arc::new(Woken { signal: Self::new(), flag: AtomicBool::new(false) });
+        let woken = Arc::new(SignalWaker { signal: Self::new(), flag: AtomicBool::new(false) });
         let (waker, mut future) = (Waker::from(woken.clone()), pin!(future));
         let deadline = now() + timeout;
         loop {
@@ -325,12 +325,12 @@ impl Signal {
     }
 }
 
-struct Woken {
+struct SignalWaker {
     signal: Signal,
     flag: AtomicBool,
 }
 
-impl Wake for Woken {
+impl Wake for SignalWaker {
     fn wake(self: Arc<Self>) {
         self.flag.store(true, Ordering::Relaxed);
         self.signal.notify();

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_links::SharedImage;
 use ottla_metadata::controller::{Request, Response};
 use ottla_metadata::{ImageDelta, PartitionState};
+use ottla_node_context::SharedImage;
 use ottla_partitions::PartitionId;
 use ottla_sys::threads::Thread;
 use ottla_types::NodeId;
@@ -27,7 +27,7 @@ pub type Counts = BTreeMap<String, u64>;
 pub(crate) enum Stage {
     Faults,
     Recovery,
-    Over,
+    Finished,
 }
 
 /// Results that outlive a run.
@@ -44,7 +44,7 @@ pub(crate) struct World {
     /// Notified when the metadata changes.
     pub(crate) published: Signal,
     /// Notified when the stage changes.
-    staged: Signal,
+    stage_changed: Signal,
 }
 
 pub(crate) struct State {
@@ -70,7 +70,13 @@ impl World {
         let hosts = (1..=plan.brokers).map(|id| Host::new(NodeId(id), &plan)).collect();
         let (controller, history) = (ActiveController::new(), History::default());
         let state = Mutex::new(State { stage: Stage::Faults, controller, hosts, history });
-        Arc::new(Self { plan, state, findings, published: Signal::new(), staged: Signal::new() })
+        Arc::new(Self {
+            plan,
+            state,
+            findings,
+            published: Signal::new(),
+            stage_changed: Signal::new(),
+        })
     }
 
     /// Accesses the shared state without yielding to another thread.
@@ -91,33 +97,33 @@ impl World {
         self.with(|state| state.stage)
     }
 
-    pub(crate) fn enter(&self, stage: Stage) {
+    pub(crate) fn enter_stage(&self, stage: Stage) {
         self.with(|state| state.stage = state.stage.max(stage));
-        self.staged.notify();
+        self.stage_changed.notify();
     }
 
     /// Sleeps for `time`, or until the run is past `stage`. Returns false if it is past `stage`.
-    pub(crate) fn pause_in(&self, stage: Stage, time: Duration) -> bool {
+    pub(crate) fn sleep_in_stage(&self, stage: Stage, time: Duration) -> bool {
         let until = now() + time;
-        while self.stage() <= stage && self.staged.wait(until.saturating_sub(now())) {}
+        while self.stage() <= stage && self.stage_changed.wait(until.saturating_sub(now())) {}
         self.stage() <= stage
     }
 
     /// Records a violation, and ends the run.
-    pub(crate) fn violate(&self, what: impl std::fmt::Display) {
-        if self.stage() < Stage::Over {
-            tracing::error!("VIOLATION: {what}");
+    pub(crate) fn report_violation(&self, description: impl std::fmt::Display) {
+        if self.stage() < Stage::Finished {
+            tracing::error!("VIOLATION: {description}");
             self.findings.lock().violation =
-                Some(format!("at {:.3} s: {what}", now().as_secs_f64()));
-            self.enter(Stage::Over);
+                Some(format!("at {:.3} s: {description}", now().as_secs_f64()));
+            self.enter_stage(Stage::Finished);
         }
     }
 
-    pub(crate) fn count(&self, what: &str, times: usize) {
+    pub(crate) fn count(&self, event: &str, times: usize) {
         let counts = &mut self.findings.lock().counts;
-        match counts.get_mut(what) {
+        match counts.get_mut(event) {
             Some(count) => *count += times as u64,
-            None => _ = counts.insert(what.to_owned(), times as u64),
+            None => _ = counts.insert(event.to_owned(), times as u64),
         }
     }
 
@@ -137,7 +143,7 @@ impl World {
         all
     }
 
-    pub(crate) fn ids(&self) -> Vec<NodeId> {
+    pub(crate) fn broker_ids(&self) -> Vec<NodeId> {
         (1..=self.plan.brokers).map(NodeId).collect()
     }
 
@@ -147,11 +153,11 @@ impl World {
     }
 
     pub(crate) fn request(&self, request: Request) -> Response {
-        self.control(|controller| controller.handle(request))
+        self.with_controller(|controller| controller.handle(request))
     }
 
     /// Calls the controller and publishes the resulting metadata.
-    pub(crate) fn control<T>(&self, call: impl FnOnce(&mut ActiveController) -> T) -> T {
+    pub(crate) fn with_controller<T>(&self, call: impl FnOnce(&mut ActiveController) -> T) -> T {
         self.with(|State { controller, history, .. }| {
             let before = controller.image.clone();
             let result = call(controller);
@@ -163,9 +169,9 @@ impl World {
                 let PartitionState { leader, leader_epoch, replicas, isr, elr, recovery, .. } = &**new;
                 let (topic, index) = (&changed.topic.name, changed.partition);
                 tracing::info!(?leader, %leader_epoch, ?replicas, ?isr, ?elr, ?recovery, "metadata of {topic}-{index}");
-                let history = history.of((changed.topic.id, index));
+                let history = history.partition_mut((changed.topic.id, index));
                 for node in old.replicas.iter().filter(|node| !new.replicas.contains(node)) {
-                    history.promised.remove(node);
+                    history.reported_durable.remove(node);
                     history.unassigned_at.insert(*node, controller.image.end());
                 }
             }

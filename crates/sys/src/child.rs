@@ -45,8 +45,8 @@ pub fn notify(pid: u32, notice: Notice) -> io::Result<()> {
 pub fn end_with_parent(parent: u32) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    let now = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get());
-    if now.and_then(|pid| u32::try_from(pid).ok()) != Some(parent) {
+    let current_parent = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get());
+    if current_parent.and_then(|pid| u32::try_from(pid).ok()) != Some(parent) {
         return Err(io::Error::other(format!("parent process {parent} has exited")));
     }
     if cfg!(target_os = "linux") { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_paused_continued_and_ended() {
+    fn process_is_paused_continued_and_terminated() {
         let mut child = Command::new("tail").args(["-f", "/dev/null"]).spawn().unwrap();
         for notice in [Notice::Pause, Notice::Continue, Notice::Terminate] {
             notify(child.id(), notice).unwrap();
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_is_meant() {
+    fn invalid_pids_are_rejected() {
         assert!(notify(0, Notice::Kill).is_err());
         assert!(notify(u32::MAX, Notice::Kill).is_err());
         assert!(end_with_parent(u32::MAX).is_err());

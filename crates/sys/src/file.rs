@@ -11,7 +11,7 @@ use rustix::io::{Errno, ReadWriteFlags};
 use smallvec::SmallVec;
 
 // Maximum number of slices per system call (Linux's `IOV_MAX`).
-const SLICES_MAX: usize = 1024;
+const MAX_SLICES: usize = 1024;
 
 /// `O_NOATIME` and, below, `O_DIRECT` exist only on Linux.
 #[cfg(target_os = "linux")]
@@ -61,8 +61,8 @@ pub fn write_all_at(file: &File, parts: &[&[u8]], mut position: u64) -> io::Resu
         parts.iter().filter(|part| !part.is_empty()).map(|part| IoSlice::new(part)).collect();
     let mut rest = slices.as_mut_slice();
     while !rest.is_empty() {
-        let some = rest.get(..rest.len().min(SLICES_MAX)).unwrap_or_default();
-        match rustix::io::pwritev(file, some, position) {
+        let chunk = rest.get(..rest.len().min(MAX_SLICES)).unwrap_or_default();
+        match rustix::io::pwritev(file, chunk, position) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(written) => {
                 position += u64::try_from(written).map_err(io::Error::other)?;
@@ -70,7 +70,7 @@ pub fn write_all_at(file: &File, parts: &[&[u8]], mut position: u64) -> io::Resu
             }
             Err(Errno::INTR) => {}
             // The disk has a larger block size, so direct writes fail.
-            Err(Errno::INVAL) if uses_cache_from_now(file)? => {}
+            Err(Errno::INVAL) if disable_direct_io(file)? => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -78,13 +78,13 @@ pub fn write_all_at(file: &File, parts: &[&[u8]], mut position: u64) -> io::Resu
 }
 
 /// Turns off direct I/O for a file; returns false if it was already off.
-fn uses_cache_from_now(file: &File) -> io::Result<bool> {
+fn disable_direct_io(file: &File) -> io::Result<bool> {
     let flags = fcntl_getfl(file)?;
-    let past_cache = !PAST_CACHE.is_empty() && flags.contains(PAST_CACHE);
-    if past_cache {
+    let is_direct = !PAST_CACHE.is_empty() && flags.contains(PAST_CACHE);
+    if is_direct {
         fcntl_setfl(file, flags - PAST_CACHE)?;
     }
-    Ok(past_cache)
+    Ok(is_direct)
 }
 
 /// Sends up to `len` bytes of `file`, starting at `position`, to the socket `out` without copying them through this
@@ -126,9 +126,9 @@ pub fn is_resident(file: &File, position: u64, len: usize) -> bool {
 /// Reading from the disk failed.
 pub fn make_resident(file: &File, position: u64, len: usize) -> io::Result<()> {
     // Unlike `fadvise`, this blocks, and lets the kernel read ahead in large pages.
-    let (nowhere, mut done) = (OpenOptions::new().write(true).open("/dev/null")?, 0);
+    let (dev_null, mut done) = (OpenOptions::new().write(true).open("/dev/null")?, 0);
     while done < len {
-        match sendfile(&nowhere, file, position + done as u64, len - done)? {
+        match sendfile(&dev_null, file, position + done as u64, len - done)? {
             0 => break,
             sent => done += sent,
         }
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    fn scratch() -> File {
+    fn anonymous_file() -> File {
         // An anonymous file, which needs no name and no cleanup.
         File::from(
             rustix::fs::memfd_create("test", rustix::fs::MemfdFlags::CLOEXEC).expect("memfd"),
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn parts_are_written_in_order() {
-        let mut file = scratch();
+        let mut file = anonymous_file();
         file.write_all(b"..........").unwrap();
         let many = vec![&b"x"[..]; 3000];
         write_all_at(&file, &[b"ab", b"", b"cd"], 2).unwrap();
@@ -170,10 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_whole_block_is_written_too() {
-        let folder = std::env::temp_dir().join(format!("ottla-blocks-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        let path = folder.join("file");
+    fn unaligned_write_to_a_direct_io_file_succeeds() {
+        let dir = std::env::temp_dir().join(format!("ottla-blocks-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let path = dir.join("file");
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true);
         let file = open_for_blocks(&mut options, &path).unwrap();
@@ -182,12 +182,12 @@ mod tests {
         let file = open_for_reads(&mut options, &path).unwrap();
         write_all_at(&file, &[b"d"], 4).unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"\0abcd");
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
-    fn a_range_is_sent() {
-        let mut file = scratch();
+    fn sendfile_sends_the_range() {
+        let mut file = anonymous_file();
         file.write_all(b"hello world").unwrap();
         let (out, mut incoming) = UnixStream::pair().unwrap();
         assert_eq!(sendfile(&out, &file, 6, 100).unwrap(), 5);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_made_resident_even_if_it_passes_the_end() {
+    fn make_resident_accepts_a_range_past_end_of_file() {
         let file = File::open(std::env::current_exe().unwrap()).unwrap();
         let len = file.metadata().unwrap().len();
         make_resident(&file, len - 100_000, 200_000).unwrap();
@@ -207,15 +207,15 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_resident() {
-        let mut file = scratch();
+    fn in_memory_file_is_resident() {
+        let mut file = anonymous_file();
         file.write_all(&[7; 10_000]).unwrap();
         assert!(is_resident(&file, 0, 10_000));
         assert!(is_resident(&file, 0, 0));
     }
 
     #[test]
-    fn whether_a_path_can_be_written_is_asked() {
+    fn is_writable_detects_writable_and_missing_paths() {
         assert!(is_writable(&std::env::temp_dir()));
         assert!(!is_writable(Path::new("/nowhere")));
     }

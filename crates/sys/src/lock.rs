@@ -22,7 +22,7 @@ use rustix::io::Errno;
 /// # Errors
 /// Any failure other than the lock being held elsewhere; `ENOLCK` if the file system does not support locks.
 pub fn lock_exclusive(file: &File) -> io::Result<bool> {
-    let taken = match lock_description(file) {
+    let result = match lock_description(file) {
         // Linux before 3.15, gVisor and other systems lack OFD locks. They need two locks: a record lock to exclude
         // Java, and `flock` to exclude this process, whose own record locks never conflict.
         Err(Errno::INVAL | Errno::NOSYS) => {
@@ -30,9 +30,9 @@ pub fn lock_exclusive(file: &File) -> io::Result<bool> {
                 rustix::fs::fcntl_lock(file, FlockOperation::NonBlockingLockExclusive)
             })
         }
-        taken => taken,
+        result => result,
     };
-    match taken {
+    match result {
         Ok(()) => Ok(true),
         Err(Errno::AGAIN | Errno::ACCESS) => Ok(false),
         Err(error) => Err(error.into()),
@@ -70,20 +70,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_excludes_another_opening_and_java() {
+    fn lock_excludes_a_second_open_and_java() {
         let path = std::env::temp_dir().join(format!("ottla-sys-lock-{}", std::process::id()));
         let open = || File::create(&path).unwrap();
         let (first, second) = (open(), open());
         assert!(lock_exclusive(&first).unwrap());
         assert!(!lock_exclusive(&second).unwrap());
         // The kind of lock that Java's FileChannel takes. It conflicts with an OFD lock, even in the same process.
-        let as_java = || {
+        let lock_like_java = || {
             let file = open();
             rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).map(|()| file)
         };
-        assert_eq!(as_java().unwrap_err(), Errno::AGAIN);
+        assert_eq!(lock_like_java().unwrap_err(), Errno::AGAIN);
         drop(first);
-        let java = as_java().unwrap();
+        let java = lock_like_java().unwrap();
         assert!(!lock_exclusive(&second).unwrap());
         drop(java);
         // Only one kind of lock is held: over NFS a second kind would conflict with the first.

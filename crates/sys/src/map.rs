@@ -63,12 +63,12 @@ impl MappedFile {
     )]
     #[inline(always)]
     pub fn copy_to(&self, at: usize, out: &mut [u8]) -> bool {
-        let inside = at.checked_add(out.len()).is_some_and(|end| end <= self.len());
+        let in_bounds = at.checked_add(out.len()).is_some_and(|end| end <= self.len());
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
-        if inside {
+        if in_bounds {
             self.mapping.copy_to(at, out);
         }
-        inside
+        in_bounds
     }
 }
 
@@ -99,12 +99,12 @@ mod linux {
             if len == 0 {
                 return Ok(None);
             }
-            handle_bus_errors()?;
-            let Some(slot) = claim() else { return Ok(None) };
+            install_sigbus_handler()?;
+            let Some(slot) = claim_slot() else { return Ok(None) };
             let map = match MmapOptions::new().len(len).map_raw_read_only(file) {
                 Ok(map) => map,
                 Err(error) => {
-                    give_back(slot);
+                    release_slot(slot);
                     return Err(error);
                 }
             };
@@ -131,15 +131,15 @@ mod linux {
             let mut words = at.next_multiple_of(WORD)..;
             let (before, rest) = out.split_at_mut((words.start - at).min(out.len()));
             let (aligned, after) = rest.as_chunks_mut::<WORD>();
-            for (place, at) in before.iter_mut().zip(at..) {
-                *place = self.byte(at);
+            for (dest, at) in before.iter_mut().zip(at..) {
+                *dest = self.byte(at);
             }
-            for place in aligned {
-                *place = self.word(words.start).to_ne_bytes();
+            for dest in aligned {
+                *dest = self.word(words.start).to_ne_bytes();
                 words.start += WORD;
             }
-            for (place, at) in after.iter_mut().zip(words) {
-                *place = self.byte(at);
+            for (dest, at) in after.iter_mut().zip(words) {
+                *dest = self.byte(at);
             }
         }
 
@@ -167,47 +167,48 @@ mod linux {
     impl Drop for Mapping {
         fn drop(&mut self) {
             // Unregister before unmapping, after which the system may reuse the addresses.
-            give_back(self.slot);
+            release_slot(self.slot);
         }
     }
 
     /// The address range of a mapping; a start of 0 marks an unused slot.
-    struct Range {
+    struct AddressRange {
         start: AtomicUsize,
         end: AtomicUsize,
     }
 
-    static RANGES: [Range; MappedFile::MOST] =
-        [const { Range { start: AtomicUsize::new(0), end: AtomicUsize::new(0) } };
+    static RANGES: [AddressRange; MappedFile::MOST] =
+        [const { AddressRange { start: AtomicUsize::new(0), end: AtomicUsize::new(0) } };
             MappedFile::MOST];
 
-    fn range(slot: usize) -> &'static Range {
+    fn range(slot: usize) -> &'static AddressRange {
         RANGES.get(slot).expect("slot is within the table")
     }
 
     /// The free slots: the released ones, and all slots from `next_unused` on.
-    struct Free {
-        given_back: Vec<usize>,
-        unused: usize,
+    struct FreeSlots {
+        released: Vec<usize>,
+        next_unused: usize,
     }
 
-    static FREE: Mutex<Free> = Mutex::new(Free { given_back: Vec::new(), unused: 0 });
+    static FREE_SLOTS: Mutex<FreeSlots> =
+        Mutex::new(FreeSlots { released: Vec::new(), next_unused: 0 });
 
-    fn claim() -> Option<usize> {
-        let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(slot) = free.given_back.pop() {
+    fn claim_slot() -> Option<usize> {
+        let mut free = FREE_SLOTS.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(slot) = free.released.pop() {
             return Some(slot);
         }
-        let slot = free.unused;
+        let slot = free.next_unused;
         (slot < MappedFile::MOST).then(|| {
-            free.unused += 1;
+            free.next_unused += 1;
             slot
         })
     }
 
-    fn give_back(slot: usize) {
+    fn release_slot(slot: usize) {
         range(slot).start.store(0, Ordering::Release);
-        FREE.lock().unwrap_or_else(PoisonError::into_inner).given_back.push(slot);
+        FREE_SLOTS.lock().unwrap_or_else(PoisonError::into_inner).released.push(slot);
     }
 
     fn is_mapped(address: usize) -> bool {
@@ -222,10 +223,10 @@ mod linux {
     }
 
     /// The previous SIGBUS handler.
-    static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
+    static PREVIOUS_HANDLER: OnceLock<libc::sigaction> = OnceLock::new();
 
     /// Installs the handler, once.
-    fn handle_bus_errors() -> io::Result<()> {
+    fn install_sigbus_handler() -> io::Result<()> {
         static INSTALLED: Mutex<bool> = Mutex::new(false);
         let mut installed = INSTALLED.lock().unwrap_or_else(PoisonError::into_inner);
         if *installed {
@@ -233,15 +234,15 @@ mod linux {
         }
         let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) =
             on_bus_error;
-        let mut before = MaybeUninit::<libc::sigaction>::uninit();
+        let mut previous = MaybeUninit::<libc::sigaction>::uninit();
         // SAFETY: both pointers refer to locals. The first call initializes `previous` on success, and it is read only
         // then. The new action is zeroed, which is valid for its fields, and then filled in. The handler makes only
         // async-signal-safe calls, on the alternate stack if the thread has one.
         unsafe {
-            if libc::sigaction(libc::SIGBUS, ptr::null(), before.as_mut_ptr()) != 0 {
+            if libc::sigaction(libc::SIGBUS, ptr::null(), previous.as_mut_ptr()) != 0 {
                 return Err(io::Error::last_os_error());
             }
-            BEFORE.get_or_init(|| before.assume_init());
+            PREVIOUS_HANDLER.get_or_init(|| previous.assume_init());
             let mut action: libc::sigaction = std::mem::zeroed();
             action.sa_sigaction = handler as libc::sighandler_t;
             action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
@@ -260,14 +261,14 @@ mod linux {
     ) {
         // SAFETY: the kernel passes a valid `info` to an SA_SIGINFO handler, and for SIGBUS it contains an address.
         let address = unsafe { (*info).si_addr() }.addr();
-        if is_mapped(address) && put_zeros(address) {
+        if is_mapped(address) && map_zero_page(address) {
             return;
         }
-        pass_on(signal, info, context);
+        forward_signal(signal, info, context);
     }
 
     /// Replaces a mapped page that can no longer be read with a page of zeros.
-    fn put_zeros(address: usize) -> bool {
+    fn map_zero_page(address: usize) -> bool {
         let page = address - address % page_size();
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_FIXED;
         // SAFETY: the page belongs to one of this module's mappings that the interrupted thread is reading, so it is
@@ -276,25 +277,25 @@ mod linux {
         unsafe {
             let errno = *libc::__errno_location();
             let page = ptr::without_provenance_mut(page);
-            let done = libc::mmap(page, page_size(), libc::PROT_READ, flags, -1, 0);
+            let result = libc::mmap(page, page_size(), libc::PROT_READ, flags, -1, 0);
             *libc::__errno_location() = errno;
-            done != libc::MAP_FAILED
+            result != libc::MAP_FAILED
         }
     }
 
     /// Calls the previous handler, or restores the default action.
-    fn pass_on(signal: libc::c_int, info: *mut libc::siginfo_t, context: *mut libc::c_void) {
-        let before = BEFORE.get();
-        let handler = before.map_or(libc::SIG_DFL, |before| before.sa_sigaction);
+    fn forward_signal(signal: libc::c_int, info: *mut libc::siginfo_t, context: *mut libc::c_void) {
+        let previous = PREVIOUS_HANDLER.get();
+        let handler = previous.map_or(libc::SIG_DFL, |previous| previous.sa_sigaction);
         // SAFETY: `handler` is the function that was registered with the kernel, and gets the arguments that the kernel
         // would pass. Without a handler the default action is restored, so the faulting instruction faults again and
         // kills the process.
         unsafe {
-            match (handler, before) {
+            match (handler, previous) {
                 (libc::SIG_DFL | libc::SIG_IGN, _) | (_, None) => {
                     libc::signal(signal, libc::SIG_DFL);
                 }
-                (handler, Some(before)) if before.sa_flags & libc::SA_SIGINFO != 0 => {
+                (handler, Some(previous)) if previous.sa_flags & libc::SA_SIGINFO != 0 => {
                     type Handler =
                         extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void);
                     std::mem::transmute::<libc::sighandler_t, Handler>(handler)(
@@ -332,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_file_is_read() {
+    fn mapping_returns_the_file_content() {
         let content: Vec<u8> = (0..=255).cycle().take(9_999).collect();
         let (path, file) = file("read", &content);
         let map = MappedFile::map(&file, content.len()).unwrap().unwrap();
@@ -340,9 +341,9 @@ mod tests {
         for at in [0, 1, 2, 3, 4, 4_095, 9_979, 9_990] {
             for len in 0..24 {
                 let mut out = vec![0; len];
-                let inside = map.copy_to(at, &mut out);
-                assert_eq!(inside, at + len <= content.len(), "{at}, {len}");
-                assert!(!inside || content.get(at..at + len) == Some(&out), "{at}, {len}");
+                let in_bounds = map.copy_to(at, &mut out);
+                assert_eq!(in_bounds, at + len <= content.len(), "{at}, {len}");
+                assert!(!in_bounds || content.get(at..at + len) == Some(&out), "{at}, {len}");
             }
         }
         assert!(!map.copy_to(usize::MAX - 3, &mut [0; 4]), "an offset that overflows");
@@ -351,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_cut_leaves_zeros() {
+    fn truncated_pages_read_as_zeros() {
         let (path, file) = file("cut", &[7; 20_000]);
         let map = MappedFile::map(&file, 20_000).unwrap().unwrap();
         file.set_len(5_000).unwrap();
@@ -359,9 +360,9 @@ mod tests {
         assert_eq!(at(&map, 16_384), Some([0; 4]), "this read raised SIGBUS");
         // Read truncated pages from several threads at once.
         std::thread::scope(|scope| {
-            for place in [8_192, 12_288, 8_196, 12_292] {
+            for offset in [8_192, 12_288, 8_196, 12_292] {
                 let map = &map;
-                scope.spawn(move || assert_eq!(at(map, place), Some([0; 4])));
+                scope.spawn(move || assert_eq!(at(map, offset), Some([0; 4])));
             }
         });
         file.set_len(0).unwrap();
@@ -371,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_are_mapped_and_places_are_given_back() {
+    fn mappings_are_limited_and_slots_are_reused() {
         let (path, file) = file("many", &[1; 4_096]);
         let all: Vec<_> =
             (0..MappedFile::MOST).map_while(|_| MappedFile::map(&file, 4_096).unwrap()).collect();

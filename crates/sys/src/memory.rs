@@ -15,10 +15,10 @@ pub fn release_free_memory() {
 /// This process's memory limit in bytes: the lowest of the machine's memory and its cgroup limits (v1 or v2, as set by
 /// containers). `None` if neither is known.
 pub fn memory_max() -> Option<u64> {
-    least(|path| std::fs::read_to_string(path).ok())
+    lowest_limit(|path| std::fs::read_to_string(path).ok())
 }
 
-fn least(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
+fn lowest_limit(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
     let total = read("/proc/meminfo").and_then(|text| {
         let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
         line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
@@ -36,8 +36,8 @@ fn least(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
             _ => return Vec::new(),
         };
         // The limits of parent cgroups apply too; in a container they may not be visible.
-        let around = std::path::Path::new(group).ancestors();
-        let files = around.map(|group| {
+        let ancestors = std::path::Path::new(group).ancestors();
+        let files = ancestors.map(|group| {
             let group = group.to_string_lossy();
             format!("{root}{}/{file}", group.trim_end_matches('/'))
         });
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    fn what_was_freed_goes_back() {
+    fn freed_memory_is_returned_to_the_os() {
         let resident = || crate::process_usage().unwrap().resident_bytes;
         let mut many: Vec<Vec<u8>> = (0..200_000).map(|_| vec![1; 300]).collect();
         let full = resident();
@@ -64,27 +64,27 @@ mod tests {
     }
 
     #[test]
-    fn the_least_limit_holds() {
+    fn lowest_limit_applies() {
         let check = |groups: &str, limits: &[(&str, &str)], expected: Option<u64>| {
             let read = |path: &str| match path {
                 "/proc/meminfo" => Some("MemTotal:           4096 kB\nMemFree: 1 kB\n".to_owned()),
                 "/proc/self/cgroup" => Some(groups.to_owned()),
                 _ => limits.iter().find(|(file, _)| *file == path).map(|one| one.1.to_owned()),
             };
-            assert_eq!(least(read), expected, "{groups} {limits:?}");
+            assert_eq!(lowest_limit(read), expected, "{groups} {limits:?}");
         };
-        let all = Some(4096 * 1024);
-        check("", &[], all);
-        check("0::/\n", &[("/sys/fs/cgroup/memory.max", "max\n")], all);
+        let machine_total = Some(4096 * 1024);
+        check("", &[], machine_total);
+        check("0::/\n", &[("/sys/fs/cgroup/memory.max", "max\n")], machine_total);
         check("0::/\n", &[("/sys/fs/cgroup/memory.max", "1000\n")], Some(1000));
-        let around =
+        let nested =
             [("/sys/fs/cgroup/a/b/memory.max", "max\n"), ("/sys/fs/cgroup/a/memory.max", "2000\n")];
-        check("0::/a/b\n", &around, Some(2000));
-        let old = ("/sys/fs/cgroup/memory/a/memory.limit_in_bytes", "3000\n");
-        check("8:pids:/x\n4:memory:/a\n0::/\n", &[old], Some(3000));
+        check("0::/a/b\n", &nested, Some(2000));
+        let cgroup_v1 = ("/sys/fs/cgroup/memory/a/memory.limit_in_bytes", "3000\n");
+        check("8:pids:/x\n4:memory:/a\n0::/\n", &[cgroup_v1], Some(3000));
         let unlimited = ("/sys/fs/cgroup/memory/a/memory.limit_in_bytes", "9223372036854771712\n");
-        check("4:cpu,memory:/a\n", &[unlimited], all);
-        assert_eq!(least(|_| None), None);
+        check("4:cpu,memory:/a\n", &[unlimited], machine_total);
+        assert_eq!(lowest_limit(|_| None), None);
         assert!(memory_max().is_none_or(|bytes| bytes > 1 << 20));
     }
 }

@@ -40,11 +40,11 @@ pub fn process_usage() -> io::Result<ProcessUsage> {
     usage.open_files_max = open_files_max();
     // Some containers hide this file from their processes.
     if let Ok(io) = std::fs::read_to_string("/proc/self/io") {
-        usage.disk_read_bytes = line_of(&io, "read_bytes:").unwrap_or_default();
-        usage.disk_written_bytes = line_of(&io, "write_bytes:").unwrap_or_default();
+        usage.disk_read_bytes = number_after(&io, "read_bytes:").unwrap_or_default();
+        usage.disk_written_bytes = number_after(&io, "write_bytes:").unwrap_or_default();
     }
     let system = std::fs::read_to_string("/proc/stat")?;
-    usage.started += Duration::from_secs(line_of(&system, "btime").unwrap_or_default());
+    usage.started += Duration::from_secs(number_after(&system, "btime").unwrap_or_default());
     Ok(usage)
 }
 
@@ -64,7 +64,7 @@ pub struct OpenFiles {
 /// The process does not exist, or `/proc` is not available.
 pub fn open_files(pid: u32) -> io::Result<OpenFiles> {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits"))?;
-    let max = line_of_words(&limits, "Max open files");
+    let max = word_after(&limits, "Max open files");
     let max = max
         .ok_or_else(|| io::Error::other("the process's limits file has no entry for open files"))?;
     let entries = std::fs::read_dir(format!("/proc/{pid}/fd"));
@@ -102,13 +102,13 @@ pub fn raise_open_files_max() -> io::Result<Option<u64>> {
 }
 
 /// The first word after `prefix` on the line that starts with it.
-fn line_of_words<'a>(text: &'a str, words: &str) -> Option<&'a str> {
-    text.lines().find_map(|line| line.strip_prefix(words)?.split_ascii_whitespace().next())
+fn word_after<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(prefix)?.split_ascii_whitespace().next())
 }
 
 /// The number after `prefix` on the line that starts with it.
-fn line_of(text: &str, word: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(word)?.trim().parse().ok())
+fn number_after(text: &str, prefix: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(prefix)?.trim().parse().ok())
 }
 
 // Fields are numbered as in proc(5); the name, field 2, may itself contain spaces and parentheses.
@@ -119,22 +119,22 @@ fn parse_stat(stat: &str) -> Option<ProcessUsage> {
     let ticks = field(14)?.checked_add(field(15)?)?;
     let page = u64::try_from(rustix::param::page_size()).ok()?;
     Some(ProcessUsage {
-        cpu: Duration::from_secs(1).mul_f64(per_second(ticks)?),
+        cpu: Duration::from_secs(1).mul_f64(ticks_to_seconds(ticks)?),
         resident_bytes: field(24)?.saturating_mul(page),
         virtual_bytes: field(23)?,
         threads: field(20)?,
         // Relative to boot; the caller adds the boot time.
-        started: Duration::from_secs(1).mul_f64(per_second(field(22)?)?),
+        started: Duration::from_secs(1).mul_f64(ticks_to_seconds(field(22)?)?),
         ..ProcessUsage::default()
     })
 }
 
-fn per_second(ticks: u64) -> Option<f64> {
+fn ticks_to_seconds(ticks: u64) -> Option<f64> {
     let rate =
         u32::try_from(rustix::param::clock_ticks_per_second()).ok().filter(|&rate| rate > 0)?;
-    let whole = u32::try_from(ticks / u64::from(rate)).ok()?;
+    let seconds = u32::try_from(ticks / u64::from(rate)).ok()?;
     let rest = u32::try_from(ticks % u64::from(rate)).ok()?;
-    Some(f64::from(whole) + f64::from(rest) / f64::from(rate))
+    Some(f64::from(seconds) + f64::from(rest) / f64::from(rate))
 }
 
 #[cfg(test)]
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_uses_something() {
+    fn own_usage_is_plausible() {
         let usage = process_usage().unwrap();
         assert!(usage.resident_bytes > 0);
         assert!(usage.threads >= 1);
@@ -152,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn files_of_a_process_are_counted() {
-        let own = process_usage().unwrap();
+    fn open_files_of_a_process_are_counted() {
+        let usage = process_usage().unwrap();
         let files = open_files(std::process::id()).unwrap();
-        assert_eq!(files.max, own.open_files_max);
+        assert_eq!(files.max, usage.open_files_max);
         assert!(files.open.unwrap() >= 3);
         assert!(open_files(u32::MAX).is_err());
         let limits = "Max open files            1024                 524288               files\n";
-        assert_eq!(line_of_words(limits, "Max open files"), Some("1024"));
+        assert_eq!(word_after(limits, "Max open files"), Some("1024"));
     }
 
     #[test]
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn names_with_brackets_do_not_shift_fields() {
+    fn parentheses_in_the_name_do_not_shift_fields() {
         let line = "7 (a) b) (c) S 1 1 1 0 -1 0 0 0 0 0 100 50 0 0 20 0 9 0 5 4096 3 0";
         let usage = parse_stat(line).unwrap();
         assert_eq!(usage.threads, 9);
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(usage.cpu, Duration::from_millis(1500));
         assert_eq!(usage.started, Duration::from_millis(50));
         let io = "rchar: 9\nread_bytes: 4096\ncancelled_write_bytes: 3\nwrite_bytes: 12\n";
-        assert_eq!(line_of(io, "read_bytes:"), Some(4096));
-        assert_eq!(line_of(io, "write_bytes:"), Some(12));
+        assert_eq!(number_after(io, "read_bytes:"), Some(4096));
+        assert_eq!(number_after(io, "write_bytes:"), Some(12));
     }
 }

@@ -14,7 +14,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
     while filled < N {
         let rest = bytes.get_mut(filled..).unwrap_or_default();
         match rustix::rand::getrandom(rest, rustix::rand::GetRandomFlags::empty()) {
-            Ok(more) => filled += more,
+            Ok(count) => filled += count,
             Err(rustix::io::Errno::INTR) => {}
             Err(error) => panic!("failed to get random bytes from the operating system: {error}"),
         }
@@ -25,7 +25,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn two_draws_differ() {
+    fn consecutive_calls_return_different_bytes() {
         assert_ne!(super::random_bytes::<16>(), super::random_bytes::<16>());
     }
 }

@@ -5,32 +5,35 @@ use std::sync::Arc;
 
 use ottla_metrics::{Labels, label, table as names};
 
-use crate::client_metrics::Counts;
+use crate::client_metrics::TelemetryCounts;
 use crate::gauges::{count, number};
-use crate::{Telemetry, computed, listed};
+use crate::{Telemetry, register_gauge, register_table};
 
-type Counter = fn(&Counts) -> u64;
+type CounterMetric = fn(&TelemetryCounts) -> u64;
 
 /// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
-    computed(telemetry, &names::CLIENT_INSTANCES, &[], |s| {
+    register_gauge(telemetry, &names::CLIENT_INSTANCES, &[], |s| {
         count(s.client_metrics.counts().clients)
     });
-    let counters: [(_, Counter); 4] = [
+    let counters: [(_, CounterMetric); 4] = [
         (&names::CLIENT_THROTTLES, |counts| counts.throttled),
         (&names::CLIENT_UNKNOWN_SUBSCRIPTIONS, |counts| counts.unknown_subscriptions),
         (&names::CLIENT_PUSHES, |counts| counts.pushes),
-        (&names::CLIENT_PUSH_ERRORS, |counts| counts.refused),
+        (&names::CLIENT_PUSH_ERRORS, |counts| counts.rejected),
     ];
     for (definition, counter) in counters {
-        computed(telemetry, definition, &[], move |s| number(counter(&s.client_metrics.counts())));
+        register_gauge(telemetry, definition, &[], move |s| {
+            number(counter(&s.client_metrics.counts()))
+        });
     }
-    listed(telemetry, &[&names::CLIENT_SOFTWARE], |s| {
+    register_table(telemetry, &[&names::CLIENT_SOFTWARE], |s| {
         let mut software: BTreeMap<Labels, usize> = BTreeMap::new();
         for client in s.clients.all() {
-            let said = client.software().map(|(name, version)| (name.as_str(), version.as_str()));
+            let reported =
+                client.software().map(|(name, version)| (name.as_str(), version.as_str()));
             // Kafka uses these values for clients that do not report their software.
-            let (name, version) = said.unwrap_or(("unknown", "unknown"));
+            let (name, version) = reported.unwrap_or(("unknown", "unknown"));
             let labels = label::ClientSoftware {
                 name: Arc::from(name),
                 version: Arc::from(version),

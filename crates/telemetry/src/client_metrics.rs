@@ -15,43 +15,43 @@ use parking_lot::Mutex;
 use regex::Regex;
 
 /// Minimum time a client is retained after its last request.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const MIN_RETENTION: Duration = Duration::from_secs(60);
 
 /// How often clients push metrics and request subscriptions, unless a subscription sets another interval.
-const INTERVAL: Duration = Duration::from_secs(300);
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Maximum number of cached client instances, as in Kafka.
-const CLIENTS_MAX: usize = 16_384;
+const MAX_CLIENTS: usize = 16_384;
 
 /// Maximum decoded size of one push, in bytes.
-const PUSH_MAX: usize = 8 << 20;
+const MAX_PUSH_BYTES: usize = 8 << 20;
 
 /// Maximum total size of all clients' metrics in bytes, excluding the latest push.
-const KEPT_MAX: usize = 64 << 20;
+const MAX_TOTAL_BYTES: usize = 64 << 20;
 
 /// The prefix that matches every metric.
-const ALL: &str = "*";
+const ALL_METRICS: &str = "*";
 
 /// The broker's state for clients that push telemetry.
 #[derive(Debug, Default)]
 pub struct ClientMetrics {
     state: Mutex<State>,
     /// Ensures that only one push is decoded at a time: a malicious push can expand to a hundred times its size.
-    reading: Mutex<()>,
+    decode_lock: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     subscriptions: Subscriptions,
-    clients: HashMap<Uuid, Client>,
+    clients: HashMap<Uuid, ClientInstance>,
     /// Memory used by the clients' metrics.
     bytes: usize,
-    counts: Counts,
+    counts: TelemetryCounts,
 }
 
 /// Counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct TelemetryCounts {
     /// Number of cached client instances.
     pub(crate) clients: usize,
     /// Requests rejected for arriving too early.
@@ -61,29 +61,29 @@ pub(crate) struct Counts {
     /// Pushes that were accepted.
     pub(crate) pushes: u64,
     /// Pushes whose metrics could not be decoded, or were too large.
-    pub(crate) refused: u64,
+    pub(crate) rejected: u64,
 }
 
 /// A client's attributes, named as in `match` patterns and in labels.
-pub type About = Vec<(&'static str, String)>;
+pub type ClientAttributes = Vec<(&'static str, String)>;
 
 #[derive(Debug)]
-pub(crate) struct Client {
-    about: About,
-    seen: MonoTime,
-    asked: Option<MonoTime>,
-    pushed: Option<MonoTime>,
+pub(crate) struct ClientInstance {
+    attributes: ClientAttributes,
+    last_seen: MonoTime,
+    last_get: Option<MonoTime>,
+    last_push: Option<MonoTime>,
     /// The subscription last sent to the client.
-    told: Option<Wanted>,
+    last_subscription: Option<ClientSubscription>,
     /// Whether its last push was rejected with an error that makes clients re-request the subscription immediately.
-    may_ask: bool,
-    has_ended: bool,
+    may_resubscribe: bool,
+    terminated: bool,
     points: Vec<Point>,
 }
 
 /// The effective subscription of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ClientSubscription {
     /// The subscription id, which changes whenever another field does.
     pub subscription: i32,
     /// Metric name prefixes; an empty list selects none and `*` selects all.
@@ -97,52 +97,54 @@ impl ClientMetrics {
     ///
     /// # Errors
     /// Fails if the client's last request was less than an interval ago and the subscription is unchanged.
-    pub fn ask(
+    pub fn get_subscription(
         &self,
         image: &ClusterImage,
         id: Uuid,
-        about: About,
+        attributes: ClientAttributes,
         now: MonoTime,
-    ) -> Result<Wanted, ErrorCode> {
+    ) -> Result<ClientSubscription, ErrorCode> {
         let mut state = self.state.lock();
-        let (client, counts, wanted) = state.meet(image, id, about, now);
-        let last = client.asked.max(client.pushed);
-        let early = last.is_some_and(|last| now.since(last) < wanted.interval);
-        if early && !client.may_ask && client.told.as_ref() == Some(&wanted) {
+        let (client, counts, effective) = state.get_or_create(image, id, attributes, now);
+        let last = client.last_get.max(client.last_push);
+        let early = last.is_some_and(|last| now.since(last) < effective.interval);
+        if early && !client.may_resubscribe && client.last_subscription.as_ref() == Some(&effective)
+        {
             counts.throttled += 1;
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
-        (client.asked, client.may_ask) = (Some(now), false);
-        client.told = Some(wanted.clone());
-        Ok(wanted)
+        (client.last_get, client.may_resubscribe) = (Some(now), false);
+        client.last_subscription = Some(effective.clone());
+        Ok(effective)
     }
 
-    /// Checks whether a client may push metrics now; `ends` marks its final push.
+    /// Checks whether a client may push metrics now; `terminating` marks its final push.
     ///
     /// # Errors
     /// Fails if the client has already sent its final push, pushes too early, or has a stale subscription.
-    pub fn admit(
+    pub fn validate_push(
         &self,
         image: &ClusterImage,
-        (id, about): (Uuid, About),
+        (id, attributes): (Uuid, ClientAttributes),
         subscription: i32,
-        ends: bool,
+        terminating: bool,
         now: MonoTime,
     ) -> Result<(), ErrorCode> {
         let mut state = self.state.lock();
-        let (client, counts, wanted) = state.meet(image, id, about, now);
-        if std::mem::replace(&mut client.has_ended, ends) {
+        let (client, counts, effective) = state.get_or_create(image, id, attributes, now);
+        if std::mem::replace(&mut client.terminated, terminating) {
             return Err(ErrorCode::InvalidRequest);
         }
         // A client may push immediately after fetching its subscription, and may send its final push at any time.
-        let early = client.pushed.is_some_and(|pushed| now.since(pushed) < wanted.interval);
-        if early && client.asked <= client.pushed && !ends {
+        let early =
+            client.last_push.is_some_and(|last_push| now.since(last_push) < effective.interval);
+        if early && client.last_get <= client.last_push && !terminating {
             counts.throttled += 1;
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
-        client.pushed = Some(now);
-        if subscription != wanted.subscription {
-            client.may_ask = true;
+        client.last_push = Some(now);
+        if subscription != effective.subscription {
+            client.may_resubscribe = true;
             counts.unknown_subscriptions += 1;
             return Err(ErrorCode::UnknownSubscriptionId);
         }
@@ -150,9 +152,9 @@ impl ClientMetrics {
     }
 
     /// Returns the error for an unsupported codec, and lets the client request the supported codecs immediately.
-    pub fn refuse_codec(&self, id: Uuid) -> ErrorCode {
+    pub fn reject_codec(&self, id: Uuid) -> ErrorCode {
         if let Some(client) = self.state.lock().clients.get_mut(&id) {
-            client.may_ask = true;
+            client.may_resubscribe = true;
         }
         ErrorCode::UnsupportedCompressionType
     }
@@ -161,15 +163,15 @@ impl ClientMetrics {
     ///
     /// # Errors
     /// Fails if the metrics cannot be decoded or are too large.
-    pub fn keep(&self, id: Uuid, metrics: &[u8]) -> Result<(), ErrorCode> {
-        let read = {
-            let _one = self.reading.lock();
-            read_otlp(metrics, PUSH_MAX)
+    pub fn store(&self, id: Uuid, metrics: &[u8]) -> Result<(), ErrorCode> {
+        let decoded = {
+            let _guard = self.decode_lock.lock();
+            read_otlp(metrics, MAX_PUSH_BYTES)
         };
         let mut state = self.state.lock();
         let state = &mut *state;
-        let points = read.map_err(|error| {
-            state.counts.refused += 1;
+        let points = decoded.map_err(|error| {
+            state.counts.rejected += 1;
             match error {
                 OtlpError::TooLarge { .. } => ErrorCode::TelemetryTooLarge,
                 OtlpError::Unreadable(_) => ErrorCode::InvalidRecord,
@@ -186,83 +188,95 @@ impl ClientMetrics {
     /// Renders the metrics of all clients as Prometheus text.
     pub(crate) fn render(&self, format: Format, now: MonoTime) -> String {
         let mut state = self.state.lock();
-        state.forget(now);
+        state.evict(now);
         let mut clients: Vec<_> = state.clients.iter().collect();
         clients.sort_by_key(|(id, _)| **id);
-        let sent = clients.iter().map(|(_, client)| (&client.about[..], &client.points[..]));
+        let sent = clients.iter().map(|(_, client)| (&client.attributes[..], &client.points[..]));
         render_points(format, sent)
     }
 
     /// The current counters.
-    pub(crate) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> TelemetryCounts {
         let state = self.state.lock();
-        Counts { clients: state.clients.len(), ..state.counts }
+        TelemetryCounts { clients: state.clients.len(), ..state.counts }
     }
 }
 
 impl State {
     /// Finds or adds a client, and returns its subscription.
-    fn meet(
+    fn get_or_create(
         &mut self,
         image: &ClusterImage,
         id: Uuid,
-        about: About,
+        attributes: ClientAttributes,
         now: MonoTime,
-    ) -> (&mut Client, &mut Counts, Wanted) {
-        self.forget(now);
+    ) -> (&mut ClientInstance, &mut TelemetryCounts, ClientSubscription) {
+        self.evict(now);
         let Self { subscriptions, clients, bytes, counts } = self;
         let client = clients.entry(id).or_insert_with(|| {
-            let client = Client::new(about, now);
+            let client = ClientInstance::new(attributes, now);
             *bytes += client.size();
             client
         });
-        client.seen = now;
-        let wanted = subscriptions.of(image, id, &client.about);
-        (client, counts, wanted)
+        client.last_seen = now;
+        let effective = subscriptions.resolve(image, id, &client.attributes);
+        (client, counts, effective)
     }
 
     /// Evicts clients that have been inactive for three intervals and, if there are still too many, the least recently
     /// active ones. Called on each request, so no timer is needed.
-    fn forget(&mut self, now: MonoTime) {
+    fn evict(&mut self, now: MonoTime) {
         let bytes = &mut self.bytes;
         self.clients.retain(|_, client| {
-            let interval = client.told.as_ref().map_or(INTERVAL, |told| told.interval);
-            let is_there = now.since(client.seen) <= REMEMBERED.max(interval * 3);
-            if !is_there {
+            let interval = client
+                .last_subscription
+                .as_ref()
+                .map_or(DEFAULT_INTERVAL, |last_subscription| last_subscription.interval);
+            let is_live = now.since(client.last_seen) <= MIN_RETENTION.max(interval * 3);
+            if !is_live {
                 *bytes -= client.size();
             }
-            is_there
+            is_live
         });
-        while CLIENTS_MAX <= self.clients.len() || KEPT_MAX < self.bytes {
-            let oldest = self.clients.iter().min_by_key(|(_, client)| client.seen);
-            let Some(gone) = oldest.map(|(id, _)| *id).and_then(|id| self.clients.remove(&id))
+        while MAX_CLIENTS <= self.clients.len() || MAX_TOTAL_BYTES < self.bytes {
+            let oldest = self.clients.iter().min_by_key(|(_, client)| client.last_seen);
+            let Some(evicted) = oldest.map(|(id, _)| *id).and_then(|id| self.clients.remove(&id))
             else {
                 return;
             };
-            self.bytes -= gone.size();
+            self.bytes -= evicted.size();
         }
     }
 }
 
-impl Client {
-    fn new(about: About, now: MonoTime) -> Self {
-        let (asked, pushed, told) = (None, None, None);
-        let (may_ask, has_ended, points) = (false, false, Vec::new());
-        Self { about, seen: now, asked, pushed, told, may_ask, has_ended, points }
+impl ClientInstance {
+    fn new(attributes: ClientAttributes, now: MonoTime) -> Self {
+        let (last_get, last_push, last_subscription) = (None, None, None);
+        let (may_resubscribe, terminated, points) = (false, false, Vec::new());
+        Self {
+            attributes,
+            last_seen: now,
+            last_get,
+            last_push,
+            last_subscription,
+            may_resubscribe,
+            terminated,
+            points,
+        }
     }
 
     /// Approximate memory usage, in bytes.
     fn size(&self) -> usize {
-        let about = self.about.iter().map(|(_, value)| value.len());
+        let attributes = self.attributes.iter().map(|(_, value)| value.len());
         let points = self.points.iter().map(Point::size);
-        size_of::<Self>() + about.chain(points).sum::<usize>()
+        size_of::<Self>() + attributes.chain(points).sum::<usize>()
     }
 }
 
 /// The cluster's subscriptions, recompiled after each change.
 #[derive(Debug, Default)]
 struct Subscriptions {
-    of: Vec<Arc<Texts>>,
+    source: Vec<Arc<Texts>>,
     compiled: Vec<Subscription>,
 }
 
@@ -274,33 +288,38 @@ struct Subscription {
 }
 
 impl Subscriptions {
-    fn of(&mut self, image: &ClusterImage, id: Uuid, about: &About) -> Wanted {
-        self.follow(image);
-        let matching = self.compiled.iter().filter(|one| one.is_for(about));
+    fn resolve(
+        &mut self,
+        image: &ClusterImage,
+        id: Uuid,
+        attributes: &ClientAttributes,
+    ) -> ClientSubscription {
+        self.refresh(image);
+        let matching = self.compiled.iter().filter(|candidate| candidate.matches(attributes));
         let mut metrics = BTreeSet::new();
-        let mut interval = INTERVAL;
+        let mut interval = DEFAULT_INTERVAL;
         for subscription in matching {
             metrics.extend(subscription.metrics.iter().cloned());
             interval = interval.min(subscription.interval);
         }
-        let metrics: Vec<String> = match metrics.contains(ALL) {
-            true => vec![ALL.to_owned()],
+        let metrics: Vec<String> = match metrics.contains(ALL_METRICS) {
+            true => vec![ALL_METRICS.to_owned()],
             false => metrics.into_iter().collect(),
         };
         // The id is the same on every broker, because clients send their requests to any of them.
         let text = format!("{id} {interval:?} {}", metrics.join(","));
-        Wanted { subscription: java_string_hash(&text), metrics, interval }
+        ClientSubscription { subscription: java_string_hash(&text), metrics, interval }
     }
 
-    fn follow(&mut self, image: &ClusterImage) {
+    fn refresh(&mut self, image: &ClusterImage) {
         let first = ConfigResource::new(ConfigKind::ClientMetrics, "");
         let stored = image.configs().range(first..);
         let stored = stored.take_while(|(resource, _)| resource.kind == ConfigKind::ClientMetrics);
         let stored: Vec<_> = stored.map(|(_, configs)| configs.clone()).collect();
-        let is_same = |(one, other): (&Arc<_>, &Arc<_>)| Arc::ptr_eq(one, other);
-        if stored.len() != self.of.len() || !stored.iter().zip(&self.of).all(is_same) {
+        let is_same = |(left, right): (&Arc<_>, &Arc<_>)| Arc::ptr_eq(left, right);
+        if stored.len() != self.source.len() || !stored.iter().zip(&self.source).all(is_same) {
             self.compiled = stored.iter().map(|configs| Subscription::new(configs)).collect();
-            self.of = stored;
+            self.source = stored;
         }
     }
 }
@@ -309,16 +328,16 @@ impl Subscription {
     fn new(configs: &Texts) -> Self {
         let interval = configs.get("interval.ms").and_then(|text| text.trim().parse().ok());
         Self {
-            metrics: words(configs, "metrics").map(str::to_owned).collect(),
-            interval: interval.map_or(INTERVAL, Duration::from_millis),
+            metrics: config_list(configs, "metrics").map(str::to_owned).collect(),
+            interval: interval.map_or(DEFAULT_INTERVAL, Duration::from_millis),
             // The controller has already validated the patterns; any invalid one is skipped.
-            patterns: words(configs, "match").filter_map(parse_pattern).collect(),
+            patterns: config_list(configs, "match").filter_map(parse_pattern).collect(),
         }
     }
 
-    fn is_for(&self, about: &About) -> bool {
+    fn matches(&self, attributes: &ClientAttributes) -> bool {
         self.patterns.iter().all(|(name, pattern)| {
-            about.iter().any(|(own, value)| own == name && pattern.is_match(value))
+            attributes.iter().any(|(key, value)| key == name && pattern.is_match(value))
         })
     }
 }
@@ -329,9 +348,9 @@ impl Subscription {
 /// # Errors
 /// Fails if a pattern is invalid.
 pub fn check_patterns(configs: &Texts) -> Result<(), ConfigError> {
-    let wrong = words(configs, "match").find(|word| parse_pattern(word).is_none());
-    let illegal = |word| ConfigError::Rule(format!("Illegal client matching pattern: {word}"));
-    wrong.map_or(Ok(()), |word| Err(illegal(word)))
+    let invalid = config_list(configs, "match").find(|entry| parse_pattern(entry).is_none());
+    let illegal = |entry| ConfigError::Rule(format!("Illegal client matching pattern: {entry}"));
+    invalid.map_or(Ok(()), |entry| Err(illegal(entry)))
 }
 
 /// Parses `name=pattern`; the pattern must match the entire value.
@@ -341,9 +360,9 @@ fn parse_pattern(text: &str) -> Option<(String, Regex)> {
     Some((name.trim().to_owned(), pattern))
 }
 
-fn words<'a>(configs: &'a Texts, name: &str) -> impl Iterator<Item = &'a str> {
+fn config_list<'a>(configs: &'a Texts, name: &str) -> impl Iterator<Item = &'a str> {
     let list = configs.get(name).map_or("", String::as_str).split(',');
-    list.map(str::trim).filter(|word| !word.is_empty())
+    list.map(str::trim).filter(|entry| !entry.is_empty())
 }
 
 #[cfg(test)]
@@ -368,7 +387,7 @@ mod tests {
         image
     }
 
-    fn java() -> About {
+    fn java() -> ClientAttributes {
         vec![
             ("client_software_name", "apache-kafka-java".to_owned()),
             ("client_software_version", "4.3.1".to_owned()),
@@ -380,12 +399,14 @@ mod tests {
     }
 
     #[test]
-    fn a_client_sends_what_any_fitting_subscription_wants() {
+    fn subscription_is_union_of_matching_subscriptions() {
         let check = |subscriptions: &[(&str, &str)], expected: &str| {
-            let wanted = ClientMetrics::default();
-            let wanted = wanted.ask(&image(subscriptions), Uuid::ONE, java(), at(0)).unwrap();
-            let said = format!("{} every {:?}", wanted.metrics.join(","), wanted.interval);
-            assert_eq!(said, expected, "{subscriptions:?}");
+            let effective = ClientMetrics::default();
+            let effective = effective
+                .get_subscription(&image(subscriptions), Uuid::ONE, java(), at(0))
+                .unwrap();
+            let actual = format!("{} every {:?}", effective.metrics.join(","), effective.interval);
+            assert_eq!(actual, expected, "{subscriptions:?}");
         };
         check(&[], " every 300s");
         check(
@@ -403,25 +424,32 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_early_is_sent_away() {
+    fn early_requests_are_throttled() {
         let clients = ClientMetrics::default();
-        let wanted = image(&[("a", "metrics=*; interval.ms=10000")]);
-        let ask = |image: &ClusterImage, seconds| {
-            clients.ask(image, Uuid::ONE, java(), at(seconds)).map(|wanted| wanted.subscription)
+        let initial = image(&[("a", "metrics=*; interval.ms=10000")]);
+        let get = |image: &ClusterImage, seconds| {
+            clients
+                .get_subscription(image, Uuid::ONE, java(), at(seconds))
+                .map(|initial| initial.subscription)
         };
-        let push =
-            |id, ends, seconds| clients.admit(&wanted, (Uuid::ONE, java()), id, ends, at(seconds));
-        let id = ask(&wanted, 0).unwrap();
-        assert_eq!(ask(&wanted, 1), Err(ErrorCode::ThrottlingQuotaExceeded));
+        let push = |id, terminating, seconds| {
+            clients.validate_push(&initial, (Uuid::ONE, java()), id, terminating, at(seconds))
+        };
+        let id = get(&initial, 0).unwrap();
+        assert_eq!(get(&initial, 1), Err(ErrorCode::ThrottlingQuotaExceeded));
         assert_eq!(push(id, false, 5), Ok(()));
         assert_eq!(push(id, false, 6), Err(ErrorCode::ThrottlingQuotaExceeded));
         assert_eq!(push(id + 1, false, 15), Err(ErrorCode::UnknownSubscriptionId));
-        assert_eq!(ask(&wanted, 16), Ok(id), "the error permits an immediate subscription request");
+        assert_eq!(
+            get(&initial, 16),
+            Ok(id),
+            "the error permits an immediate subscription request"
+        );
         let other = image(&[("a", "metrics=a.; interval.ms=10000")]);
-        assert_ne!(ask(&other, 17).unwrap(), id, "the subscription has changed");
-        assert!(ask(&other, 17).is_err());
-        clients.refuse_codec(Uuid::ONE);
-        assert!(ask(&other, 17).is_ok(), "the error permits an immediate subscription request");
+        assert_ne!(get(&other, 17).unwrap(), id, "the subscription has changed");
+        assert!(get(&other, 17).is_err());
+        clients.reject_codec(Uuid::ONE);
+        assert!(get(&other, 17).is_ok(), "the error permits an immediate subscription request");
         assert_eq!(push(id, true, 18), Ok(()));
         assert_eq!(
             push(id, false, 40),
@@ -433,12 +461,12 @@ mod tests {
     }
 
     #[test]
-    fn silent_clients_are_forgotten() {
+    fn inactive_clients_are_evicted() {
         let clients = ClientMetrics::default();
         let image = image(&[("a", "metrics=*; interval.ms=30000")]);
-        clients.ask(&image, Uuid::ONE, java(), at(0)).unwrap();
-        clients.keep(Uuid::ONE, &[]).unwrap();
-        assert_eq!(clients.keep(Uuid::ONE, b"no metrics"), Err(ErrorCode::InvalidRecord));
+        clients.get_subscription(&image, Uuid::ONE, java(), at(0)).unwrap();
+        clients.store(Uuid::ONE, &[]).unwrap();
+        assert_eq!(clients.store(Uuid::ONE, b"no metrics"), Err(ErrorCode::InvalidRecord));
         clients.render(Format::Prometheus, at(90));
         assert_eq!(clients.counts().clients, 1);
         clients.render(Format::Prometheus, at(91));
@@ -446,16 +474,18 @@ mod tests {
     }
 
     #[test]
-    fn clients_with_long_names_make_room_for_others() {
+    fn clients_are_evicted_at_memory_limit() {
         let clients = ClientMetrics::default();
         let (image, long) = (image(&[]), "x".repeat(1 << 20));
         for number in 0..100 {
-            let about = vec![("client_id", long.clone())];
-            clients.ask(&image, Uuid::from_parts(1, number), about, at(number)).unwrap();
+            let attributes = vec![("client_id", long.clone())];
+            clients
+                .get_subscription(&image, Uuid::from_parts(1, number), attributes, at(number))
+                .unwrap();
         }
         let state = clients.state.lock();
-        let known: usize = state.clients.values().map(Client::size).sum();
-        assert_eq!((state.clients.len(), state.bytes), (64, known));
+        let total: usize = state.clients.values().map(ClientInstance::size).sum();
+        assert_eq!((state.clients.len(), state.bytes), (64, total));
         assert!(state.clients.contains_key(&Uuid::from_parts(1, 99)));
     }
 

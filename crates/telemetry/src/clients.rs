@@ -18,68 +18,68 @@ use serde_json::{Value, json};
 
 /// All connections to this node.
 #[derive(Debug, Default)]
-pub struct Clients {
+pub struct ClientConnections {
     /// Keyed by peer address and local address.
-    open: Mutex<HashMap<(SocketAddr, SocketAddr), Arc<Client>>>,
+    open: Mutex<HashMap<(SocketAddr, SocketAddr), Arc<ClientConnection>>>,
 }
 
 /// One connection.
 #[derive(Debug)]
-pub struct Client {
+pub struct ClientConnection {
     connection: Arc<ConnectionContext>,
-    since: MonoTime,
+    connected_at: MonoTime,
     /// Client id of the first request.
     id: OnceLock<Str>,
     /// Client software name and version, if reported (KIP-511).
     software: OnceLock<(Str, Str)>,
     /// A bitmask of the versions used, indexed by API key.
-    used: [AtomicU32; API_KEYS],
+    used_versions: [AtomicU32; API_KEYS],
 }
 
 /// Number of API keys tracked; all client API keys are below this.
 const API_KEYS: usize = 96;
 
-impl Clients {
+impl ClientConnections {
     /// Registers a new connection.
-    pub fn opened(&self, connection: &Arc<ConnectionContext>, now: MonoTime) -> Arc<Client> {
-        let client = Arc::new(Client {
+    pub fn add(&self, connection: &Arc<ConnectionContext>, now: MonoTime) -> Arc<ClientConnection> {
+        let client = Arc::new(ClientConnection {
             connection: connection.clone(),
-            since: now,
+            connected_at: now,
             id: OnceLock::new(),
             software: OnceLock::new(),
-            used: std::array::from_fn(|_| AtomicU32::new(0)),
+            used_versions: std::array::from_fn(|_| AtomicU32::new(0)),
         });
         self.open.lock().insert(client.key(), client.clone());
         client
     }
 
     /// Removes a closed connection.
-    pub fn closed(&self, client: &Client) {
+    pub fn remove(&self, client: &ClientConnection) {
         self.open.lock().remove(&client.key());
     }
 
     /// All open connections.
-    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
+    pub(crate) fn all(&self) -> Vec<Arc<ClientConnection>> {
         self.open.lock().values().cloned().collect()
     }
 
     /// All open connections as JSON, oldest first.
-    pub(crate) fn show(&self, now: MonoTime) -> Value {
+    pub(crate) fn to_json(&self, now: MonoTime) -> Value {
         let mut all = self.all();
-        all.sort_by_key(|client| client.since);
-        all.iter().map(|client| client.show(now)).collect()
+        all.sort_by_key(|client| client.connected_at);
+        all.iter().map(|client| client.to_json(now)).collect()
     }
 }
 
-impl Client {
+impl ClientConnection {
     fn key(&self) -> (SocketAddr, SocketAddr) {
         (self.connection.peer, self.connection.local)
     }
 
     /// Records the API and version of a request.
-    pub fn uses(&self, api: ApiKey, version: i16, id: Option<&Str>) {
+    pub fn record_request(&self, api: ApiKey, version: i16, id: Option<&Str>) {
         let bit = u32::try_from(version).ok().and_then(|version| 1_u32.checked_shl(version));
-        let used = usize::try_from(api.key()).ok().and_then(|key| self.used.get(key));
+        let used = usize::try_from(api.key()).ok().and_then(|key| self.used_versions.get(key));
         if let (Some(used), Some(bit)) = (used, bit)
             && used.load(Relaxed) & bit == 0
         {
@@ -91,7 +91,7 @@ impl Client {
     }
 
     /// Records the client's software; only the first call has an effect.
-    pub fn is(&self, software: (Str, Str)) {
+    pub fn set_software(&self, software: (Str, Str)) {
         let _ = self.software.set(software);
     }
 
@@ -105,9 +105,9 @@ impl Client {
         &self.connection.listener
     }
 
-    fn show(&self, now: MonoTime) -> Value {
+    fn to_json(&self, now: MonoTime) -> Value {
         let (name, version) = self.software.get().cloned().unwrap_or_default();
-        let used = self.used.iter().zip(0_i16..).filter_map(|(used, key)| {
+        let used = self.used_versions.iter().zip(0_i16..).filter_map(|(used, key)| {
             let used = used.load(Relaxed);
             let versions: Vec<u32> = (0..u32::BITS).filter(|bit| used >> bit & 1 == 1).collect();
             let api = ApiKey::from_key(key).filter(|_| used != 0)?;
@@ -119,7 +119,7 @@ impl Client {
             "softwareVersion": version.as_str(),
             "address": self.connection.peer.to_string(),
             "listener": &*self.connection.listener,
-            "connectedSeconds": now.since(self.since).as_secs(),
+            "connectedSeconds": now.since(self.connected_at).as_secs(),
             "receivedBytes": self.connection.received_bytes.load(Relaxed),
             "sentBytes": self.connection.sent_bytes.load(Relaxed),
             "apis": used.collect::<Vec<_>>(),
@@ -132,21 +132,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_shown_while_it_is_open() {
+    fn connection_is_listed_while_open() {
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let connection = ConnectionContext::detached(1, "PLAINTEXT", address(9092), address(5000));
-        let (clients, now) = (Clients::default(), MonoTime::ZERO);
-        let client = clients.opened(&Arc::new(connection), now);
-        client.is((Str::from_static("java"), Str::from_static("4.3.1")));
+        let (clients, now) = (ClientConnections::default(), MonoTime::ZERO);
+        let client = clients.add(&Arc::new(connection), now);
+        client.set_software((Str::from_static("java"), Str::from_static("4.3.1")));
         for version in [12, 13, 12] {
-            client.uses(ApiKey::Produce, version, Some(&Str::from_static("orders")));
+            client.record_request(ApiKey::Produce, version, Some(&Str::from_static("orders")));
         }
-        let shown = clients.show(now);
-        assert_eq!(shown[0]["clientId"], "orders");
-        assert_eq!(shown[0]["softwareName"], "java");
+        let listing = clients.to_json(now);
+        assert_eq!(listing[0]["clientId"], "orders");
+        assert_eq!(listing[0]["softwareName"], "java");
         let produce = json!([{"key": 0, "name": "Produce", "versions": [12, 13]}]);
-        assert_eq!(shown[0]["apis"], produce);
-        clients.closed(&client);
-        assert_eq!(clients.show(now), json!([]));
+        assert_eq!(listing[0]["apis"], produce);
+        clients.remove(&client);
+        assert_eq!(clients.to_json(now), json!([]));
     }
 }

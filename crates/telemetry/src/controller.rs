@@ -2,25 +2,25 @@
 
 use std::sync::Arc;
 
-use ottla_controller::quorum::RequestTimes;
 use ottla_metadata::controller::Stats;
 use ottla_metadata::{BrokerRegistration, Figures};
+use ottla_metadata_service::quorum::RequestTimes;
 use ottla_metrics::{Columns, Row, label, table as names};
 use ottla_types::Offset;
 
-use crate::gauges::{count, number, truth};
+use crate::gauges::{count, from_bool, number};
 use crate::quorum::{idleness, lag, last_applied, last_timestamp};
-use crate::{Telemetry, computed, listed};
+use crate::{Telemetry, register_gauge, register_table};
 
-type Figure = fn(&Figures) -> usize;
-type Counted = fn(&Stats) -> u64;
+type ImageMetric = fn(&Figures) -> usize;
+type CounterMetric = fn(&Stats) -> u64;
 
 /// Registers the gauges. As in Kafka, broker-only nodes do not have them.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     if !telemetry.node.config.load().roles.controller {
         return;
     }
-    let figures: [(_, Figure); 7] = [
+    let metrics: [(_, ImageMetric); 7] = [
         (&names::ACTIVE_BROKERS, |it| it.active_brokers),
         (&names::FENCED_BROKERS, |it| it.fenced_brokers),
         (&names::LEAVING_BROKERS, |it| it.leaving_brokers),
@@ -29,32 +29,32 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         (&names::OFFLINE_PARTITIONS, |it| it.offline_partitions),
         (&names::PREFERRED_IMBALANCE, |it| it.imbalanced_partitions),
     ];
-    for (definition, figure) in figures {
-        computed(telemetry, definition, &[], move |s| {
-            count(figure(&s.node.image.load().figures()))
+    for (definition, metric) in metrics {
+        register_gauge(telemetry, definition, &[], move |s| {
+            count(metric(&s.node.image.load().figures()))
         });
     }
-    computed(telemetry, &names::LAST_APPLIED_OFFSET, &[], last_applied);
-    computed(telemetry, &names::LAST_APPLIED_TIMESTAMP, &[], last_timestamp);
-    computed(telemetry, &names::LAST_APPLIED_LAG, &[], |s| match stats(s).active {
+    register_gauge(telemetry, &names::LAST_APPLIED_OFFSET, &[], last_applied);
+    register_gauge(telemetry, &names::LAST_APPLIED_TIMESTAMP, &[], last_timestamp);
+    register_gauge(telemetry, &names::LAST_APPLIED_LAG, &[], |s| match stats(s).active {
         true => 0.0,
         false => lag(s),
     });
-    computed(telemetry, &names::LAST_COMMITTED_OFFSET, &[], |s| {
+    register_gauge(telemetry, &names::LAST_COMMITTED_OFFSET, &[], |s| {
         let end = s.quorum.status().high_watermark;
         number(end.max(Offset(1)).0 - 1)
     });
-    computed(telemetry, &names::ACTIVE_CONTROLLERS, &[], |s| truth(stats(s).active));
-    computed(telemetry, &names::NEW_CONTROLLERS, &[], |s| {
-        number(s.quorum.latencies().leaders.get())
+    register_gauge(telemetry, &names::ACTIVE_CONTROLLERS, &[], |s| from_bool(stats(s).active));
+    register_gauge(telemetry, &names::NEW_CONTROLLERS, &[], |s| {
+        number(s.quorum.metrics().leader_changes.get())
     });
-    computed(telemetry, &names::IGNORED_STATIC_VOTERS, &[], ignores_voters);
-    requests(telemetry);
-    listed(telemetry, &[&names::BROKER_REGISTRATION_STATE], |s| {
+    register_gauge(telemetry, &names::IGNORED_STATIC_VOTERS, &[], ignores_voters);
+    register_request_metrics(telemetry);
+    register_table(telemetry, &[&names::BROKER_REGISTRATION_STATE], |s| {
         let image = s.node.image.load();
         image.brokers().values().map(|it| row(it, registration_state(it))).collect()
     });
-    listed(telemetry, &[&names::SINCE_HEARTBEAT], since_heartbeat);
+    register_table(telemetry, &[&names::SINCE_HEARTBEAT], since_heartbeat);
 }
 
 fn stats(telemetry: &Telemetry) -> Stats {
@@ -63,17 +63,17 @@ fn stats(telemetry: &Telemetry) -> Stats {
 
 /// Whether `controller.quorum.voters` is set but ignored because the metadata log defines the voters.
 pub(super) fn ignores_voters(telemetry: &Telemetry) -> f64 {
-    let kept = 0 < telemetry.quorum.kraft_version();
-    truth(kept && !telemetry.node.config.load().quorum.voters.is_empty())
+    let is_dynamic = 0 < telemetry.quorum.kraft_version();
+    from_bool(is_dynamic && !telemetry.node.config.load().quorum.voters.is_empty())
 }
 
-fn requests(telemetry: &Arc<Telemetry>) {
-    let counted: [(_, Counted); 2] = [
+fn register_request_metrics(telemetry: &Arc<Telemetry>) {
+    let counters: [(_, CounterMetric); 2] = [
         (&names::CONTROLLER_REQUESTS, |stats| stats.requests),
         (&names::EXPIRED_SESSIONS, |stats| stats.expired_sessions),
     ];
-    for (definition, counter) in counted {
-        computed(telemetry, definition, &[], move |s| number(counter(&stats(s))));
+    for (definition, counter) in counters {
+        register_gauge(telemetry, definition, &[], move |s| number(counter(&stats(s))));
     }
     let registry = &telemetry.node.metrics;
     // Register eagerly so that dashboards show zero before the first election.
@@ -81,10 +81,10 @@ fn requests(telemetry: &Arc<Telemetry>) {
         let _ = registry.meter(elections, &[]);
     }
     let queued = registry.histogram(&names::CONTROLLER_QUEUE_TIME, &[]);
-    let decided = registry.histogram(&names::CONTROLLER_PROCESSING_TIME, &[]);
+    let processing = registry.histogram(&names::CONTROLLER_PROCESSING_TIME, &[]);
     // A node's gauges are registered only once, so this cannot fail.
-    let _ = telemetry.quorum.latencies().requests.set(RequestTimes { queued, decided });
-    computed(telemetry, &names::CONTROLLER_IDLE, &[], idleness());
+    let _ = telemetry.quorum.metrics().requests.set(RequestTimes { queued, processing });
+    register_gauge(telemetry, &names::CONTROLLER_IDLE, &[], idleness());
 }
 
 fn row(broker: &BrokerRegistration, value: f64) -> Row {
@@ -106,11 +106,13 @@ fn since_heartbeat(telemetry: &Telemetry) -> Columns {
     if !stats(telemetry).active {
         return Columns::default();
     }
-    let longest = telemetry.node.config.load().lifecycle.session_timeout;
+    let session_timeout = telemetry.node.config.load().lifecycle.session_timeout;
     let (now, image) = (telemetry.node.clock.now(), telemetry.node.image.load());
-    let heard = telemetry.heartbeats.lock();
+    let heartbeats = telemetry.heartbeats.lock();
     let since = |broker: &Arc<BrokerRegistration>| {
-        let since = heard.get(&broker.id).map_or(longest, |last| now.since(*last).min(longest));
+        let since = heartbeats
+            .get(&broker.id)
+            .map_or(session_timeout, |last| now.since(*last).min(session_timeout));
         row(broker, number(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
     };
     image.brokers().values().map(since).collect()

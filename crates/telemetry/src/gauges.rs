@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metrics::{Columns, Definition, label, table as names};
-use ottla_partitions::{End, MoveView, PartitionFigures};
+use ottla_partitions::{MoveView, PartitionStats, QuotaSide};
 use ottla_types::{Offset, TopicPartition};
 
-use crate::overview::{Led, Overview, Seen};
-use crate::{Telemetry, computed, listed};
+use crate::overview::{LeaderSnapshot, PartitionOverview, PartitionSnapshot};
+use crate::{Telemetry, register_gauge, register_table};
 
-type Chosen = fn(&Led) -> bool;
+type LeaderPredicate = fn(&LeaderSnapshot) -> bool;
 
 /// Registers all computed gauges; called once at node startup.
 pub fn register(telemetry: &Arc<Telemetry>) {
-    replicas(telemetry);
+    register_replica_metrics(telemetry);
     crate::storage::register(telemetry);
     crate::cleaner::register(telemetry);
     crate::controller::register(telemetry);
@@ -33,7 +33,7 @@ pub(crate) fn number(value: u64) -> f64 {
 }
 
 /// 1 for true and 0 for false.
-pub(crate) fn truth(value: bool) -> f64 {
+pub(crate) fn from_bool(value: bool) -> f64 {
     f64::from(u8::from(value))
 }
 
@@ -41,40 +41,58 @@ pub(crate) fn count(value: usize) -> f64 {
     number(u64::try_from(value).unwrap_or(u64::MAX))
 }
 
-fn sum(telemetry: &Telemetry, figure: impl Fn(&PartitionFigures) -> usize) -> f64 {
-    count(Overview::of(telemetry).all.iter().map(|seen| figure(&seen.figures)).sum())
+fn sum_over_partitions(telemetry: &Telemetry, metric: impl Fn(&PartitionStats) -> usize) -> f64 {
+    count(
+        PartitionOverview::current(telemetry)
+            .partitions
+            .iter()
+            .map(|snapshot| metric(&snapshot.stats))
+            .sum(),
+    )
 }
 
-fn replicas(telemetry: &Arc<Telemetry>) {
-    computed(telemetry, &names::PARTITION_COUNT, &[], |s| count(Overview::of(s).all.len()));
-    computed(telemetry, &names::LEADER_COUNT, &[], |s| sum(s, |figures| figures.leads.into()));
-    computed(telemetry, &names::OFFLINE_REPLICAS, &[], |s| {
+fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
+    register_gauge(telemetry, &names::PARTITION_COUNT, &[], |s| {
+        count(PartitionOverview::current(s).partitions.len())
+    });
+    register_gauge(telemetry, &names::LEADER_COUNT, &[], |s| {
+        sum_over_partitions(s, |stats| stats.is_leader.into())
+    });
+    register_gauge(telemetry, &names::OFFLINE_REPLICAS, &[], |s| {
         count(s.replicas.directories.offline_count())
     });
-    let led: [(_, Chosen); 4] = [
-        (&names::UNDER_REPLICATED_PARTITIONS, |led| led.isr < led.replicas),
-        (&names::UNDER_MIN_ISR, |led| led.isr < led.min_isr),
-        (&names::AT_MIN_ISR, |led| led.isr == led.min_isr),
-        (&names::REASSIGNING, |led| led.moving),
+    let leader: [(_, LeaderPredicate); 4] = [
+        (&names::UNDER_REPLICATED_PARTITIONS, |leader| leader.isr < leader.replicas),
+        (&names::UNDER_MIN_ISR, |leader| leader.isr < leader.min_isr),
+        (&names::AT_MIN_ISR, |leader| leader.isr == leader.min_isr),
+        (&names::REASSIGNING, |leader| leader.reassigning),
     ];
-    for (definition, chosen) in led {
-        computed(telemetry, definition, &[], move |s| {
-            count(Overview::of(s).led().filter(|(_, led)| chosen(led)).count())
+    for (definition, predicate) in leader {
+        register_gauge(telemetry, definition, &[], move |s| {
+            count(
+                PartitionOverview::current(s)
+                    .led_partitions()
+                    .filter(|(_, leader)| predicate(leader))
+                    .count(),
+            )
         });
     }
     for definition in [&names::PURGATORY_SIZE, &names::DELAYED_OPERATIONS] {
         let purgatory = label::DelayedOperation { operation: "Produce" }.pairs();
-        computed(telemetry, definition, &purgatory, |s| sum(s, |f| f.waiting_produce));
+        register_gauge(telemetry, definition, &purgatory, |s| {
+            sum_over_partitions(s, |f| f.waiting_produce)
+        });
         let purgatory = label::DelayedOperation { operation: "Fetch" }.pairs();
-        computed(telemetry, definition, &purgatory, |s| sum(s, |f| f.waiting_fetch));
+        register_gauge(telemetry, definition, &purgatory, |s| {
+            sum_over_partitions(s, |f| f.waiting_fetch)
+        });
     }
-    computed(
+    register_gauge(
         telemetry,
         &names::MOVE_LAG,
         &label::Fetcher { client: "ReplicaAlterLogDirs" }.pairs(),
         |s| {
-            let lag =
-                |view: MoveView| view.partition.figures().log_end.0.saturating_sub(view.end.0);
+            let lag = |view: MoveView| view.partition.stats().log_end.0.saturating_sub(view.end.0);
             number(
                 s.replicas.directories.move_views().into_iter().map(lag).max().unwrap_or_default(),
             )
@@ -85,103 +103,132 @@ fn replicas(telemetry: &Arc<Telemetry>) {
         let _ = telemetry.node.metrics.meter(changes, &[]);
     }
     let fetchers = label::Fetcher { client: "Replica" }.pairs();
-    computed(telemetry, &names::FETCHER_MAX_LAG, &fetchers, |s| {
-        number(Overview::of(s).all.iter().map(|seen| seen.figures.lag).max().unwrap_or_default())
+    register_gauge(telemetry, &names::FETCHER_MAX_LAG, &fetchers, |s| {
+        number(
+            PartitionOverview::current(s)
+                .partitions
+                .iter()
+                .map(|snapshot| snapshot.stats.lag)
+                .max()
+                .unwrap_or_default(),
+        )
     });
-    computed(telemetry, &names::FETCHER_FAILED, &fetchers, |s| {
-        sum(s, |figures| (figures.failed && !figures.leads).into())
+    register_gauge(telemetry, &names::FETCHER_FAILED, &fetchers, |s| {
+        sum_over_partitions(s, |stats| (stats.failed && !stats.is_leader).into())
     });
-    computed(telemetry, &names::FETCHER_MIN_RATE, &fetchers, |s| {
-        s.replicas.fetchers.slowest_rate(s.node.clock.now())
+    register_gauge(telemetry, &names::FETCHER_MIN_RATE, &fetchers, |s| {
+        s.replicas.fetchers.min_fetch_rate(s.node.clock.now())
     });
-    computed(telemetry, &names::FETCHER_DEAD, &fetchers, |s| count(s.replicas.fetchers.dead()));
-    let definitions = OF_PARTITIONS.map(|(definition, _)| definition);
-    listed(telemetry, &definitions, |s| Overview::of(s).columns(&OF_PARTITIONS.map(|(_, of)| of)));
-    listed(telemetry, &[&names::FETCHER_LAG], fetcher_lags);
+    register_gauge(telemetry, &names::FETCHER_DEAD, &fetchers, |s| {
+        count(s.replicas.fetchers.dead_fetcher_count())
+    });
+    let definitions = PARTITION_METRICS.map(|(definition, _)| definition);
+    register_table(telemetry, &definitions, |s| {
+        PartitionOverview::current(s).columns(&PARTITION_METRICS.map(|(_, metric)| metric))
+    });
+    register_table(telemetry, &[&names::FETCHER_LAG], fetcher_lags);
     let rates = [
-        (&names::LEADER_REPLICATION_RATE, End::Leader),
-        (&names::FOLLOWER_REPLICATION_RATE, End::Follower),
+        (&names::LEADER_REPLICATION_RATE, QuotaSide::Leader),
+        (&names::FOLLOWER_REPLICATION_RATE, QuotaSide::Follower),
     ];
     for (definition, end) in rates {
-        computed(telemetry, definition, &[], move |s| {
+        register_gauge(telemetry, definition, &[], move |s| {
             s.replicas.throttles.rate(end, &s.node.config.load().replication, s.node.clock.now())
         });
     }
     // Register eagerly so that alerts see a zero.
     let _ = telemetry.node.metrics.counter(&names::LEADERS_WITH_LOSSES, &[]);
-    computed(telemetry, &names::PRODUCER_IDS, &[], |s| sum(s, |figures| figures.producers));
-    computed(telemetry, &names::FETCH_SESSIONS, &[], |s| count(s.server.fetch_sessions().open));
-    computed(telemetry, &names::FETCH_SESSION_PARTITIONS, &[], |s| {
+    register_gauge(telemetry, &names::PRODUCER_IDS, &[], |s| {
+        sum_over_partitions(s, |stats| stats.producers)
+    });
+    register_gauge(telemetry, &names::FETCH_SESSIONS, &[], |s| {
+        count(s.server.fetch_sessions().open)
+    });
+    register_gauge(telemetry, &names::FETCH_SESSION_PARTITIONS, &[], |s| {
         count(s.server.fetch_sessions().partitions)
     });
 }
 
-type Figure = fn(&Seen) -> f64;
+type PartitionMetric = fn(&PartitionSnapshot) -> f64;
 
 /// Per-partition metrics. As in Kafka, only the leader reports replication state. The last seven use the names of a
 /// common Kafka exporter, for compatibility.
-const OF_PARTITIONS: [(&Definition, Figure); 19] = [
-    (&names::LOG_SIZE, |seen| number(seen.figures.bytes)),
-    (&names::LOG_START_OFFSET, |seen| number(seen.figures.log_start.0)),
-    (&names::LOG_END_OFFSET, |seen| number(seen.figures.log_end.0)),
-    (&names::LOG_SEGMENTS, |seen| count(seen.figures.segments)),
-    (&names::LOG_RETENTION_SHARE, |seen| number(seen.figures.retention_percent)),
-    (&names::PARTITION_STABLE_LAG, |seen| number(seen.figures.unstable)),
-    (&names::PARTITION_UNDER_REPLICATED, |seen| is(seen, |led| led.isr < led.replicas)),
-    (&names::PARTITION_UNDER_MIN_ISR, |seen| is(seen, |led| led.isr < led.min_isr)),
-    (&names::PARTITION_AT_MIN_ISR, |seen| is(seen, |led| led.isr == led.min_isr)),
-    (&names::PARTITION_ISR, |seen| count(seen.led.unwrap_or_default().isr)),
-    (&names::PARTITION_REPLICAS, |seen| count(seen.led.unwrap_or_default().replicas)),
-    (&names::REPLICA_LAG_SECONDS, |seen| {
-        seen.replica_lag.map_or(f64::NAN, |lag| lag.as_secs_f64())
+const PARTITION_METRICS: [(&Definition, PartitionMetric); 19] = [
+    (&names::LOG_SIZE, |snapshot| number(snapshot.stats.bytes)),
+    (&names::LOG_START_OFFSET, |snapshot| number(snapshot.stats.log_start.0)),
+    (&names::LOG_END_OFFSET, |snapshot| number(snapshot.stats.log_end.0)),
+    (&names::LOG_SEGMENTS, |snapshot| count(snapshot.stats.segments)),
+    (&names::LOG_RETENTION_SHARE, |snapshot| number(snapshot.stats.retention_percent)),
+    (&names::PARTITION_STABLE_LAG, |snapshot| number(snapshot.stats.unstable)),
+    (&names::PARTITION_UNDER_REPLICATED, |snapshot| {
+        leader_flag(snapshot, |leader| leader.isr < leader.replicas)
     }),
-    (&names::EXPORTED_LEADER, |seen| if_led(seen, |led| f64::from(led.id.to_wire()))),
-    (&names::EXPORTED_REPLICAS, |seen| if_led(seen, |led| count(led.replicas))),
-    (&names::EXPORTED_ISR, |seen| if_led(seen, |led| count(led.isr))),
-    (&names::EXPORTED_UNDER_REPLICATED, |seen| if_led(seen, |led| truth(led.isr < led.replicas))),
-    (&names::EXPORTED_PREFERRED, |seen| if_led(seen, |led| truth(led.preferred))),
-    (&names::CURRENT_OFFSET, |seen| if_leads(seen, seen.figures.high_watermark)),
-    (&names::OLDEST_OFFSET, |seen| if_leads(seen, seen.figures.log_start)),
+    (&names::PARTITION_UNDER_MIN_ISR, |snapshot| {
+        leader_flag(snapshot, |leader| leader.isr < leader.min_isr)
+    }),
+    (&names::PARTITION_AT_MIN_ISR, |snapshot| {
+        leader_flag(snapshot, |leader| leader.isr == leader.min_isr)
+    }),
+    (&names::PARTITION_ISR, |snapshot| count(snapshot.leader.unwrap_or_default().isr)),
+    (&names::PARTITION_REPLICAS, |snapshot| count(snapshot.leader.unwrap_or_default().replicas)),
+    (&names::REPLICA_LAG_SECONDS, |snapshot| {
+        snapshot.replica_lag.map_or(f64::NAN, |lag| lag.as_secs_f64())
+    }),
+    (&names::EXPORTED_LEADER, |snapshot| {
+        leader_value(snapshot, |leader| f64::from(leader.id.to_wire()))
+    }),
+    (&names::EXPORTED_REPLICAS, |snapshot| leader_value(snapshot, |leader| count(leader.replicas))),
+    (&names::EXPORTED_ISR, |snapshot| leader_value(snapshot, |leader| count(leader.isr))),
+    (&names::EXPORTED_UNDER_REPLICATED, |snapshot| {
+        leader_value(snapshot, |leader| from_bool(leader.isr < leader.replicas))
+    }),
+    (&names::EXPORTED_PREFERRED, |snapshot| {
+        leader_value(snapshot, |leader| from_bool(leader.preferred))
+    }),
+    (&names::CURRENT_OFFSET, |snapshot| leader_offset(snapshot, snapshot.stats.high_watermark)),
+    (&names::OLDEST_OFFSET, |snapshot| leader_offset(snapshot, snapshot.stats.log_start)),
 ];
 
-fn is(seen: &Seen, what: Chosen) -> f64 {
-    truth(seen.led.as_ref().is_some_and(what))
+fn leader_flag(snapshot: &PartitionSnapshot, predicate: LeaderPredicate) -> f64 {
+    from_bool(snapshot.leader.as_ref().is_some_and(predicate))
 }
 
-fn if_led(seen: &Seen, figure: fn(&Led) -> f64) -> f64 {
-    seen.led.as_ref().map_or(f64::NAN, figure)
+fn leader_value(snapshot: &PartitionSnapshot, metric: fn(&LeaderSnapshot) -> f64) -> f64 {
+    snapshot.leader.as_ref().map_or(f64::NAN, metric)
 }
 
-fn if_leads(seen: &Seen, offset: Offset) -> f64 {
-    if seen.figures.leads { number(offset.0) } else { f64::NAN }
+fn leader_offset(snapshot: &PartitionSnapshot, offset: Offset) -> f64 {
+    if snapshot.stats.is_leader { number(offset.0) } else { f64::NAN }
 }
 
 /// The lag of each follower on this broker, in records.
 fn fetcher_lags(telemetry: &Telemetry) -> Columns {
-    let row = |Seen { partition, figures, .. }: &Seen| {
-        if figures.leads {
+    let row = |PartitionSnapshot { partition, stats, .. }: &PartitionSnapshot| {
+        if stats.is_leader {
             return None;
         }
         let key = (partition.topic_id(), partition.topic_partition().partition);
-        let name = telemetry.replicas.fetchers.follower_name(key)?;
+        let name = telemetry.replicas.fetchers.fetcher_name(key)?;
         let TopicPartition { topic, partition } = partition.topic_partition();
         let labels = label::FetcherPartition {
             client: Arc::from(name),
             topic: Arc::from(topic.as_str()),
             partition: Arc::from(partition.to_string()),
         };
-        Some((labels.pairs().into(), vec![number(figures.lag)]))
+        Some((labels.pairs().into(), vec![number(stats.lag)]))
     };
-    Overview::of(telemetry).all.iter().filter_map(row).collect()
+    PartitionOverview::current(telemetry).partitions.iter().filter_map(row).collect()
 }
 
 /// Called before each render to update counters that are maintained elsewhere. Returns the monotonic time, the Unix
 /// time and the partition overview, which the caller must hold during the render so that it is computed only once.
-pub(crate) fn refreshed(telemetry: &Telemetry) -> ((Duration, Duration), Arc<Overview>) {
+pub(crate) fn prepare_render(
+    telemetry: &Telemetry,
+) -> ((Duration, Duration), Arc<PartitionOverview>) {
     let registry = &telemetry.node.metrics;
     let evictions = registry.meter(&names::FETCH_SESSION_EVICTIONS, &[]);
     evictions.mark(telemetry.server.fetch_sessions().evictions.saturating_sub(evictions.count()));
     let wall = u64::try_from(telemetry.node.clock.wall().as_millis()).unwrap_or_default();
     let now = Duration::from_nanos(telemetry.node.clock.now().as_nanos());
-    ((now, Duration::from_millis(wall)), Overview::of(telemetry))
+    ((now, Duration::from_millis(wall)), PartitionOverview::current(telemetry))
 }

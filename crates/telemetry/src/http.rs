@@ -5,8 +5,8 @@
 //! It is read-only and binds to loopback unless `ottla.http.listener` is set otherwise. If a password or token is
 //! configured, everything except the health checks requires authentication.
 
+mod auth;
 mod connections;
-mod login;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -26,17 +26,17 @@ use axum::routing::{MethodRouter, get};
 use hyper::body::Frame;
 use ottla_config::BrokerConfig;
 use ottla_group::{GroupChange, GroupEvent, MemberId};
-use ottla_links::Phase;
 use ottla_metrics::{Format, Jolokia, JolokiaReply, MetricsRules, Registry};
 use ottla_net::{BindError, BoundListener, ListenerOptions};
+use ottla_node_context::BrokerPhase;
 use ottla_tls::ServerTls;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::{Telemetry, storage};
-use connections::Connections;
-use login::Login;
+use auth::HttpCredentials;
+use connections::HttpAcceptor;
 
 /// A failure to start the HTTP listener.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ pub enum HttpError {
     },
     /// The password or token file is unreadable or invalid.
     #[error("{key}: failed to load {path}: {reason}")]
-    Login {
+    Credentials {
         /// The config key that specifies the file.
         key: &'static str,
         /// The file.
@@ -75,7 +75,7 @@ pub enum HttpError {
 pub struct BoundHttp {
     listener: BoundListener,
     tls: Option<Arc<ServerTls>>,
-    login: Option<Login>,
+    credentials: Option<HttpCredentials>,
     rules: Option<MetricsRules>,
 }
 
@@ -97,18 +97,18 @@ impl BoundHttp {
         tls: Option<Arc<ServerTls>>,
         optional: bool,
     ) -> Result<Option<Self>, HttpError> {
-        let Some(wanted) = &config.http_listener else { return Ok(None) };
+        let Some(endpoint) = &config.http_listener else { return Ok(None) };
         let rules = config.metrics_rules.as_deref().map(read_rules).transpose()?;
-        let login = Login::read(&config.http)?;
-        let mut options = ListenerOptions::new("HTTP", wanted.host.clone(), wanted.port);
+        let credentials = HttpCredentials::read(&config.http)?;
+        let mut options = ListenerOptions::new("HTTP", endpoint.host.clone(), endpoint.port);
         options.backlog = BACKLOG;
         (options.receive_buffer, options.send_buffer) = (None, None);
         let source = match BoundListener::bind(options) {
-            Ok(listener) => return Ok(Some(Self { listener, tls, login, rules })),
+            Ok(listener) => return Ok(Some(Self { listener, tls, credentials, rules })),
             Err(BindError::Unresolved { source, .. } | BindError::Refused { source, .. }) => source,
             Err(other) => io::Error::other(other),
         };
-        let address = wanted.to_string();
+        let address = endpoint.to_string();
         if optional {
             tracing::warn!(
                 address,
@@ -128,7 +128,7 @@ const BACKLOG: u32 = 1024;
 impl HttpServer {
     /// Starts serving on a bound port.
     pub fn start(telemetry: &Arc<Telemetry>, bound: BoundHttp) -> Self {
-        let BoundHttp { listener, tls, login, rules } = bound;
+        let BoundHttp { listener, tls, credentials, rules } = bound;
         let address = listener.address();
         let mut routes = Router::new()
             .route("/metrics", metrics(rules))
@@ -140,9 +140,10 @@ impl HttpServer {
             .route("/clients", get(clients))
             .route("/quotas", get(quotas))
             .route("/groups/history", get(group_history));
-        if let Some(login) = login {
-            let login = Arc::new(login);
-            routes = routes.route_layer(middleware::from_fn_with_state(login, login::check));
+        if let Some(credentials) = credentials {
+            let credentials = Arc::new(credentials);
+            routes =
+                routes.route_layer(middleware::from_fn_with_state(credentials, auth::authenticate));
         }
         // Health probes cannot authenticate, so these routes expose no names.
         let routes = routes
@@ -158,7 +159,7 @@ impl HttpServer {
                 // An error means that the sender was dropped, which also stops the server.
                 let _ = stopped.wait_for(|stop| *stop).await;
             };
-            let connections = Connections::new(listener, tls);
+            let connections = HttpAcceptor::new(listener, tls);
             let served = axum::serve(connections, routes).with_graceful_shutdown(stopping);
             if let Err(error) = served.await {
                 tracing::error!(%error, "the HTTP listener failed");
@@ -176,18 +177,18 @@ impl HttpServer {
     pub async fn stop(self) {
         self.stop.send_replace(true);
         let abort = self.task.abort_handle();
-        if tokio::time::timeout(PATIENCE, self.task).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_GRACE, self.task).await.is_err() {
             abort.abort();
         }
     }
 }
 
-const PATIENCE: Duration = Duration::from_millis(500);
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
 fn read_rules(path: &str) -> Result<MetricsRules, HttpError> {
-    let wrong = |source| HttpError::Rules { path: path.to_owned(), source };
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(error.into()))?;
-    MetricsRules::parse(&text).map_err(|error| wrong(error.into()))
+    let to_error = |source| HttpError::Rules { path: path.to_owned(), source };
+    let text = std::fs::read_to_string(path).map_err(|error| to_error(error.into()))?;
+    MetricsRules::parse(&text).map_err(|error| to_error(error.into()))
 }
 
 /// Renders all metrics in the client's preferred format, named according to `rules` or else as Strimzi names them. The
@@ -199,14 +200,14 @@ fn metrics(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
         let format = Format::negotiate(accept.unwrap_or_default());
         // Use a blocking thread, because rendering many partitions is slow.
         let rendered = tokio::task::spawn_blocking(move || {
-            let ((now, _), _overview) = crate::refreshed(&telemetry);
+            let ((now, _), _overview) = crate::prepare_render(&telemetry);
             let registry = &telemetry.node.metrics;
             let clients = telemetry.client_metrics.render(format, telemetry.node.clock.now());
-            let own: TextPieces = match &*rules {
+            let broker_text: TextChunks = match &*rules {
                 Some(rules) => Box::new(iter::once(rules.render(registry, now, format))),
                 None => Box::new(format.pieces(registry, now)),
             };
-            Body::new(Pieces(Box::new(iter::once(clients).chain(own))))
+            Body::new(ChunkedBody(Box::new(iter::once(clients).chain(broker_text))))
         });
         match rendered.await {
             Ok(text) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
@@ -215,12 +216,12 @@ fn metrics(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
     })
 }
 
-type TextPieces = Box<dyn Iterator<Item = String> + Send>;
+type TextChunks = Box<dyn Iterator<Item = String> + Send>;
 
 /// A response body that is rendered lazily as the client reads it.
-struct Pieces(TextPieces);
+struct ChunkedBody(TextChunks);
 
-impl HttpBody for Pieces {
+impl HttpBody for ChunkedBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -228,8 +229,8 @@ impl HttpBody for Pieces {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let piece = self.0.find(|piece| !piece.is_empty());
-        Poll::Ready(piece.map(|piece| Ok(Frame::data(Bytes::from(piece)))))
+        let chunk = self.0.find(|chunk| !chunk.is_empty());
+        Poll::Ready(chunk.map(|chunk| Ok(Frame::data(Bytes::from(chunk)))))
     }
 }
 
@@ -262,16 +263,16 @@ async fn jolokia_post(
 /// Handles Jolokia requests on a blocking thread, because bulk requests over many partitions are slow.
 async fn jolokia(
     telemetry: Arc<Telemetry>,
-    answer: impl FnOnce(&Jolokia, &Registry, (Duration, Duration)) -> JolokiaReply + Send + 'static,
+    handler: impl FnOnce(&Jolokia, &Registry, (Duration, Duration)) -> JolokiaReply + Send + 'static,
 ) -> Response {
-    let answered = tokio::task::spawn_blocking(move || {
+    let reply = tokio::task::spawn_blocking(move || {
         let product_version = env!("CARGO_PKG_VERSION").to_owned();
         let jolokia =
             Jolokia { product_version, agent_id: format!("ottla-{}", telemetry.node.id()) };
-        let (now, _overview) = crate::refreshed(&telemetry);
-        answer(&jolokia, &telemetry.node.metrics, now)
+        let (now, _overview) = crate::prepare_render(&telemetry);
+        handler(&jolokia, &telemetry.node.metrics, now)
     });
-    let Ok(JolokiaReply { status, content_type, body }) = answered.await else {
+    let Ok(JolokiaReply { status, content_type, body }) = reply.await else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -281,14 +282,14 @@ async fn jolokia(
 /// The last scrub result of each partition.
 async fn scrub(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     let results = telemetry.replicas.scrub.results();
-    let partitions = results.iter().map(|(partition, (at, seen))| {
-        let findings: Vec<_> = seen.findings.iter().map(ToString::to_string).collect();
+    let partitions = results.iter().map(|(partition, (at, result))| {
+        let findings: Vec<_> = result.findings.iter().map(ToString::to_string).collect();
         json!({
             "partition": partition.to_string(),
             "verifiedAtMs": at.as_millis(),
-            "segments": seen.segments,
-            "batches": seen.batches,
-            "bytes": seen.bytes,
+            "segments": result.segments,
+            "batches": result.batches,
+            "bytes": result.bytes,
             "whole": findings.is_empty(),
             "findings": findings,
         })
@@ -302,23 +303,23 @@ async fn scrub(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
 
 /// Lists all open connections.
 async fn clients(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
-    json(&telemetry.clients.show(telemetry.node.clock.now()))
+    json(&telemetry.clients.to_json(telemetry.node.clock.now()))
 }
 
 /// Quota usage by client.
 async fn quotas(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
-    let uses = telemetry.server.quota_uses();
-    let shown = uses.into_iter().map(|used| {
+    let usages = telemetry.server.quota_usage();
+    let entries = usages.into_iter().map(|usage| {
         json!({
-            "quota": used.kind.key(),
-            "user": used.user,
-            "clientId": used.client_id,
-            "limit": used.limit,
-            "rate": used.rate,
-            "throttledMs": used.throttled_ms,
+            "quota": usage.kind.key(),
+            "user": usage.user,
+            "clientId": usage.client_id,
+            "limit": usage.limit,
+            "rate": usage.rate,
+            "throttledMs": usage.throttled_ms,
         })
     });
-    json(&shown.collect())
+    json(&entries.collect())
 }
 
 /// The recent history of the groups that this broker coordinates.
@@ -343,11 +344,11 @@ fn event(event: &GroupEvent) -> Value {
         }
         GroupChange::Rebalancing => ("rebalance began", None, None),
         GroupChange::Rebalanced { generation, members, took } => {
-            let said = format!(
+            let summary = format!(
                 "generation {generation}, members: {members}, took {} ms",
                 took.as_millis()
             );
-            ("rebalance ended", None, Some(said))
+            ("rebalance ended", None, Some(summary))
         }
     };
     json!({
@@ -367,7 +368,7 @@ fn json(value: &Value) -> impl IntoResponse + use<> {
 /// restart the recovery.
 async fn started(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
     match telemetry.node.phase() {
-        Some(Phase::Starting) => (
+        Some(BrokerPhase::Starting) => (
             StatusCode::SERVICE_UNAVAILABLE,
             "the broker is catching up with the cluster metadata\n",
         ),
@@ -398,16 +399,18 @@ async fn healthy(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String
 
 fn readiness(telemetry: &Telemetry) -> (StatusCode, &'static str) {
     match telemetry.node.phase() {
-        Some(Phase::Running) => (StatusCode::OK, "ready\n"),
-        Some(Phase::Starting) => (
+        Some(BrokerPhase::Running) => (StatusCode::OK, "ready\n"),
+        Some(BrokerPhase::Starting) => (
             StatusCode::SERVICE_UNAVAILABLE,
             "the broker is catching up with the cluster metadata\n",
         ),
-        Some(Phase::Recovery) => (StatusCode::SERVICE_UNAVAILABLE, "the broker is still fenced\n"),
-        Some(Phase::Expelled) => {
+        Some(BrokerPhase::Recovery) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "the broker is still fenced\n")
+        }
+        Some(BrokerPhase::Unregistered) => {
             (StatusCode::SERVICE_UNAVAILABLE, "the broker was unregistered; restart it\n")
         }
-        Some(Phase::PendingShutdown | Phase::Stopped) => {
+        Some(BrokerPhase::PendingShutdown | BrokerPhase::Stopped) => {
             (StatusCode::SERVICE_UNAVAILABLE, "the broker is shutting down\n")
         }
         None => match telemetry.quorum.leader() {
@@ -425,12 +428,12 @@ async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'stat
     }
     let (id, image) = (telemetry.node.id(), telemetry.node.image.load());
     // A controller that has replayed its own registration has replayed everything before it.
-    let registers =
+    let supports_registration =
         image.metadata_version().is_none_or(|version| version.controller_registration());
-    let own = image.controllers().get(&id).map(|own| own.incarnation);
+    let registration = image.controllers().get(&id).map(|registration| registration.incarnation);
     if telemetry.node.phase().is_none()
-        && registers
-        && own != Some(telemetry.node.identity.incarnation)
+        && supports_registration
+        && registration != Some(telemetry.node.identity.incarnation)
     {
         return (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -439,8 +442,10 @@ async fn in_sync(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, &'stat
     }
     let mut partitions = image.topics().values().flat_map(|topic| topic.partitions.values());
     // Ignore replicas that a reassignment is adding: they are beyond the replication factor.
-    if partitions.any(|one| {
-        one.replicas.contains(&id) && !one.isr.contains(&id) && !one.adding.contains(&id)
+    if partitions.any(|partition| {
+        partition.replicas.contains(&id)
+            && !partition.isr.contains(&id)
+            && !partition.adding.contains(&id)
     }) {
         return (StatusCode::SERVICE_UNAVAILABLE, "replicas of this broker are not in sync\n");
     }

@@ -16,16 +16,16 @@ use ottla_partitions::Partition;
 use ottla_types::{Offset, PartitionIndex, TopicName, TopicPartition};
 
 use crate::gauges::{count, number};
-use crate::overview::{Led, Overview, Seen};
-use crate::{Telemetry, listed};
+use crate::overview::{LeaderSnapshot, PartitionOverview, PartitionSnapshot};
+use crate::{Telemetry, register_table};
 
 /// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
-    listed(telemetry, &[&names::GROUP_OFFSET], |s| {
-        each_offset(s, |labels, _, offset| Some((labels, vec![signed(offset.0)])))
+    register_table(telemetry, &[&names::GROUP_OFFSET], |s| {
+        rows_per_offset(s, |labels, _, offset| Some((labels, vec![signed(offset.0)])))
     });
-    listed(telemetry, &[&names::GROUP_LAG, &names::GROUP_LAG_SECONDS], |s| {
-        each_offset(s, |labels, partition, offset| {
+    register_table(telemetry, &[&names::GROUP_LAG, &names::GROUP_LAG_SECONDS], |s| {
+        rows_per_offset(s, |labels, partition, offset| {
             let partition = partition?;
             let lag = lag(&partition, offset);
             let offset = Offset::from_wire(offset.0).unwrap_or_default();
@@ -33,22 +33,22 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             Some((labels, vec![number(lag), age.as_secs_f64()]))
         })
     });
-    listed(telemetry, &[&names::GROUP_OFFSET_SUM], |s| {
-        by_topic(s, |_, offset| Some(signed(offset.0)))
+    register_table(telemetry, &[&names::GROUP_OFFSET_SUM], |s| {
+        sum_by_topic(s, |_, offset| Some(signed(offset.0)))
     });
-    listed(telemetry, &[&names::GROUP_LAG_SUM], |s| {
-        by_topic(s, |partition, offset| Some(number(lag(partition?, offset))))
+    register_table(telemetry, &[&names::GROUP_LAG_SUM], |s| {
+        sum_by_topic(s, |partition, offset| Some(number(lag(partition?, offset))))
     });
-    listed(telemetry, &[&names::GROUP_MEMBERS], |s| {
+    register_table(telemetry, &[&names::GROUP_MEMBERS], |s| {
         let sizes = s.coordinators.groups.sizes();
         let row = |(group, members): (GroupId, usize)| {
             (label::Group { group: Arc::from(&*group) }.pairs().into(), vec![count(members)])
         };
         sizes.into_iter().map(row).collect()
     });
-    listed(telemetry, &[&names::EXPORTED_PARTITIONS], topics);
-    listed(telemetry, &[&names::BROKERS], brokers);
-    listed(telemetry, &[&names::BROKER_INFO], broker_info);
+    register_table(telemetry, &[&names::EXPORTED_PARTITIONS], topics);
+    register_table(telemetry, &[&names::BROKERS], brokers);
+    register_table(telemetry, &[&names::BROKER_INFO], broker_info);
 }
 
 /// Number of active brokers, reported only by the first of them.
@@ -62,7 +62,7 @@ fn brokers(telemetry: &Telemetry) -> Columns {
 /// This broker and its first listener, while it serves clients.
 fn broker_info(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
-    let own = image.broker(telemetry.node.id()).filter(|broker| broker.is_active());
+    let registration = image.broker(telemetry.node.id()).filter(|broker| broker.is_active());
     let row = |broker: &Arc<BrokerRegistration>| -> Option<Row> {
         let listener = broker.listeners.first()?;
         let address = HostPort { host: listener.host.clone(), port: listener.port };
@@ -72,24 +72,24 @@ fn broker_info(telemetry: &Telemetry) -> Columns {
         };
         Some((labels.pairs().into(), vec![1.0]))
     };
-    own.and_then(row).into_iter().collect()
+    registration.and_then(row).into_iter().collect()
 }
 
 /// Partition count of each topic, reported only by the leader of partition 0.
 fn topics(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
-    let row = |(seen, _): (&Seen, &Led)| {
-        let name = seen.partition.topic_partition();
+    let row = |(entry, _): (&PartitionSnapshot, &LeaderSnapshot)| {
+        let name = entry.partition.topic_partition();
         let topic = image.topic(&name.topic).filter(|_| name.partition == PartitionIndex(0))?;
         let labels = label::Topic { topic: Arc::from(name.topic.as_str()) };
         Some((labels.pairs().into(), vec![count(topic.partitions.len())]))
     };
-    Overview::of(telemetry).led().filter_map(row).collect()
+    PartitionOverview::current(telemetry).led_partitions().filter_map(row).collect()
 }
 
 /// Builds a row for each committed offset. The offsets are copied first, because building a row may read from disk,
 /// which must not block the coordinator.
-fn each_offset(
+fn rows_per_offset(
     telemetry: &Telemetry,
     row: impl Fn(Labels, Option<Arc<Partition>>, CommittedOffset) -> Option<Row>,
 ) -> Columns {
@@ -111,7 +111,7 @@ fn each_offset(
 }
 
 /// Sums a value over the partitions of each group and topic.
-fn by_topic(
+fn sum_by_topic(
     telemetry: &Telemetry,
     value: impl Fn(Option<&Partition>, CommittedOffset) -> Option<f64>,
 ) -> Columns {
@@ -147,8 +147,8 @@ fn signed(value: i64) -> f64 {
 fn age_at(telemetry: &Telemetry, partition: &Partition, offset: Offset) -> Duration {
     // If the record has been deleted, use the oldest remaining one.
     let at = partition.with_log(|log| log.timestamp_at(offset.max(log.log_start_offset())).ok());
-    let written = at.flatten().flatten().map(|time| time.0).filter(|time| *time >= 0);
+    let timestamp = at.flatten().flatten().map(|time| time.0).filter(|time| *time >= 0);
     let now = telemetry.node.clock.wall().as_millis();
-    let millis = written.map_or(0, |written| now.saturating_sub(written).max(0));
+    let millis = timestamp.map_or(0, |timestamp| now.saturating_sub(timestamp).max(0));
     Duration::from_millis(millis.unsigned_abs())
 }

@@ -1,6 +1,6 @@
 //! A node's observability: metrics, traces and health checks.
 //!
-//! [`Telemetry`] reads metrics directly from the crates below this one, and through [`ServerFigures`] from those above
+//! [`Telemetry`] reads metrics directly from the crates below this one, and through [`ServerMetrics`] from those above
 //! it.
 
 #![doc = include_str!("../README.md")]
@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_controller::quorum::QuorumHandle;
-use ottla_coordinators::Coordinators;
-use ottla_links::NodeContext;
+use ottla_coordinator_service::Coordinators;
 use ottla_metadata::Elections;
+use ottla_metadata_service::quorum::QuorumHandle;
 use ottla_metrics::{Columns, Definition, table};
+use ottla_node_context::NodeContext;
 use ottla_partitions::ReplicaManager;
 use ottla_quota::QuotaKind;
 use ottla_types::{MonoTime, NodeId};
@@ -30,22 +30,22 @@ mod lag;
 mod otlp_push;
 mod overview;
 mod process;
-mod queues;
 mod quorum;
 mod quotas;
 mod requests;
+mod shares;
 mod storage;
 mod traces;
 mod transactions;
 
-pub use client_metrics::{About, ClientMetrics, Wanted, check_patterns};
-pub use clients::{Client, Clients};
-use gauges::refreshed;
+pub use client_metrics::{ClientAttributes, ClientMetrics, ClientSubscription, check_patterns};
+pub use clients::{ClientConnection, ClientConnections};
+use gauges::prepare_render;
 pub use gauges::register;
 pub use http::{BoundHttp, HttpError, HttpServer};
 pub use otlp_push::start as push;
-pub use requests::{Expired, RequestStats, Sender};
-pub use traces::{Traced, TracedRequest, Traces};
+pub use requests::{ExpiredOperation, RequestSender, RequestStats};
+pub use traces::{RequestSpan, RequestTracer, TracedRequest};
 
 /// The sources of a node's metrics, traces and health checks.
 pub struct Telemetry {
@@ -60,30 +60,30 @@ pub struct Telemetry {
     /// Request metrics.
     pub requests: RequestStats,
     /// Open connections.
-    pub clients: Clients,
+    pub clients: ClientConnections,
     /// Telemetry pushed by clients.
     pub client_metrics: ClientMetrics,
     /// Metrics maintained by the server.
-    pub server: Arc<dyn ServerFigures>,
+    pub server: Arc<dyn ServerMetrics>,
     /// The current snapshot of all partitions.
-    overview: overview::Current,
+    overview: overview::CachedOverview,
     /// Time of each broker's last heartbeat, while this node is the active controller.
     heartbeats: Mutex<BTreeMap<NodeId, MonoTime>>,
 }
 
 /// Metrics provided by the server, which depends on this crate.
-pub trait ServerFigures: Send + Sync {
+pub trait ServerMetrics: Send + Sync {
     /// Recent usage of client quotas.
-    fn quota_uses(&self) -> Vec<QuotaUse>;
+    fn quota_usage(&self) -> Vec<QuotaUsage>;
     /// Request time that is exempt from quotas, as a percentage of one core.
     fn exempt_request_time(&self) -> f64;
     /// Fetch session metrics.
-    fn fetch_sessions(&self) -> FetchSessions;
+    fn fetch_sessions(&self) -> FetchSessionStats;
 }
 
 /// Fetch session metrics.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct FetchSessions {
+pub struct FetchSessionStats {
     /// Open sessions.
     pub open: usize,
     /// Partitions cached in all sessions.
@@ -94,7 +94,7 @@ pub struct FetchSessions {
 
 /// Usage of one quota.
 #[derive(Clone, Debug)]
-pub struct QuotaUse {
+pub struct QuotaUsage {
     /// The quota kind.
     pub kind: QuotaKind,
     /// Empty if the quota applies to any user.
@@ -111,14 +111,14 @@ pub struct QuotaUse {
     pub throttled_ms: f64,
 }
 
-impl QuotaUse {
+impl QuotaUsage {
     /// The fraction of the limit that is used.
-    pub fn share(&self) -> f64 {
+    pub fn utilization(&self) -> f64 {
         self.rate / self.limit
     }
 
     /// The kind, user and client id. Clients with the same key share the quota.
-    pub fn sharers(&self) -> (QuotaKind, &str, &str) {
+    pub fn key(&self) -> (QuotaKind, &str, &str) {
         (self.kind, &self.user, &self.client_id)
     }
 }
@@ -130,7 +130,7 @@ impl Telemetry {
         coordinators: Arc<Coordinators>,
         quorum: QuorumHandle,
         requests: RequestStats,
-        server: Arc<dyn ServerFigures>,
+        server: Arc<dyn ServerMetrics>,
     ) -> Self {
         Self {
             node: replicas.node.clone(),
@@ -138,16 +138,16 @@ impl Telemetry {
             coordinators,
             quorum,
             requests,
-            clients: Clients::default(),
+            clients: ClientConnections::default(),
             client_metrics: ClientMetrics::default(),
             server,
-            overview: overview::Current::default(),
+            overview: overview::CachedOverview::default(),
             heartbeats: Mutex::default(),
         }
     }
 
     /// Counts the leader elections between two metadata images.
-    pub fn elected(&self, before: Elections, now: Elections) {
+    pub fn record_elections(&self, before: Elections, now: Elections) {
         let kinds = [
             (&table::UNCLEAN_ELECTIONS, before.unclean, now.unclean),
             (&table::ELIGIBLE_ELECTIONS, before.eligible, now.eligible),
@@ -161,13 +161,13 @@ impl Telemetry {
     }
 
     /// Records a heartbeat that this node has handled as the active controller.
-    pub fn heard_of(&self, broker: NodeId, now: MonoTime) {
+    pub fn record_heartbeat(&self, broker: NodeId, now: MonoTime) {
         self.heartbeats.lock().insert(broker, now);
     }
 }
 
 /// Registers a gauge that is computed when metrics are rendered.
-fn computed(
+fn register_gauge(
     telemetry: &Arc<Telemetry>,
     definition: &'static Definition,
     labels: &[(&'static str, &str)],
@@ -179,7 +179,7 @@ fn computed(
 }
 
 /// Registers gauges with a dynamic set of rows, such as one per partition.
-fn listed(
+fn register_table(
     telemetry: &Arc<Telemetry>,
     definitions: &[&'static Definition],
     read: impl Fn(&Telemetry) -> Columns + Send + Sync + 'static,

@@ -14,23 +14,23 @@ use ottla_record::{Compression, CompressionSettings, compress};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use self::collector::{Collector, Outcome};
+use self::collector::{Collector, PushOutcome};
 use crate::{Telemetry, VERSION};
 
-mod answer;
 mod collector;
+mod response;
 
 /// Size of a part before compression, in bytes. Collectors accept 20 MiB by default.
 const PART_BYTES: usize = 4 << 20;
 /// Minimum part size; parts do not shrink further even if the collector still rejects them.
-const PART_BYTES_MIN: usize = 64 << 10;
+const MIN_PART_BYTES: usize = 64 << 10;
 /// Maximum number of spans per part; each takes a few hundred bytes.
-const PART_SPANS: usize = 2_500;
+const SPANS_PER_PART: usize = 2_500;
 
 /// One request to the collector.
 pub(crate) struct Part {
     /// `metrics` or `traces`.
-    what: &'static str,
+    signal: &'static str,
     body: Vec<u8>,
     is_compressed: bool,
 }
@@ -47,7 +47,7 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
     let mut part_bytes = PART_BYTES;
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut fails = false;
+    let mut is_failing = false;
     loop {
         ticks.tick().await;
         // The collector may have requested a backoff longer than the interval.
@@ -55,22 +55,23 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
         let Some(telemetry) = telemetry.upgrade() else { return };
         // The sampling rate is a dynamic config.
         let every = telemetry.node.config.load().trace_every;
-        telemetry.requests.traces.set_every(every);
+        telemetry.requests.traces.set_sample_rate(every);
         // Use a blocking thread, because rendering many partitions is slow.
-        let compressed = collector.takes_gzip();
-        let written =
-            tokio::task::spawn_blocking(move || written(&telemetry, part_bytes, compressed)).await;
-        let Ok(parts) = written else { return };
+        let compressed = collector.accepts_gzip();
+        let encoded =
+            tokio::task::spawn_blocking(move || encode_parts(&telemetry, part_bytes, compressed))
+                .await;
+        let Ok(parts) = encoded else { return };
         let outcome = collector.push(parts, Instant::now() + interval).await;
-        if outcome == Outcome::TooLarge {
-            part_bytes = (part_bytes / 2).max(PART_BYTES_MIN);
+        if outcome == PushOutcome::TooLarge {
+            part_bytes = (part_bytes / 2).max(MIN_PART_BYTES);
         }
-        match outcome.complaint() {
-            None if fails => {
+        match outcome.error_message() {
+            None if is_failing => {
                 tracing::info!(uri, "pushes to the OTLP collector are succeeding again")
             }
             // Log only the first of consecutive failures.
-            Some(error) if !fails => {
+            Some(error) if !is_failing => {
                 tracing::warn!(
                     uri,
                     error,
@@ -79,35 +80,35 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
             }
             _ => {}
         }
-        fails = outcome.complaint().is_some();
+        is_failing = outcome.error_message().is_some();
     }
 }
 
 /// Encodes all metrics and the collected traces.
-fn written(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> Vec<Part> {
-    let ((now, time), _overview) = crate::refreshed(telemetry);
+fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> Vec<Part> {
+    let ((now, time), _overview) = crate::prepare_render(telemetry);
     let started = ottla_sys::process_usage().map_or(time, |usage| usage.started);
-    let instance = telemetry.node.identity.instance();
-    let about = [
+    let instance = telemetry.node.identity.instance_id();
+    let resource = [
         ("service.name", "ottla"),
         ("service.version", VERSION),
         ("service.instance.id", instance.as_str()),
         ("kafka.cluster.id", telemetry.node.cluster_id()),
     ];
     let registry = &telemetry.node.metrics;
-    let metrics = write_otlp_parts(registry, &about, now, (started, time), part_bytes);
+    let metrics = write_otlp_parts(registry, &resource, now, (started, time), part_bytes);
     let spans = telemetry.requests.traces.take();
-    let traces = spans.chunks(PART_SPANS).map(|spans| write_spans(&about, spans));
+    let traces = spans.chunks(SPANS_PER_PART).map(|spans| write_spans(&resource, spans));
     let metrics = metrics.map(|body| Part::new("metrics", body, compressed));
     metrics.chain(traces.map(|body| Part::new("traces", body, compressed))).collect()
 }
 
 impl Part {
-    fn new(what: &'static str, body: Vec<u8>, compressed: bool) -> Self {
+    fn new(signal: &'static str, body: Vec<u8>, compressed: bool) -> Self {
         let gzip = CompressionSettings::from(Compression::Gzip);
         match compressed.then(|| compress(gzip, &body)) {
-            Some(Ok(body)) => Self { what, body, is_compressed: true },
-            _ => Self { what, body, is_compressed: false },
+            Some(Ok(body)) => Self { signal, body, is_compressed: true },
+            _ => Self { signal, body, is_compressed: false },
         }
     }
 }

@@ -3,46 +3,46 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_links::Phase;
 use ottla_metrics::{label, table as names};
 use ottla_net::{MemoryBudget, StatsSnapshot};
+use ottla_node_context::BrokerPhase;
 use ottla_sys::ProcessUsage;
 use ottla_types::MonoTime;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::gauges::{count, number};
-use crate::{Telemetry, VERSION, computed};
+use crate::{Telemetry, VERSION, register_gauge};
 
-type Figure = fn(&ProcessUsage) -> f64;
-type Socket = fn(&StatsSnapshot) -> u64;
-type Pool = fn(&MemoryBudget) -> usize;
+type ProcessMetric = fn(&ProcessUsage) -> f64;
+type SocketMetric = fn(&StatsSnapshot) -> u64;
+type PoolMetric = fn(&MemoryBudget) -> usize;
 
 /// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     usage(telemetry);
-    sockets(telemetry);
+    register_socket_metrics(telemetry);
     idleness(telemetry);
-    computed(telemetry, &names::BROKER_STATE, &[], |s| match s.node.phase() {
-        Some(Phase::Starting) => 1.0,
-        Some(Phase::Recovery) => 2.0,
-        Some(Phase::Running | Phase::Expelled) => 3.0,
-        Some(Phase::PendingShutdown) => 6.0,
-        Some(Phase::Stopped) => 7.0,
+    register_gauge(telemetry, &names::BROKER_STATE, &[], |s| match s.node.phase() {
+        Some(BrokerPhase::Starting) => 1.0,
+        Some(BrokerPhase::Recovery) => 2.0,
+        Some(BrokerPhase::Running | BrokerPhase::Unregistered) => 3.0,
+        Some(BrokerPhase::PendingShutdown) => 6.0,
+        Some(BrokerPhase::Stopped) => 7.0,
         None => 0.0,
     });
     let registry = &telemetry.node.metrics;
     registry.state(&names::APP_INFO, &[], || VERSION.to_owned());
     let cluster = telemetry.node.cluster_id().to_owned();
     registry.state(&names::CLUSTER_ID, &[], move || cluster.clone());
-    computed(telemetry, &names::APP_START, &[], |_| {
+    register_gauge(telemetry, &names::APP_START, &[], |_| {
         let started = ottla_sys::process_usage().map(|usage| usage.started);
         started.map_or(0.0, |started| number(started.as_secs()) * 1000.0)
     });
 }
 
 fn usage(telemetry: &Arc<Telemetry>) {
-    let figures: [(_, Figure); 9] = [
+    let metrics: [(_, ProcessMetric); 9] = [
         (&names::PROCESS_CPU, |usage| usage.cpu.as_secs_f64()),
         (&names::PROCESS_MEMORY, |usage| number(usage.resident_bytes)),
         (&names::PROCESS_VIRTUAL_MEMORY, |usage| number(usage.virtual_bytes)),
@@ -53,17 +53,17 @@ fn usage(telemetry: &Arc<Telemetry>) {
         (&names::DISK_WRITE_BYTES, |usage| number(usage.disk_written_bytes)),
         (&names::PROCESS_START_TIME, |usage| usage.started.as_secs_f64()),
     ];
-    for (definition, figure) in figures {
-        computed(telemetry, definition, &[], move |_| {
-            ottla_sys::process_usage().map_or(0.0, |usage| figure(&usage))
+    for (definition, metric) in metrics {
+        register_gauge(telemetry, definition, &[], move |_| {
+            ottla_sys::process_usage().map_or(0.0, |usage| metric(&usage))
         });
     }
 }
 
-fn sockets(telemetry: &Arc<Telemetry>) {
+fn register_socket_metrics(telemetry: &Arc<Telemetry>) {
     // All listeners share one set of counters, and there are no separate network threads.
     let labels = label::Listener { listener: "all", processor: "0" }.pairs();
-    let figures: [(_, Socket); 7] = [
+    let metrics: [(_, SocketMetric); 7] = [
         (&names::CONNECTION_COUNT, |net| net.open),
         (&names::CONNECTIONS_OPENED, |net| net.accepted),
         (&names::CONNECTIONS_CLOSED, |net| net.accepted.saturating_sub(net.open)),
@@ -72,33 +72,33 @@ fn sockets(telemetry: &Arc<Telemetry>) {
         (&names::BYTES_RECEIVED, |net| net.received_bytes),
         (&names::BYTES_SENT, |net| net.sent_bytes),
     ];
-    for (definition, figure) in figures {
-        computed(telemetry, definition, &labels, move |s| {
-            number(figure(&s.requests.net.snapshot()))
+    for (definition, metric) in metrics {
+        register_gauge(telemetry, definition, &labels, move |s| {
+            number(metric(&s.requests.net.snapshot()))
         });
     }
-    computed(telemetry, &names::EXPIRED_CONNECTIONS, &[], |s| {
+    register_gauge(telemetry, &names::EXPIRED_CONNECTIONS, &[], |s| {
         number(s.requests.net.snapshot().expired)
     });
-    let pool: [(_, Pool); 2] = [
+    let pool: [(_, PoolMetric); 2] = [
         (&names::MEMORY_POOL_AVAILABLE, |pool| pool.total().saturating_sub(pool.used())),
         (&names::MEMORY_POOL_USED, MemoryBudget::used),
     ];
-    for (definition, figure) in pool {
-        computed(telemetry, definition, &[], move |s| count(figure(&s.requests.budget)));
+    for (definition, metric) in pool {
+        register_gauge(telemetry, definition, &[], move |s| count(metric(&s.requests.budget)));
     }
 }
 
 /// Measures the idle ratio of a set of threads between two readings.
-pub(crate) struct Idleness(Mutex<Sample>);
+pub(crate) struct IdleRatio(Mutex<Sample>);
 
-impl Default for Idleness {
+impl Default for IdleRatio {
     fn default() -> Self {
         Self(Mutex::new(Sample { idle: 1.0, ..Sample::default() }))
     }
 }
 
-impl Idleness {
+impl IdleRatio {
     /// The current idle ratio; `busy` is the total busy time of all threads.
     pub(crate) fn read(&self, now: MonoTime, busy: Duration, threads: u32) -> f64 {
         self.0.lock().next(now, busy, threads)
@@ -117,11 +117,11 @@ impl Sample {
     /// The idle ratio since the last sample. Samples are a minimum time apart, so that a reading does not mostly
     /// measure itself.
     fn next(&mut self, at: MonoTime, busy: Duration, workers: u32) -> f64 {
-        let passed = at.since(self.at);
-        if IDLE_WINDOW <= passed {
+        let elapsed = at.since(self.at);
+        if IDLE_WINDOW <= elapsed {
             let worked = busy.saturating_sub(self.busy).as_secs_f64();
-            let share = worked / (passed.as_secs_f64() * f64::from(workers.max(1)));
-            *self = Self { at, busy, idle: (1.0 - share).clamp(0.0, 1.0) };
+            let busy_ratio = worked / (elapsed.as_secs_f64() * f64::from(workers.max(1)));
+            *self = Self { at, busy, idle: (1.0 - busy_ratio).clamp(0.0, 1.0) };
         }
         self.idle
     }
@@ -130,10 +130,10 @@ impl Sample {
 fn idleness(telemetry: &Arc<Telemetry>) {
     // Unit tests have no tokio runtime; nothing is measured in that case.
     let Ok(runtime) = Handle::try_current() else { return };
-    let idleness = Arc::new(Idleness::default());
+    let idleness = Arc::new(IdleRatio::default());
     for definition in [&names::NETWORK_IDLE, &names::HANDLER_IDLE] {
         let (runtime, idleness) = (runtime.clone(), idleness.clone());
-        computed(telemetry, definition, &[], move |s| {
+        register_gauge(telemetry, definition, &[], move |s| {
             let metrics = runtime.metrics();
             let workers = metrics.num_workers();
             let busy = (0..workers).map(|worker| metrics.worker_total_busy_duration(worker)).sum();
@@ -142,9 +142,9 @@ fn idleness(telemetry: &Arc<Telemetry>) {
         });
     }
     for worker in 0..runtime.metrics().num_workers() {
-        let (runtime, idleness, name) = (runtime.clone(), Idleness::default(), worker.to_string());
+        let (runtime, idleness, name) = (runtime.clone(), IdleRatio::default(), worker.to_string());
         let labels = label::Processor { processor: name.as_str() }.pairs();
-        computed(telemetry, &names::WORKER_IDLE, &labels, move |s| {
+        register_gauge(telemetry, &names::WORKER_IDLE, &labels, move |s| {
             idleness.read(
                 s.node.clock.now(),
                 runtime.metrics().worker_total_busy_duration(worker),
@@ -152,7 +152,7 @@ fn idleness(telemetry: &Arc<Telemetry>) {
             )
         });
     }
-    computed(telemetry, &names::REQUEST_QUEUE, &[], move |_| {
+    register_gauge(telemetry, &names::REQUEST_QUEUE, &[], move |_| {
         count(runtime.metrics().global_queue_depth())
     });
 }
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idleness_is_the_share_between_two_samples() {
+    fn idle_ratio_is_measured_between_samples() {
         let mut sample = Sample { idle: 1.0, ..Sample::default() };
         let at = |ms| MonoTime::ZERO.after(Duration::from_millis(ms));
         let busy = Duration::from_millis;

@@ -3,32 +3,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_controller::quorum::{Channel, Latencies, Status};
 use ottla_metadata::features::VersionRange;
+use ottla_metadata_service::quorum::{ChannelMetrics, QuorumMetrics, QuorumStatus};
 use ottla_metrics::{Counter, label, table as names};
 use ottla_quorum::Role;
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, Timestamp};
 use parking_lot::Mutex;
 
 use crate::controller::ignores_voters;
-use crate::gauges::{count, number, truth};
-use crate::process::Idleness;
-use crate::{Telemetry, computed, listed};
+use crate::gauges::{count, from_bool, number};
+use crate::process::IdleRatio;
+use crate::{Telemetry, register_gauge, register_table};
 
-type Figure = fn(&Status) -> f64;
-type Counted = fn(&Channel) -> &Counter;
-type Latency = fn(&Latencies, Duration) -> Option<f64>;
+type StatusMetric = fn(&QuorumStatus) -> f64;
+type ChannelCounter = fn(&ChannelMetrics) -> &Counter;
+type LatencyMetric = fn(&QuorumMetrics, Duration) -> Option<f64>;
 
 /// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
-    quorum(telemetry);
+    register_raft_state(telemetry);
     latencies(telemetry);
     channel(telemetry);
-    metadata(telemetry);
-    features(telemetry);
+    register_metadata(telemetry);
+    register_features(telemetry);
 }
 
-fn quorum(telemetry: &Arc<Telemetry>) {
+fn register_raft_state(telemetry: &Arc<Telemetry>) {
     let registry = &telemetry.node.metrics;
     let weak = Arc::downgrade(telemetry);
     registry.state(&names::RAFT_STATE, &[], move || {
@@ -40,9 +40,9 @@ fn quorum(telemetry: &Arc<Telemetry>) {
         let vote = weak.upgrade().and_then(|s| s.quorum.status().quorum.vote);
         vote.and_then(|vote| vote.directory).unwrap_or_default().to_string()
     });
-    let figures: [(_, f64, Figure); 10] = [
-        (&names::RAFT_VOTE, -1.0, |it| node(it.quorum.vote.map(|key| key.node))),
-        (&names::RAFT_LEADER, -1.0, |it| node(it.leader)),
+    let metrics: [(_, f64, StatusMetric); 10] = [
+        (&names::RAFT_VOTE, -1.0, |it| node_id_value(it.quorum.vote.map(|key| key.node))),
+        (&names::RAFT_LEADER, -1.0, |it| node_id_value(it.leader)),
         (&names::RAFT_EPOCH, 0.0, |it| f64::from(it.epoch.to_wire())),
         (&names::RAFT_HIGH_WATERMARK, 0.0, |it| number(it.high_watermark.0)),
         (&names::RAFT_LOG_END_OFFSET, 0.0, |it| number(it.quorum.log_end.0)),
@@ -51,72 +51,72 @@ fn quorum(telemetry: &Arc<Telemetry>) {
         }),
         (&names::RAFT_VOTERS, 0.0, |it| count(it.quorum.voters)),
         (&names::RAFT_OBSERVERS, 0.0, |it| count(it.quorum.observers)),
-        (&names::RAFT_VOTER_CHANGE, 0.0, |it| truth(it.changing_voters)),
-        (&names::CURRENT_CONTROLLER, -1.0, |it| node(it.leader)),
+        (&names::RAFT_VOTER_CHANGE, 0.0, |it| from_bool(it.changing_voters)),
+        (&names::CURRENT_CONTROLLER, -1.0, |it| node_id_value(it.leader)),
     ];
-    for (definition, _unknown, figure) in figures {
-        computed(telemetry, definition, &[], move |s| figure(&s.quorum.status()));
+    for (definition, _unknown, metric) in metrics {
+        register_gauge(telemetry, definition, &[], move |s| metric(&s.quorum.status()));
     }
 }
 
-fn node(id: Option<NodeId>) -> f64 {
+fn node_id_value(id: Option<NodeId>) -> f64 {
     f64::from(NodeId::option_to_wire(id))
 }
 
 fn latencies(telemetry: &Arc<Telemetry>) {
-    let latencies: [(_, Latency); 4] = [
+    let latencies: [(_, LatencyMetric); 4] = [
         (&names::RAFT_COMMIT_LATENCY_AVG, |s, now| s.commit.read(now).map(|(mean, _)| mean)),
         (&names::RAFT_COMMIT_LATENCY_MAX, |s, now| s.commit.read(now).map(|(_, max)| max)),
         (&names::RAFT_ELECTION_LATENCY_AVG, |s, now| s.election.read(now).map(|(mean, _)| mean)),
         (&names::RAFT_ELECTION_LATENCY_MAX, |s, now| s.election.read(now).map(|(_, max)| max)),
     ];
-    let rates: [(_, Latency); 2] = [
+    let rates: [(_, LatencyMetric); 2] = [
         (&names::RAFT_APPEND_RATE, |s, now| Some(s.appended.rates(now).one_minute)),
         (&names::RAFT_FETCH_RATE, |s, now| Some(s.fetched.rates(now).one_minute)),
     ];
     for (definition, latency) in latencies.into_iter().chain(rates) {
-        computed(telemetry, definition, &[], move |s| {
+        register_gauge(telemetry, definition, &[], move |s| {
             let now = s.node.clock.now().since(MonoTime::ZERO);
             // Kafka reports NaN if there is no recent sample.
-            latency(s.quorum.latencies(), now).unwrap_or(f64::NAN)
+            latency(s.quorum.metrics(), now).unwrap_or(f64::NAN)
         });
     }
-    computed(telemetry, &names::RAFT_IDLE, &[], idleness());
+    register_gauge(telemetry, &names::RAFT_IDLE, &[], idleness());
 }
 
 /// Idle ratio of the quorum thread between two readings.
 pub(super) fn idleness() -> impl Fn(&Telemetry) -> f64 + Send + Sync + 'static {
-    let idleness = Idleness::default();
+    let idleness = IdleRatio::default();
     move |s| {
-        let busy = s.quorum.latencies().busy.get();
+        let busy = s.quorum.metrics().busy_nanos.get();
         idleness.read(s.node.clock.now(), Duration::from_nanos(busy), 1)
     }
 }
 
 fn channel(telemetry: &Arc<Telemetry>) {
-    let counters: [(_, Counted); 4] = [
+    let counters: [(_, ChannelCounter); 4] = [
         (&names::RAFT_REQUESTS_SENT, |channel| &channel.sent),
         (&names::RAFT_RESPONSES, |channel| &channel.received),
         (&names::RAFT_BYTES_SENT, |channel| &channel.sent_bytes),
         (&names::RAFT_BYTES_RECEIVED, |channel| &channel.received_bytes),
     ];
     for (definition, counter) in counters {
-        computed(telemetry, definition, &[], move |s| {
-            number(counter(&s.quorum.latencies().channel).get())
+        register_gauge(telemetry, definition, &[], move |s| {
+            number(counter(&s.quorum.metrics().channel).get())
         });
     }
 }
 
-fn features(telemetry: &Arc<Telemetry>) {
-    listed(telemetry, &[&names::FEATURE_LEVEL], |s| {
+fn register_features(telemetry: &Arc<Telemetry>) {
+    register_table(telemetry, &[&names::FEATURE_LEVEL], |s| {
         let image = s.node.image.load();
         let row = |(name, level): (&String, &i16)| {
-            let name = camel(name);
+            let name = to_camel_case(name);
             (label::Feature { feature: Arc::from(name) }.pairs().into(), vec![f64::from(*level)])
         };
         image.features().iter().map(row).collect()
     });
-    listed(telemetry, &[&names::FEATURE_MAX, &names::FEATURE_MIN], |_| {
+    register_table(telemetry, &[&names::FEATURE_MAX, &names::FEATURE_MIN], |_| {
         let row = |(name, range): (&str, VersionRange)| {
             let labels = label::KnownFeature { feature: Arc::from(name.replace('.', "-")) };
             (labels.pairs().into(), vec![f64::from(range.max), f64::from(range.min)])
@@ -126,7 +126,7 @@ fn features(telemetry: &Arc<Telemetry>) {
 }
 
 /// Converts a feature name to the camel case that Kafka uses in this metric, e.g. `metadataVersion`.
-fn camel(name: &str) -> String {
+fn to_camel_case(name: &str) -> String {
     let mut words = name.split('.');
     let mut out = words.next().unwrap_or_default().to_owned();
     for word in words {
@@ -138,7 +138,7 @@ fn camel(name: &str) -> String {
 }
 
 /// Size in bytes and age in milliseconds of the newest snapshot, if there is one.
-fn snapshot(telemetry: &Telemetry) -> Option<(f64, f64)> {
+fn snapshot_size_and_age(telemetry: &Telemetry) -> Option<(f64, f64)> {
     let quorum = &telemetry.quorum;
     let newest = quorum.status().snapshot?;
     let file = std::fs::metadata(quorum.directory().join(newest.file_name())).ok()?;
@@ -146,19 +146,23 @@ fn snapshot(telemetry: &Telemetry) -> Option<(f64, f64)> {
     Some((number(file.len()), number(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))))
 }
 
-fn metadata(telemetry: &Arc<Telemetry>) {
-    computed(telemetry, &names::SNAPSHOT_BYTES, &[], |s| snapshot(s).map_or(0.0, |(size, _)| size));
-    computed(telemetry, &names::SNAPSHOT_AGE, &[], |s| snapshot(s).map_or(0.0, |(_, age)| age));
-    computed(telemetry, &names::METADATA_APPLIED_OFFSET, &[], last_applied);
-    computed(telemetry, &names::METADATA_APPLIED_TIMESTAMP, &[], last_timestamp);
-    computed(telemetry, &names::METADATA_APPLIED_LAG, &[], lag);
-    computed(telemetry, &names::METADATA_IGNORED_VOTERS, &[], ignores_voters);
-    computed(telemetry, &names::CURRENT_METADATA_VERSION, &[], |s| {
+fn register_metadata(telemetry: &Arc<Telemetry>) {
+    register_gauge(telemetry, &names::SNAPSHOT_BYTES, &[], |s| {
+        snapshot_size_and_age(s).map_or(0.0, |(size, _)| size)
+    });
+    register_gauge(telemetry, &names::SNAPSHOT_AGE, &[], |s| {
+        snapshot_size_and_age(s).map_or(0.0, |(_, age)| age)
+    });
+    register_gauge(telemetry, &names::METADATA_APPLIED_OFFSET, &[], last_applied);
+    register_gauge(telemetry, &names::METADATA_APPLIED_TIMESTAMP, &[], last_timestamp);
+    register_gauge(telemetry, &names::METADATA_APPLIED_LAG, &[], lag);
+    register_gauge(telemetry, &names::METADATA_IGNORED_VOTERS, &[], ignores_voters);
+    register_gauge(telemetry, &names::CURRENT_METADATA_VERSION, &[], |s| {
         s.node.image.load().metadata_version().map_or(0.0, |version| f64::from(version.level()))
     });
     // Cached, because metrics are rendered more often than the metadata changes.
     let last = Mutex::new((Offset::ZERO, 0));
-    computed(telemetry, &names::METADATA_HASH, &[], move |s| {
+    register_gauge(telemetry, &names::METADATA_HASH, &[], move |s| {
         let (image, mut last) = (s.node.image.load(), last.lock());
         if last.0 != image.end() {
             *last = (image.end(), image.hash().short());
@@ -174,16 +178,16 @@ pub(super) fn last_applied(telemetry: &Telemetry) -> f64 {
 
 /// Timestamp of the last committed metadata record, in Unix milliseconds; 0 if there is none.
 pub(super) fn last_timestamp(telemetry: &Telemetry) -> f64 {
-    let written = telemetry.quorum.status().last_timestamp;
-    number(u64::try_from(written.0).unwrap_or_default())
+    let timestamp = telemetry.quorum.status().last_timestamp;
+    number(u64::try_from(timestamp.0).unwrap_or_default())
 }
 
 /// Milliseconds since the last committed metadata record was written; 0 if there is none.
 pub(super) fn lag(telemetry: &Telemetry) -> f64 {
-    let written = Some(telemetry.quorum.status().last_timestamp);
-    let written = written.filter(|written| *written != Timestamp::NONE);
-    let lag =
-        written.map(|written| telemetry.node.clock.wall().as_millis().saturating_sub(written.0));
+    let timestamp = Some(telemetry.quorum.status().last_timestamp);
+    let timestamp = timestamp.filter(|timestamp| *timestamp != Timestamp::NONE);
+    let lag = timestamp
+        .map(|timestamp| telemetry.node.clock.wall().as_millis().saturating_sub(timestamp.0));
     lag.map_or(0.0, |lag| number(u64::try_from(lag).unwrap_or_default()))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_metrics::{Definition, Labels, Row, label, table as names};
 use ottla_quota::QuotaKind;
 
-use crate::{QuotaUse, Telemetry, computed, listed};
+use crate::{QuotaUsage, Telemetry, register_gauge, register_table};
 
 /// The metrics for each quota kind.
 const KINDS: [(QuotaKind, &[&Definition]); 4] = [
@@ -25,33 +25,36 @@ const KINDS: [(QuotaKind, &[&Definition]); 4] = [
 /// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     for (kind, definitions) in KINDS {
-        listed(telemetry, definitions, move |s| {
-            let of_kind = uses(s).into_iter().filter(|used| used.kind == kind);
-            let row = |used: QuotaUse| -> Row {
-                let values = [used.throttled_ms, used.rate, used.tokens];
-                let labels = label::Quota { user: &*used.user, client: &*used.client_id };
-                (named(&labels.pairs()), values.into_iter().take(definitions.len()).collect())
+        register_table(telemetry, definitions, move |s| {
+            let matching = quota_usage(s).into_iter().filter(|usage| usage.kind == kind);
+            let row = |usage: QuotaUsage| -> Row {
+                let values = [usage.throttled_ms, usage.rate, usage.tokens];
+                let labels = label::Quota { user: &*usage.user, client: &*usage.client_id };
+                (
+                    non_empty_labels(&labels.pairs()),
+                    values.into_iter().take(definitions.len()).collect(),
+                )
             };
-            of_kind.map(row).collect()
+            matching.map(row).collect()
         });
     }
-    listed(telemetry, &[&names::QUOTA_LIMIT, &names::QUOTA_USED], |s| {
-        let row = |used: QuotaUse| -> Row {
-            let (resource, user, client) = (used.kind.name(), &*used.user, &*used.client_id);
+    register_table(telemetry, &[&names::QUOTA_LIMIT, &names::QUOTA_USED], |s| {
+        let row = |usage: QuotaUsage| -> Row {
+            let (resource, user, client) = (usage.kind.name(), &*usage.user, &*usage.client_id);
             let labels = label::QuotaLimit { resource, user, client };
-            (named(&labels.pairs()), vec![used.limit, used.share()])
+            (non_empty_labels(&labels.pairs()), vec![usage.limit, usage.utilization()])
         };
-        uses(s).into_iter().map(row).collect()
+        quota_usage(s).into_iter().map(row).collect()
     });
-    computed(telemetry, &names::REQUEST_TIME_EXEMPT, &[], |s| s.server.exempt_request_time());
+    register_gauge(telemetry, &names::REQUEST_TIME_EXEMPT, &[], |s| s.server.exempt_request_time());
 }
 
-fn uses(telemetry: &Telemetry) -> Vec<QuotaUse> {
-    telemetry.server.quota_uses()
+fn quota_usage(telemetry: &Telemetry) -> Vec<QuotaUsage> {
+    telemetry.server.quota_usage()
 }
 
 /// Drops empty labels: as in Kafka's MBean names, a quota for any user or client id omits that label.
-fn named(all: &[(&'static str, &str)]) -> Labels {
-    let named = all.iter().filter(|(_, value)| !value.is_empty());
-    named.map(|(name, value)| (*name, Arc::from(*value))).collect()
+fn non_empty_labels(all: &[(&'static str, &str)]) -> Labels {
+    let non_empty_labels = all.iter().filter(|(_, value)| !value.is_empty());
+    non_empty_labels.map(|(name, value)| (*name, Arc::from(*value))).collect()
 }

@@ -8,7 +8,7 @@ use ottla_metrics::{Meter, OneRequest, Registry, RequestMetrics, label, table};
 use ottla_net::{MemoryBudget, NetStats};
 use ottla_protocol::ApiKey;
 
-use crate::traces::Traces;
+use crate::traces::RequestTracer;
 
 /// Number of API keys whose metrics are cached.
 const API_SLOTS: usize = 96;
@@ -21,7 +21,7 @@ pub struct RequestStats {
     /// Expired delayed requests: consumer fetches, follower fetches and produce requests.
     expired: [Arc<Meter>; 3],
     /// Sampled request traces for the OTLP collector.
-    pub traces: Traces,
+    pub traces: RequestTracer,
     /// Network counters of the listeners.
     pub net: Arc<NetStats>,
     /// The request memory pool.
@@ -46,26 +46,26 @@ impl RequestStats {
                 ),
                 registry.meter(&table::EXPIRED_PRODUCES, &[]),
             ],
-            traces: Traces::default(),
+            traces: RequestTracer::default(),
             net,
             budget,
         }
     }
 
     /// Counts an expired delayed request.
-    pub fn expired(&self, what: Expired) {
+    pub fn record_expired(&self, operation: ExpiredOperation) {
         let [consumer, follower, produce] = &self.expired;
-        let meter = match what {
-            Expired::Fetch(Sender::Client) => consumer,
-            Expired::Fetch(Sender::Follower) => follower,
-            Expired::Produce => produce,
+        let meter = match operation {
+            ExpiredOperation::Fetch(RequestSender::Client) => consumer,
+            ExpiredOperation::Fetch(RequestSender::Follower) => follower,
+            ExpiredOperation::Produce => produce,
         };
         meter.mark(1);
     }
 
     /// The request metrics for one API.
-    pub fn request(&self, api: ApiKey, sender: Sender) -> Arc<OneRequest> {
-        if sender == Sender::Follower {
+    pub fn for_api(&self, api: ApiKey, sender: RequestSender) -> Arc<OneRequest> {
+        if sender == RequestSender::Follower {
             return self.by_follower.get_or_init(|| self.requests.of("FetchFollower")).clone();
         }
         let name = if api == ApiKey::Fetch { "FetchConsumer" } else { api.name() };
@@ -79,7 +79,7 @@ impl RequestStats {
 
 /// The sender of a request, for metrics that distinguish senders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sender {
+pub enum RequestSender {
     /// A client or another node.
     Client,
     /// A fetching follower.
@@ -88,9 +88,9 @@ pub enum Sender {
 
 /// A delayed request that expired.
 #[derive(Clone, Copy, Debug)]
-pub enum Expired {
+pub enum ExpiredOperation {
     /// A fetch that was waiting for records.
-    Fetch(Sender),
+    Fetch(RequestSender),
     /// A produce request that was waiting for the high watermark.
     Produce,
 }

@@ -5,26 +5,26 @@ use std::sync::Arc;
 use ottla_metrics::{label, table as names};
 use ottla_partitions::{DirectoryView, Shortage};
 
-use crate::gauges::{count, number, truth};
-use crate::{Telemetry, computed, listed};
+use crate::gauges::{count, from_bool, number};
+use crate::{Telemetry, register_gauge, register_table};
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
-    computed(telemetry, &names::OFFLINE_LOG_DIRECTORIES, &[], |s| {
+    register_gauge(telemetry, &names::OFFLINE_LOG_DIRECTORIES, &[], |s| {
         count(s.replicas.directories.offline_directory_count())
     });
     for path in telemetry.replicas.directories.paths() {
         let labels = label::Directory { path }.pairs();
-        let theirs = path.to_owned();
-        computed(telemetry, &names::LOG_DIRECTORY_OFFLINE, &labels, move |s| {
-            truth(s.replicas.directories.is_path_offline(&theirs))
+        let owned_path = path.to_owned();
+        register_gauge(telemetry, &names::LOG_DIRECTORY_OFFLINE, &labels, move |s| {
+            from_bool(s.replicas.directories.is_path_offline(&owned_path))
         });
-        let theirs = path.to_owned();
-        computed(telemetry, &names::LOG_DIRECTORY_CORDONED, &labels, move |s| {
-            truth(s.replicas.directories.is_path_cordoned(&theirs))
+        let owned_path = path.to_owned();
+        register_gauge(telemetry, &names::LOG_DIRECTORY_CORDONED, &labels, move |s| {
+            from_bool(s.replicas.directories.is_path_cordoned(&owned_path))
         });
-        let theirs = path.to_owned();
-        computed(telemetry, &names::DIRECTORY_REJECTED, &labels, move |s| {
-            number(s.replicas.directories.rejected_appends(&theirs))
+        let owned_path = path.to_owned();
+        register_gauge(telemetry, &names::DIRECTORY_REJECTED, &labels, move |s| {
+            number(s.replicas.directories.rejected_appends(&owned_path))
         });
     }
     let definitions = [
@@ -34,20 +34,20 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         &names::DIRECTORY_OUT_OF_DESCRIPTORS,
         &names::DIRECTORY_RESERVED,
     ];
-    listed(telemetry, &definitions, |s| {
+    register_table(telemetry, &definitions, |s| {
         let row = |view: DirectoryView| {
             let values = vec![
                 number(view.usable_bytes.unsigned_abs()),
                 number(view.total_bytes.unsigned_abs()),
-                truth(view.shortage == Some(Shortage::Space)),
-                truth(view.shortage == Some(Shortage::Descriptors)),
+                from_bool(view.shortage == Some(Shortage::Space)),
+                from_bool(view.shortage == Some(Shortage::Descriptors)),
                 number(view.reserved_bytes),
             ];
             (label::Directory { path: Arc::from(view.path) }.pairs().into(), values)
         };
         views(s).into_iter().filter(|view| view.total_bytes >= 0).map(row).collect()
     });
-    computed(telemetry, &names::CORDONED_LOG_DIRECTORIES, &[], |s| {
+    register_gauge(telemetry, &names::CORDONED_LOG_DIRECTORIES, &[], |s| {
         count(s.replicas.directories.cordoned_directories().len())
     });
 }
@@ -81,7 +81,7 @@ pub(crate) fn shortages(telemetry: &Telemetry) -> Vec<String> {
         (space.reserve().is_full(), "the metadata log directory is full"),
         (space.stalled_by().is_some(), "writes to the metadata log are stalled"),
     ];
-    reasons.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned()).collect()
+    reasons.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
 
 /// The [`shortages`], plus offline log directories and replicas.
@@ -93,6 +93,6 @@ pub(crate) fn problems(telemetry: &Telemetry) -> Vec<String> {
         ("offline replicas", directories.offline_count() + failed),
     ];
     let offline = offline.into_iter().filter(|(_, count)| 0 < *count);
-    let offline = offline.map(|(what, count)| format!("{what}: {count}"));
+    let offline = offline.map(|(label, count)| format!("{label}: {count}"));
     shortages(telemetry).into_iter().chain(offline).collect()
 }

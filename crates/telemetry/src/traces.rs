@@ -7,21 +7,21 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ottla_codec::ErrorTally;
-use ottla_links::Clock;
 use ottla_metrics::{Phases, Span};
+use ottla_node_context::Clock;
 use ottla_protocol::ApiKey;
 use ottla_types::{ErrorCode, MonoTime};
 use parking_lot::Mutex;
 
 /// Maximum number of spans queued for the next push; further spans are dropped.
-const WAITING_MAX: usize = 10_000;
+const MAX_QUEUED_SPANS: usize = 10_000;
 
 /// Maximum number of client id characters in a span, since clients control the length.
-const CLIENT_ID_MAX: usize = 100;
+const MAX_CLIENT_ID_CHARS: usize = 100;
 
 /// The sampling rate and the collected spans.
 #[derive(Debug, Default)]
-pub struct Traces {
+pub struct RequestTracer {
     /// One in this many requests is traced; 0 disables tracing.
     every: AtomicU64,
     requests: AtomicU64,
@@ -45,16 +45,19 @@ pub struct TracedRequest<'a> {
 
 /// The span of a sampled request.
 #[derive(Debug)]
-pub struct Traced(Span);
+pub struct RequestSpan(Span);
 
-impl Traces {
+impl RequestTracer {
     /// Sets the sampling rate to one in `every` requests.
-    pub fn set_every(&self, every: u64) {
+    pub fn set_sample_rate(&self, every: u64) {
         self.every.store(every, Relaxed);
     }
 
     /// Decides whether this request is traced.
-    pub fn sample<'a>(&self, request: impl FnOnce() -> TracedRequest<'a>) -> Option<Box<Traced>> {
+    pub fn sample<'a>(
+        &self,
+        request: impl FnOnce() -> TracedRequest<'a>,
+    ) -> Option<Box<RequestSpan>> {
         let every = self.every.load(Relaxed);
         if every == 0 || !self.requests.fetch_add(1, Relaxed).is_multiple_of(every) {
             return None;
@@ -62,12 +65,12 @@ impl Traces {
         let request = request();
         let attributes = vec![
             ("messaging.system", "kafka".to_owned()),
-            ("messaging.client.id", request.client_id.chars().take(CLIENT_ID_MAX).collect()),
+            ("messaging.client.id", request.client_id.chars().take(MAX_CLIENT_ID_CHARS).collect()),
             ("client.address", request.peer.ip().to_string()),
             ("kafka.api.version", request.version.to_string()),
             ("kafka.request.bytes", request.bytes.to_string()),
         ];
-        Some(Box::new(Traced(Span {
+        Some(Box::new(RequestSpan(Span {
             id: ottla_sys::random_bytes(),
             name: request.api.name().to_owned(),
             began: Default::default(),
@@ -80,13 +83,13 @@ impl Traces {
     /// Completes a request's span after its response.
     pub fn end(
         &self,
-        traced: &Traced,
+        request_span: &RequestSpan,
         clock: Clock,
         received: MonoTime,
         phases: &Phases,
         errors: Option<&ErrorTally>,
     ) {
-        let mut span = traced.0.clone();
+        let mut span = request_span.0.clone();
         span.took = clock.now().since(received);
         let wall = u64::try_from(clock.wall().as_millis()).unwrap_or_default();
         span.began = std::time::Duration::from_millis(wall).saturating_sub(span.took);
@@ -98,7 +101,7 @@ impl Traces {
         };
         span.error = errors.and_then(|errors| errors.iter().find_map(failure)).map(ErrorCode::name);
         let mut spans = self.spans.lock();
-        if spans.len() < WAITING_MAX {
+        if spans.len() < MAX_QUEUED_SPANS {
             spans.push(span);
         }
     }

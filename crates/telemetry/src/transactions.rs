@@ -8,36 +8,36 @@ use ottla_partitions::Partition;
 use ottla_types::Timestamp;
 
 use crate::gauges::count;
-use crate::overview::Overview;
-use crate::{Telemetry, computed};
+use crate::overview::PartitionOverview;
+use crate::{Telemetry, register_gauge};
 
 /// Padding added to the maximum transaction timeout before an open transaction is considered late, as in Kafka.
-const GRACE: Duration = Duration::from_secs(5 * 60);
+const LATE_TRANSACTION_PADDING: Duration = Duration::from_secs(5 * 60);
 
 /// Registers the gauges.
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     let loads = |s: &Telemetry| s.coordinators.transactions.load_times();
     // Kafka reports NaN if there was no recent load.
-    computed(telemetry, &names::TRANSACTION_LOAD_AVG, &[], move |s| {
+    register_gauge(telemetry, &names::TRANSACTION_LOAD_AVG, &[], move |s| {
         loads(s).map_or(f64::NAN, |(mean, _)| mean)
     });
-    computed(telemetry, &names::TRANSACTION_LOAD_MAX, &[], move |s| {
+    register_gauge(telemetry, &names::TRANSACTION_LOAD_MAX, &[], move |s| {
         loads(s).map_or(f64::NAN, |(_, max)| max)
     });
-    computed(telemetry, &names::MARKERS_WITHOUT_LEADER, &[], |s| {
+    register_gauge(telemetry, &names::MARKERS_WITHOUT_LEADER, &[], |s| {
         count(s.coordinators.transactions.markers_without_leader())
     });
-    computed(telemetry, &names::ENDS_TO_WRITE, &[], |s| {
-        count(s.coordinators.transactions.ends_to_write())
+    register_gauge(telemetry, &names::ENDS_TO_WRITE, &[], |s| {
+        count(s.coordinators.transactions.pending_completions())
     });
-    computed(telemetry, &names::LATE_TRANSACTIONS, &[], |s| {
-        let longest = s.node.config.load().transactions.timeout_max + GRACE;
-        let oldest = s.node.clock.wall().minus(longest);
-        let late = last_written(s).into_iter().filter(|last| *last < oldest.timestamp());
+    register_gauge(telemetry, &names::LATE_TRANSACTIONS, &[], |s| {
+        let max_age = s.node.config.load().transactions.timeout_max + LATE_TRANSACTION_PADDING;
+        let cutoff = s.node.clock.wall().minus(max_age);
+        let late = last_write_times(s).into_iter().filter(|last| *last < cutoff.timestamp());
         count(late.count())
     });
-    computed(telemetry, &names::OLDEST_TRANSACTION, &[], |s| {
-        let last = last_written(s).into_iter().min();
+    register_gauge(telemetry, &names::OLDEST_TRANSACTION, &[], |s| {
+        let last = last_write_times(s).into_iter().min();
         let age = |last: Timestamp| s.node.clock.wall().as_millis().saturating_sub(last.0).max(0);
         Duration::from_millis(last.map_or(0, age).unsigned_abs()).as_secs_f64()
     });
@@ -48,7 +48,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
 
 /// For each partition that this broker leads and that has an open transaction: the last write time of the oldest
 /// transaction's producer.
-fn last_written(telemetry: &Telemetry) -> Vec<Timestamp> {
+fn last_write_times(telemetry: &Telemetry) -> Vec<Timestamp> {
     let last = |partition: &Partition| {
         let last = partition.with_log(|log| {
             let open = log.describe_producers().into_iter();
@@ -57,7 +57,10 @@ fn last_written(telemetry: &Telemetry) -> Vec<Timestamp> {
         });
         last.flatten()
     };
-    let overview = Overview::of(telemetry);
-    let open = overview.all.iter().filter(|seen| seen.figures.leads && seen.figures.transaction);
-    open.filter_map(|seen| last(&seen.partition)).collect()
+    let overview = PartitionOverview::current(telemetry);
+    let open = overview
+        .partitions
+        .iter()
+        .filter(|row| row.stats.is_leader && row.stats.has_open_transaction);
+    open.filter_map(|row| last(&row.partition)).collect()
 }

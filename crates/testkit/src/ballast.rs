@@ -65,12 +65,12 @@ impl Drop for Ballast {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Folder, SmallDisk};
+    use crate::{SmallDisk, TempDir};
 
     #[test]
     fn fills_to_the_requested_level_and_frees_the_space_on_drop() {
-        let folder = Folder::new("ballast").unwrap();
-        let Some(disk) = SmallDisk::mount(folder.path(), 4) else {
+        let dir = TempDir::new("ballast").unwrap();
+        let Some(disk) = SmallDisk::mount(dir.path(), 4) else {
             return eprintln!("SKIPPED ballast: a tmpfs cannot be mounted here");
         };
         let ballast = Ballast::create(disk.path()).unwrap();

@@ -6,18 +6,18 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, Result, bail};
 
-static CHOSEN: OnceLock<PathBuf> = OnceLock::new();
+static OVERRIDE: OnceLock<PathBuf> = OnceLock::new();
 
 /// Sets the binary for the rest of this process; only the first call has an effect.
 pub fn use_binary(path: PathBuf) {
-    CHOSEN.get_or_init(|| path);
+    OVERRIDE.get_or_init(|| path);
 }
 
 /// The path of the binary: the one set by [`use_binary`], else `OTTLA_BIN`, else built once with cargo into this test's
 /// target directory.
 pub fn ottla_binary() -> Result<PathBuf> {
     static BUILT: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
-    if let Some(path) = CHOSEN.get() {
+    if let Some(path) = OVERRIDE.get() {
         return Ok(path.clone());
     }
     if let Some(path) = std::env::var_os("OTTLA_BIN") {
@@ -28,14 +28,14 @@ pub fn ottla_binary() -> Result<PathBuf> {
 }
 
 /// The target directory that contains the running test binary (`target/debug/deps/name`).
-pub(crate) fn target_folder() -> PathBuf {
-    let own = std::env::current_exe().unwrap_or_default();
-    let profile = own.ancestors().find(|a| a.join("deps").is_dir() || a.ends_with("debug"));
+pub(crate) fn target_dir() -> PathBuf {
+    let test_binary = std::env::current_exe().unwrap_or_default();
+    let profile = test_binary.ancestors().find(|a| a.join("deps").is_dir() || a.ends_with("debug"));
     profile.and_then(|p| p.parent()).map_or_else(|| PathBuf::from("target"), PathBuf::from)
 }
 
 fn build() -> Result<PathBuf> {
-    let target = target_folder();
+    let target = target_dir();
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
         .args(["build", "--quiet", "--package", "ottla-server", "--bin", "ottla"])

@@ -14,18 +14,18 @@ use serde_json::Value;
 
 use crate::binary::ottla_binary;
 use crate::dev::DevNode;
-use crate::folder::Folder;
-use crate::java::run_bounded;
+use crate::java::run_with_timeout;
+use crate::temp_dir::TempDir;
 use crate::wait::{wait_for, wait_until};
 
 /// Timeout for the cluster to reach a state, allowing for a loaded machine.
-const LIMIT: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Timeout of a single command.
-const COMMAND: Duration = Duration::from_secs(40);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Number of bytes from the end of each node's log that a failed test prints.
-const TAIL: usize = 6000;
+const LOG_TAIL_BYTES: usize = 6000;
 
 /// A running cluster.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Cluster {
     dev: DevNode,
     data: PathBuf,
     is_stopped: bool,
-    _folder: Folder,
+    _dir: TempDir,
 }
 
 /// State of a partition, as `ottla topic describe` shows it.
@@ -50,36 +50,41 @@ pub struct PartitionState {
 impl Cluster {
     /// Starts `nodes` combined broker and controller nodes; `overrides` are `KEY=VALUE` configs for all of them.
     pub fn start(nodes: u32, overrides: &[&str]) -> Result<Self> {
-        Self::start_apart(nodes, 0, overrides)
+        Self::start_with_separate_roles(nodes, 0, overrides)
     }
 
     /// Like [`Self::start`], with separate brokers and controllers; the controllers have the higher ids.
-    pub fn start_apart(brokers: u32, controllers: u32, overrides: &[&str]) -> Result<Self> {
-        Self::start_in(Folder::new("cluster")?, (brokers, controllers), overrides)
+    pub fn start_with_separate_roles(
+        brokers: u32,
+        controllers: u32,
+        overrides: &[&str],
+    ) -> Result<Self> {
+        Self::start_in(TempDir::new("cluster")?, (brokers, controllers), overrides)
     }
 
     /// Like [`Self::start`], with one node per directory, which holds that node's data. The directories may be on
     /// different disks.
-    pub fn start_on(disks: &[&Path], overrides: &[&str]) -> Result<Self> {
-        let folder = Folder::new("cluster")?;
+    pub fn start_on_disks(disks: &[&Path], overrides: &[&str]) -> Result<Self> {
+        let dir = TempDir::new("cluster")?;
         for (node, disk) in (1..).zip(disks) {
-            let (own, data) = (folder.path().join(format!("data/node-{node}")), disk.join("data"));
-            std::fs::create_dir_all(&own)?;
+            let (node_dir, data) =
+                (dir.path().join(format!("data/node-{node}")), disk.join("data"));
+            std::fs::create_dir_all(&node_dir)?;
             std::fs::create_dir_all(&data)?;
-            std::os::unix::fs::symlink(data, own.join("data"))?;
+            std::os::unix::fs::symlink(data, node_dir.join("data"))?;
         }
-        Self::start_in(folder, (u32::try_from(disks.len())?, 0), overrides)
+        Self::start_in(dir, (u32::try_from(disks.len())?, 0), overrides)
     }
 
-    fn start_in(folder: Folder, size: (u32, u32), overrides: &[&str]) -> Result<Self> {
-        let data = folder.path().join("data");
+    fn start_in(dir: TempDir, size: (u32, u32), overrides: &[&str]) -> Result<Self> {
+        let data = dir.path().join("data");
         let (brokers, controllers) = (size.0.to_string(), size.1.to_string());
         let path = data.display().to_string();
         let mut arguments =
             vec!["--nodes", &brokers, "--controllers", &controllers, "--data", &path];
         overrides.iter().for_each(|text| arguments.extend(["--override", text]));
-        let dev = DevNode::start_within(&arguments, LIMIT)?;
-        Ok(Self { dev, data, is_stopped: false, _folder: folder })
+        let dev = DevNode::start_with_timeout(&arguments, WAIT_TIMEOUT)?;
+        Ok(Self { dev, data, is_stopped: false, _dir: dir })
     }
 
     /// Bootstrap servers: the addresses of all brokers.
@@ -89,11 +94,11 @@ impl Cluster {
 
     /// Address of one broker.
     pub fn bootstrap_of(&self, node: u64) -> &str {
-        self.of(node)["bootstrap"].as_str().unwrap_or_default()
+        self.node_info(node)["bootstrap"].as_str().unwrap_or_default()
     }
 
     /// The address of the fault injection endpoint.
-    pub fn faults(&self) -> &str {
+    pub fn faults_address(&self) -> &str {
         self.dev.ready["faults"].as_str().unwrap_or_default()
     }
 
@@ -103,7 +108,7 @@ impl Cluster {
     }
 
     /// The details that `ottla dev` printed about a node when it was ready, such as `http` and `controller`.
-    pub fn of(&self, node: u64) -> &Value {
+    pub fn node_info(&self, node: u64) -> &Value {
         let nodes = self.dev.ready["nodes"].as_array().into_iter().flatten();
         nodes.into_iter().find(|it| it["id"] == node).unwrap_or(&Value::Null)
     }
@@ -120,35 +125,35 @@ impl Cluster {
     }
 
     /// Requests a fault from `ottla dev`, such as `cut/1/2` or `heal`; returns the resulting state of the nodes.
-    pub fn order(&self, path: &str) -> Result<Value> {
+    pub fn inject_fault(&self, path: &str) -> Result<Value> {
         let address = self.dev.ready["faults"]
             .as_str()
             .context("the cluster has no fault injection endpoint")?;
-        let (status, body) = http(address, "POST", &format!("/{path}"))?;
+        let (status, body) = http_request(address, "POST", &format!("/{path}"))?;
         ensure!(status == 200, "{path}: {status} {body}");
         Ok(serde_json::from_str(&body)?)
     }
 
     /// Kills a node (SIGKILL).
     pub fn kill9(&self, node: u64) -> Result<()> {
-        self.order(&format!("kill/{node}")).map(drop)
+        self.inject_fault(&format!("kill/{node}")).map(drop)
     }
 
     /// Suspends a node (SIGSTOP).
     pub fn pause(&self, node: u64) -> Result<()> {
-        self.order(&format!("pause/{node}")).map(drop)
+        self.inject_fault(&format!("pause/{node}")).map(drop)
     }
 
     /// Resumes a node (SIGCONT).
-    pub fn cont(&self, node: u64) -> Result<()> {
-        self.order(&format!("continue/{node}")).map(drop)
+    pub fn resume(&self, node: u64) -> Result<()> {
+        self.inject_fault(&format!("continue/{node}")).map(drop)
     }
 
     /// Stops a node with SIGTERM and waits for it to exit.
     pub fn stop_node(&self, node: u64) -> Result<()> {
-        self.order(&format!("stop/{node}"))?;
-        wait_until("the node to stop", LIMIT, || {
-            let nodes = self.order("").ok().map(|state| state["nodes"].clone());
+        self.inject_fault(&format!("stop/{node}"))?;
+        wait_until("the node to stop", WAIT_TIMEOUT, || {
+            let nodes = self.inject_fault("").ok().map(|state| state["nodes"].clone());
             let nodes = nodes.as_ref().and_then(Value::as_array).into_iter().flatten();
             nodes.into_iter().any(|it| it["id"] == node && it["state"] == "stopped")
         })
@@ -156,33 +161,33 @@ impl Cluster {
 
     /// The process id of a node, if it is running.
     pub fn pid(&self, node: u64) -> Option<u32> {
-        let state = self.order("").ok()?;
+        let state = self.inject_fault("").ok()?;
         let found = state["nodes"].as_array()?.iter().find(|it| it["id"] == node)?;
         found["pid"].as_u64().and_then(|pid| u32::try_from(pid).ok())
     }
 
     /// Restarts a stopped node, without waiting for it to be ready.
     pub fn start_node(&self, node: u64) -> Result<()> {
-        self.order(&format!("start/{node}")).map(drop)
+        self.inject_fault(&format!("start/{node}")).map(drop)
     }
 
     /// Whether a node reports that it is ready.
     pub fn is_ready(&self, node: u64) -> bool {
-        let address = self.of(node)["http"].as_str().unwrap_or_default();
-        http(address, "GET", "/readyz").is_ok_and(|(status, _)| status == 200)
+        let address = self.node_info(node)["http"].as_str().unwrap_or_default();
+        http_request(address, "GET", "/readyz").is_ok_and(|(status, _)| status == 200)
     }
 
     /// Fetches a path such as `/metrics` from a node's `ottla.http.listener`, and returns the response body.
-    pub fn get(&self, node: u64, path: &str) -> Result<String> {
-        let address = self.of(node)["http"].as_str().unwrap_or_default();
-        let (status, body) = http(address, "GET", path)?;
+    pub fn http_get(&self, node: u64, path: &str) -> Result<String> {
+        let address = self.node_info(node)["http"].as_str().unwrap_or_default();
+        let (status, body) = http_request(address, "GET", path)?;
         ensure!(status == 200, "{path}: {status} {body}");
         Ok(body)
     }
 
     /// Waits until all nodes report that they are ready.
     pub fn wait_ready(&self) -> Result<()> {
-        wait_until("all nodes to be ready", LIMIT, || {
+        wait_until("all nodes to be ready", WAIT_TIMEOUT, || {
             self.ids().into_iter().all(|node| self.is_ready(node))
         })
     }
@@ -193,9 +198,9 @@ impl Cluster {
     }
 
     /// The leader of the metadata quorum, as reported by `broker`.
-    pub fn quorum_leader(&self, asked: u64) -> Option<u64> {
+    pub fn quorum_leader(&self, broker: u64) -> Option<u64> {
         let arguments = ["--timeout", "5", "quorum", "describe", "-o", "json"];
-        let text = ottla_at(self.bootstrap_of(asked), &arguments, "").ok()?;
+        let text = ottla_at(self.bootstrap_of(broker), &arguments, "").ok()?;
         serde_json::from_str::<Value>(&text).ok()?["leader"].as_u64()
     }
 
@@ -208,9 +213,10 @@ impl Cluster {
     pub fn partitions_at(&self, bootstrap: &str, topic: &str) -> Result<Vec<PartitionState>> {
         let arguments = ["--timeout", "10", "topic", "describe", topic, "-o", "json"];
         let text = ottla_at(bootstrap, &arguments, "")?;
-        let shown: Value = serde_json::from_str(&text)?;
-        let shown = shown.as_array().and_then(|topics| topics.first()).unwrap_or(&shown);
-        let partitions = shown["partitions"].as_array().with_context(|| text.clone())?;
+        let described: Value = serde_json::from_str(&text)?;
+        let described =
+            described.as_array().and_then(|topics| topics.first()).unwrap_or(&described);
+        let partitions = described["partitions"].as_array().with_context(|| text.clone())?;
         let ids = |value: &Value| {
             value.as_array().into_iter().flatten().filter_map(Value::as_u64).collect()
         };
@@ -224,29 +230,29 @@ impl Cluster {
 
     /// Waits until each partition of a topic has a leader and all its replicas are in sync.
     pub fn wait_in_sync(&self, topic: &str) -> Result<Vec<PartitionState>> {
-        let mut seen = None;
-        wait_for("all replicas to be in sync", LIMIT, || {
-            let partitions = seen.insert(self.partitions(topic)).as_ref().ok()?;
-            let whole =
+        let mut last_seen = None;
+        wait_for("all replicas to be in sync", WAIT_TIMEOUT, || {
+            let partitions = last_seen.insert(self.partitions(topic)).as_ref().ok()?;
+            let is_healthy =
                 |it: &PartitionState| it.leader.is_some() && it.isr.len() == it.replicas.len();
-            let in_sync = !partitions.is_empty() && partitions.iter().all(whole);
+            let in_sync = !partitions.is_empty() && partitions.iter().all(is_healthy);
             in_sync.then(|| partitions.clone())
         })
-        .with_context(|| format!("last observed state of {topic}: {seen:?}"))
+        .with_context(|| format!("last observed state of {topic}: {last_seen:?}"))
     }
 
     /// Waits until `broker` reports a leader other than `old_leader` for the first partition of a topic.
-    pub fn wait_other_leader(&self, asked: u64, topic: &str, not: u64) -> Result<u64> {
-        wait_for("a new leader", LIMIT, || {
-            let partitions = self.partitions_at(self.bootstrap_of(asked), topic).ok()?;
-            partitions.first()?.leader.filter(|leader| *leader != not)
+    pub fn wait_for_new_leader(&self, broker: u64, topic: &str, old_leader: u64) -> Result<u64> {
+        wait_for("a new leader", WAIT_TIMEOUT, || {
+            let partitions = self.partitions_at(self.bootstrap_of(broker), topic).ok()?;
+            partitions.first()?.leader.filter(|leader| *leader != old_leader)
         })
     }
 
     /// Stops all nodes and checks that they exited cleanly.
     pub fn stop(mut self) -> Result<()> {
         self.dev.process.terminate()?;
-        let status = self.dev.process.wait(LIMIT)?;
+        let status = self.dev.process.wait(WAIT_TIMEOUT)?;
         ensure!(status.code() == Some(0), "the cluster exited with {status}");
         self.is_stopped = true;
         Ok(())
@@ -257,16 +263,21 @@ impl Cluster {
 pub fn ottla_at(bootstrap: &str, arguments: &[&str], stdin: &str) -> Result<String> {
     let mut command = Command::new(ottla_binary()?);
     command.args(["-b", bootstrap]).args(arguments).env_remove("OTTLA_LOG");
-    let ran = run_bounded(&mut command, stdin, COMMAND)?;
-    ensure!(ran.code == Some(0), "{arguments:?} exited with {:?}: {}", ran.code, ran.stderr);
-    Ok(ran.stdout)
+    let output = run_with_timeout(&mut command, stdin, COMMAND_TIMEOUT)?;
+    ensure!(
+        output.code == Some(0),
+        "{arguments:?} exited with {:?}: {}",
+        output.code,
+        output.stderr
+    );
+    Ok(output.stdout)
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         // Try a clean shutdown first: killed nodes might still be writing while the directory is deleted.
-        if self.dev.process.ended().is_none() && self.dev.process.terminate().is_ok() {
-            self.dev.process.wait(LIMIT).ok();
+        if self.dev.process.exit_status().is_none() && self.dev.process.terminate().is_ok() {
+            self.dev.process.wait(WAIT_TIMEOUT).ok();
         }
         // Only a failing test, which panics or returns an error, drops the cluster without calling `stop`.
         if self.is_stopped {
@@ -274,20 +285,21 @@ impl Drop for Cluster {
         }
         for node in self.ids() {
             let log = std::fs::read(self.data.join(format!("node-{node}/log"))).unwrap_or_default();
-            let tail = &log[log.len().saturating_sub(TAIL)..];
+            let tail = &log[log.len().saturating_sub(LOG_TAIL_BYTES)..];
             eprintln!("--- node {node}\n{}", String::from_utf8_lossy(tail));
         }
     }
 }
 
 /// Sends an HTTP request without a body, and returns the response status and body.
-fn http(address: &str, method: &str, path: &str) -> Result<(u16, String)> {
+fn http_request(address: &str, method: &str, path: &str) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(COMMAND))?;
+    stream.set_read_timeout(Some(COMMAND_TIMEOUT))?;
     write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("incomplete HTTP response header")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (head, body) =
+        response.split_once("\r\n\r\n").context("incomplete HTTP response header")?;
     let status = head.split(' ').nth(1).context("HTTP response has no status code")?.parse()?;
     Ok((status, body.to_owned()))
 }

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use crate::memory::Memory;
-use crate::seed::{Random, Replay, cases, seed};
-use crate::wire::Shape;
+use crate::memory::CountingAllocator;
+use crate::seed::{Random, ReplayHint, cases, seed};
+use crate::wire::MessageVersion;
 use ottla_schema::Message;
 
 /// Decodes bytes in the given version, and returns the value's `Debug` output and its re-encoded bytes.
@@ -37,37 +37,41 @@ pub struct Codec {
 
 /// The messages of a schema table with their codecs.
 #[derive(Debug)]
-pub struct Table {
+pub struct CodecTable {
     rows: Vec<(Message, Codec)>,
 }
 
-impl Table {
+impl CodecTable {
     /// Pairs the messages of `tables` with `codecs`.
     ///
     /// # Panics
     /// If a table is malformed, or one side has a message or version that the other lacks.
     pub fn new(tables: &[&str], codecs: &[Codec]) -> Self {
-        let mut left: BTreeMap<&str, Codec> =
+        let mut unmatched: BTreeMap<&str, Codec> =
             codecs.iter().map(|codec| (codec.name, *codec)).collect();
         let mut rows = Vec::new();
         for table in tables {
             for message in ottla_schema::parse(table).expect("the schema table is well formed") {
-                let codec = left.remove(message.name.as_str());
+                let codec = unmatched.remove(message.name.as_str());
                 let codec = codec.unwrap_or_else(|| panic!("{} has no codec", message.name));
                 let versions = (message.versions.low, message.versions.high);
                 assert_eq!(codec.versions, versions, "versions of {}", message.name);
                 rows.push((message, codec));
             }
         }
-        assert!(left.is_empty(), "codecs missing from the schema table: {:?}", left.keys());
+        assert!(
+            unmatched.is_empty(),
+            "codecs missing from the schema table: {:?}",
+            unmatched.keys()
+        );
         Self { rows }
     }
 
     /// Every message in every version, with its codec.
-    pub fn shapes(&self) -> impl Iterator<Item = (Shape<'_>, &Codec)> {
+    pub fn message_versions(&self) -> impl Iterator<Item = (MessageVersion<'_>, &Codec)> {
         self.rows.iter().flat_map(|(message, codec)| {
             (message.versions.low..=message.versions.high)
-                .map(move |version| (Shape { message, version }, codec))
+                .map(move |version| (MessageVersion { message, version }, codec))
         })
     }
 
@@ -78,11 +82,11 @@ impl Table {
     /// On the first mismatch, printing the command that reproduces it.
     pub fn check_round_trips(&self, package: &str, values: u64) {
         let (seed, values) = (seed(1), cases(values));
-        let _replay = Replay::with(format!(
+        let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p {package} round_trip"
         ));
         let mut random = Random::new(seed);
-        for (shape, codec) in self.shapes() {
+        for (shape, codec) in self.message_versions() {
             for at in 0..values {
                 let value = if at == 0 { shape.default() } else { shape.random(&mut random) };
                 let (name, version) = (codec.name, shape.version);
@@ -99,7 +103,7 @@ impl Table {
     ///
     /// # Panics
     /// If such a version is accepted.
-    pub fn check_foreign_versions(&self) {
+    pub fn check_unsupported_versions(&self) {
         for (message, codec) in &self.rows {
             for version in [message.versions.low - 1, message.versions.high + 1, i16::MIN, i16::MAX]
             {
@@ -117,8 +121,8 @@ impl Table {
     pub fn check_golden(&self, golden: &str, absent: &[&str]) {
         let mut unseen: BTreeSet<&str> = self.rows.iter().map(|row| row.0.name.as_str()).collect();
         for line in golden.lines().filter(|line| !line.starts_with('#')) {
-            let words: Vec<&str> = line.split(' ').collect();
-            let [name, version, hex] = words[..] else { panic!("malformed golden line: {line}") };
+            let columns: Vec<&str> = line.split(' ').collect();
+            let [name, version, hex] = columns[..] else { panic!("malformed golden line: {line}") };
             let row = self.rows.iter().find(|(message, _)| message.name == name);
             let (_, codec) = row.unwrap_or_else(|| panic!("unknown message {name}"));
             let recoded = (codec.recode)(from_hex(hex), version.parse().expect("numeric version"))
@@ -130,64 +134,65 @@ impl Table {
     }
 
     /// Decodes `count` corrupt encodings, spread over all messages and versions. A decoder must not panic, or use more
-    /// memory than the input size plus `limit` bytes. [`Memory`] must be the test's global allocator.
+    /// memory than the input size plus `limit` bytes. [`CountingAllocator`] must be the test's global allocator.
     ///
     /// # Panics
     /// If a decoder panics or uses too much memory, printing the command that reproduces it.
-    pub fn check_damaged(&self, package: &str, count: u64, limit: usize) {
+    pub fn check_corrupt_input(&self, package: &str, count: u64, limit: usize) {
         let (seed, count) = (seed(2), cases(count));
-        let _replay = Replay::with(format!(
+        let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES={count} cargo test -p {package} corrupt"
         ));
         assert_ne!(
-            Memory::measure(|| vec![1_u8; 64]).1.peak,
+            CountingAllocator::measure(|| vec![1_u8; 64]).1.peak,
             0,
             "the counting allocator is not installed"
         );
         let mut random = Random::new(seed);
-        let mut refused = 0;
+        let mut rejected = 0;
         let mut tried = 0;
         while tried < count {
-            let _: ControlFlow<()> = self.shapes().try_for_each(|(shape, codec)| {
-                let whole = shape.bytes(&shape.random(&mut random));
+            let _: ControlFlow<()> = self.message_versions().try_for_each(|(shape, codec)| {
+                let valid = shape.bytes(&shape.random(&mut random));
                 for _ in 0..20 {
-                    refused +=
-                        u64::from(!self.try_damaged(shape, codec, &whole, &mut random, limit));
+                    rejected +=
+                        u64::from(!self.decode_corrupted(shape, codec, &valid, &mut random, limit));
                     tried += 1;
                 }
                 if tried < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
         }
         // If few inputs are rejected, the corruption was not effective.
-        assert!(refused > tried / 10, "only {refused} of {tried} corrupt inputs were rejected");
+        assert!(rejected > tried / 10, "only {rejected} of {tried} corrupt inputs were rejected");
     }
 
-    fn try_damaged(
+    fn decode_corrupted(
         &self,
-        shape: Shape<'_>,
+        shape: MessageVersion<'_>,
         codec: &Codec,
-        whole: &[u8],
+        valid: &[u8],
         random: &mut Random,
         limit: usize,
     ) -> bool {
-        let mut damaged = whole.to_vec();
-        damage(&mut damaged, random);
-        let frame = bytes::Bytes::from(damaged);
-        let (read, taken) = Memory::measure(|| (codec.decode)(frame.clone(), shape.version));
+        let mut corrupted = valid.to_vec();
+        corrupt_bytes(&mut corrupted, random);
+        let frame = bytes::Bytes::from(corrupted);
+        let (decoded, memory) =
+            CountingAllocator::measure(|| (codec.decode)(frame.clone(), shape.version));
         assert!(
-            taken.peak <= frame.len() + limit,
-            "{} v{} allocated {taken:?} for {} bytes: {}",
+            memory.peak <= frame.len() + limit,
+            "{} v{} allocated {memory:?} for {} bytes: {}",
             codec.name,
             shape.version,
             frame.len(),
             to_hex(&frame)
         );
-        read
+        decoded
     }
 }
 
 /// Truncates, overwrites, inserts or appends bytes, often with values that make lengths huge.
-fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
+fn corrupt_bytes(bytes: &mut Vec<u8>, random: &mut Random) {
     for _ in 0..=random.below(3) {
         let at = random.index(bytes.len() + 1);
         match random.below(6) {

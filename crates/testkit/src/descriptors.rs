@@ -35,13 +35,13 @@ mod tests {
     use std::process::Command;
 
     use super::*;
-    use crate::{Folder, Process};
+    use crate::{Process, TempDir};
 
     #[test]
     fn lowers_and_restores_the_limit_of_a_child() {
-        let folder = Folder::new("descriptors").unwrap();
+        let dir = TempDir::new("descriptors").unwrap();
         let mut tail = Command::new("tail");
-        let child = Process::start(tail.args(["-f", "/dev/null"]), &folder.path().join("log"));
+        let child = Process::start(tail.args(["-f", "/dev/null"]), &dir.path().join("log"));
         let child = child.unwrap();
         let soft_limit = || {
             let limits = std::fs::read_to_string(format!("/proc/{}/limits", child.pid())).unwrap();

@@ -7,12 +7,12 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::binary::ottla_binary;
-use crate::folder::Folder;
 use crate::process::Process;
+use crate::temp_dir::TempDir;
 use crate::wait::wait_for;
 
 /// Timeout for a node to become ready, allowing for a loaded machine.
-const READY_LIMIT: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running `ottla dev --format json`.
 #[derive(Debug)]
@@ -21,28 +21,28 @@ pub struct DevNode {
     pub process: Process,
     /// The JSON line that it printed when it was ready.
     pub ready: Value,
-    _folder: Folder,
+    _dir: TempDir,
 }
 
 impl DevNode {
     /// Starts a node with these extra arguments, and waits for its JSON ready line.
     pub fn start(arguments: &[&str]) -> Result<Self> {
-        Self::start_within(arguments, READY_LIMIT)
+        Self::start_with_timeout(arguments, READY_TIMEOUT)
     }
 
     /// Like [`Self::start`], with a custom timeout.
-    pub(crate) fn start_within(arguments: &[&str], limit: Duration) -> Result<Self> {
-        let folder = Folder::new("dev")?;
+    pub(crate) fn start_with_timeout(arguments: &[&str], timeout: Duration) -> Result<Self> {
+        let dir = TempDir::new("dev")?;
         let mut command = Command::new(ottla_binary()?);
         command.args(["dev", "--format", "json"]).args(arguments);
-        let mut process = Process::start(&mut command, &folder.path().join("log"))?;
-        let ready = wait_for("the JSON ready line", limit, || {
+        let mut process = Process::start(&mut command, &dir.path().join("log"))?;
+        let ready = wait_for("the JSON ready line", timeout, || {
             let output = process.output();
-            let whole_lines = output.rsplit_once('\n').map_or("", |(lines, _)| lines);
-            let line = whole_lines.lines().find_map(|l| {
+            let complete_lines = output.rsplit_once('\n').map_or("", |(lines, _)| lines);
+            let line = complete_lines.lines().find_map(|l| {
                 serde_json::from_str::<Value>(l).ok().filter(|v| v["bootstrap"].is_string())
             });
-            if line.is_none() && process.ended().is_some() {
+            if line.is_none() && process.exit_status().is_some() {
                 return Some(None);
             }
             line.map(Some)
@@ -50,7 +50,7 @@ impl DevNode {
         let ready = ready
             .with_context(|| process.tail())?
             .with_context(|| format!("`ottla dev` exited: {}", process.tail()))?;
-        Ok(Self { process, ready, _folder: folder })
+        Ok(Self { process, ready, _dir: dir })
     }
 
     /// Bootstrap server.

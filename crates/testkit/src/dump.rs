@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// How a field is encoded. Integers are signed and big-endian.
 #[derive(Clone, Copy, Debug)]
-pub enum Form {
+pub enum FieldEncoding {
     /// An integer of this many bytes, at most eight.
     Int(usize),
     /// A zigzag varint: seven bits per byte, least significant first.
@@ -26,18 +26,18 @@ pub enum Form {
 }
 
 /// Bytes per row of a dump.
-const ROW: usize = 8;
+const BYTES_PER_ROW: usize = 8;
 
 /// Formats an annotated hex dump of `bytes`, which must consist of exactly these fields.
-pub fn hex_dump(bytes: &[u8], fields: &[(&str, Form)]) -> String {
+pub fn hex_dump(bytes: &[u8], fields: &[(&str, FieldEncoding)]) -> String {
     let mut text = String::new();
     let mut at = 0;
-    for (name, form) in fields {
-        let (len, value) = read(*form, &bytes[at..]);
-        for (row, part) in bytes[at..at + len].chunks(ROW).enumerate() {
+    for (name, encoding) in fields {
+        let (len, value) = decode_field(*encoding, &bytes[at..]);
+        for (row, part) in bytes[at..at + len].chunks(BYTES_PER_ROW).enumerate() {
             let hex: Vec<String> = part.iter().map(|byte| format!("{byte:02x}")).collect();
             let label = if row == 0 { format!("  {name}{value}") } else { String::new() };
-            let line = format!("{:>4}  {:<23}{label}", at + row * ROW, hex.join(" "));
+            let line = format!("{:>4}  {:<23}{label}", at + row * BYTES_PER_ROW, hex.join(" "));
             writeln!(text, "{}", line.trim_end()).expect("text");
         }
         at += len;
@@ -47,28 +47,28 @@ pub fn hex_dump(bytes: &[u8], fields: &[(&str, Form)]) -> String {
 }
 
 /// Returns the length of the first field in `bytes`, and its formatted value with a leading space.
-fn read(form: Form, bytes: &[u8]) -> (usize, String) {
+fn decode_field(encoding: FieldEncoding, bytes: &[u8]) -> (usize, String) {
     let text = |from: usize, len: usize| {
         (from + len, format!(" \"{}\"", String::from_utf8_lossy(&bytes[from..from + len])))
     };
-    match form {
-        Form::Int(len) => {
+    match encoding {
+        FieldEncoding::Int(len) => {
             let first = if bytes[0] < 0x80 { 0 } else { -1 };
             let number = bytes[..len].iter().fold(first, |sum, byte| sum << 8 | i64::from(*byte));
             (len, format!(" {number}"))
         }
-        Form::Varint => {
+        FieldEncoding::Varint => {
             let (len, raw) = uvarint(bytes);
             (len, format!(" {}", (raw >> 1).cast_signed() ^ -(raw & 1).cast_signed()))
         }
-        Form::Uvarint => {
+        FieldEncoding::Uvarint => {
             let (len, raw) = uvarint(bytes);
             (len, format!(" {raw}"))
         }
-        Form::Bytes(len) => (len, String::new()),
-        Form::Text(len) => text(0, len),
-        Form::String => text(2, usize::from(u16::from_be_bytes([bytes[0], bytes[1]]))),
-        Form::CompactString => {
+        FieldEncoding::Bytes(len) => (len, String::new()),
+        FieldEncoding::Text(len) => text(0, len),
+        FieldEncoding::String => text(2, usize::from(u16::from_be_bytes([bytes[0], bytes[1]]))),
+        FieldEncoding::CompactString => {
             let (from, len) = uvarint(bytes);
             text(from, usize::try_from(len).expect("length fits in usize") - 1)
         }
@@ -105,16 +105,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_byte_has_a_name_and_a_place() {
+    fn dump_shows_offset_name_and_value_of_each_field() {
         let bytes =
             [0xff, 0xfe, 0x01, 0xac, 0x02, 0, 2, b'h', b'i', 2, b'x', 1, 2, 3, 4, 5, 6, 7, 8, 9];
         let fields = [
-            ("int", Form::Int(2)),
-            ("varint", Form::Varint),
-            ("uvarint", Form::Uvarint),
-            ("string", Form::String),
-            ("compact", Form::CompactString),
-            ("bytes", Form::Bytes(9)),
+            ("int", FieldEncoding::Int(2)),
+            ("varint", FieldEncoding::Varint),
+            ("uvarint", FieldEncoding::Uvarint),
+            ("string", FieldEncoding::String),
+            ("compact", FieldEncoding::CompactString),
+            ("bytes", FieldEncoding::Bytes(9)),
         ];
         let expected = "   0  ff fe                    int -2
    2  01                       varint -1

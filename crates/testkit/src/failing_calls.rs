@@ -42,7 +42,7 @@ impl DiskCall {
 
     /// The system call numbers, each with the index of its path argument. With `None`, the first argument is a file
     /// descriptor.
-    fn numbers(self) -> &'static [(i64, Option<usize>)] {
+    fn syscall_numbers(self) -> &'static [(i64, Option<usize>)] {
         match self {
             Self::Write => &[
                 (libc::SYS_write, None),
@@ -76,25 +76,25 @@ pub fn fail_disk_call(
     pid: u32,
     (call, skipped): (DiskCall, u64),
     error: io::Error,
-    folder: &Path,
-    limit: Duration,
+    dir: &Path,
+    timeout: Duration,
 ) -> Result<Option<PathBuf>> {
     let code = error.raw_os_error().context("the error must be an OS error")?;
     // Use a dedicated thread, because tracing stops when that thread exits.
     std::thread::scope(|scope| {
-        let tracer = scope.spawn(|| fail_one(pid, (call, skipped), code, folder, limit));
+        let tracer = scope.spawn(|| trace_and_fail(pid, (call, skipped), code, dir, timeout));
         tracer.join().unwrap_or_else(|_| bail!("the tracer panicked"))
     })
 }
 
-fn fail_one(
+fn trace_and_fail(
     pid: u32,
     (call, mut skipped): (DiskCall, u64),
     code: i32,
-    folder: &Path,
-    limit: Duration,
+    dir: &Path,
+    timeout: Duration,
 ) -> Result<Option<PathBuf>> {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     let mut threads = BTreeMap::new();
     while attach(pid, &mut threads)? {}
     let mut failing: Option<(Pid, PathBuf)> = None;
@@ -104,17 +104,17 @@ fn fail_one(
         let mut signal = None;
         let thread = match waitpid(None, Some(flags))? {
             WaitStatus::PtraceSyscall(thread) => {
-                let inside = threads.entry(thread).or_insert(false);
-                *inside = !*inside;
+                let in_syscall = threads.entry(thread).or_insert(false);
+                *in_syscall = !*in_syscall;
                 match &failing {
                     Some((caller, path)) if *caller == thread => {
-                        answer(thread, code)?;
+                        set_syscall_error(thread, code)?;
                         return Ok(Some(path.clone()));
                     }
-                    None if *inside => {
-                        if let Some(path) = concerns(pid, thread, call, folder)? {
+                    None if *in_syscall => {
+                        if let Some(path) = matching_path(pid, thread, call, dir)? {
                             if skipped == 0 {
-                                forget_call(thread)?;
+                                skip_syscall(thread)?;
                                 failing = Some((thread, path));
                             }
                             skipped = skipped.saturating_sub(1);
@@ -125,8 +125,8 @@ fn fail_one(
                 thread
             }
             WaitStatus::PtraceEvent(thread, ..) => thread,
-            WaitStatus::Stopped(thread, with) => {
-                signal = Some(with);
+            WaitStatus::Stopped(thread, stop_signal) => {
+                signal = Some(stop_signal);
                 thread
             }
             WaitStatus::Exited(thread, _) | WaitStatus::Signaled(thread, ..) => {
@@ -150,24 +150,24 @@ fn fail_one(
 }
 
 /// The path that a stopped thread is accessing, if the call is of this kind and the path is under `dir`.
-fn concerns(pid: u32, thread: Pid, call: DiskCall, folder: &Path) -> Result<Option<PathBuf>> {
+fn matching_path(pid: u32, thread: Pid, call: DiskCall, dir: &Path) -> Result<Option<PathBuf>> {
     let line = fs::read_to_string(format!("/proc/{pid}/task/{thread}/syscall"))?;
-    let mut words = line.split_whitespace();
-    let number: Option<i64> = words.next().and_then(|word| word.parse().ok());
-    let found = call.numbers().iter().find(|(known, _)| Some(*known) == number);
+    let mut fields = line.split_whitespace();
+    let number: Option<i64> = fields.next().and_then(|field| field.parse().ok());
+    let found = call.syscall_numbers().iter().find(|(candidate, _)| Some(*candidate) == number);
     let Some((_, argument)) = found else { return Ok(None) };
-    let word = words.nth(argument.unwrap_or_default()).context("arguments")?;
-    let value = u64::from_str_radix(word.trim_start_matches("0x"), 16)?;
+    let field = fields.nth(argument.unwrap_or_default()).context("arguments")?;
+    let value = u64::from_str_radix(field.trim_start_matches("0x"), 16)?;
     let path = match argument {
         // Empty if the file was closed in the meantime.
         None => fs::read_link(format!("/proc/{pid}/fd/{value}")).unwrap_or_default(),
-        Some(_) => text_at(pid, value)?,
+        Some(_) => read_path(pid, value)?,
     };
-    Ok(path.starts_with(folder).then_some(path))
+    Ok(path.starts_with(dir).then_some(path))
 }
 
 /// Reads a NUL-terminated path from the memory of a stopped process.
-fn text_at(pid: u32, address: u64) -> Result<PathBuf> {
+fn read_path(pid: u32, address: u64) -> Result<PathBuf> {
     let memory = File::open(format!("/proc/{pid}/mem"))?;
     let mut text = Vec::new();
     let mut byte = [0];
@@ -182,7 +182,7 @@ fn text_at(pid: u32, address: u64) -> Result<PathBuf> {
 
 /// Skips the system call that is about to start, by giving it an invalid number.
 #[cfg(target_arch = "x86_64")]
-fn forget_call(thread: Pid) -> Result<()> {
+fn skip_syscall(thread: Pid) -> Result<()> {
     let mut registers = ptrace::getregs(thread)?;
     registers.orig_rax = u64::MAX;
     Ok(ptrace::setregs(thread, registers)?)
@@ -190,19 +190,19 @@ fn forget_call(thread: Pid) -> Result<()> {
 
 /// Makes the system call that just finished return the error `code`.
 #[cfg(target_arch = "x86_64")]
-fn answer(thread: Pid, code: i32) -> Result<()> {
+fn set_syscall_error(thread: Pid, code: i32) -> Result<()> {
     let mut registers = ptrace::getregs(thread)?;
     registers.rax = i64::from(-code).cast_unsigned();
     Ok(ptrace::setregs(thread, registers)?)
 }
 
 #[cfg(not(target_arch = "x86_64"))]
-fn forget_call(_: Pid) -> Result<()> {
+fn skip_syscall(_: Pid) -> Result<()> {
     bail!("system call injection is not supported on this CPU architecture")
 }
 
 #[cfg(not(target_arch = "x86_64"))]
-fn answer(_: Pid, _: i32) -> Result<()> {
+fn set_syscall_error(_: Pid, _: i32) -> Result<()> {
     bail!("system call injection is not supported on this CPU architecture")
 }
 
@@ -211,27 +211,27 @@ mod tests {
     use std::process::Command;
 
     use super::*;
-    use crate::folder::Folder;
     use crate::process::Process;
+    use crate::temp_dir::TempDir;
     use crate::wait::wait_until;
 
     #[test]
-    fn one_call_fails_and_those_after_it_do_not() {
-        let folder = Folder::new("failing-calls").unwrap();
-        let file = folder.path().join("file");
+    fn only_one_call_fails() {
+        let dir = TempDir::new("failing-calls").unwrap();
+        let file = dir.path().join("file");
         let script = "while :; do echo x >> \"$0\"; done";
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).arg(&file);
-        let process = Process::start(&mut shell, &folder.path().join("log")).unwrap();
+        let process = Process::start(&mut shell, &dir.path().join("log")).unwrap();
         wait_until("the first line", Duration::from_secs(10), || file.exists()).unwrap();
         let full = io::Error::from_raw_os_error(libc::ENOSPC);
-        let limit = Duration::from_secs(10);
-        let failed = fail_disk_call(process.pid(), (DiskCall::Write, 3), full, &file, limit);
+        let timeout = Duration::from_secs(10);
+        let failed = fail_disk_call(process.pid(), (DiskCall::Write, 3), full, &file, timeout);
         assert_eq!(failed.unwrap(), Some(file.clone()));
         // The disk-full message differs between shells.
-        wait_until("an error message", limit, || process.output().contains("error")).unwrap();
+        wait_until("an error message", timeout, || process.output().contains("error")).unwrap();
         let before = file.metadata().unwrap().len();
-        wait_until("more lines", limit, || before + 2 < file.metadata().unwrap().len()).unwrap();
+        wait_until("more lines", timeout, || before + 2 < file.metadata().unwrap().len()).unwrap();
         assert_eq!(process.output().lines().count(), 1, "{}", process.output());
     }
 }

@@ -22,21 +22,21 @@ const AUDIENCE: &str = "kafka";
 #[derive(Debug)]
 pub struct IdentityProvider {
     address: String,
-    shared: Arc<Mutex<Shared>>,
+    state: Arc<Mutex<ProviderState>>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ProviderState {
     key: EcdsaKeyPair,
     key_id: u32,
     /// Client secrets by client id.
     clients: BTreeMap<String, String>,
     is_down: bool,
-    is_over: bool,
+    is_stopped: bool,
     /// Number of requests by path.
     requests: BTreeMap<String, usize>,
     /// The lifetime of issued tokens.
-    life: Duration,
+    token_lifetime: Duration,
 }
 
 impl IdentityProvider {
@@ -44,27 +44,27 @@ impl IdentityProvider {
     pub fn start(clients: &[(&str, &str)]) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?.to_string();
-        let clients = clients.iter().map(|(name, word)| ((*name).into(), (*word).into()));
-        let shared = Arc::new(Mutex::new(Shared {
+        let clients = clients.iter().map(|(name, secret)| ((*name).into(), (*secret).into()));
+        let state = Arc::new(Mutex::new(ProviderState {
             key: new_key()?,
             key_id: 1,
             clients: clients.collect(),
             is_down: false,
-            is_over: false,
+            is_stopped: false,
             requests: BTreeMap::new(),
-            life: Duration::from_secs(3600),
+            token_lifetime: Duration::from_secs(3600),
         }));
-        let served = Arc::clone(&shared);
+        let server_state = Arc::clone(&state);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                if locked(&served).is_over {
+                if lock_state(&server_state).is_stopped {
                     return;
                 }
                 // Errors such as a client disconnect are ignored.
-                let _ = serve(stream, &served);
+                let _ = serve(stream, &server_state);
             }
         });
-        Ok(Self { address, shared })
+        Ok(Self { address, state })
     }
 
     /// The URL of the JWKS endpoint.
@@ -74,7 +74,7 @@ impl IdentityProvider {
 
     /// The JWKS document.
     pub fn keys(&self) -> String {
-        locked(&self.shared).keys().to_string()
+        lock_state(&self.state).keys().to_string()
     }
 
     /// The URL of the token endpoint.
@@ -84,43 +84,43 @@ impl IdentityProvider {
 
     /// Signs a token for this user; `claims` override or extend the default claims.
     pub fn token(&self, user: &str, claims: &Value) -> Result<String> {
-        locked(&self.shared).token(user, claims)
+        lock_state(&self.state).token(user, claims)
     }
 
     /// Rotates the signing key, and publishes only the new key.
-    pub fn change_key(&self) -> Result<()> {
-        let mut shared = locked(&self.shared);
-        shared.key = new_key()?;
-        shared.key_id += 1;
+    pub fn rotate_key(&self) -> Result<()> {
+        let mut state = lock_state(&self.state);
+        state.key = new_key()?;
+        state.key_id += 1;
         Ok(())
     }
 
     /// While down, the provider closes connections without a response.
     pub fn set_down(&self, is_down: bool) {
-        locked(&self.shared).is_down = is_down;
+        lock_state(&self.state).is_down = is_down;
     }
 
     /// Sets the lifetime of tokens issued from now on.
-    pub fn set_life(&self, life: Duration) {
-        locked(&self.shared).life = life;
+    pub fn set_token_lifetime(&self, token_lifetime: Duration) {
+        lock_state(&self.state).token_lifetime = token_lifetime;
     }
 
     /// Number of requests so far for `/keys` or `/token`, including those that got no response.
     pub fn requests(&self, path: &str) -> usize {
-        locked(&self.shared).requests.get(path).copied().unwrap_or(0)
+        lock_state(&self.state).requests.get(path).copied().unwrap_or(0)
     }
 }
 
 impl Drop for IdentityProvider {
     fn drop(&mut self) {
-        locked(&self.shared).is_over = true;
+        lock_state(&self.state).is_stopped = true;
         // Wake the server thread so that it exits.
         drop(TcpStream::connect(&self.address));
     }
 }
 
-fn locked(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_state(state: &Mutex<ProviderState>) -> MutexGuard<'_, ProviderState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn new_key() -> Result<EcdsaKeyPair> {
@@ -130,40 +130,41 @@ fn new_key() -> Result<EcdsaKeyPair> {
     EcdsaKeyPair::from_pkcs8(algorithm, pair.as_ref(), &random).map_err(|error| anyhow!("{error}"))
 }
 
-fn serve(mut stream: TcpStream, shared: &Mutex<Shared>) -> Result<()> {
+fn serve(mut stream: TcpStream, state: &Mutex<ProviderState>) -> Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    let (mut request, mut part) = (Vec::new(), [0; 4096]);
+    let (mut request, mut buffer) = (Vec::new(), [0; 4096]);
     let (head, form) = loop {
-        let read = stream.read(&mut part)?;
-        request
-            .extend_from_slice(part.get(..read).context("read more bytes than the buffer holds")?);
+        let read = stream.read(&mut buffer)?;
+        request.extend_from_slice(
+            buffer.get(..read).context("read more bytes than the buffer holds")?,
+        );
         let text = String::from_utf8_lossy(&request).into_owned();
-        let whole = text.split_once("\r\n\r\n").and_then(|(head, form)| {
+        let complete = text.split_once("\r\n\r\n").and_then(|(head, form)| {
             let length = header(head, "content-length").unwrap_or("0").parse().unwrap_or(0);
             (length <= form.len()).then(|| (head.to_owned(), form.to_owned()))
         });
-        match whole {
-            Some(whole) => break whole,
+        match complete {
+            Some(complete) => break complete,
             None if read == 0 => return Ok(()),
             None => {}
         }
     };
     let path = head.split(' ').nth(1).unwrap_or_default().to_owned();
-    let mut shared = locked(shared);
-    *shared.requests.entry(path.clone()).or_default() += 1;
-    if shared.is_down {
+    let mut state = lock_state(state);
+    *state.requests.entry(path.clone()).or_default() += 1;
+    if state.is_down {
         return Ok(());
     }
-    let (status, answer) = match path.as_str() {
-        "/keys" => ("200 OK", shared.keys()),
-        "/token" => shared.grant(&head, &form)?,
+    let (status, body) = match path.as_str() {
+        "/keys" => ("200 OK", state.keys()),
+        "/token" => state.grant(&head, &form)?,
         _ => ("404 Not Found", json!({})),
     };
-    let answer = answer.to_string();
+    let body = body.to_string();
     write!(
         stream,
-        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{answer}",
-        answer.len()
+        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
     )?;
     Ok(())
 }
@@ -173,32 +174,32 @@ fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     pairs.find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
 }
 
-impl Shared {
+impl ProviderState {
     /// The JWKS document.
     fn keys(&self) -> Value {
         let point = self.key.public_key().as_ref();
-        let number = |from: usize| URL_SAFE_NO_PAD.encode(&point[from..from + 32]);
+        let coordinate = |from: usize| URL_SAFE_NO_PAD.encode(&point[from..from + 32]);
         json!({"keys": [{
             "kty": "EC", "crv": "P-256", "use": "sig", "alg": "ES256",
-            "kid": self.key_id.to_string(), "x": number(1), "y": number(33),
+            "kid": self.key_id.to_string(), "x": coordinate(1), "y": coordinate(33),
         }]})
     }
 
     fn token(&self, user: &str, claims: &Value) -> Result<String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-        let mut all = json!({
+        let mut payload = json!({
             "sub": user, "aud": AUDIENCE, "iss": "test", "scope": "all",
-            "iat": now, "exp": now + self.life.as_secs(),
+            "iat": now, "exp": now + self.token_lifetime.as_secs(),
         });
         for (name, value) in claims.as_object().into_iter().flatten() {
-            all[name] = value.clone();
+            payload[name] = value.clone();
         }
         let header = json!({"alg": "ES256", "kid": self.key_id.to_string()});
-        let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
-        let signed = format!("{}.{}", part(&header), part(&all));
-        let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes());
+        let encode = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
+        let signing_input = format!("{}.{}", encode(&header), encode(&payload));
+        let signature = self.key.sign(&SystemRandom::new(), signing_input.as_bytes());
         let signature = signature.map_err(|_| anyhow!("failed to sign the token"))?;
-        Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
+        Ok(format!("{signing_input}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
     /// Handles a client credentials grant, and returns the response status and body.
@@ -207,7 +208,7 @@ impl Shared {
         let pair = basic.and_then(|text| STANDARD.decode(text).ok());
         let pair = String::from_utf8(pair.unwrap_or_default())?;
         let user = pair.split_once(':').filter(|(user, password)| {
-            self.clients.get(*user).is_some_and(|known| known == password)
+            self.clients.get(*user).is_some_and(|secret| secret == password)
         });
         let Some((user, _)) = user else {
             return Ok(("401 Unauthorized", json!({"error": "invalid_client"})));
@@ -217,7 +218,10 @@ impl Shared {
         }
         let scope = form.split('&').find_map(|pair| pair.strip_prefix("scope="));
         let token = self.token(user, &json!({"scope": scope.unwrap_or("all")}))?;
-        let life = self.life.as_secs();
-        Ok(("200 OK", json!({"access_token": token, "token_type": "Bearer", "expires_in": life})))
+        let token_lifetime = self.token_lifetime.as_secs();
+        Ok((
+            "200 OK",
+            json!({"access_token": token, "token_type": "Bearer", "expires_in": token_lifetime}),
+        ))
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use crate::folder::Folder;
-use crate::node::{Kind, Node, NodeOptions};
-use crate::peer::peers_folder;
+use crate::node::{Node, NodeKind, NodeOptions};
+use crate::peer::peers_dir;
+use crate::temp_dir::TempDir;
 use crate::wait::wait_for;
 
 /// A Java installation and the jars of Apache Kafka.
@@ -21,24 +21,24 @@ pub struct Java {
 }
 
 /// JVM flags for short-lived programs: fast startup, one core and little memory.
-const QUICK_START: [&str; 4] =
+const FAST_STARTUP_FLAGS: [&str; 4] =
     ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx512m"];
 
 /// JVM flags for Kafka brokers in tests, many of which run at the same time.
-pub(crate) const SMALL_BROKER: [&str; 3] =
+pub(crate) const SMALL_BROKER_FLAGS: [&str; 3] =
     ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 /// Class data sharing archives, which contain classes that the JVM has already loaded and verified. Without them, a
 /// short-lived program spends half its time on that.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum SharedClasses {
+pub(crate) enum ClassArchive {
     Broker,
     Tools,
 }
 
 /// Output and exit code of a program.
 #[derive(Clone, Debug)]
-pub struct Ran {
+pub struct ProgramOutput {
     /// The exit code; `None` if a signal killed the program.
     pub code: Option<i32>,
     /// Standard output.
@@ -50,7 +50,7 @@ pub struct Ran {
 impl Java {
     /// Finds Java and the jars; the error says what is missing.
     pub fn find() -> Result<Self> {
-        Self::with_jars(peers_folder().join("java/libs"))
+        Self::with_jars(peers_dir().join("java/libs"))
     }
 
     /// Like [`Self::find`], with the jars in this directory.
@@ -69,7 +69,7 @@ impl Java {
                 bail!("{program} is not on the PATH");
             }
         }
-        Ok(Self { libs, flags: QUICK_START.map(String::from).to_vec() })
+        Ok(Self { libs, flags: FAST_STARTUP_FLAGS.map(String::from).to_vec() })
     }
 
     /// Replaces the default fast-startup JVM flags.
@@ -81,23 +81,23 @@ impl Java {
 
     /// The class path: Kafka's jars, then `extra_dirs`. The order matters, because a class archive works only if the
     /// class path starts with the one that it was created for.
-    pub fn class_path(&self, own: &[&Path]) -> String {
+    pub fn class_path(&self, extra_dirs: &[&Path]) -> String {
         let mut parts = vec![format!("{}/*", self.libs.display())];
-        parts.extend(own.iter().map(|p| p.display().to_string()));
+        parts.extend(extra_dirs.iter().map(|p| p.display().to_string()));
         parts.join(":")
     }
 
-    fn shared_classes(&self, of: SharedClasses) -> PathBuf {
-        let name = match of {
-            SharedClasses::Broker => "broker.jsa",
-            SharedClasses::Tools => "tools.jsa",
+    fn archive_path(&self, archive: ClassArchive) -> PathBuf {
+        let name = match archive {
+            ClassArchive::Broker => "broker.jsa",
+            ClassArchive::Tools => "tools.jsa",
         };
         self.libs.with_file_name(name)
     }
 
     /// The JVM flags that use the class archive, if it exists.
-    pub(crate) fn sharing(&self, of: SharedClasses) -> Vec<String> {
-        let file = self.shared_classes(of);
+    pub(crate) fn archive_flags(&self, archive: ClassArchive) -> Vec<String> {
+        let file = self.archive_path(archive);
         if !file.is_file() {
             return Vec::new();
         }
@@ -106,19 +106,24 @@ impl Java {
     }
 
     /// Runs a broker and a tool to create their class archives, unless the archives are newer than the jars.
-    pub fn share_classes(&self) -> Result<()> {
+    pub fn create_class_archives(&self) -> Result<()> {
         let [broker, tools] =
-            [SharedClasses::Broker, SharedClasses::Tools].map(|of| self.shared_classes(of));
-        let written = |path: &Path| path.metadata().and_then(|data| data.modified()).ok();
-        if [&broker, &tools].into_iter().all(|file| written(&self.libs) < written(file)) {
+            [ClassArchive::Broker, ClassArchive::Tools].map(|archive| self.archive_path(archive));
+        let modified = |path: &Path| path.metadata().and_then(|data| data.modified()).ok();
+        if [&broker, &tools].into_iter().all(|file| modified(&self.libs) < modified(file)) {
             return Ok(());
         }
-        let writing = |file: &Path| format!("-XX:ArchiveClassesAtExit={}", file.display());
-        let jvm = SMALL_BROKER.map(String::from).into_iter().chain([writing(&broker)]).collect();
+        let create_archive_flag =
+            |file: &Path| format!("-XX:ArchiveClassesAtExit={}", file.display());
+        let jvm = SMALL_BROKER_FLAGS
+            .map(String::from)
+            .into_iter()
+            .chain([create_archive_flag(&broker)])
+            .collect();
         let options = NodeOptions { jvm, ..NodeOptions::default() };
-        let mut node = Node::start(Kind::Kafka, options)?;
+        let mut node = Node::start(NodeKind::Kafka, options)?;
         let mut java = self.clone();
-        java.flags.push(writing(&tools));
+        java.flags.push(create_archive_flag(&tools));
         let list = ["--bootstrap-server", node.bootstrap(), "--list"];
         java.run("org.apache.kafka.tools.TopicCommand", &list, "", Duration::from_secs(60))?;
         node.stop()?;
@@ -126,19 +131,25 @@ impl Java {
     }
 
     /// Builds a command that runs a main class.
-    pub fn command(&self, own: &[&Path], main: &str) -> Command {
+    pub fn command(&self, extra_dirs: &[&Path], main: &str) -> Command {
         let mut command = Command::new("java");
         command.args(&self.flags);
         if !self.flags.iter().any(|flag| flag.contains("ArchiveClassesAtExit")) {
-            command.args(self.sharing(SharedClasses::Tools));
+            command.args(self.archive_flags(ClassArchive::Tools));
         }
-        command.args(["-cp", &self.class_path(own), main]);
+        command.args(["-cp", &self.class_path(extra_dirs), main]);
         command
     }
 
     /// Runs one of Kafka's tools to completion and returns its output.
-    pub fn run(&self, main: &str, arguments: &[&str], stdin: &str, limit: Duration) -> Result<Ran> {
-        run_bounded(self.command(&[], main).args(arguments), stdin, limit)
+    pub fn run(
+        &self,
+        main: &str,
+        arguments: &[&str],
+        stdin: &str,
+        timeout: Duration,
+    ) -> Result<ProgramOutput> {
+        run_with_timeout(self.command(&[], main).args(arguments), stdin, timeout)
     }
 
     /// Compiles all sources in `from` into `to`, unless the same sources were already compiled.
@@ -147,32 +158,36 @@ impl Java {
             std::fs::read_dir(from)?.map(|e| e.map(|e| e.path())).collect::<Result<_, _>>()?;
         sources.retain(|p| p.extension().is_some_and(|e| e == "java"));
         sources.sort();
-        let mut text = self.libs.display().to_string();
+        let mut fingerprint = self.libs.display().to_string();
         for source in &sources {
-            text.push_str(&std::fs::read_to_string(source)?);
+            fingerprint.push_str(&std::fs::read_to_string(source)?);
         }
         let stamp = to.join("compiled-from");
-        if std::fs::read_to_string(&stamp).is_ok_and(|old| old == text) {
+        if std::fs::read_to_string(&stamp).is_ok_and(|old| old == fingerprint) {
             return Ok(());
         }
         std::fs::create_dir_all(to)?;
         let mut command = Command::new("javac");
         command.args(["-nowarn", "-cp", &self.class_path(&[]), "-d"]).arg(to).args(&sources);
-        let ran = run_bounded(&mut command, "", Duration::from_secs(120))?;
-        if ran.code != Some(0) {
-            bail!("javac failed:\n{}{}", ran.stdout, ran.stderr);
+        let output = run_with_timeout(&mut command, "", Duration::from_secs(120))?;
+        if output.code != Some(0) {
+            bail!("javac failed:\n{}{}", output.stdout, output.stderr);
         }
-        std::fs::write(stamp, text)?;
+        std::fs::write(stamp, fingerprint)?;
         Ok(())
     }
 }
 
 /// Runs a program to completion, and kills it if it exceeds `timeout`.
-pub fn run_bounded(command: &mut Command, stdin: &str, limit: Duration) -> Result<Ran> {
+pub fn run_with_timeout(
+    command: &mut Command,
+    stdin: &str,
+    timeout: Duration,
+) -> Result<ProgramOutput> {
     // Files instead of pipes, because a full pipe would block the child.
-    let folder = Folder::new("run")?;
-    let (out, err) = (folder.path().join("out"), folder.path().join("err"));
-    let input = folder.path().join("in");
+    let dir = TempDir::new("run")?;
+    let (out, err) = (dir.path().join("out"), dir.path().join("err"));
+    let input = dir.path().join("in");
     File::create(&input)?.write_all(stdin.as_bytes())?;
     let mut child = command
         .stdin(File::open(&input)?)
@@ -180,13 +195,15 @@ pub fn run_bounded(command: &mut Command, stdin: &str, limit: Duration) -> Resul
         .stderr(File::create(&err)?)
         .spawn()
         .with_context(|| format!("failed to start {}", command.get_program().display()))?;
-    let ended = wait_for("the program to exit", limit, || child.try_wait().transpose());
+    let exited = wait_for("the program to exit", timeout, || child.try_wait().transpose());
     let read = |path: &Path| {
         String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
     };
     let (stdout, stderr) = (read(&out), read(&err));
-    match ended {
-        Ok(status) => Ok(Ran { code: status?.code(), stdout: read(&out), stderr: read(&err) }),
+    match exited {
+        Ok(status) => {
+            Ok(ProgramOutput { code: status?.code(), stdout: read(&out), stderr: read(&err) })
+        }
         Err(error) => {
             child.kill().ok();
             child.wait().ok();

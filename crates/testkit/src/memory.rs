@@ -22,11 +22,11 @@ static FREED: AtomicU64 = AtomicU64::new(0);
 
 /// A wrapper around the system allocator that counts each thread's allocations.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Memory;
+pub struct CountingAllocator;
 
 /// The memory that a piece of code allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct AllocationStats {
     /// Peak number of live bytes, above the level at the start.
     pub peak: usize,
     /// The largest single allocation, in bytes.
@@ -35,30 +35,30 @@ pub struct Taken {
     pub count: u64,
 }
 
-impl Memory {
-    /// Runs `code` on this thread and returns its result and allocations; all zero unless [`Memory`] is installed.
-    pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Taken) {
+impl CountingAllocator {
+    /// Runs `code` on this thread and returns its result and allocations; all zero unless [`CountingAllocator`] is installed.
+    pub fn measure<T>(code: impl FnOnce() -> T) -> (T, AllocationStats) {
         let before = LIVE.get();
         PEAK.set(before);
         LARGEST.set(0);
         COUNT.set(0);
         let value = code();
         let (peak, largest) = (PEAK.get().saturating_sub(before), LARGEST.get());
-        (value, Taken { peak, largest, count: COUNT.get() })
+        (value, AllocationStats { peak, largest, count: COUNT.get() })
     }
 
-    /// The number and total bytes of allocations by all threads so far; zero unless [`Memory`] is installed.
+    /// The number and total bytes of allocations by all threads so far; zero unless [`CountingAllocator`] is installed.
     pub fn allocations() -> (u64, u64) {
         (ALLOCATIONS.load(Ordering::Relaxed), ALLOCATED.load(Ordering::Relaxed))
     }
 
-    /// Bytes currently allocated by all threads; zero unless [`Memory`] is installed.
-    pub fn held() -> u64 {
+    /// Bytes currently allocated by all threads; zero unless [`CountingAllocator`] is installed.
+    pub fn live_bytes() -> u64 {
         ALLOCATED.load(Ordering::Relaxed).saturating_sub(FREED.load(Ordering::Relaxed))
     }
 }
 
-fn took(bytes: usize) {
+fn record_alloc(bytes: usize) {
     ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
     ALLOCATED.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
     let live = LIVE.get().wrapping_add(bytes);
@@ -68,7 +68,7 @@ fn took(bytes: usize) {
     COUNT.set(COUNT.get() + 1);
 }
 
-fn gave(bytes: usize) {
+fn record_dealloc(bytes: usize) {
     FREED.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
     // A thread may free another thread's memory, so the count is exact only for memory that stays on one thread.
     LIVE.set(LIVE.get().saturating_sub(bytes));
@@ -78,24 +78,24 @@ fn gave(bytes: usize) {
     unsafe_code,
     reason = "the trait is unsafe; every call is forwarded unchanged to the system allocator"
 )]
-unsafe impl GlobalAlloc for Memory {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        took(layout.size());
+        record_alloc(layout.size());
         // SAFETY: the caller guarantees what `System` requires.
         unsafe { System.alloc(layout) }
     }
 
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        gave(layout.size());
-        // SAFETY: as above; `at` came from `System`.
-        unsafe { System.dealloc(at, layout) }
+    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
+        record_dealloc(layout.size());
+        // SAFETY: as above; `ptr` came from `System`.
+        unsafe { System.dealloc(ptr, layout) }
     }
 
-    unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // The old block may exist until the new one is filled.
-        took(size);
-        gave(layout.size());
-        // SAFETY: as above; `at` came from `System` with `layout`.
-        unsafe { System.realloc(at, layout, size) }
+        record_alloc(size);
+        record_dealloc(layout.size());
+        // SAFETY: as above; `ptr` came from `System` with `layout`.
+        unsafe { System.realloc(ptr, layout, size) }
     }
 }

@@ -11,39 +11,39 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::binary::ottla_binary;
-use crate::folder::Folder;
-use crate::java::{Java, SMALL_BROKER, SharedClasses, run_bounded};
+use crate::java::{ClassArchive, Java, SMALL_BROKER_FLAGS, run_with_timeout};
 use crate::ports::free_port;
-use crate::probe::answers_api_versions;
+use crate::probe::responds_to_api_versions;
 use crate::process::Process;
-use crate::usage::Usage;
+use crate::temp_dir::TempDir;
+use crate::usage::ResourceUsage;
 use crate::wait::wait_until;
 
 /// Sixteen bytes of text in Kafka's base64 format for UUIDs.
 const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
 /// Timeout for a node to start responding; a JVM on a loaded machine needs most of it.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for a node to stop.
-const STOP_LIMIT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of a single readiness probe.
-const PROBE_LIMIT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Exit code of a JVM terminated by SIGTERM: 128 plus the signal number.
 const JVM_TERMINATED: i32 = 143;
 
 /// The program that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum NodeKind {
     /// The `ottla` binary.
     Ottla,
     /// Apache Kafka.
     Kafka,
 }
 
-impl Kind {
+impl NodeKind {
     /// The program under test in conformance tests. `OTTLA_CONFORMANCE_TARGET=kafka` runs them against Kafka, which
     /// validates the tests themselves.
     pub fn target() -> Self {
@@ -83,7 +83,7 @@ impl NodeOptions {
 /// A node with its own directory, ports and log file; it is killed on drop.
 #[derive(Debug)]
 pub struct Node {
-    kind: Kind,
+    kind: NodeKind,
     /// See [`Self::use_program`].
     program: Option<PathBuf>,
     process: Option<Process>,
@@ -93,19 +93,23 @@ pub struct Node {
     controller: String,
     /// The other brokers of its cluster, if there are any.
     others: Vec<Self>,
-    folder: Folder,
+    dir: TempDir,
 }
 
 impl Node {
     /// Like [`Node::start`], for a broker-only node that uses another node's controller.
-    pub fn start_broker(kind: Kind, of: &Self, options: NodeOptions) -> Result<Self> {
+    pub fn start_broker(
+        kind: NodeKind,
+        controller_node: &Self,
+        options: NodeOptions,
+    ) -> Result<Self> {
         let mut options = options.with("process.roles", "broker");
-        match of.properties.get("controller.quorum.voters") {
+        match controller_node.properties.get("controller.quorum.voters") {
             Some(voters) => options = options.with("controller.quorum.voters", voters),
             None => {
                 options = options
                     .with("controller.quorum.voters", "")
-                    .with("controller.quorum.bootstrap.servers", of.controller());
+                    .with("controller.quorum.bootstrap.servers", controller_node.controller());
             }
         }
         Self::start(kind, options)
@@ -116,14 +120,14 @@ impl Node {
     pub fn start_target(options: NodeOptions) -> Result<Self> {
         let target = std::env::var("OTTLA_CONFORMANCE_TARGET");
         let cluster = matches!(target.as_deref(), Ok("cluster" | "kafka-cluster"));
-        let kind = Kind::target();
+        let kind = NodeKind::target();
         // Directories and addresses that a test has configured can be used by only one node.
-        let chosen = |name: &str| matches!(name, "log.dirs" | "ottla.http.listener");
-        if !cluster || options.properties.iter().any(|(name, _)| chosen(name)) {
+        let is_node_specific = |name: &str| matches!(name, "log.dirs" | "ottla.http.listener");
+        if !cluster || options.properties.iter().any(|(name, _)| is_node_specific(name)) {
             return Self::start(kind, options);
         }
         let mut replicated = NodeOptions::default();
-        for (name, value) in REPLICATED {
+        for (name, value) in REPLICATED_PROPERTIES {
             replicated = replicated.with(name, value);
         }
         replicated.properties.extend(options.properties);
@@ -137,7 +141,7 @@ impl Node {
     }
 
     /// Formats a new directory with the program's own tool and starts the program.
-    pub fn start(kind: Kind, options: NodeOptions) -> Result<Self> {
+    pub fn start(kind: NodeKind, options: NodeOptions) -> Result<Self> {
         let mut node = Self::prepare(options)?;
         node.format(kind)?;
         node.start_as(kind)?;
@@ -146,9 +150,9 @@ impl Node {
 
     /// Prepares `count` nodes, numbered from 1, whose controllers form one quorum. They are neither formatted nor
     /// started. None of them responds until a majority is running.
-    pub fn prepare_together(number: u32, options: &NodeOptions) -> Result<Vec<Self>> {
+    pub fn prepare_quorum(count: u32, options: &NodeOptions) -> Result<Vec<Self>> {
         let prepare = |id: u32| Self::prepare(options.clone().with("node.id", &id.to_string()));
-        let mut nodes = (1..=number).map(prepare).collect::<Result<Vec<_>>>()?;
+        let mut nodes = (1..=count).map(prepare).collect::<Result<Vec<_>>>()?;
         let voters: Vec<_> =
             (1..).zip(&nodes).map(|(id, node)| format!("{id}@{}", node.controller)).collect();
         for node in &mut nodes {
@@ -160,11 +164,11 @@ impl Node {
 
     /// Creates a directory with a `server.properties`; nothing is formatted or started.
     pub fn prepare(options: NodeOptions) -> Result<Self> {
-        let folder = Folder::new("node")?;
+        let dir = TempDir::new("node")?;
         let bootstrap = format!("127.0.0.1:{}", free_port()?);
         let controller = format!("127.0.0.1:{}", free_port()?);
-        let mut properties = usual_properties(folder.path(), &bootstrap, &controller);
-        set_roles(&mut properties, &options, &bootstrap, &controller);
+        let mut properties = default_properties(dir.path(), &bootstrap, &controller);
+        set_role_listeners(&mut properties, &options, &bootstrap, &controller);
         for (name, value) in &options.properties {
             if value.is_empty() {
                 properties.remove(name);
@@ -188,7 +192,7 @@ impl Node {
             }
         }
         let node = Self {
-            kind: Kind::Ottla,
+            kind: NodeKind::Ottla,
             program: None,
             process: None,
             properties,
@@ -196,7 +200,7 @@ impl Node {
             bootstrap,
             controller,
             others: Vec::new(),
-            folder,
+            dir,
         };
         node.write_properties()?;
         Ok(node)
@@ -211,19 +215,19 @@ impl Node {
     }
 
     /// Formats the directory with the program's own storage tool.
-    pub fn format(&self, kind: Kind) -> Result<()> {
+    pub fn format(&self, kind: NodeKind) -> Result<()> {
         let file = self.properties_file();
         let file = file.to_str().context("path")?;
         let is_broker = self.properties.get("process.roles").is_some_and(|r| r == "broker");
         // Without static voters, the controller must be formatted as the initial voter.
         let standalone = !is_broker && !self.properties.contains_key("controller.quorum.voters");
         let mut command = match kind {
-            Kind::Ottla => {
+            NodeKind::Ottla => {
                 let mut command = Command::new(self.binary()?);
                 command.args(["storage", "format", "--cluster-id", CLUSTER_ID, "--config", file]);
                 command
             }
-            Kind::Kafka => {
+            NodeKind::Kafka => {
                 let mut command = self.java()?.command(&[], "kafka.tools.StorageTool");
                 command.args(["format", "--cluster-id", CLUSTER_ID, "--config", file]);
                 command
@@ -233,34 +237,33 @@ impl Node {
             command.arg("--standalone");
         }
         command.args(&self.options.format_arguments);
-        let ran = run_bounded(&mut command, "", READY_LIMIT)?;
-        ensure!(ran.code == Some(0), "formatting failed:\n{}{}", ran.stdout, ran.stderr);
+        let output = run_with_timeout(&mut command, "", READY_TIMEOUT)?;
+        ensure!(output.code == Some(0), "formatting failed:\n{}{}", output.stdout, output.stderr);
         Ok(())
     }
 
     /// Starts a program on the existing directory, and waits until it responds; returns the startup time.
-    pub fn start_as(&mut self, kind: Kind) -> Result<Duration> {
-        self.start_within(kind, READY_LIMIT)
+    pub fn start_as(&mut self, kind: NodeKind) -> Result<Duration> {
+        self.start_with_timeout(kind, READY_TIMEOUT)
     }
 
     /// Like [`Self::start_as`], with a custom timeout.
-    pub fn start_within(&mut self, kind: Kind, limit: Duration) -> Result<Duration> {
+    pub fn start_with_timeout(&mut self, kind: NodeKind, timeout: Duration) -> Result<Duration> {
         ensure!(self.process.is_none(), "the node is already running");
         self.kind = kind;
-        let begun = Instant::now();
-        let mut process =
-            Process::start(&mut self.command(kind)?, &self.folder.path().join("log"))?;
-        let mut early = None;
-        let waited = wait_until("the node to respond", limit, || {
-            early = process.ended();
-            early.is_some() || answers_api_versions(&self.bootstrap, PROBE_LIMIT)
+        let started = Instant::now();
+        let mut process = Process::start(&mut self.command(kind)?, &self.dir.path().join("log"))?;
+        let mut early_exit = None;
+        let waited = wait_until("the node to respond", timeout, || {
+            early_exit = process.exit_status();
+            early_exit.is_some() || responds_to_api_versions(&self.bootstrap, PROBE_TIMEOUT)
         });
         waited.with_context(|| process.tail())?;
-        if let Some(status) = early {
+        if let Some(status) = early_exit {
             bail!("{kind:?} exited with {status} during startup\n{}", process.tail());
         }
         self.process = Some(process);
-        Ok(begun.elapsed())
+        Ok(started.elapsed())
     }
 
     /// Selects the release for future starts: an Ottla binary, or a directory of Kafka jars. `None` selects the
@@ -297,22 +300,22 @@ impl Node {
 
     /// Stops the node with SIGTERM and checks its exit code; returns how long that took.
     pub fn stop(&mut self) -> Result<Duration> {
-        self.stop_within(STOP_LIMIT)
+        self.stop_with_timeout(STOP_TIMEOUT)
     }
 
     /// Like [`Self::stop`], with a custom timeout.
-    pub fn stop_within(&mut self, limit: Duration) -> Result<Duration> {
+    pub fn stop_with_timeout(&mut self, timeout: Duration) -> Result<Duration> {
         let mut process = self.process.take().context("the node is not running")?;
-        let begun = Instant::now();
+        let started = Instant::now();
         process.terminate()?;
-        let status = process.wait(limit)?;
-        let expected = if self.kind == Kind::Kafka { JVM_TERMINATED } else { 0 };
+        let status = process.wait(timeout)?;
+        let expected = if self.kind == NodeKind::Kafka { JVM_TERMINATED } else { 0 };
         ensure!(
             status.code() == Some(expected),
             "the node exited with {status}\n{}",
             process.tail()
         );
-        Ok(begun.elapsed())
+        Ok(started.elapsed())
     }
 
     /// Kills the node (SIGKILL).
@@ -326,12 +329,12 @@ impl Node {
     }
 
     /// Memory and CPU time of the running process.
-    pub fn usage(&self) -> Result<Usage> {
+    pub fn usage(&self) -> Result<ResourceUsage> {
         self.process.as_ref().context("the node is not running")?.usage()
     }
 
     /// The program that was started last.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> NodeKind {
         self.kind
     }
 
@@ -351,54 +354,54 @@ impl Node {
     }
 
     /// The node's `log.dirs`.
-    pub fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir.path().join("data")
     }
 
     /// The `log.dirs` of each broker in this node's cluster, starting with this node's.
-    pub fn all_data(&self) -> Vec<PathBuf> {
-        std::iter::once(self).chain(&self.others).map(Self::data).collect()
+    pub fn all_data_dirs(&self) -> Vec<PathBuf> {
+        std::iter::once(self).chain(&self.others).map(Self::data_dir).collect()
     }
 
     /// The node's root directory, which contains its properties, log file and data.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// The path of the node's `server.properties`.
     pub fn properties_file(&self) -> PathBuf {
-        self.folder.path().join("server.properties")
+        self.dir.path().join("server.properties")
     }
 
     /// The end of this node's output and of the other brokers', for assertion messages.
     pub fn tail(&self) -> String {
-        let own = self.process.as_ref().map_or_else(String::new, Process::tail);
-        self.others.iter().fold(own, |all, other| all + &other.tail())
+        let own_tail = self.process.as_ref().map_or_else(String::new, Process::tail);
+        self.others.iter().fold(own_tail, |all, other| all + &other.tail())
     }
 
     fn write_properties(&self) -> Result<()> {
         let lines: String = self.properties.iter().map(|(k, v)| format!("{k}={v}\n")).collect();
         std::fs::write(self.properties_file(), lines)?;
-        let logging = self.folder.path().join("log4j2.properties");
-        std::fs::write(logging, LOGGING)?;
+        let logging = self.dir.path().join("log4j2.properties");
+        std::fs::write(logging, LOG4J_CONFIG)?;
         Ok(())
     }
 
-    fn command(&self, kind: Kind) -> Result<Command> {
+    fn command(&self, kind: NodeKind) -> Result<Command> {
         let mut command = match kind {
-            Kind::Ottla => {
+            NodeKind::Ottla => {
                 let mut command = Command::new(self.binary()?);
                 command.arg("server").arg(self.properties_file());
                 command
             }
-            Kind::Kafka => {
+            NodeKind::Kafka => {
                 let java = self.java()?;
                 let mut command = Command::new("java");
                 if self.options.jvm.is_empty() {
-                    command.args(SMALL_BROKER).args(java.sharing(SharedClasses::Broker));
+                    command.args(SMALL_BROKER_FLAGS).args(java.archive_flags(ClassArchive::Broker));
                 }
                 command.args(&self.options.jvm);
-                let logging = self.folder.path().join("log4j2.properties");
+                let logging = self.dir.path().join("log4j2.properties");
                 command.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
                 command
                     .args(["-cp", &java.class_path(&[]), "kafka.Kafka"])
@@ -414,7 +417,7 @@ impl Node {
 }
 
 /// Properties of a cluster in which every partition has three replicas.
-const REPLICATED: &[(&str, &str)] = &[
+const REPLICATED_PROPERTIES: &[(&str, &str)] = &[
     ("default.replication.factor", "3"),
     ("min.insync.replicas", "2"),
     ("offsets.topic.replication.factor", "3"),
@@ -423,7 +426,7 @@ const REPLICATED: &[(&str, &str)] = &[
 ];
 
 /// Kafka's log4j2 configuration: warnings and errors go to the console.
-const LOGGING: &str = "\
+const LOG4J_CONFIG: &str = "\
 rootLogger.level=warn
 rootLogger.appenderRef.console.ref=console
 appender.console.type=Console
@@ -432,8 +435,8 @@ appender.console.layout.type=PatternLayout
 appender.console.layout.pattern=[%d] %p %m (%c)%n
 ";
 
-fn usual_properties(folder: &Path, bootstrap: &str, controller: &str) -> BTreeMap<String, String> {
-    let data = folder.join("data").display().to_string();
+fn default_properties(dir: &Path, bootstrap: &str, controller: &str) -> BTreeMap<String, String> {
+    let data = dir.join("data").display().to_string();
     let listeners = format!("PLAINTEXT://{bootstrap},CONTROLLER://{controller}");
     let voters = format!("1@{controller}");
     let advertised = format!("PLAINTEXT://{bootstrap}");
@@ -460,7 +463,7 @@ fn usual_properties(folder: &Path, bootstrap: &str, controller: &str) -> BTreeMa
 }
 
 /// Adjusts the listeners if the options select a broker-only or controller-only role.
-fn set_roles(
+fn set_role_listeners(
     properties: &mut BTreeMap<String, String>,
     options: &NodeOptions,
     bootstrap: &str,

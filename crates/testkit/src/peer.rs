@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-static CHOSEN: OnceLock<PathBuf> = OnceLock::new();
+static OVERRIDE: OnceLock<PathBuf> = OnceLock::new();
 
 /// Whether this process runs in CI, according to the `CI` environment variable.
 pub fn is_ci() -> bool {
@@ -11,14 +11,14 @@ pub fn is_ci() -> bool {
 }
 
 /// Sets the peers directory for the rest of this process; only the first call has an effect.
-pub fn use_peers(folder: PathBuf) {
-    CHOSEN.get_or_init(|| folder);
+pub fn use_peers(dir: PathBuf) {
+    OVERRIDE.get_or_init(|| dir);
 }
 
 /// The directory to which `cargo xtask peers` downloads the peers: `OTTLA_PEERS`, or `peers` in the target directory.
-pub fn peers_folder() -> PathBuf {
-    let chosen = std::env::var_os("OTTLA_PEERS").filter(|p| !p.is_empty());
-    chosen.map_or_else(|| crate::binary::target_folder().join("peers"), PathBuf::from)
+pub fn peers_dir() -> PathBuf {
+    let configured = std::env::var_os("OTTLA_PEERS").filter(|p| !p.is_empty());
+    configured.map_or_else(|| crate::binary::target_dir().join("peers"), PathBuf::from)
 }
 
 /// Prints that `test` is skipped because `peer` is missing.
@@ -26,14 +26,14 @@ pub fn peers_folder() -> PathBuf {
 /// # Panics
 /// In CI, where a missing peer is a failure, unless its registry was unreachable; xtask lists those peers in
 /// `OTTLA_UNREACHABLE`.
-pub fn note_skip(test: &str, peer: &str, why: &str) {
+pub fn report_skip(test: &str, peer: &str, reason: &str) {
     let unreachable = std::env::var("OTTLA_UNREACHABLE").unwrap_or_default();
-    let excused = !is_ci() || is_named(&unreachable, peer);
-    assert!(excused, "{test}: peer {peer} is missing in CI: {why}");
-    eprintln!("SKIPPED {test}: no {peer}: {why}; `cargo xtask peers {peer}` fetches it");
+    let may_skip = !is_ci() || is_listed(&unreachable, peer);
+    assert!(may_skip, "{test}: peer {peer} is missing in CI: {reason}");
+    eprintln!("SKIPPED {test}: no {peer}: {reason}; `cargo xtask peers {peer}` fetches it");
 }
 
-fn is_named(list: &str, peer: &str) -> bool {
+fn is_listed(list: &str, peer: &str) -> bool {
     list.split(',').any(|name| name == peer)
 }
 
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_names_are_excused() {
+    fn only_exact_peer_names_match() {
         for (list, peer, expected) in [
             ("", "node", false),
             ("node", "node", true),
@@ -50,7 +50,7 @@ mod tests {
             ("python-old", "python", false),
             ("python", "python-old", false),
         ] {
-            assert_eq!(is_named(list, peer), expected, "{peer} in {list:?}");
+            assert_eq!(is_listed(list, peer), expected, "{peer} in {list:?}");
         }
     }
 }

@@ -11,32 +11,33 @@ use anyhow::{Result, bail};
 use socket2::{Domain, Socket, Type};
 
 /// The lowest port of the blocks, and the start of Linux's ephemeral range (`ip_local_port_range`).
-const LOWEST: u16 = 10_240;
-const HIGHEST: u16 = 32_768;
+const MIN_PORT: u16 = 10_240;
+const MAX_PORT: u16 = 32_768;
 
 /// Ports in a block, including the one that reserves it.
-const BLOCK: u16 = 64;
+const BLOCK_SIZE: u16 = 64;
 
 /// Returns a free loopback port; no port is returned twice.
 pub fn free_port() -> Result<u16> {
-    static PORTS: Mutex<Ports> = Mutex::new(Ports { held: Vec::new(), next: 0, tried: 0 });
-    PORTS.lock().unwrap_or_else(PoisonError::into_inner).free()
+    static PORTS: Mutex<PortAllocator> =
+        Mutex::new(PortAllocator { reservations: Vec::new(), next: 0, tried: 0 });
+    PORTS.lock().unwrap_or_else(PoisonError::into_inner).allocate()
 }
 
-struct Ports {
+struct PortAllocator {
     /// The listeners that reserve the blocks.
-    held: Vec<TcpListener>,
+    reservations: Vec<TcpListener>,
     /// The next port of the last block; a multiple of the block size when the block is used up.
     next: u16,
     /// Number of blocks tried so far.
     tried: u32,
 }
 
-impl Ports {
-    fn free(&mut self) -> Result<u16> {
+impl PortAllocator {
+    fn allocate(&mut self) -> Result<u16> {
         loop {
-            if self.next.is_multiple_of(BLOCK) {
-                self.next = self.take_block()?;
+            if self.next.is_multiple_of(BLOCK_SIZE) {
+                self.next = self.reserve_block()?;
             }
             let port = self.next;
             self.next += 1;
@@ -47,19 +48,19 @@ impl Ports {
     }
 
     /// Reserves a free block, and returns its first usable port.
-    fn take_block(&mut self) -> Result<u16> {
-        let blocks = u32::from((HIGHEST - LOWEST) / BLOCK);
+    fn reserve_block(&mut self) -> Result<u16> {
+        let blocks = u32::from((MAX_PORT - MIN_PORT) / BLOCK_SIZE);
         while self.tried < blocks {
             // Processes that start one after another try different blocks first.
             let block = (std::process::id().wrapping_mul(7) + self.tried) % blocks;
             self.tried += 1;
-            let first = LOWEST + u16::try_from(block)? * BLOCK;
+            let first = MIN_PORT + u16::try_from(block)? * BLOCK_SIZE;
             if let Some(listener) = listen(first) {
-                self.held.push(listener);
+                self.reservations.push(listener);
                 return Ok(first + 1);
             }
         }
-        bail!("no free port between {LOWEST} and {HIGHEST}")
+        bail!("no free port between {MIN_PORT} and {MAX_PORT}")
     }
 }
 
@@ -85,11 +86,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_given_out_once_and_can_be_used() {
+    fn ports_are_unique_and_bindable() {
         let ports: Vec<u16> = (0..200).map(|_| free_port().unwrap()).collect();
         assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 200);
         assert!(
-            ports.iter().all(|port| (LOWEST..HIGHEST).contains(port) && listen(*port).is_some())
+            ports.iter().all(|port| (MIN_PORT..MAX_PORT).contains(port) && listen(*port).is_some())
         );
     }
 
@@ -114,9 +115,9 @@ mod tests {
 
     #[test]
     fn two_processes_never_share_a_block() {
-        let mut one = Ports { held: Vec::new(), next: 0, tried: 0 };
-        let mut other = Ports { held: Vec::new(), next: 0, tried: 0 };
-        let (a, b) = (one.free().unwrap(), other.free().unwrap());
-        assert_ne!(a / BLOCK, b / BLOCK);
+        let mut one = PortAllocator { reservations: Vec::new(), next: 0, tried: 0 };
+        let mut other = PortAllocator { reservations: Vec::new(), next: 0, tried: 0 };
+        let (a, b) = (one.allocate().unwrap(), other.allocate().unwrap());
+        assert_ne!(a / BLOCK_SIZE, b / BLOCK_SIZE);
     }
 }

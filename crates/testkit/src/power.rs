@@ -13,7 +13,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use rustix::ioctl::{Setter, ioctl};
 
-use crate::folder::Folder;
+use crate::temp_dir::TempDir;
 
 /// `_IOR('X', 125, __u32)`: EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN.
 const SHUTDOWN: rustix::ioctl::Opcode = 0x8004_587d;
@@ -22,19 +22,19 @@ const NO_LOG_FLUSH: u32 = 2;
 
 /// A file system that supports the shutdown ioctl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CutFileSystem {
+pub enum PowerCutFileSystem {
     /// ext4.
     Ext4,
     /// XFS.
     Xfs,
 }
 
-impl CutFileSystem {
+impl PowerCutFileSystem {
     /// All variants.
     pub const ALL: [Self; 2] = [Self::Ext4, Self::Xfs];
 
     /// The `mkfs` program, its options, and the minimum file system size in MiB.
-    fn maker(self) -> (&'static str, &'static [&'static str], u64) {
+    fn mkfs_spec(self) -> (&'static str, &'static [&'static str], u64) {
         match self {
             // No blocks are reserved for root, so that free space means the same for every user.
             Self::Ext4 => ("mkfs.ext4", &["-q", "-F", "-m", "0"], 64),
@@ -45,7 +45,7 @@ impl CutFileSystem {
 
 /// A command for the copy of `program` that `cargo xtask peers xfs` downloaded, or else the system's.
 fn command(program: &str) -> Command {
-    let peer = crate::peer::peers_folder().join("xfs");
+    let peer = crate::peer::peers_dir().join("xfs");
     let fetched = peer.join("sbin").join(program);
     if !fetched.exists() {
         return Command::new(program);
@@ -58,17 +58,17 @@ fn command(program: &str) -> Command {
 
 /// A mounted disk whose power can be cut. On drop, it is unmounted and its image file is deleted.
 #[derive(Debug)]
-pub struct CutDisk {
-    folder: Folder,
-    file_system: CutFileSystem,
+pub struct PowerCutDisk {
+    dir: TempDir,
+    file_system: PowerCutFileSystem,
 }
 
-impl CutDisk {
+impl PowerCutDisk {
     /// Creates and mounts a small empty disk.
     ///
     /// # Errors
     /// The machine does not permit mounting, or lacks the `mkfs` program; the message names the step that failed.
-    pub fn create(file_system: CutFileSystem) -> Result<Self> {
+    pub fn create(file_system: PowerCutFileSystem) -> Result<Self> {
         Self::with_size(file_system, 0)
     }
 
@@ -76,32 +76,32 @@ impl CutDisk {
     ///
     /// # Errors
     /// Same as [`Self::create`].
-    pub fn with_size(file_system: CutFileSystem, mebibytes: u64) -> Result<Self> {
-        let disk = Self { folder: Folder::new("cut-disk")?, file_system };
+    pub fn with_size(file_system: PowerCutFileSystem, mebibytes: u64) -> Result<Self> {
+        let disk = Self { dir: TempDir::new("cut-disk")?, file_system };
         let image = disk.image();
-        let (make, options, least) = file_system.maker();
-        File::create(&image)?.set_len(mebibytes.max(least) << 20)?;
+        let (mkfs, options, min_mebibytes) = file_system.mkfs_spec();
+        File::create(&image)?.set_len(mebibytes.max(min_mebibytes) << 20)?;
         std::fs::create_dir(disk.path())?;
-        run(command(make).args(options).arg(&image))?;
+        run(command(mkfs).args(options).arg(&image))?;
         disk.mount()?;
         Ok(disk)
     }
 
     /// The mount point.
     pub fn path(&self) -> PathBuf {
-        self.folder.path().join("mounted")
+        self.dir.path().join("mounted")
     }
 
     /// Cuts the power: from now on every access to its files fails.
     ///
     /// # Errors
     /// The file system cannot be shut down.
-    pub fn cut(&self) -> Result<()> {
+    pub fn cut_power(&self) -> Result<()> {
         let root = File::open(self.path())?;
         // SAFETY: the kernel reads one `u32` through the pointer, which is what a `Setter` of that type passes. It does
         // not retain the pointer or modify this process's memory.
-        let ended = unsafe { ioctl(&root, Setter::<SHUTDOWN, u32>::new(NO_LOG_FLUSH)) };
-        ended.context("the file system shutdown ioctl failed")
+        let result = unsafe { ioctl(&root, Setter::<SHUTDOWN, u32>::new(NO_LOG_FLUSH)) };
+        result.context("the file system shutdown ioctl failed")
     }
 
     /// Makes all writes to the disk durable.
@@ -136,13 +136,16 @@ impl CutDisk {
     }
 
     fn image(&self) -> PathBuf {
-        self.folder.path().join("image")
+        self.dir.path().join("image")
     }
 
     fn mount(&self) -> Result<()> {
         // XFS would reject the copy of an image that is still mounted elsewhere.
-        let options =
-            if matches!(self.file_system, CutFileSystem::Xfs) { "loop,nouuid" } else { "loop" };
+        let options = if matches!(self.file_system, PowerCutFileSystem::Xfs) {
+            "loop,nouuid"
+        } else {
+            "loop"
+        };
         run(Command::new("mount").args(["-o", options]).arg(self.image()).arg(self.path()))
     }
 
@@ -151,15 +154,15 @@ impl CutDisk {
     }
 }
 
-impl Drop for CutDisk {
+impl Drop for PowerCutDisk {
     fn drop(&mut self) {
         // Only a mounted disk can be unmounted.
         if is_mounted(&self.path())
             && let Err(error) = self.unmount()
         {
             // A lazy unmount releases the loop device when the last file is closed.
-            let lazily = run(Command::new("umount").arg("-l").arg(self.path()));
-            if lazily.is_err() {
+            let lazy_unmount = run(Command::new("umount").arg("-l").arg(self.path()));
+            if lazy_unmount.is_err() {
                 eprintln!("failed to unmount {}: {error:#}", self.path().display());
             }
         }

@@ -9,15 +9,15 @@ use std::time::Duration;
 const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
 
 /// Whether a broker at this address responds to ApiVersions without an error within `timeout`.
-pub fn answers_api_versions(address: &str, limit: Duration) -> bool {
-    ask(address, limit).unwrap_or(false)
+pub fn responds_to_api_versions(address: &str, timeout: Duration) -> bool {
+    send_api_versions(address, timeout).unwrap_or(false)
 }
 
-fn ask(address: &str, limit: Duration) -> std::io::Result<bool> {
+fn send_api_versions(address: &str, timeout: Duration) -> std::io::Result<bool> {
     let Ok(address) = address.parse::<SocketAddr>() else { return Ok(false) };
-    let mut stream = TcpStream::connect_timeout(&address, limit)?;
-    stream.set_read_timeout(Some(limit))?;
-    stream.set_write_timeout(Some(limit))?;
+    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     stream.write_all(&API_VERSIONS)?;
     // Length, correlation id, error code.
     let mut head = [0; 10];

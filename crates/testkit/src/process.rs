@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::usage::Usage;
+use crate::usage::ResourceUsage;
 use crate::wait::wait_for;
 
 /// Number of bytes from the end of the output to include in an error message.
-const TAIL: usize = 6000;
+const TAIL_BYTES: usize = 6000;
 
 /// A running program.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Process {
     }
 
     /// Like [`Self::start`], with a piped stdin that the caller writes to.
-    pub fn start_fed(command: &mut Command, log: &Path) -> Result<(Self, ChildStdin)> {
+    pub fn start_with_stdin(command: &mut Command, log: &Path) -> Result<(Self, ChildStdin)> {
         let mut process = Self::spawn(command.stdin(Stdio::piped()), log)?;
         let input = process.child.stdin.take().context("stdin is not piped")?;
         Ok((process, input))
@@ -50,7 +50,7 @@ impl Process {
     }
 
     /// The exit status, if the process has exited.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
@@ -68,18 +68,18 @@ impl Process {
 
     /// Sends a signal, for example STOP or CONT to suspend or resume the process.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        signal_to(self.pid(), signal)
+        send_signal(self.pid(), signal)
     }
 
     /// Waits for the process to exit.
-    pub fn wait(&mut self, limit: Duration) -> Result<ExitStatus> {
-        let waited = wait_for("the process to exit", limit, || self.ended());
+    pub fn wait(&mut self, timeout: Duration) -> Result<ExitStatus> {
+        let waited = wait_for("the process to exit", timeout, || self.exit_status());
         waited.with_context(|| self.tail())
     }
 
     /// The memory and CPU time that the process has used so far.
-    pub fn usage(&self) -> Result<Usage> {
-        Usage::of(self.pid())
+    pub fn usage(&self) -> Result<ResourceUsage> {
+        ResourceUsage::of(self.pid())
     }
 
     /// Everything that the process has printed.
@@ -90,7 +90,7 @@ impl Process {
     /// The end of the output, for an error message.
     pub fn tail(&self) -> String {
         let output = self.output();
-        let from = output.len().saturating_sub(TAIL);
+        let from = output.len().saturating_sub(TAIL_BYTES);
         let from =
             (from..output.len()).find(|at| output.is_char_boundary(*at)).unwrap_or(output.len());
         format!("--- {}\n{}", self.log.display(), &output[from..])
@@ -98,7 +98,7 @@ impl Process {
 }
 
 /// Sends a signal to a process that belongs to the test.
-pub fn signal_to(pid: u32, signal: Signal) -> Result<()> {
+pub fn send_signal(pid: u32, signal: Signal) -> Result<()> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("invalid process id")?;
     kill_process(pid, signal)?;
     Ok(())
@@ -106,7 +106,7 @@ pub fn signal_to(pid: u32, signal: Signal) -> Result<()> {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if self.ended().is_none() {
+        if self.exit_status().is_none() {
             self.kill9().ok();
         }
         if std::thread::panicking() {
@@ -118,27 +118,25 @@ impl Drop for Process {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::folder::Folder;
+    use crate::temp_dir::TempDir;
 
     #[test]
-    fn a_killed_process_is_gone() {
-        let folder = Folder::new("process").unwrap();
-        let mut process = Process::start(
-            Command::new("tail").args(["-f", "/dev/null"]),
-            &folder.path().join("log"),
-        )
-        .unwrap();
-        assert!(process.ended().is_none());
+    fn terminated_process_exits_with_failure() {
+        let dir = TempDir::new("process").unwrap();
+        let mut process =
+            Process::start(Command::new("tail").args(["-f", "/dev/null"]), &dir.path().join("log"))
+                .unwrap();
+        assert!(process.exit_status().is_none());
         process.terminate().unwrap();
         let status = process.wait(Duration::from_secs(10)).unwrap();
         assert!(!status.success());
     }
 
     #[test]
-    fn output_is_kept() {
-        let folder = Folder::new("process").unwrap();
+    fn output_is_captured() {
+        let dir = TempDir::new("process").unwrap();
         let mut process =
-            Process::start(Command::new("echo").arg("hello"), &folder.path().join("log")).unwrap();
+            Process::start(Command::new("echo").arg("hello"), &dir.path().join("log")).unwrap();
         process.wait(Duration::from_secs(10)).unwrap();
         assert_eq!(process.output(), "hello\n");
     }

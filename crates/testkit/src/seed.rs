@@ -44,8 +44,8 @@ impl Random {
     }
 
     /// A random element of a slice, which must not be empty.
-    pub fn choose<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        &from[self.index(from.len())]
+    pub fn choose<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.index(items.len())]
     }
 
     /// Shuffles a slice.
@@ -57,31 +57,31 @@ impl Random {
 }
 
 /// The seed of this run: `OTTLA_SEED`, or the test's default.
-pub fn seed(own: u64) -> u64 {
-    number("OTTLA_SEED").unwrap_or(own)
+pub fn seed(default: u64) -> u64 {
+    env_number("OTTLA_SEED").unwrap_or(default)
 }
 
 /// Number of random cases: `OTTLA_CASES`, or the test's default.
-pub fn cases(own: u64) -> u64 {
-    number("OTTLA_CASES").unwrap_or(own)
+pub fn cases(default: u64) -> u64 {
+    env_number("OTTLA_CASES").unwrap_or(default)
 }
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
 /// Prints the command that reproduces the run if it is dropped during a panic.
 #[derive(Debug)]
-pub struct Replay(String);
+pub struct ReplayHint(String);
 
-impl Replay {
+impl ReplayHint {
     /// `command` is the complete command line, with the seed.
-    pub fn with(command: String) -> Self {
+    pub fn new(command: String) -> Self {
         Self(command)
     }
 }
 
-impl Drop for Replay {
+impl Drop for ReplayHint {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("to reproduce: {}", self.0);

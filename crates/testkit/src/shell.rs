@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::folder::Folder;
-use crate::java::Ran;
+use crate::java::ProgramOutput;
+use crate::temp_dir::TempDir;
 
 /// Precedes the exit code in the output; no program prints it.
-const MARK: char = '\u{1e}';
+const EXIT_CODE_MARKER: char = '\u{1e}';
 
 /// A running `sh`, in its own process group.
 #[derive(Debug)]
@@ -22,41 +22,41 @@ pub struct Shell {
     child: Child,
     input: ChildStdin,
     lines: Receiver<String>,
-    folder: Folder,
+    dir: TempDir,
 }
 
 impl Shell {
     /// Starts a shell; `command` is `sh` with its environment and directory.
     pub fn start(mut command: Command) -> Result<Self> {
-        let folder = Folder::new("shell")?;
+        let dir = TempDir::new("shell")?;
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
-        command.stderr(File::create(folder.path().join("stderr"))?);
+        command.stderr(File::create(dir.path().join("stderr"))?);
         let mut child = command.spawn().context("failed to start the shell")?;
         let input = child.stdin.take().context("stdin")?;
-        let lines = read(child.stdout.take().context("stdout")?);
-        Ok(Self { child, input, lines, folder })
+        let lines = spawn_line_reader(child.stdout.take().context("stdout")?);
+        Ok(Self { child, input, lines, dir })
     }
 
     /// Runs a command line and waits up to `timeout` for it to finish.
-    pub fn types(&mut self, line: &str, limit: Duration) -> Result<Ran> {
-        let complaints = self.folder.path().join("complaints");
-        let mark = format!("printf '{MARK}%s\\n' $?");
-        let file = complaints.display();
-        writeln!(self.input, "{{ {line}\n}} </dev/null 2>'{file}'; {mark}")?;
-        let deadline = Instant::now() + limit;
+    pub fn run(&mut self, line: &str, timeout: Duration) -> Result<ProgramOutput> {
+        let stderr_path = self.dir.path().join("complaints");
+        let print_exit_code = format!("printf '{EXIT_CODE_MARKER}%s\\n' $?");
+        let file = stderr_path.display();
+        writeln!(self.input, "{{ {line}\n}} </dev/null 2>'{file}'; {print_exit_code}")?;
+        let deadline = Instant::now() + timeout;
         let mut stdout = String::new();
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let text = self.lines.recv_timeout(left);
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let text = self.lines.recv_timeout(remaining);
             let text =
                 text.with_context(|| format!("{line} did not finish; output so far: {stdout}"))?;
-            let Some((output, code)) = text.split_once(MARK) else {
+            let Some((output, code)) = text.split_once(EXIT_CODE_MARKER) else {
                 stdout.push_str(&text);
                 continue;
             };
             stdout.push_str(output);
-            let stderr = std::fs::read_to_string(&complaints)?;
-            return Ok(Ran { code: code.trim().parse().ok(), stdout, stderr });
+            let stderr = std::fs::read_to_string(&stderr_path)?;
+            return Ok(ProgramOutput { code: code.trim().parse().ok(), stdout, stderr });
         }
     }
 }
@@ -71,7 +71,7 @@ impl Drop for Shell {
     }
 }
 
-fn read(stdout: ChildStdout) -> Receiver<String> {
+fn spawn_line_reader(stdout: ChildStdout) -> Receiver<String> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let mut stdout = BufReader::new(stdout);
@@ -91,19 +91,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_keeps_what_it_was_told() {
+    fn shell_keeps_state_between_commands() {
         let mut shell = Shell::start(Command::new("sh")).unwrap();
-        let mut types = |line: &str| {
-            let ran = shell.types(line, Duration::from_secs(20)).unwrap();
-            (ran.code, ran.stdout, ran.stderr)
+        let mut run = |line: &str| {
+            let output = shell.run(line, Duration::from_secs(20)).unwrap();
+            (output.code, output.stdout, output.stderr)
         };
-        let said = |stdout: &str, stderr: &str| (stdout.to_owned(), stderr.to_owned());
+        let owned = |stdout: &str, stderr: &str| (stdout.to_owned(), stderr.to_owned());
         let ok = |stdout: &str| (Some(0), stdout.to_owned(), String::new());
-        assert_eq!(types("word=one"), ok(""));
-        assert_eq!(types("printf 'no end of line: %s' $word"), ok("no end of line: one"));
-        let (stdout, stderr) = said("", "oh\n");
-        assert_eq!(types("echo oh >&2; false"), (Some(1), stdout, stderr));
-        assert_eq!(types("tail -f /dev/null &"), ok(""));
-        assert_eq!(types("kill -9 $!; wait $!").0, Some(137));
+        assert_eq!(run("word=one"), ok(""));
+        assert_eq!(run("printf 'no end of line: %s' $word"), ok("no end of line: one"));
+        let (stdout, stderr) = owned("", "oh\n");
+        assert_eq!(run("echo oh >&2; false"), (Some(1), stdout, stderr));
+        assert_eq!(run("tail -f /dev/null &"), ok(""));
+        assert_eq!(run("kill -9 $!; wait $!").0, Some(137));
     }
 }

@@ -10,11 +10,11 @@ pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     /// Mounts a disk on an existing directory; `None` where that is not allowed, as in some containers.
-    pub fn mount(folder: &Path, mebibytes: u32) -> Option<Self> {
+    pub fn mount(dir: &Path, mebibytes: u32) -> Option<Self> {
         let size = format!("size={mebibytes}m");
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(folder);
-        mount.output().ok()?.status.success().then(|| Self(folder.to_owned()))
+        mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(dir);
+        mount.output().ok()?.status.success().then(|| Self(dir.to_owned()))
     }
 
     /// The mount point.

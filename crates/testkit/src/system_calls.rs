@@ -24,18 +24,18 @@ pub type SystemCalls = BTreeMap<String, u64>;
 ///
 /// # Errors
 /// The process cannot be traced, or has exited.
-pub fn system_calls(pid: u32, times: u64, mut ask: impl FnMut()) -> Result<SystemCalls> {
+pub fn count_system_calls(pid: u32, times: u64, mut request: impl FnMut()) -> Result<SystemCalls> {
     let (counting, done) = (AtomicBool::new(false), AtomicBool::new(false));
     std::thread::scope(|scope| {
         // Use a dedicated thread, because tracing stops when that thread exits.
         let tracer = scope.spawn(|| trace(pid, &counting, &done));
-        (0..times).for_each(|_| ask());
+        (0..times).for_each(|_| request());
         counting.store(true, Ordering::SeqCst);
-        (0..times).for_each(|_| ask());
+        (0..times).for_each(|_| request());
         done.store(true, Ordering::SeqCst);
         // The tracer checks `done` only at a system call, so keep causing more.
         while !tracer.is_finished() {
-            ask();
+            request();
         }
         tracer.join().unwrap_or_else(|_| bail!("the tracer panicked"))
     })
@@ -55,10 +55,10 @@ fn trace(pid: u32, counting: &AtomicBool, done: &AtomicBool) -> Result<SystemCal
         }
         let (thread, signal) = match status {
             WaitStatus::PtraceSyscall(thread) => {
-                let inside = threads.entry(thread).or_insert(false);
-                *inside = !*inside;
-                if *inside && counting.load(Ordering::SeqCst) {
-                    *calls.entry(name(pid, thread)?).or_default() += 1;
+                let in_syscall = threads.entry(thread).or_insert(false);
+                *in_syscall = !*in_syscall;
+                if *in_syscall && counting.load(Ordering::SeqCst) {
+                    *calls.entry(syscall_name(pid, thread)?).or_default() += 1;
                 }
                 (thread, None)
             }
@@ -83,36 +83,39 @@ fn trace(pid: u32, counting: &AtomicBool, done: &AtomicBool) -> Result<SystemCal
 
 /// Attaches to the threads that are not traced yet; true if there were any.
 pub(crate) fn attach(pid: u32, threads: &mut BTreeMap<Pid, bool>) -> Result<bool> {
-    let mut more = false;
+    let mut attached_any = false;
     for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
         let raw = entry?.file_name().to_string_lossy().parse().context("invalid thread id")?;
         let thread = Pid::from_raw(raw);
-        let Entry::Vacant(place) = threads.entry(thread) else { continue };
+        let Entry::Vacant(slot) = threads.entry(thread) else { continue };
         match ptrace::seize(thread, Options::PTRACE_O_TRACESYSGOOD | Options::PTRACE_O_TRACECLONE) {
             // Interrupt the thread once, so that it can be resumed until the next system call.
             Ok(()) => ptrace::interrupt(thread).context("PTRACE_INTERRUPT")?,
             // The thread has exited, or is already traced because its parent thread is.
-            Err(Errno::ESRCH | Errno::EPERM) if 0 < raw && more => {}
+            Err(Errno::ESRCH | Errno::EPERM) if 0 < raw && attached_any => {}
             Err(error) => return Err(error).context("PTRACE_SEIZE"),
         }
-        place.insert(false);
-        more = true;
+        slot.insert(false);
+        attached_any = true;
     }
-    Ok(more)
+    Ok(attached_any)
 }
 
 /// The name of the system call that a stopped thread is making, or its number if the name is unknown.
-fn name(pid: u32, thread: Pid) -> Result<String> {
+fn syscall_name(pid: u32, thread: Pid) -> Result<String> {
     let line = fs::read_to_string(format!("/proc/{pid}/task/{thread}/syscall"))?;
     let number =
         line.split_whitespace().next().context("the thread's syscall file in /proc is empty")?;
-    let known =
-        number.parse::<i64>().ok().and_then(|n| NAMES.iter().find(|(known, _)| *known == n));
-    Ok(known.map_or_else(|| format!("call {number}"), |(_, name)| (*name).to_owned()))
+    let known = number
+        .parse::<i64>()
+        .ok()
+        .and_then(|n| SYSCALL_NAMES.iter().find(|(known, _)| *known == n));
+    Ok(known
+        .map_or_else(|| format!("call {number}"), |(_, syscall_name)| (*syscall_name).to_owned()))
 }
 
 /// The system calls that a server commonly makes.
-const NAMES: &[(i64, &str)] = &[
+const SYSCALL_NAMES: &[(i64, &str)] = &[
     (nix::libc::SYS_read, "read"),
     (nix::libc::SYS_write, "write"),
     (nix::libc::SYS_recvfrom, "recvfrom"),

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 /// Memory and CPU time of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Usage {
+pub struct ResourceUsage {
     /// Resident memory in bytes.
     pub resident: u64,
     /// Peak resident memory so far, in bytes.
@@ -14,36 +14,37 @@ pub struct Usage {
     /// CPU time in user and kernel mode, of all threads.
     pub cpu: Duration,
     /// Open file descriptors.
-    pub files: usize,
+    pub open_files: usize,
 }
 
-impl Usage {
+impl ResourceUsage {
     /// Reads the usage of this process id from /proc.
     pub fn of(pid: u32) -> Result<Self> {
-        let status = read(pid, "status")?;
-        let files = std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
+        let status = read_proc_file(pid, "status")?;
+        let open_files = std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
         Ok(Self {
-            resident: kib(&status, "VmRSS:").unwrap_or(0) * 1024,
-            resident_max: kib(&status, "VmHWM:").unwrap_or(0) * 1024,
-            cpu: cpu(&read(pid, "stat")?).context("/proc/PID/stat has too few fields")?,
-            files,
+            resident: parse_kib(&status, "VmRSS:").unwrap_or(0) * 1024,
+            resident_max: parse_kib(&status, "VmHWM:").unwrap_or(0) * 1024,
+            cpu: parse_cpu_time(&read_proc_file(pid, "stat")?)
+                .context("/proc/PID/stat has too few fields")?,
+            open_files,
         })
     }
 }
 
-fn read(pid: u32, name: &str) -> Result<String> {
+fn read_proc_file(pid: u32, name: &str) -> Result<String> {
     std::fs::read_to_string(format!("/proc/{pid}/{name}"))
         .with_context(|| format!("/proc/{pid}/{name}"))
 }
 
-fn kib(status: &str, field: &str) -> Option<u64> {
+fn parse_kib(status: &str, field: &str) -> Option<u64> {
     let line = status.lines().find(|l| l.starts_with(field))?;
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// Sums fields 14 and 15 of /proc/PID/stat, which are in ticks. The name before them may contain spaces and
 /// parentheses.
-fn cpu(stat: &str) -> Option<Duration> {
+fn parse_cpu_time(stat: &str) -> Option<Duration> {
     let after_name = stat.rsplit_once(')')?.1;
     let mut fields = after_name.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
@@ -57,15 +58,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_brackets_does_not_shift_fields() {
+    fn parentheses_in_the_name_do_not_shift_fields() {
         let stat = "1 (a) b) S 2 3 4 5 6 7 8 9 10 11 150 50 0 0";
         let ticks = rustix::param::clock_ticks_per_second();
-        assert_eq!(cpu(stat), Some(Duration::from_nanos(200 * (1_000_000_000 / ticks))));
+        assert_eq!(parse_cpu_time(stat), Some(Duration::from_nanos(200 * (1_000_000_000 / ticks))));
     }
 
     #[test]
     fn our_own_usage_is_readable() {
-        let usage = Usage::of(std::process::id()).unwrap();
-        assert!(usage.resident > 0 && usage.resident_max >= usage.resident / 2 && usage.files > 0);
+        let usage = ResourceUsage::of(std::process::id()).unwrap();
+        assert!(
+            usage.resident > 0 && usage.resident_max >= usage.resident / 2 && usage.open_files > 0
+        );
     }
 }

@@ -9,15 +9,19 @@ const PAUSE_MIN: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Calls `poll` until it returns a value or `timeout` expires; `what` describes the awaited event in the error.
-pub fn wait_for<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>) -> Result<T> {
-    let deadline = Instant::now() + limit;
+pub fn wait_for<T>(
+    what: &str,
+    timeout: Duration,
+    mut poll: impl FnMut() -> Option<T>,
+) -> Result<T> {
+    let deadline = Instant::now() + timeout;
     let mut pause = PAUSE_MIN;
     loop {
-        if let Some(value) = look() {
+        if let Some(value) = poll() {
             return Ok(value);
         }
         if Instant::now() >= deadline {
-            bail!("timed out after {limit:?} waiting for {what}");
+            bail!("timed out after {timeout:?} waiting for {what}");
         }
         std::thread::park_timeout(pause);
         pause = (pause * 2).min(PAUSE_MAX);
@@ -25,8 +29,12 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option
 }
 
 /// Like [`wait_for`], for a boolean condition.
-pub fn wait_until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) -> Result<()> {
-    wait_for(what, limit, || holds().then_some(()))
+pub fn wait_until(
+    what: &str,
+    timeout: Duration,
+    mut condition: impl FnMut() -> bool,
+) -> Result<()> {
+    wait_for(what, timeout, || condition().then_some(()))
 }
 
 #[cfg(test)]
@@ -34,17 +42,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_ends_with_its_condition() {
-        let mut looks = 0;
+    fn wait_returns_once_the_condition_is_met() {
+        let mut polls = 0;
         let third = wait_for("three polls", Duration::from_secs(5), || {
-            looks += 1;
-            (looks == 3).then_some(looks)
+            polls += 1;
+            (polls == 3).then_some(polls)
         });
         assert_eq!(third.unwrap(), 3);
     }
 
     #[test]
-    fn a_wait_that_is_in_vain_says_for_what() {
+    fn timeout_error_names_the_awaited_event() {
         let error = wait_until("the moon", Duration::from_millis(3), || false).unwrap_err();
         assert_eq!(error.to_string(), "timed out after 3ms waiting for the moon");
     }

@@ -38,23 +38,23 @@ pub enum Value {
 
 /// One version of a message in a schema table.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape<'a> {
+pub struct MessageVersion<'a> {
     /// The message.
     pub message: &'a Message,
     /// The message version.
     pub version: i16,
 }
 
-impl Shape<'_> {
+impl MessageVersion<'_> {
     /// A random value that is valid in this version; fields that the version lacks have their defaults.
     pub fn random(self, random: &mut Random) -> Value {
         let mut budget = 60;
-        self.random_struct(self.top(), random, &mut budget)
+        self.random_struct(self.root_struct(), random, &mut budget)
     }
 
     /// The value in which every field has its default.
     pub fn default(self) -> Value {
-        self.default_struct(self.top())
+        self.default_struct(self.root_struct())
     }
 
     /// The JSON that Kafka's `...JsonConverter` classes read and write.
@@ -65,7 +65,7 @@ impl Shape<'_> {
     /// The encoded message.
     pub fn bytes(self, value: &Value) -> Vec<u8> {
         let mut out = Vec::new();
-        self.put_struct(self.top(), value, &mut out);
+        self.put_struct(self.root_struct(), value, &mut out);
         out
     }
 
@@ -77,21 +77,21 @@ impl Shape<'_> {
     }
 
     /// Returns `value` with all fields of these names reset to their defaults, at any depth.
-    pub fn without(self, value: &Value, names: &[&str]) -> Value {
-        self.stripped(&Type::Struct(self.message.name.clone()), value, names)
+    pub fn reset_fields(self, value: &Value, names: &[&str]) -> Value {
+        self.reset_fields_in(&Type::Struct(self.message.name.clone()), value, names)
     }
 
-    fn stripped(self, ty: &Type, value: &Value, names: &[&str]) -> Value {
+    fn reset_fields_in(self, ty: &Type, value: &Value, names: &[&str]) -> Value {
         match (ty, value) {
-            (Type::Array(element), Value::Array(values)) => {
-                Value::Array(values.iter().map(|v| self.stripped(element, v, names)).collect())
-            }
+            (Type::Array(element), Value::Array(values)) => Value::Array(
+                values.iter().map(|v| self.reset_fields_in(element, v, names)).collect(),
+            ),
             (Type::Struct(name), Value::Struct(_)) => {
-                let keep = |(field, value): (&Field, &Value)| match names.contains(&&*field.name) {
+                let reset = |(field, value): (&Field, &Value)| match names.contains(&&*field.name) {
                     true => self.default_of(field),
-                    false => self.stripped(&field.ty, value, names),
+                    false => self.reset_fields_in(&field.ty, value, names),
                 };
-                Value::Struct(Self::fields(self.named(name), value).map(keep).collect())
+                Value::Struct(Self::fields(self.struct_named(name), value).map(reset).collect())
             }
             _ => value.clone(),
         }
@@ -99,21 +99,22 @@ impl Shape<'_> {
 
     /// Returns a message's JSON with its record data blanked, as Kafka prints it.
     pub fn without_records(self, json: &serde_json::Value) -> serde_json::Value {
-        self.blank(&Type::Struct(self.message.name.clone()), json)
+        self.blank_records(&Type::Struct(self.message.name.clone()), json)
     }
 
-    fn blank(self, ty: &Type, json: &serde_json::Value) -> serde_json::Value {
+    fn blank_records(self, ty: &Type, json: &serde_json::Value) -> serde_json::Value {
         use serde_json::Value as Json;
         match (ty, json) {
             (Type::Plain("records"), Json::String(_)) => Json::String(String::new()),
             (Type::Array(element), Json::Array(values)) => {
-                values.iter().map(|value| self.blank(element, value)).collect()
+                values.iter().map(|value| self.blank_records(element, value)).collect()
             }
             (Type::Struct(name), Json::Object(values)) => {
-                let fields = &self.named(name).fields;
-                let known = |key: &str| fields.iter().find(|field| camel(&field.name) == *key);
-                let blank = |(key, value): (&String, &Json)| match known(key) {
-                    Some(field) => (key.clone(), self.blank(&field.ty, value)),
+                let fields = &self.struct_named(name).fields;
+                let find_field =
+                    |key: &str| fields.iter().find(|field| to_camel_case(&field.name) == *key);
+                let blank = |(key, value): (&String, &Json)| match find_field(key) {
+                    Some(field) => (key.clone(), self.blank_records(&field.ty, value)),
                     None => (key.clone(), value.clone()),
                 };
                 Json::Object(values.iter().map(blank).collect())
@@ -122,45 +123,45 @@ impl Shape<'_> {
         }
     }
 
-    fn top(&self) -> &Struct {
-        self.named(&self.message.name)
+    fn root_struct(&self) -> &Struct {
+        self.struct_named(&self.message.name)
     }
 
     /// The struct with this name.
-    pub fn named(&self, name: &str) -> &Struct {
+    pub fn struct_named(&self, name: &str) -> &Struct {
         self.message.find(name).expect("the parser checked that the struct exists")
     }
 
     /// Whether this version uses the flexible encoding (KIP-482).
-    pub fn flexible(self) -> bool {
+    pub fn is_flexible(self) -> bool {
         self.message.flexible.contains(self.version)
     }
 
     fn fields<'f>(
-        inner: &'f Struct,
+        definition: &'f Struct,
         value: &'f Value,
     ) -> impl Iterator<Item = (&'f Field, &'f Value)> {
-        let Value::Struct(values) = value else { panic!("{value:?} is not a {}", inner.name) };
-        assert_eq!(inner.fields.len(), values.len(), "{}", inner.name);
-        inner.fields.iter().zip(values)
+        let Value::Struct(values) = value else { panic!("{value:?} is not a {}", definition.name) };
+        assert_eq!(definition.fields.len(), values.len(), "{}", definition.name);
+        definition.fields.iter().zip(values)
     }
 
     /// Whether this version has the field.
-    pub fn has(self, field: &Field) -> bool {
+    pub fn has_field(self, field: &Field) -> bool {
         field.versions.contains(self.version)
     }
 
     /// The field's tag, if it is a tagged field in this version.
     pub fn tag(self, field: &Field) -> Option<u32> {
         let (tag, versions) = field.tag?;
-        (self.has(field) && versions.contains(self.version)).then_some(tag)
+        (self.has_field(field) && versions.contains(self.version)).then_some(tag)
     }
 }
 
 /// Default and random values.
-impl Shape<'_> {
-    fn default_struct(self, inner: &Struct) -> Value {
-        Value::Struct(inner.fields.iter().map(|field| self.default_of(field)).collect())
+impl MessageVersion<'_> {
+    fn default_struct(self, definition: &Struct) -> Value {
+        Value::Struct(definition.fields.iter().map(|field| self.default_of(field)).collect())
     }
 
     /// A field's default value, which also applies in versions that lack the field.
@@ -177,15 +178,15 @@ impl Shape<'_> {
             Type::Plain("bytes" | "records") => Value::Bytes(Vec::new()),
             Type::Plain("float64") => Value::Float(0.0),
             Type::Plain("uuid") => Value::Uuid([0; 16]),
-            Type::Plain(_) => Value::Number(number(text.unwrap_or("0"))),
+            Type::Plain(_) => Value::Number(parse_number(text.unwrap_or("0"))),
             Type::Array(_) => Value::Array(Vec::new()),
-            Type::Struct(name) => self.default_struct(self.named(name)),
+            Type::Struct(name) => self.default_struct(self.struct_named(name)),
         }
     }
 
-    fn random_struct(self, inner: &Struct, random: &mut Random, budget: &mut u32) -> Value {
+    fn random_struct(self, definition: &Struct, random: &mut Random, budget: &mut u32) -> Value {
         let value = |field: &Field| {
-            if !self.has(field) || (self.tag(field).is_some() && random.once_in(3)) {
+            if !self.has_field(field) || (self.tag(field).is_some() && random.once_in(3)) {
                 return self.default_of(field);
             }
             if field.nullable.contains(self.version) && random.once_in(4) {
@@ -193,7 +194,7 @@ impl Shape<'_> {
             }
             self.random_of(&field.ty, random, budget)
         };
-        Value::Struct(inner.fields.iter().map(value).collect())
+        Value::Struct(definition.fields.iter().map(value).collect())
     }
 
     fn random_of(self, ty: &Type, random: &mut Random, budget: &mut u32) -> Value {
@@ -215,17 +216,17 @@ impl Shape<'_> {
             Type::Array(element) => {
                 // 130 elements need a two-byte count in the compact encoding.
                 let long = matches!(**element, Type::Plain(_)) && random.once_in(40);
-                let wanted = if long { 130 } else { random.below(4) as u32 };
-                let count = if long { wanted } else { wanted.min(*budget) };
+                let desired = if long { 130 } else { random.below(4) as u32 };
+                let count = if long { desired } else { desired.min(*budget) };
                 *budget = budget.saturating_sub(count);
                 Value::Array((0..count).map(|_| self.random_of(element, random, budget)).collect())
             }
-            Type::Struct(name) => self.random_struct(self.named(name), random, budget),
+            Type::Struct(name) => self.random_struct(self.struct_named(name), random, budget),
         }
     }
 }
 
-fn number(text: &str) -> i64 {
+fn parse_number(text: &str) -> i64 {
     let parsed = match text.strip_prefix("0x") {
         Some(hex) => i64::from_str_radix(hex, 16),
         None => text.parse(),
@@ -252,7 +253,7 @@ fn random_text(random: &mut Random) -> String {
 }
 
 /// JSON output.
-impl Shape<'_> {
+impl MessageVersion<'_> {
     fn json_of(self, ty: &Type, value: &Value) -> serde_json::Value {
         match (ty, value) {
             (_, Value::Null) => serde_json::Value::Null,
@@ -266,13 +267,14 @@ impl Shape<'_> {
                 values.iter().map(|value| self.json_of(element, value)).collect()
             }
             (Type::Struct(name), value) => {
-                let inner = self.named(name);
-                let present = Self::fields(inner, value).filter(|(field, value)| {
-                    self.has(field)
+                let definition = self.struct_named(name);
+                let present = Self::fields(definition, value).filter(|(field, value)| {
+                    self.has_field(field)
                         && (self.tag(field).is_none() || **value != self.default_of(field))
                 });
-                let pairs = present
-                    .map(|(field, value)| (camel(&field.name), self.json_of(&field.ty, value)));
+                let pairs = present.map(|(field, value)| {
+                    (to_camel_case(&field.name), self.json_of(&field.ty, value))
+                });
                 serde_json::Value::Object(pairs.collect())
             }
             (ty, value) => panic!("{value:?} is not a {ty:?}"),
@@ -281,7 +283,7 @@ impl Shape<'_> {
 }
 
 /// Converts a schema field name to Kafka's JSON name by lowercasing the first letter.
-fn camel(name: &str) -> String {
+fn to_camel_case(name: &str) -> String {
     let mut chars = name.chars();
     let first = chars.next().map(|first| first.to_ascii_lowercase());
     first.into_iter().chain(chars).collect()
@@ -313,10 +315,12 @@ fn base64(bytes: &[u8], alphabet: &[u8; 64], pad: bool) -> String {
 }
 
 /// Binary encoding.
-impl Shape<'_> {
-    fn put_struct(self, inner: &Struct, value: &Value, out: &mut Vec<u8>) {
+impl MessageVersion<'_> {
+    fn put_struct(self, definition: &Struct, value: &Value, out: &mut Vec<u8>) {
         let mut tagged = Vec::new();
-        for (field, value) in Self::fields(inner, value).filter(|(field, _)| self.has(field)) {
+        for (field, value) in
+            Self::fields(definition, value).filter(|(field, _)| self.has_field(field))
+        {
             match self.tag(field) {
                 None => self.put_field(field, value, out),
                 Some(tag) if *value != self.default_of(field) => {
@@ -327,7 +331,7 @@ impl Shape<'_> {
                 Some(_) => {}
             }
         }
-        if !self.flexible() {
+        if !self.is_flexible() {
             return;
         }
         tagged.sort();
@@ -340,7 +344,7 @@ impl Shape<'_> {
     }
 
     fn put_field(self, field: &Field, value: &Value, out: &mut Vec<u8>) {
-        let compact = self.flexible() && !field.classic;
+        let compact = self.is_flexible() && !field.classic;
         if let Type::Struct(_) = field.ty
             && field.nullable.contains(self.version)
         {
@@ -381,7 +385,7 @@ impl Shape<'_> {
                 put_len(Some(values.len()), compact, len_bytes, out);
                 values.iter().for_each(|value| self.put(element, value, compact, out));
             }
-            (Type::Struct(name), value) => self.put_struct(self.named(name), value, out),
+            (Type::Struct(name), value) => self.put_struct(self.struct_named(name), value, out),
             (ty, value) => panic!("{value:?} is not a {ty:?}"),
         }
     }
@@ -404,7 +408,7 @@ fn put_uvarint(mut value: usize, out: &mut Vec<u8>) {
 }
 
 /// `Debug` output.
-impl Shape<'_> {
+impl MessageVersion<'_> {
     fn debug_of(self, ty: &Type, value: &Value, out: &mut String) {
         match (ty, value) {
             (_, Value::Null) => out.push_str("None"),
@@ -435,10 +439,10 @@ impl Shape<'_> {
     fn debug_struct(self, name: &str, value: &Value, out: &mut String) {
         out.push_str(name);
         let mut first = true;
-        for (field, value) in Self::fields(self.named(name), value) {
+        for (field, value) in Self::fields(self.struct_named(name), value) {
             out.push_str(if first { " { " } else { ", " });
             first = false;
-            let _ = write!(out, "{}: ", snake(&field.name));
+            let _ = write!(out, "{}: ", to_snake_case(&field.name));
             let optional = !field.nullable.is_empty() && *value != Value::Null;
             out.push_str(if optional { "Some(" } else { "" });
             self.debug_of(&field.ty, value, out);
@@ -450,13 +454,13 @@ impl Shape<'_> {
 
 /// Converts `ReplicaId` to `replica_id`: an uppercase letter starts a word if it follows a lowercase letter or a digit,
 /// or precedes a lowercase letter.
-fn snake(name: &str) -> String {
+fn to_snake_case(name: &str) -> String {
     let chars: Vec<char> = name.replace("KRaft", "Kraft").chars().collect();
     let mut out = String::new();
     for (at, c) in chars.iter().enumerate() {
-        let after = at > 0 && !chars[at - 1].is_ascii_uppercase();
-        let before = chars.get(at + 1).is_some_and(char::is_ascii_lowercase);
-        if at > 0 && c.is_ascii_uppercase() && (after || before) {
+        let follows_lowercase = at > 0 && !chars[at - 1].is_ascii_uppercase();
+        let precedes_lowercase = chars.get(at + 1).is_some_and(char::is_ascii_lowercase);
+        if at > 0 && c.is_ascii_uppercase() && (follows_lowercase || precedes_lowercase) {
             out.push('_');
         }
         out.push(c.to_ascii_lowercase());

@@ -15,38 +15,38 @@ use crate::extensions::{Extensions, NAME_CONSTRAINTS};
 
 /// Builds the certificate that represents an anchor in OpenSSL's store. Returns `None` if `certificate` may not issue
 /// certificates; otherwise a client whose own certificate is in the trust store could issue certificates for any name.
-pub(crate) fn anchor(certificate: &X509Ref) -> Option<X509> {
+pub(crate) fn build_anchor(certificate: &X509Ref) -> Option<X509> {
     let extensions = Extensions::of_certificate(certificate)?;
     // Versions 1 and 2, encoded as 0 and 1, have no extensions that could mark a CA.
     let is_ca = certificate.version() < 2 || extensions.is_ca();
     let may_sign =
         certificate.key_usage().is_none_or(|it| it.contains(X509KeyUsage::KEY_CERT_SIGN));
-    (is_ca && may_sign).then(|| copy(certificate, &extensions).ok())?
+    (is_ca && may_sign).then(|| anchor_copy(certificate, &extensions).ok())?
 }
 
-fn copy(certificate: &X509Ref, extensions: &Extensions) -> Result<X509, ErrorStack> {
+fn anchor_copy(certificate: &X509Ref, extensions: &Extensions) -> Result<X509, ErrorStack> {
     let extension = |name: &str, value: &[u8]| {
         let (oid, value) = (Asn1Object::from_str(name)?, Asn1OctetString::new_from_bytes(value)?);
         X509Extension::new_from_der(&oid, false, &value)
     };
-    let mut copy = X509::builder()?;
-    copy.set_version(2)?;
-    copy.set_subject_name(certificate.subject_name())?;
-    copy.set_pubkey(&*certificate.public_key()?)?;
+    let mut anchor_copy = X509::builder()?;
+    anchor_copy.set_version(2)?;
+    anchor_copy.set_subject_name(certificate.subject_name())?;
+    anchor_copy.set_pubkey(&*certificate.public_key()?)?;
     // An authority key identifier can refer to the issuer name, serial number and subject key identifier.
-    copy.set_issuer_name(certificate.issuer_name())?;
-    copy.set_serial_number(certificate.serial_number())?;
+    anchor_copy.set_issuer_name(certificate.issuer_name())?;
+    anchor_copy.set_serial_number(certificate.serial_number())?;
     if let Some(id) = certificate.subject_key_id() {
         let value = yasna::construct_der(|writer| writer.write_bytes(id.as_slice()));
-        copy.append_extension(extension("subjectKeyIdentifier", &value)?)?;
+        anchor_copy.append_extension(extension("subjectKeyIdentifier", &value)?)?;
     }
-    copy.set_not_before(&*Asn1Time::from_unix(0)?)?;
-    copy.set_not_after(&*Asn1Time::from_str("99991231235959Z")?)?;
-    copy.append_extension(BasicConstraints::new().ca().build()?)?;
+    anchor_copy.set_not_before(&*Asn1Time::from_unix(0)?)?;
+    anchor_copy.set_not_after(&*Asn1Time::from_str("99991231235959Z")?)?;
+    anchor_copy.append_extension(BasicConstraints::new().ca().build()?)?;
     if let Some(constraints) = extensions.get(NAME_CONSTRAINTS) {
-        copy.append_extension(extension("nameConstraints", &constraints.value)?)?;
+        anchor_copy.append_extension(extension("nameConstraints", &constraints.value)?)?;
     }
     // Nothing verifies an anchor's signature, but a certificate must have one.
-    copy.sign(&*PKey::generate_ed25519()?, MessageDigest::null())?;
-    Ok(copy.build())
+    anchor_copy.sign(&*PKey::generate_ed25519()?, MessageDigest::null())?;
+    Ok(anchor_copy.build())
 }

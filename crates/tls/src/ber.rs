@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_that_overflows_is_an_error() {
+    fn rejects_overflowing_length() {
         for length in [&[0x88][..], &[0x8a, 0, 0]] {
             let bytes = [&[0x30, 0x80, 0x04], length, &[0xff; 7], &[0xf6, 0, 0]].concat();
             assert!(parse(&bytes, |it| it.read_der()).is_err());

@@ -20,7 +20,7 @@ use crate::error::{TlsError, handshake_error_text};
 use crate::revocation::Revocation;
 use crate::settings::{ClientAuth, TlsSettings};
 use crate::store::{Identity, Stores};
-use crate::trust::{Role, Trust};
+use crate::trust::{Role, TrustManager};
 use crate::verifier::{ClientVerifier, ServerVerifier};
 
 impl TlsSettings {
@@ -53,12 +53,12 @@ impl TlsSettings {
         let revocation = Revocation { file: stores.crls.clone(), fetcher: None };
         let revocation =
             if self.crl_fetcher.is_some() { Revocation::default() } else { revocation };
-        let trust = Trust::new(trusted(&stores)?, revocation);
-        let since = u64::try_from(now.as_millis()).unwrap_or_default();
-        let at = UnixTime::since_unix_epoch(std::time::Duration::from_millis(since));
+        let trust = TrustManager::new(trusted_certificates(&stores)?, revocation);
+        let millis = u64::try_from(now.as_millis()).unwrap_or_default();
+        let at = UnixTime::since_unix_epoch(std::time::Duration::from_millis(millis));
         for key in &identity.keys {
-            let Some((own, others)) = key.cert.split_first() else { continue };
-            if let Err(error) = trust.verify(own, others, Role::Server, at) {
+            let Some((leaf, intermediates)) = key.cert.split_first() else { continue };
+            if let Err(error) = trust.verify(leaf, intermediates, Role::Server, at) {
                 identity.check_expiry(now)?;
                 let error = handshake_error_text(&error.into());
                 let reason = format!("the trust store does not accept its certificate: {error}");
@@ -72,9 +72,9 @@ impl TlsSettings {
     /// configs may list them, so they are not an error as long as one supported suite remains.
     pub fn ignored_cipher_suites(&self) -> Vec<&str> {
         let suites = ring::ALL_CIPHER_SUITES;
-        let known =
+        let is_supported =
             |name: &str| suites.iter().any(|suite| cipher_suite_name(suite.suite()) == name);
-        self.cipher_suites.iter().map(String::as_str).filter(|name| !known(name)).collect()
+        self.cipher_suites.iter().map(String::as_str).filter(|name| !is_supported(name)).collect()
     }
 }
 
@@ -120,16 +120,18 @@ pub(crate) fn server(
     })?;
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions(settings)?)
-        .map_err(unusable)?;
+        .map_err(incompatible_settings)?;
     let builder = match settings.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
-        asked => {
-            let verifier =
-                ClientVerifier::new(trust(settings, stores)?, asked == ClientAuth::Required);
+        client_auth => {
+            let verifier = ClientVerifier::new(
+                build_trust(settings, stores)?,
+                client_auth == ClientAuth::Required,
+            );
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
-    let mut config = builder.with_cert_resolver(Arc::new(Keys::new(identity)));
+    let mut config = builder.with_cert_resolver(Arc::new(KeyResolver::new(identity)));
     if settings.client_auth != ClientAuth::None && settings.checks_revocation() {
         // A resumed session skips verification.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -144,14 +146,14 @@ pub(crate) fn client(
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = provider(settings)?;
     let verifier =
-        ServerVerifier { trust: trust(settings, stores)?, verify_host: settings.verify_host };
+        ServerVerifier { trust: build_trust(settings, stores)?, verify_host: settings.verify_host };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions(settings)?)
-        .map_err(unusable)?
+        .map_err(incompatible_settings)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match &stores.identity {
-        Some(identity) => builder.with_client_cert_resolver(Arc::new(Keys::new(identity))),
+        Some(identity) => builder.with_client_cert_resolver(Arc::new(KeyResolver::new(identity))),
         None => builder.with_no_client_auth(),
     };
     if settings.checks_revocation() {
@@ -161,17 +163,17 @@ pub(crate) fn client(
     Ok(Arc::new(config))
 }
 
-fn trust(settings: &TlsSettings, stores: &Stores) -> Result<Trust, TlsError> {
+fn build_trust(settings: &TlsSettings, stores: &Stores) -> Result<TrustManager, TlsError> {
     let revocation = Revocation { file: stores.crls.clone(), fetcher: settings.crl_fetcher };
-    Ok(Trust::new(trusted(stores)?, revocation))
+    Ok(TrustManager::new(trusted_certificates(stores)?, revocation))
 }
 
 /// The configured trusted certificates, or the default ones.
-fn trusted(stores: &Stores) -> Result<Vec<X509>, TlsError> {
+fn trusted_certificates(stores: &Stores) -> Result<Vec<X509>, TlsError> {
     stores.trusted.clone().map_or_else(default_trust::certificates, Ok)
 }
 
-fn unusable(error: rustls::Error) -> TlsError {
+fn incompatible_settings(error: rustls::Error) -> TlsError {
     TlsError::Setting(format!(
         "ssl.enabled.protocols and ssl.cipher.suites are incompatible: {error}"
     ))
@@ -184,15 +186,16 @@ fn provider(settings: &TlsSettings) -> Result<Arc<CryptoProvider>, TlsError> {
     provider.kx_groups.sort_by_key(|group| !FAST_CURVES.contains(&group.name()));
     if !settings.cipher_suites.is_empty() {
         let all = std::mem::take(&mut provider.cipher_suites);
-        let named = |name: &String| {
+        let find_suite = |name: &String| {
             all.iter().find(|suite| cipher_suite_name(suite.suite()) == name).copied()
         };
-        provider.cipher_suites = settings.cipher_suites.iter().filter_map(named).collect();
+        provider.cipher_suites = settings.cipher_suites.iter().filter_map(find_suite).collect();
         if provider.cipher_suites.is_empty() {
-            let known: Vec<_> = all.iter().map(|suite| cipher_suite_name(suite.suite())).collect();
+            let supported: Vec<_> =
+                all.iter().map(|suite| cipher_suite_name(suite.suite())).collect();
             return Err(TlsError::Setting(format!(
                 "ssl.cipher.suites lists no supported cipher suite; use one of {}",
-                known.join(", ")
+                supported.join(", ")
             )));
         }
     }
@@ -232,33 +235,33 @@ pub fn protocol_name(version: ProtocolVersion) -> &'static str {
 }
 
 /// The keys of a key store. Each connection uses the first key whose signatures its peer can verify.
-struct Keys(Vec<Arc<CertifiedKey>>);
+struct KeyResolver(Vec<Arc<CertifiedKey>>);
 
-impl Keys {
+impl KeyResolver {
     fn new(identity: &Identity) -> Self {
         Self(identity.keys.clone())
     }
 
-    fn first(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+    fn first_usable(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.0.iter().find(|key| key.key.choose_scheme(schemes).is_some()).cloned()
     }
 }
 
-impl std::fmt::Debug for Keys {
+impl std::fmt::Debug for KeyResolver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} keys", self.0.len())
     }
 }
 
-impl ResolvesServerCert for Keys {
+impl ResolvesServerCert for KeyResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.first(hello.signature_schemes())
+        self.first_usable(hello.signature_schemes())
     }
 }
 
-impl ResolvesClientCert for Keys {
+impl ResolvesClientCert for KeyResolver {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.first(schemes)
+        self.first_usable(schemes)
     }
 
     fn has_certs(&self) -> bool {

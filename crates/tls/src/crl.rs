@@ -10,7 +10,7 @@ use ottla_types::WallTime;
 use yasna::{ASN1Result, Tag};
 
 use crate::certificate::wall_time;
-use crate::error::{Fault, TlsError};
+use crate::error::{StoreError, TlsError};
 use crate::extensions::{Extensions, ISSUING_DISTRIBUTION_POINT};
 use crate::trust::is_same_name;
 use crate::{ber, name, pem};
@@ -34,11 +34,11 @@ impl Crl {
     /// # Errors
     /// Fails if there is no list or a list is corrupt.
     pub fn parse_all(bytes: &[u8], place: &str) -> Result<Vec<Self>, TlsError> {
-        let malformed = |reason| Fault::malformed(reason).at(place);
+        let malformed = |reason| StoreError::malformed(reason).with_location(place);
         let parse = |der: &[u8]| {
             let list = X509Crl::from_der(der)
                 .map_err(|_| malformed("it is corrupt or contains no CRL in PEM or DER format"))?;
-            if list.to_der().is_ok_and(|own| own.len() < der.len()) {
+            if list.to_der().is_ok_and(|encoded| encoded.len() < der.len()) {
                 return Err(malformed(
                     "it has trailing bytes after its CRL; a file with several CRLs must be in PEM format",
                 ));
@@ -55,7 +55,9 @@ impl Crl {
             (true, _) => Err(malformed(pem::NOT_TEXT)),
             (false, _) => {
                 let text = String::from_utf8_lossy(bytes);
-                match pem::sections(&text, "X509 CRL").map_err(|fault| fault.at(place))?.as_slice()
+                match pem::sections(&text, "X509 CRL")
+                    .map_err(|error| error.with_location(place))?
+                    .as_slice()
                 {
                     [] => Ok(vec![parse(bytes)?]),
                     sections => sections.iter().map(|section| parse(&section.bytes)).collect(),
@@ -73,7 +75,7 @@ impl Crl {
             is_same_name(new.list.issuer_name(), self.list.issuer_name())
                 && self.list.last_update() <= new.list.last_update()
                 && new.is_signed_with(key.clone())
-                && new.has_begun(now)
+                && new.is_in_effect(now)
                 && new
                     .verified
                     .get()
@@ -93,16 +95,16 @@ impl Crl {
     }
 
     /// Whether the list has an entry for the certificate. Checks neither the signature nor the dates.
-    pub(crate) fn lists(&self, certificate: &X509) -> bool {
-        self.names_issuer_of(certificate)
+    pub(crate) fn is_listed(&self, certificate: &X509) -> bool {
+        self.matches_issuer_of(certificate)
             && matches!(self.list.get_by_cert(certificate), CrlStatus::Revoked(_))
     }
 
-    fn has_begun(&self, now: WallTime) -> bool {
+    fn is_in_effect(&self, now: WallTime) -> bool {
         wall_time(self.list.last_update()).is_some_and(|it| it <= now.plus(CLOCK_SKEW))
     }
 
-    pub(crate) fn names_issuer_of(&self, certificate: &X509Ref) -> bool {
+    pub(crate) fn matches_issuer_of(&self, certificate: &X509Ref) -> bool {
         is_same_name(self.list.issuer_name(), certificate.issuer_name())
     }
 
@@ -111,8 +113,8 @@ impl Crl {
     }
 
     fn is_signed_with(&self, key: PKey<Public>) -> bool {
-        if let Some((known, _)) = self.verified.get() {
-            return known.public_eq(&key);
+        if let Some((verified_key, _)) = self.verified.get() {
+            return verified_key.public_eq(&key);
         }
         let is_valid = self.list.verify(&key).unwrap_or(false);
         if is_valid {
@@ -124,7 +126,7 @@ impl Crl {
     /// Checks that the absence of an entry proves that the certificate is not revoked; otherwise returns the reason.
     /// The list must have passed [`Self::is_signed_by`].
     pub(crate) fn check_covers(&self, certificate: &X509Ref, now: WallTime) -> Result<(), String> {
-        if !self.has_begun(now) {
+        if !self.is_in_effect(now) {
             return Err(format!("its CRL is not valid before {}", self.list.last_update()));
         }
         let Some(next_update) = self.list.next_update() else {
@@ -209,7 +211,7 @@ impl Scope {
         let is_named = |urls: &Vec<Vec<u8>>| {
             distribution_points(certificate)
                 .iter()
-                .any(|own| urls.iter().any(|it| it == own.as_bytes()))
+                .any(|point| urls.iter().any(|it| it == point.as_bytes()))
         };
         !is_excluded && self.urls.as_ref().is_none_or(is_named)
     }

@@ -41,7 +41,8 @@ pub fn set_default_trust_store(path: PathBuf, password: Option<Secret>) {
 pub(crate) fn read_store() -> Option<Result<Vec<X509>, TlsError>> {
     let settings = DEFAULT_STORE.get()?;
     let as_pem = TlsSettings { trust_store_type: StoreType::Pem, ..settings.clone() };
-    let found = store::trusted(settings).or_else(|error| store::trusted(&as_pem).or(Err(error)));
+    let found =
+        store::load_trusted(settings).or_else(|error| store::load_trusted(&as_pem).or(Err(error)));
     Some(found.map(Option::unwrap_or_default).map_err(|error| {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         TlsError::Setting(format!("-Djavax.net.ssl.trustStore in KAFKA_OPTS: {error}{cause}"))

@@ -71,7 +71,7 @@ pub enum TlsError {
         name: String,
     },
     /// The certificate has expired.
-    #[error("{place}: the certificate of {name} expired {} days ago", days(*.expired, *.now))]
+    #[error("{place}: the certificate of {name} expired {} days ago", days_between(*.expired, *.now))]
     Expired {
         /// The store.
         place: String,
@@ -92,24 +92,24 @@ pub enum TlsError {
     },
 }
 
-fn days(from: WallTime, to: WallTime) -> i64 {
+fn days_between(from: WallTime, to: WallTime) -> i64 {
     (to.as_millis() - from.as_millis()) / 86_400_000
 }
 
 /// An error from a store parser, which does not know the store's name.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum StoreError {
     WrongPassword(&'static str),
     NoPassword(&'static str),
     Malformed(String),
 }
 
-impl Fault {
+impl StoreError {
     pub(crate) fn malformed(reason: &str) -> Self {
         Self::Malformed(reason.to_owned())
     }
 
-    pub(crate) fn at(self, place: &str) -> TlsError {
+    pub(crate) fn with_location(self, place: &str) -> TlsError {
         let place = place.to_owned();
         match self {
             Self::WrongPassword(what) => TlsError::WrongPassword { place, what },
@@ -119,7 +119,7 @@ impl Fault {
     }
 }
 
-impl From<yasna::ASN1Error> for Fault {
+impl From<yasna::ASN1Error> for StoreError {
     fn from(_: yasna::ASN1Error) -> Self {
         Self::Malformed("it is corrupt or in a different format (invalid ASN.1)".to_owned())
     }

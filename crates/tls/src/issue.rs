@@ -18,7 +18,7 @@ use ottla_types::{Secret, WallTime};
 use rustls::pki_types::ServerName;
 
 use crate::certificate::{subject, wall_time};
-use crate::error::{Fault, TlsError};
+use crate::error::{StoreError, TlsError};
 use crate::pem;
 
 /// A certificate's validity period.
@@ -60,7 +60,7 @@ impl Authority {
     /// Fails if the system's random number generator is unavailable.
     pub fn new(name: &str, validity: Validity) -> Result<Self, TlsError> {
         let create = || {
-            let (mut builder, key) = begin(name, validity)?;
+            let (mut builder, key) = start_certificate(name, validity)?;
             builder.set_issuer_name(&*common_name(name)?)?;
             // The CA may issue node certificates, but no intermediate CAs.
             builder
@@ -72,7 +72,7 @@ impl Authority {
             let issued = to_pem(&certificate, &key)?;
             Ok(Self { certificate, key, issued, expires: validity.expires })
         };
-        create().map_err(not_issued)
+        create().map_err(issue_error)
     }
 
     /// Loads an existing CA from its PEM certificate and key.
@@ -81,13 +81,14 @@ impl Authority {
     /// Fails if they are corrupt or do not match. `place` names them in the error.
     pub fn open(certificate: &str, key: &Secret, place: &str) -> Result<Self, TlsError> {
         let issued = Issued { certificate: certificate.to_owned(), key: key.clone() };
-        let malformed = |reason| Fault::malformed(reason).at(place);
-        let found = pem::certificates(certificate).map_err(|fault| fault.at(place))?;
+        let malformed = |reason| StoreError::malformed(reason).with_location(place);
+        let found = pem::certificates(certificate).map_err(|error| error.with_location(place))?;
         let certificate =
             found.into_iter().next().ok_or_else(|| malformed("it has no certificate"))?;
         let expires = wall_time(certificate.not_after());
         let expires = expires.ok_or_else(|| malformed("its certificate is corrupt"))?;
-        let key = pem::private_key(key.expose(), None).map_err(|fault| fault.at(place))?;
+        let key =
+            pem::private_key(key.expose(), None).map_err(|error| error.with_location(place))?;
         let key = key.ok_or_else(|| TlsError::NoPrivateKey { place: place.to_owned() })?;
         if !certificate.public_key().is_ok_and(|public| public.public_eq(&key)) {
             let (place, name) = (place.to_owned(), subject(&certificate));
@@ -126,7 +127,7 @@ impl Authority {
         }
         let validity = Validity { expires: validity.expires.min(self.expires), ..validity };
         let create = || {
-            let (mut builder, key) = begin(name, validity)?;
+            let (mut builder, key) = start_certificate(name, validity)?;
             builder.set_issuer_name(self.certificate.subject_name())?;
             let context = builder.x509v3_context(Some(&self.certificate), None);
             let extensions = [
@@ -140,16 +141,19 @@ impl Authority {
             builder.sign(&self.key, MessageDigest::sha256())?;
             to_pem(&builder.build(), &key)
         };
-        create().map_err(not_issued)
+        create().map_err(issue_error)
     }
 }
 
-fn not_issued(error: ErrorStack) -> TlsError {
+fn issue_error(error: ErrorStack) -> TlsError {
     TlsError::Setting(format!("failed to issue the certificate: {error}"))
 }
 
 /// Generates a key, and starts a certificate for it that still lacks its issuer and key usage.
-fn begin(name: &str, validity: Validity) -> Result<(X509Builder, PKey<Private>), ErrorStack> {
+fn start_certificate(
+    name: &str,
+    validity: Validity,
+) -> Result<(X509Builder, PKey<Private>), ErrorStack> {
     let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?;
     let key = PKey::from_ec_key(EcKey::generate(&curve)?)?;
     let mut serial = BigNum::new()?;

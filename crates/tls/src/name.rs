@@ -18,7 +18,7 @@ const KEYWORDS: [(&[u8], &str); 9] = [
 ];
 
 /// The tags of the string types: UTF8, Printable, T61, IA5, General, Universal and BMP.
-const TEXTS: [u8; 7] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1c, 0x1e];
+const STRING_TAGS: [u8; 7] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1c, 0x1e];
 
 /// Formats a name; returns `None` if it is malformed.
 pub(crate) fn rfc2253(name: &X509NameRef) -> Option<String> {
@@ -31,9 +31,9 @@ fn format_name(der: &[u8]) -> Option<String> {
             relative_name.collect_set_of(|attribute| {
                 attribute.read_sequence(|fields| {
                     let oid = fields.next().read_tagged_der()?;
-                    let (value, whole) =
+                    let (value, encoded) =
                         fields.next().read_with_buffer(|it| it.read_tagged_der())?;
-                    Ok(format_attribute(oid.value(), value.value(), whole))
+                    Ok(format_attribute(oid.value(), value.value(), encoded))
                 })
             })
         })
@@ -44,20 +44,20 @@ fn format_name(der: &[u8]) -> Option<String> {
 }
 
 /// `encoded` is the value including its tag and length.
-fn format_attribute(oid: &[u8], value: &[u8], whole: &[u8]) -> Option<String> {
+fn format_attribute(oid: &[u8], value: &[u8], encoded: &[u8]) -> Option<String> {
     let mut out = String::new();
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid);
+    let keyword = KEYWORDS.iter().find(|(keyword_oid, _)| *keyword_oid == oid);
     match keyword {
         Some((_, keyword)) => out.push_str(keyword),
-        None => push_number(oid, &mut out)?,
+        None => push_oid(oid, &mut out)?,
     }
     out.push('=');
-    if keyword.is_some() && TEXTS.contains(whole.first()?) {
+    if keyword.is_some() && STRING_TAGS.contains(encoded.first()?) {
         escape(&String::from_utf8_lossy(value), &mut out);
         return Some(out);
     }
     out.push('#');
-    for byte in whole {
+    for byte in encoded {
         // Writing to a `String` cannot fail.
         let _ = write!(out, "{byte:02x}");
     }
@@ -66,7 +66,7 @@ fn format_attribute(oid: &[u8], value: &[u8], whole: &[u8]) -> Option<String> {
 
 /// Appends an OID in dotted form. Arcs may have up to 128 bits, as UUID arcs do. Longer ones are rejected, so that no
 /// two attribute types print the same.
-fn push_number(oid: &[u8], out: &mut String) -> Option<()> {
+fn push_oid(oid: &[u8], out: &mut String) -> Option<()> {
     let mut value = 0u128;
     let mut first = true;
     for byte in oid {
@@ -109,44 +109,47 @@ mod tests {
     use super::*;
     use crate::test_der::{OID, SEQUENCE, SET, encode};
 
-    fn text(content: &[u8]) -> Option<String> {
+    fn format_rdns(content: &[u8]) -> Option<String> {
         format_name(&encode(SEQUENCE, &[content]))
     }
 
-    fn one(oid: &[u8], tag: u8, value: &[u8]) -> Vec<u8> {
+    fn attribute(oid: &[u8], tag: u8, value: &[u8]) -> Vec<u8> {
         encode(SEQUENCE, &[&encode(OID, &[oid]), &encode(tag, &[value])])
     }
 
     /// The expected strings are Java 17's output for the same names.
     #[test]
-    fn names_are_printed_as_java_does() {
+    fn names_are_formatted_like_java() {
         let set = |parts: &[&[u8]]| encode(SET, parts);
         let name = [
-            set(&[&one(&[0x55, 4, 5], 0x13, b"12")]),
-            set(&[&one(&[0x55, 4, 6], 0x13, b"DE")]),
-            set(&[&one(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1], 0x16, b"a@b.c")]),
-            set(&[&one(&[0x55, 4, 10], 0x0c, b"q#")]),
-            set(&[&one(&[0x55, 4, 11], 0x0c, b"x, y=z")]),
-            set(&[&one(KEYWORDS[7].0, 0x0c, b"u"), &one(&[0x55, 4, 3], 0x0c, b" a b")]),
+            set(&[&attribute(&[0x55, 4, 5], 0x13, b"12")]),
+            set(&[&attribute(&[0x55, 4, 6], 0x13, b"DE")]),
+            set(&[&attribute(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1], 0x16, b"a@b.c")]),
+            set(&[&attribute(&[0x55, 4, 10], 0x0c, b"q#")]),
+            set(&[&attribute(&[0x55, 4, 11], 0x0c, b"x, y=z")]),
+            set(&[&attribute(KEYWORDS[7].0, 0x0c, b"u"), &attribute(&[0x55, 4, 3], 0x0c, b" a b")]),
         ]
         .concat();
         assert_eq!(
-            text(&name).unwrap(),
+            format_rdns(&name).unwrap(),
             "UID=u+CN=\\ a b,OU=x\\, y\\=z,O=q\\#,1.2.840.113549.1.9.1=#16056140622e63,C=DE,2.5.4.5=#13023132"
         );
-        let other = set(&[&one(&[0x55, 4, 3], 0x0c, "a+b<c>;\"d\\#é/ü".as_bytes())]);
-        assert_eq!(text(&other).unwrap(), "CN=a\\+b\\<c\\>\\;\\\"d\\\\\\#é/ü");
+        let other = set(&[&attribute(&[0x55, 4, 3], 0x0c, "a+b<c>;\"d\\#é/ü".as_bytes())]);
+        assert_eq!(format_rdns(&other).unwrap(), "CN=a\\+b\\<c\\>\\;\\\"d\\\\\\#é/ü");
     }
 
     /// Uses the UUID-based OID from the example in ITU-T X.667, and one with a longer arc.
     #[test]
-    fn types_of_attributes_are_told_apart() {
-        let of_uuid = [
+    fn oid_arcs_over_128_bits_are_rejected() {
+        let uuid_oid = [
             0x69, 0x83, 0xf0, 0x9d, 0xa7, 0xeb, 0xcf, 0xde, 0xe0, 0xc7, 0xa1, 0xa7, 0xb2, 0xc0,
             0x94, 0x8c, 0xc8, 0xf9, 0xd7, 0x76,
         ];
-        let name = |oid: &[u8]| text(&encode(SET, &[&one(oid, 0x0c, b"a")]));
-        assert_eq!(name(&of_uuid).unwrap(), "2.25.329800735698586629295641978511506172918=#0c0161");
-        assert!(name(&[&[105, 0x81], &of_uuid[1..]].concat()).is_none());
+        let name = |oid: &[u8]| format_rdns(&encode(SET, &[&attribute(oid, 0x0c, b"a")]));
+        assert_eq!(
+            name(&uuid_oid).unwrap(),
+            "2.25.329800735698586629295641978511506172918=#0c0161"
+        );
+        assert!(name(&[&[105, 0x81], &uuid_oid[1..]].concat()).is_none());
     }
 }

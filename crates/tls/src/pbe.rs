@@ -13,7 +13,7 @@ use yasna::models::ObjectIdentifier;
 use yasna::{ASN1Result, BERReader};
 use zeroize::Zeroizing;
 
-use crate::error::Fault;
+use crate::error::StoreError;
 use crate::{ber, store};
 
 /// Java's limit.
@@ -43,7 +43,7 @@ impl Algorithm {
         data: &[u8],
         password: &str,
         what: &'static str,
-    ) -> Result<Plaintext, Fault> {
+    ) -> Result<Plaintext, StoreError> {
         let candidates = match self.oid.components().as_slice() {
             [1, 2, 840, 113_549, 1, 5, 13] => vec![self.decrypt_pbes2(data, password)?],
             [1, 2, 840, 113_549, 1, 12, 1, scheme] => pkcs12_passwords(password)
@@ -57,11 +57,11 @@ impl Algorithm {
             let skip = |it: BERReader<'_, '_>| it.read_der().map(Zeroizing::new);
             ber::parse(plain, skip).is_ok()
         };
-        candidates.into_iter().flatten().find(is_element).ok_or(Fault::WrongPassword(what))
+        candidates.into_iter().flatten().find(is_element).ok_or(StoreError::WrongPassword(what))
     }
 
     /// Returns `None` if the padding is invalid.
-    fn decrypt_pbes2(&self, data: &[u8], password: &str) -> Result<Option<Plaintext>, Fault> {
+    fn decrypt_pbes2(&self, data: &[u8], password: &str) -> Result<Option<Plaintext>, StoreError> {
         let (derivation, encryption) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|it| Ok((Self::read(it.next())?, Self::read(it.next())?)))
         })?;
@@ -74,13 +74,13 @@ impl Algorithm {
         };
         let iv = ber::parse(&encryption.parameters, |iv| iv.read_bytes())?;
         if Some(iv.len()) != cipher.iv_len() {
-            return Err(Fault::malformed("its cipher IV has the wrong length"));
+            return Err(StoreError::malformed("its cipher IV has the wrong length"));
         }
         let key = derivation.derive_pbkdf2(password, cipher.key_len())?;
         Ok(symm::decrypt(cipher, &key, Some(&iv), data).ok().map(Zeroizing::new))
     }
 
-    fn derive_pbkdf2(&self, password: &str, len: usize) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    fn derive_pbkdf2(&self, password: &str, len: usize) -> Result<Zeroizing<Vec<u8>>, StoreError> {
         if self.oid.components() != &[1, 2, 840, 113_549, 1, 5, 12] {
             return Err(unsupported("its key derivation function"));
         }
@@ -102,7 +102,7 @@ impl Algorithm {
         let (count, mut key) =
             (iterations(count)?.unsigned_abs() as usize, Zeroizing::new(vec![0; len]));
         openssl::pkcs5::pbkdf2_hmac(password.as_bytes(), &salt, count, digest, &mut key)
-            .map_err(|error| Fault::Malformed(format!("key derivation failed: {error}")))?;
+            .map_err(|error| StoreError::Malformed(format!("key derivation failed: {error}")))?;
         Ok(key)
     }
 
@@ -112,7 +112,7 @@ impl Algorithm {
         scheme: u64,
         data: &[u8],
         password: &[u8],
-    ) -> Result<Option<Plaintext>, Fault> {
+    ) -> Result<Option<Plaintext>, StoreError> {
         let (salt, count) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|it| Ok((it.next().read_bytes()?, it.next().read_u32()?)))
         })?;
@@ -145,7 +145,7 @@ pub(crate) fn parse_encrypted_key(info: &[u8]) -> ASN1Result<(Algorithm, Vec<u8>
 }
 
 /// Decrypts an EncryptedPrivateKeyInfo.
-pub(crate) fn decrypt_key(info: &[u8], password: &str) -> Result<PKey<Private>, Fault> {
+pub(crate) fn decrypt_key(info: &[u8], password: &str) -> Result<PKey<Private>, StoreError> {
     let (algorithm, data) = parse_encrypted_key(info)?;
     store::parse_key(&algorithm.decrypt(&data, password, "key")?)
 }
@@ -157,15 +157,17 @@ pub(crate) fn pkcs12_passwords(password: &str) -> Vec<Zeroizing<Vec<u8>>> {
     [encoded].into_iter().chain(password.is_empty().then(Vec::new)).map(Zeroizing::new).collect()
 }
 
-pub(crate) fn iterations(count: u32) -> Result<i32, Fault> {
+pub(crate) fn iterations(count: u32) -> Result<i32, StoreError> {
     let count = i32::try_from(count).ok().filter(|count| (1..=ITERATIONS_MAX).contains(count));
     count.ok_or_else(|| {
-        Fault::Malformed(format!("an iteration count is outside the range 1 to {ITERATIONS_MAX}"))
+        StoreError::Malformed(format!(
+            "an iteration count is outside the range 1 to {ITERATIONS_MAX}"
+        ))
     })
 }
 
-pub(crate) fn unsupported(what: &str) -> Fault {
-    Fault::Malformed(format!(
+pub(crate) fn unsupported(what: &str) -> StoreError {
+    StoreError::Malformed(format!(
         "{what} is not supported; recreate the store with the defaults of a current keytool or openssl"
     ))
 }

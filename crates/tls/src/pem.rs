@@ -7,7 +7,7 @@ use openssl::pkey::{PKey, Private};
 use openssl::x509::X509;
 use zeroize::Zeroizing;
 
-use crate::error::Fault;
+use crate::error::StoreError;
 use crate::{pbe, store};
 
 /// The error reason for a PEM file that is not text.
@@ -15,10 +15,10 @@ pub(crate) const NOT_TEXT: &str =
     "it has binary or UTF-16 content; PEM must be ASCII or UTF-8 text";
 
 /// Decodes a PEM store as text.
-pub(crate) fn text(bytes: &[u8]) -> Result<Zeroizing<String>, Fault> {
+pub(crate) fn text(bytes: &[u8]) -> Result<Zeroizing<String>, StoreError> {
     let text = Zeroizing::new(String::from_utf8_lossy(bytes).into_owned());
     if text.contains('\0') && !text.contains("-----BEGIN ") {
-        Err(Fault::malformed(NOT_TEXT))
+        Err(StoreError::malformed(NOT_TEXT))
     } else {
         Ok(text)
     }
@@ -31,7 +31,7 @@ pub(crate) struct Section<'a> {
 }
 
 /// Parses all certificates, in order.
-pub(crate) fn certificates(text: &str) -> Result<Vec<X509>, Fault> {
+pub(crate) fn certificates(text: &str) -> Result<Vec<X509>, StoreError> {
     sections(text, "CERTIFICATE")?.iter().map(|it| store::parse_certificate(&it.bytes)).collect()
 }
 
@@ -39,40 +39,40 @@ pub(crate) fn certificates(text: &str) -> Result<Vec<X509>, Fault> {
 pub(crate) fn private_key(
     text: &str,
     password: Option<&str>,
-) -> Result<Option<PKey<Private>>, Fault> {
+) -> Result<Option<PKey<Private>>, StoreError> {
     match sections(text, "PRIVATE KEY")?.as_slice() {
         [] => Ok(None),
         [Section { label: "ENCRYPTED PRIVATE KEY", bytes }] => {
-            pbe::decrypt_key(bytes, password.ok_or(Fault::NoPassword("key"))?).map(Some)
+            pbe::decrypt_key(bytes, password.ok_or(StoreError::NoPassword("key"))?).map(Some)
         }
         [plain] => store::parse_key(&plain.bytes).map(Some),
-        all => Err(Fault::Malformed(format!("it has {} private keys", all.len()))),
+        all => Err(StoreError::Malformed(format!("it has {} private keys", all.len()))),
     }
 }
 
 /// Returns the sections whose label ends with `suffix`. Errors never include the label itself, because after a corrupt
 /// line it could contain an entire key.
-pub(crate) fn sections<'a>(text: &'a str, wanted: &str) -> Result<Vec<Section<'a>>, Fault> {
+pub(crate) fn sections<'a>(text: &'a str, suffix: &str) -> Result<Vec<Section<'a>>, StoreError> {
     const DASHES: &str = "-----";
     let mut found = Vec::new();
     let mut rest = text;
-    while let Some((_, begun)) = rest.split_once("-----BEGIN ") {
-        let unended = || Fault::Malformed("a PEM section has no END line".to_owned());
-        let (label, body) = begun.split_once(DASHES).ok_or_else(unended)?;
-        let (body, after) = body.split_once("-----END ").ok_or_else(unended)?;
+    while let Some((_, after_begin)) = rest.split_once("-----BEGIN ") {
+        let missing_end = || StoreError::Malformed("a PEM section has no END line".to_owned());
+        let (label, body) = after_begin.split_once(DASHES).ok_or_else(missing_end)?;
+        let (body, after) = body.split_once("-----END ").ok_or_else(missing_end)?;
         rest = after;
-        if !label.ends_with(wanted) {
+        if !label.ends_with(suffix) {
             continue;
         }
         if body.contains("ENCRYPTED") {
             let reason = "its key uses OpenSSL's legacy PEM encryption; convert it with `openssl pkcs8 -topk8`";
-            return Err(Fault::Malformed(reason.to_owned()));
+            return Err(StoreError::Malformed(reason.to_owned()));
         }
-        let digits = Zeroizing::new(String::from_iter(body.split_ascii_whitespace()));
+        let base64_text = Zeroizing::new(String::from_iter(body.split_ascii_whitespace()));
         let bytes = STANDARD
-            .decode(&digits)
+            .decode(&base64_text)
             .map(Zeroizing::new)
-            .map_err(|_| Fault::Malformed(format!("the {wanted} is not valid base64")))?;
+            .map_err(|_| StoreError::Malformed(format!("the {suffix} is not valid base64")))?;
         found.push(Section { label, bytes });
     }
     Ok(found)
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_around_sections_and_lost_line_breaks_do_no_harm() {
+    fn tolerates_surrounding_text_and_lost_line_breaks() {
         let text = "Bag Attributes: x\n-----BEGIN CERTIFICATE----- AQ ID -----END CERTIFICATE-----\r\n\
             -----BEGIN CERTIFICATE REQUEST-----\n?\n-----END CERTIFICATE REQUEST-----\n\
             -----BEGIN CERTIFICATE-----\nBA==\n-----END CERTIFICATE-----";
@@ -93,20 +93,20 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told() {
-        for (text, said) in [
+    fn reports_corrupt_sections() {
+        for (text, expected) in [
             ("-----BEGIN CERTIFICATE-----\nAQID", "a PEM section has no END line"),
             (
                 "-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----",
                 "the CERTIFICATE is not valid base64",
             ),
         ] {
-            assert_eq!(certificates(text), Err(Fault::Malformed(said.to_owned())));
+            assert_eq!(certificates(text), Err(StoreError::Malformed(expected.to_owned())));
         }
         // A dash is missing after BEGIN, and one before END.
         let text = "-----BEGIN PRIVATE KEY----\nc2VjcmV0\n----END PRIVATE KEY-----\n\
             -----BEGIN X-----\n-----END X-----";
-        let said = "the PRIVATE KEY is not valid base64".to_owned();
-        assert_eq!(private_key(text, None).unwrap_err(), Fault::Malformed(said));
+        let expected = "the PRIVATE KEY is not valid base64".to_owned();
+        assert_eq!(private_key(text, None).unwrap_err(), StoreError::Malformed(expected));
     }
 }

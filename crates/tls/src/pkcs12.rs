@@ -18,7 +18,7 @@ use yasna::{ASN1Result, BERReader, DERWriter, Tag};
 use zeroize::Zeroizing;
 
 use crate::ber;
-use crate::error::Fault;
+use crate::error::StoreError;
 use crate::pbe::{self, Algorithm};
 use crate::store::{self, Entry, Passwords};
 use crate::trust::CHAIN_MAX;
@@ -42,7 +42,7 @@ const MAC_ITERATIONS: i32 = 10_000;
 /// Builds a trust store with one certificate. It is not encrypted, since a certificate is public. Its MAC uses SHA-1,
 /// which every Java version supports.
 pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt: &[u8]) -> Vec<u8> {
-    fn typed(writer: DERWriter<'_>, oid: &[u64], value: &[u8]) {
+    fn write_typed(writer: DERWriter<'_>, oid: &[u64], value: &[u8]) {
         writer.write_sequence(|fields| {
             fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
             fields.next().write_tagged(Tag::context(0), |it| it.write_bytes(value));
@@ -54,15 +54,15 @@ pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt:
             fields.next().write_set_of(|values| value(values.next()));
         });
     }
-    let list_of = |one: &dyn Fn(DERWriter<'_>)| {
-        yasna::construct_der(|list| list.write_sequence(|items| one(items.next())))
+    let list_of = |write_item: &dyn Fn(DERWriter<'_>)| {
+        yasna::construct_der(|list| list.write_sequence(|items| write_item(items.next())))
     };
     let bags = list_of(&|bag| {
         bag.write_sequence(|fields| {
             fields.next().write_oid(&ObjectIdentifier::from_slice(CERTIFICATE_BAG));
             fields
                 .next()
-                .write_tagged(Tag::context(0), |it| typed(it, X509_CERTIFICATE, certificate));
+                .write_tagged(Tag::context(0), |it| write_typed(it, X509_CERTIFICATE, certificate));
             fields.next().write_set_of(|all| {
                 let any = ObjectIdentifier::from_slice(ANY_EXTENDED_KEY_USAGE);
                 attribute(all.next(), FRIENDLY_NAME, |it| it.write_bmp_string(alias));
@@ -70,13 +70,13 @@ pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt:
             });
         });
     });
-    let safe = list_of(&|part| typed(part, DATA, &bags));
+    let safe = list_of(&|part| write_typed(part, DATA, &bags));
     let password = pbe::pkcs12_passwords(password).swap_remove(0);
     let digest = mac::<Sha1>(&password, salt, MAC_ITERATIONS, &safe);
     yasna::construct_der(|store| {
         store.write_sequence(|fields| {
             fields.next().write_u8(3);
-            typed(fields.next(), DATA, &safe);
+            write_typed(fields.next(), DATA, &safe);
             fields.next().write_sequence(|mac| {
                 mac.next().write_sequence(|info| {
                     info.next().write_sequence(|algorithm| {
@@ -93,15 +93,15 @@ pub(crate) fn trust_store(certificate: &[u8], alias: &str, password: &str, salt:
 }
 
 /// Reads all entries. Without a password the MAC is not verified, as in Java.
-pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
+pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, StoreError> {
     let (content, mac) = ber::parse(bytes, |store| {
         store.read_sequence(|fields| {
             let _version = fields.next().read_u8()?;
-            Ok((Typed::read(fields.next())?, fields.read_optional(MacData::read)?))
+            Ok((TypedValue::read(fields.next())?, fields.read_optional(MacData::read)?))
         })
     })?;
     if content.oid() != DATA {
-        return Err(Fault::malformed(
+        return Err(StoreError::malformed(
             "it uses public-key integrity protection instead of a password",
         ));
     }
@@ -110,17 +110,17 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
         mac.verify(&safe, password)?;
     }
     let mut bags = Bags::default();
-    for part in ber::parse(&safe, |parts| parts.collect_sequence_of(Typed::read))? {
+    for part in ber::parse(&safe, |parts| parts.collect_sequence_of(TypedValue::read))? {
         let contents = match part.oid() {
             DATA => part.octets()?,
             ENCRYPTED_DATA => decrypt(&part.value, passwords.store)?,
             _ => {
-                return Err(Fault::malformed(
+                return Err(StoreError::malformed(
                     "part of it is encrypted with a public key instead of a password",
                 ));
             }
         };
-        for bag in ber::parse(&contents, |bags| bags.collect_sequence_of(Typed::read))? {
+        for bag in ber::parse(&contents, |bags| bags.collect_sequence_of(TypedValue::read))? {
             bags.add(bag, passwords)?;
         }
     }
@@ -128,13 +128,13 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
 }
 
 /// A value tagged with an object identifier for its type: a ContentInfo, SafeBag or CertBag.
-struct Typed {
+struct TypedValue {
     oid: ObjectIdentifier,
     value: Zeroizing<Vec<u8>>,
     attributes: Attributes,
 }
 
-impl Typed {
+impl TypedValue {
     fn read(reader: BERReader<'_, '_>) -> ASN1Result<Self> {
         reader.read_sequence(|fields| {
             Ok(Self {
@@ -203,7 +203,7 @@ impl MacData {
         })
     }
 
-    fn verify(&self, safe: &[u8], password: &str) -> Result<(), Fault> {
+    fn verify(&self, safe: &[u8], password: &str) -> Result<(), StoreError> {
         let mac = match self.algorithm.oid.components().as_slice() {
             SHA1 => mac::<Sha1>,
             [2, 16, 840, 1, 101, 3, 4, 2, 1] => mac::<Sha256>,
@@ -214,9 +214,9 @@ impl MacData {
         };
         let iterations = pbe::iterations(self.iterations)?;
         let passwords = pbe::pkcs12_passwords(password);
-        let is_right =
+        let is_valid =
             passwords.iter().any(|it| mac(it, &self.salt, iterations, safe) == self.digest);
-        if is_right { Ok(()) } else { Err(Fault::WrongPassword("store")) }
+        if is_valid { Ok(()) } else { Err(StoreError::WrongPassword("store")) }
     }
 }
 
@@ -232,7 +232,7 @@ where
 }
 
 /// Decrypts an EncryptedData. Without a password the empty one is tried.
-fn decrypt(data: &[u8], password: Option<&str>) -> Result<Zeroizing<Vec<u8>>, Fault> {
+fn decrypt(data: &[u8], password: Option<&str>) -> Result<Zeroizing<Vec<u8>>, StoreError> {
     let (algorithm, data) = ber::parse(data, |data| {
         data.read_sequence(|fields| {
             let _version = fields.next().read_u8()?;
@@ -246,7 +246,9 @@ fn decrypt(data: &[u8], password: Option<&str>) -> Result<Zeroizing<Vec<u8>>, Fa
         })
     })?;
     match algorithm.decrypt(&data, password.unwrap_or_default(), "store") {
-        Err(Fault::WrongPassword(what)) if password.is_none() => Err(Fault::NoPassword(what)),
+        Err(StoreError::WrongPassword(what)) if password.is_none() => {
+            Err(StoreError::NoPassword(what))
+        }
         decrypted => decrypted,
     }
 }
@@ -258,10 +260,10 @@ struct Bags {
 }
 
 impl Bags {
-    fn add(&mut self, bag: Typed, passwords: Passwords<'_>) -> Result<(), Fault> {
+    fn add(&mut self, bag: TypedValue, passwords: Passwords<'_>) -> Result<(), StoreError> {
         match bag.oid() {
             KEY_BAG => {
-                let key = passwords.opens_keys.then(|| store::parse_key(&bag.value));
+                let key = passwords.decrypts_keys.then(|| store::parse_key(&bag.value));
                 self.keys.push((bag.attributes, key.transpose()?));
             }
             ENCRYPTED_KEY_BAG => {
@@ -269,7 +271,7 @@ impl Bags {
                 self.keys.push((bag.attributes, key.transpose()?));
             }
             CERTIFICATE_BAG => {
-                let value = ber::parse(&bag.value, Typed::read)?;
+                let value = ber::parse(&bag.value, TypedValue::read)?;
                 if value.oid() == X509_CERTIFICATE {
                     let certificate = store::parse_certificate(&value.octets()?)?;
                     self.certificates.push((bag.attributes, certificate));
@@ -286,20 +288,24 @@ impl Bags {
         // Reversed, so that the first certificate with a given name or id wins, as in Java.
         let all = certificates.iter().rev();
         let by_subject = all.clone().map(|(_, it)| (encoded(it.subject_name()), it)).collect();
-        let by_key: BTreeMap<_, _> = all.map(|(of, it)| (of.key_id.as_slice(), it)).collect();
+        let by_key: BTreeMap<_, _> =
+            all.map(|(bag_attributes, it)| (bag_attributes.key_id.as_slice(), it)).collect();
         let first = certificates.first().map(|(_, found)| found);
         let mut entries = Vec::new();
         for (attributes, key) in keys {
-            let own = by_key.get(attributes.key_id.as_slice()).copied().or(first);
-            let chain = own.map(|own| chain_from(own, &by_subject)).unwrap_or_default();
+            let leaf = by_key.get(attributes.key_id.as_slice()).copied().or(first);
+            let chain = leaf.map(|leaf| chain_from(leaf, &by_subject)).unwrap_or_default();
             entries.push(Entry { alias: attributes.alias, chain, key });
         }
         // openssl does not mark certificates as trusted, but a store with only certificates can only be meant as a
         // trust store.
-        let unmarked = entries.is_empty() && !certificates.iter().any(|(of, _)| of.is_trusted);
-        let trusted = certificates.into_iter().filter(|(of, _)| of.is_trusted || unmarked);
-        entries.extend(trusted.map(|(of, it)| Entry {
-            alias: of.alias,
+        let unmarked = entries.is_empty()
+            && !certificates.iter().any(|(bag_attributes, _)| bag_attributes.is_trusted);
+        let trusted = certificates
+            .into_iter()
+            .filter(|(bag_attributes, _)| bag_attributes.is_trusted || unmarked);
+        entries.extend(trusted.map(|(bag_attributes, it)| Entry {
+            alias: bag_attributes.alias,
             chain: vec![it],
             key: None,
         }));

@@ -35,7 +35,7 @@ pub struct Reloadable<C> {
 
 struct Configs<C> {
     /// Works with every peer.
-    any: Arc<C>,
+    fallback: Arc<C>,
     /// For listeners: the configuration for clients that support [`Curves::Fast`].
     fast: Option<Arc<C>>,
 }
@@ -50,7 +50,7 @@ impl Reloadable<ServerConfig> {
     pub fn server(settings: TlsSettings) -> Result<Self, TlsError> {
         Self::new(settings, |settings, stores| {
             let with = |curves| config::server(settings, stores, curves);
-            Ok(Configs { any: with(Curves::All)?, fast: Some(with(Curves::Fast)?) })
+            Ok(Configs { fallback: with(Curves::All)?, fast: Some(with(Curves::Fast)?) })
         })
     }
 
@@ -59,7 +59,7 @@ impl Reloadable<ServerConfig> {
     pub fn config_for(&self, hello: &[u8]) -> Arc<ServerConfig> {
         let configs = self.configs.load();
         let fast = configs.fast.as_ref().filter(|_| Curves::for_hello(hello) == Curves::Fast);
-        Arc::clone(fast.unwrap_or_else(|| &configs.any))
+        Arc::clone(fast.unwrap_or_else(|| &configs.fallback))
     }
 }
 
@@ -70,7 +70,7 @@ impl Reloadable<ClientConfig> {
     /// See [`TlsSettings::client_config`].
     pub fn client(settings: TlsSettings) -> Result<Self, TlsError> {
         Self::new(settings, |settings, stores| {
-            Ok(Configs { any: config::client(settings, stores)?, fast: None })
+            Ok(Configs { fallback: config::client(settings, stores)?, fast: None })
         })
     }
 }
@@ -84,7 +84,7 @@ impl<C> Reloadable<C> {
 
     /// The configuration for a new connection.
     pub fn config(&self) -> Arc<C> {
-        Arc::clone(&self.configs.load().any)
+        Arc::clone(&self.configs.load().fallback)
     }
 
     /// The details of the key store's certificate, or `None` if there is none. If there are several, returns the one
@@ -103,8 +103,9 @@ impl<C> Reloadable<C> {
         let Some(identity) = &loaded.1.identity else { return false };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let Ok(host) = ServerName::try_from(host) else { return false };
-        let mut owned = identity.keys.iter().filter_map(|key| key.cert.first());
-        owned.all(|own| trust::parse(own).and_then(|own| trust::check_host(&own, &host)).is_ok())
+        let mut leaves = identity.keys.iter().filter_map(|key| key.cert.first());
+        leaves
+            .all(|leaf| trust::parse(leaf).and_then(|leaf| trust::check_host(&leaf, &host)).is_ok())
     }
 
     /// Checks that none of the key store's certificates has expired.
@@ -195,16 +196,16 @@ impl<C> Reloadable<C> {
         stores: &Stores,
         now: WallTime,
     ) -> Result<Option<Configs<C>>, TlsError> {
-        let same = loaded.0 == *settings
+        let is_unchanged = loaded.0 == *settings
             && loaded.1.trusted == stores.trusted
             && loaded.1.default_trusted == stores.default_trusted
             && loaded.1.crls == stores.crls
             && loaded.1.identity.as_ref().map(|i| &i.entries)
                 == stores.identity.as_ref().map(|i| &i.entries);
-        if same {
+        if is_unchanged {
             return Ok(None);
         }
-        compatible(settings, &loaded.1, stores)?;
+        check_compatible(settings, &loaded.1, stores)?;
         check_new_crls(settings, &loaded.1, stores, now)?;
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
@@ -239,44 +240,48 @@ fn check_new_crls(
 }
 
 /// Applies Kafka's rules for replacing the stores of a running listener.
-fn compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Result<(), TlsError> {
-    let setting = |text: &str| Err(TlsError::Setting(text.to_owned()));
+fn check_compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Result<(), TlsError> {
+    let setting_error = |text: &str| Err(TlsError::Setting(text.to_owned()));
     if old.trusted.is_none() && new.trusted.is_some() {
-        return setting("a trust store cannot be added to a running listener that has none");
+        return setting_error("a trust store cannot be added to a running listener that has none");
     }
     match (&old.identity, &new.identity) {
         (None, None) => Ok(()),
         (None, Some(_)) => {
-            setting("a key store cannot be added to a running listener that has none")
+            setting_error("a key store cannot be added to a running listener that has none")
         }
-        (Some(_), None) => setting("the key store cannot be removed from a running listener"),
-        (Some(old), Some(new)) => same_owner(settings, old, new),
+        (Some(_), None) => setting_error("the key store cannot be removed from a running listener"),
+        (Some(old), Some(new)) => check_same_identity(settings, old, new),
     }
 }
 
-fn same_owner(settings: &TlsSettings, old: &Identity, new: &Identity) -> Result<(), TlsError> {
+fn check_same_identity(
+    settings: &TlsSettings,
+    old: &Identity,
+    new: &Identity,
+) -> Result<(), TlsError> {
     if settings.allow_dn_changes && settings.allow_san_changes {
         return Ok(());
     }
-    let refuse = |reason| Err(TlsError::NotAllowed { place: new.place.clone(), reason });
-    let (had, has) = (old.entries.len(), new.entries.len());
-    if had != has {
-        return refuse(format!("it has {has} entries, but the store in use has {had}"));
+    let reject = |reason| Err(TlsError::NotAllowed { place: new.place.clone(), reason });
+    let (old_count, new_count) = (old.entries.len(), new.entries.len());
+    if old_count != new_count {
+        return reject(format!("it has {new_count} entries, but the store in use has {old_count}"));
     }
-    let firsts = |identity: &'_ Identity| -> Vec<_> {
+    let leaves = |identity: &'_ Identity| -> Vec<_> {
         identity.entries.iter().filter_map(|(_, chain)| chain.first().cloned()).collect()
     };
-    for (before, after) in firsts(old).iter().zip(&firsts(new)) {
-        let (was, is) = (subject(before), subject(after));
-        if !settings.allow_dn_changes && !was.eq_ignore_ascii_case(&is) {
-            return refuse(format!(
-                "its distinguished name is {is} instead of {was}, and ssl.allow.dn.changes is false"
+    for (before, after) in leaves(old).iter().zip(&leaves(new)) {
+        let (old_name, new_name) = (subject(before), subject(after));
+        if !settings.allow_dn_changes && !old_name.eq_ignore_ascii_case(&new_name) {
+            return reject(format!(
+                "its distinguished name is {new_name} instead of {old_name}, and ssl.allow.dn.changes is false"
             ));
         }
         let names = alternative_names(after).zip(alternative_names(before));
         if !settings.allow_san_changes && !names.is_some_and(|(new, old)| new.is_superset(&old)) {
             let reason = "it lacks subject alternative names that the certificate in use has, and ssl.allow.san.changes is false";
-            return refuse(reason.to_owned());
+            return reject(reason.to_owned());
         }
     }
     Ok(())

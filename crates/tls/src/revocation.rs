@@ -39,56 +39,63 @@ pub(crate) struct Revocation {
 }
 
 impl Revocation {
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.file.is_some() || self.fetcher.is_some()
     }
 
     /// Checks each certificate of a validated path except the anchor, which is last.
     pub(crate) fn check_path(&self, path: &[X509], now: UnixTime) -> Result<(), CertificateError> {
-        if !self.is_on() {
+        if !self.is_enabled() {
             return Ok(());
         }
         let millis = i64::try_from(now.as_secs()).unwrap_or(i64::MAX).saturating_mul(1000);
         // Start at the root, so that no URL chosen by a revoked CA is fetched.
         let mut links = path.iter().zip(path.iter().skip(1)).rev();
-        links.try_for_each(|(own, issuer)| self.check(own, issuer, WallTime::from_millis(millis)))
+        links.try_for_each(|(certificate, issuer)| {
+            self.check(certificate, issuer, WallTime::from_millis(millis))
+        })
     }
 
     /// Checks a certificate that is itself in the trust store. It needs no CRL, but is rejected if a CRL lists it. If
     /// its issuer is unknown, that CRL's signature is not verified.
     pub(crate) fn check_trusted(
         &self,
-        own: &X509,
+        certificate: &X509,
         issuer: Option<&X509>,
     ) -> Result<(), CertificateError> {
         let revokes = |crl: &Crl| {
-            crl.names_issuer_of(own)
+            crl.matches_issuer_of(certificate)
                 && issuer.is_none_or(|it| crl.is_signed_by(it))
-                && crl.lists(own)
+                && crl.is_listed(certificate)
         };
-        let is_listed = self.sources(own).flatten().any(|all| all.iter().any(revokes));
-        if is_listed { Err(revoked(own)) } else { Ok(()) }
+        let is_listed = self.sources(certificate).flatten().any(|all| all.iter().any(revokes));
+        if is_listed { Err(revoked(certificate)) } else { Ok(()) }
     }
 
-    fn check(&self, own: &X509, issuer: &X509, now: WallTime) -> Result<(), CertificateError> {
-        let mut reason = match self.file.is_none() && distribution_points(own).is_empty() {
+    fn check(
+        &self,
+        certificate: &X509,
+        issuer: &X509,
+        now: WallTime,
+    ) -> Result<(), CertificateError> {
+        let mut reason = match self.file.is_none() && distribution_points(certificate).is_empty() {
             true => "it names no CRL distribution point",
             false => "there is no CRL from its issuer",
         }
         .to_owned();
         let mut is_covered = false;
-        for (index, source) in self.sources(own).enumerate() {
+        for (index, source) in self.sources(certificate).enumerate() {
             let mut source_covers = false;
             let crls = source.unwrap_or_else(|error| {
                 reason = error;
                 Arc::default()
             });
-            for crl in crls.iter().filter(|crl| crl.names_issuer_of(own)) {
+            for crl in crls.iter().filter(|crl| crl.matches_issuer_of(certificate)) {
                 if !crl.is_signed_by(issuer) {
                     "its CRL is not signed with its issuer's key".clone_into(&mut reason);
-                } else if crl.lists(own) {
-                    return Err(revoked(own));
-                } else if let Err(problem) = crl.check_covers(own, now) {
+                } else if crl.is_listed(certificate) {
+                    return Err(revoked(certificate));
+                } else if let Err(problem) = crl.check_covers(certificate, now) {
                     reason = problem;
                 } else {
                     source_covers = true;
@@ -104,20 +111,20 @@ impl Revocation {
         if is_covered {
             return Ok(());
         }
-        Err(rejected(own, &format!("its revocation status is unknown: {reason}")))
+        Err(rejected(certificate, &format!("its revocation status is unknown: {reason}")))
     }
 
     /// Yields the CRL file, then each distribution point, which is fetched lazily.
-    fn sources(&self, own: &X509) -> impl Iterator<Item = Result<Arc<[Crl]>, String>> {
-        let fetched = self
-            .fetcher
-            .map(|fetcher| distribution_points(own).into_iter().map(move |url| (fetcher.0)(&url)));
+    fn sources(&self, certificate: &X509) -> impl Iterator<Item = Result<Arc<[Crl]>, String>> {
+        let fetched = self.fetcher.map(|fetcher| {
+            distribution_points(certificate).into_iter().map(move |url| (fetcher.0)(&url))
+        });
         self.file.clone().map(Ok).into_iter().chain(fetched.into_iter().flatten())
     }
 }
 
-fn revoked(own: &X509) -> CertificateError {
-    let serial = own.serial_number().to_bn().and_then(|number| number.to_hex_str());
+fn revoked(certificate: &X509) -> CertificateError {
+    let serial = certificate.serial_number().to_bn().and_then(|number| number.to_hex_str());
     let serial = serial.map(|it| it.to_string()).unwrap_or_default();
-    rejected(own, &format!("it is revoked (serial number {serial})"))
+    rejected(certificate, &format!("it is revoked (serial number {serial})"))
 }

@@ -105,7 +105,7 @@ impl Scheme {
             // In TLS 1.2 the code specifies only the digest, not the curve.
             (KeyType::Ec(_), KeyType::Ec(_)) if is_tls12 => true,
             (KeyType::Rsa, KeyType::Rsa) => self.is_pss || is_tls12,
-            (wanted, key) => wanted == key,
+            (expected, key) => expected == key,
         }
     }
 }
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_is_valid_only_for_its_message_scheme_and_protocol_version() {
+    fn signature_is_valid_only_for_its_message_scheme_and_protocol_version() {
         let ec = EcKey::generate(&EcGroup::from_curve_name(Nid::SECP384R1).unwrap()).unwrap();
         let ec = PKey::from_ec_key(ec).unwrap();
         let rsa = |bits| PKey::from_rsa(Rsa::generate(bits).unwrap()).unwrap();

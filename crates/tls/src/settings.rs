@@ -140,42 +140,42 @@ impl TlsSettings {
 
     /// Rejects the same combinations as Kafka: settings that lack a required companion, or are mutually exclusive.
     pub(crate) fn check_stores(&self) -> Result<(), TlsError> {
-        let pem = |kind| kind == StoreType::Pem;
+        let is_pem = |kind| kind == StoreType::Pem;
         let (has_file, has_password) =
             (self.key_store.is_some(), self.key_store_password.is_some());
-        let wrong = match (&self.key, &self.certificate_chain) {
+        let problem = match (&self.key, &self.certificate_chain) {
             (Some(_), None) => "ssl.keystore.key needs ssl.keystore.certificate.chain",
             (None, Some(_)) => "ssl.keystore.certificate.chain needs ssl.keystore.key",
-            (Some(_), _) if !pem(self.key_store_type) => {
+            (Some(_), _) if !is_pem(self.key_store_type) => {
                 "ssl.keystore.key needs ssl.keystore.type=PEM"
             }
             (Some(_), _) if has_file => {
                 "ssl.keystore.key and ssl.keystore.location are mutually exclusive"
             }
-            _ if pem(self.key_store_type) && has_password => {
+            _ if is_pem(self.key_store_type) && has_password => {
                 "ssl.keystore.password is not supported with PEM; use ssl.key.password for an encrypted key"
             }
             (None, _) if !has_file && has_password => {
                 "ssl.keystore.password needs ssl.keystore.location"
             }
-            (None, _) if has_file && !has_password && !pem(self.key_store_type) => {
+            (None, _) if has_file && !has_password && !is_pem(self.key_store_type) => {
                 "ssl.keystore.location needs ssl.keystore.password"
             }
-            _ => self.wrong_trust_store(),
+            _ => self.trust_store_problem(),
         };
-        if wrong.is_empty() { Ok(()) } else { Err(TlsError::Setting(wrong.to_owned())) }
+        if problem.is_empty() { Ok(()) } else { Err(TlsError::Setting(problem.to_owned())) }
     }
 
-    fn wrong_trust_store(&self) -> &'static str {
-        let pem = self.trust_store_type == StoreType::Pem;
+    fn trust_store_problem(&self) -> &'static str {
+        let is_pem = self.trust_store_type == StoreType::Pem;
         let has_file = self.trust_store.is_some();
         match &self.trust_certificates {
-            Some(_) if !pem => "ssl.truststore.certificates needs ssl.truststore.type=PEM",
+            Some(_) if !is_pem => "ssl.truststore.certificates needs ssl.truststore.type=PEM",
             Some(_) if has_file => {
                 "ssl.truststore.certificates and ssl.truststore.location are mutually exclusive"
             }
             _ if self.trust_store_password.is_none() => "",
-            _ if pem => "ssl.truststore.password is not supported with PEM",
+            _ if is_pem => "ssl.truststore.password is not supported with PEM",
             None if !has_file => "ssl.truststore.password needs ssl.truststore.location",
             _ => "",
         }

@@ -6,7 +6,7 @@ use ottla_types::Secret;
 use rustls::SignatureScheme;
 use rustls::sign::SigningKey as _;
 
-use crate::error::{Fault, TlsError};
+use crate::error::{StoreError, TlsError};
 use crate::pem;
 use crate::scheme::PrivateKey;
 
@@ -23,7 +23,9 @@ pub enum JwtAlgorithm {
 impl JwtAlgorithm {
     /// Looks up an algorithm by name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Rs256, Self::Es256].into_iter().find(|one| one.name().eq_ignore_ascii_case(name))
+        [Self::Rs256, Self::Es256]
+            .into_iter()
+            .find(|algorithm| algorithm.name().eq_ignore_ascii_case(name))
     }
 
     /// The algorithm's name in a JWT header.
@@ -46,26 +48,30 @@ impl JwtAlgorithm {
         place: &str,
     ) -> Result<Vec<u8>, TlsError> {
         let key = pem::private_key(key.expose(), password.map(Secret::expose));
-        let key = key.map_err(|fault| fault.at(place))?;
+        let key = key.map_err(|error| error.with_location(place))?;
         let key = key.ok_or_else(|| TlsError::NoPrivateKey { place: place.to_owned() })?;
-        let (scheme, wanted) = match self {
+        let (scheme, required_key) = match self {
             Self::Rs256 => {
                 (SignatureScheme::RSA_PKCS1_SHA256, "an RSA key with at least 2048 bits")
             }
             Self::Es256 => (SignatureScheme::ECDSA_NISTP256_SHA256, "an EC key on P-256"),
         };
-        let unfit = || Fault::Malformed(format!("{} requires {wanted}", self.name())).at(place);
+        let wrong_key_type = || {
+            StoreError::Malformed(format!("{} requires {required_key}", self.name()))
+                .with_location(place)
+        };
         let signer = PrivateKey::new(key).and_then(|key| key.choose_scheme(&[scheme]));
-        let signature = signer.and_then(|signer| signer.sign(message).ok()).ok_or_else(unfit)?;
+        let signature =
+            signer.and_then(|signer| signer.sign(message).ok()).ok_or_else(wrong_key_type)?;
         match self {
             Self::Rs256 => Ok(signature),
-            Self::Es256 => fixed_width(&signature).map_err(|_| unfit()),
+            Self::Es256 => to_fixed_width(&signature).map_err(|_| wrong_key_type()),
         }
     }
 }
 
 /// Converts an ECDSA signature from DER, as TLS uses it, to the two 32-byte integers that a JWT uses.
-fn fixed_width(signature: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+fn to_fixed_width(signature: &[u8]) -> Result<Vec<u8>, ErrorStack> {
     let signature = EcdsaSig::from_der(signature)?;
     Ok([signature.r().to_vec_padded(32)?, signature.s().to_vec_padded(32)?].concat())
 }
@@ -76,14 +82,14 @@ mod tests {
     use crate::test_der::{INTEGER, SEQUENCE, encode};
 
     #[test]
-    fn short_numbers_are_padded_and_signs_are_dropped() {
+    fn ecdsa_integers_are_padded_and_lose_their_sign_byte() {
         let (short, signed) = (encode(INTEGER, &[&[7]]), encode(INTEGER, &[&[0], &[0xff; 32]]));
-        let found = fixed_width(&encode(SEQUENCE, &[&short, &signed])).unwrap();
+        let found = to_fixed_width(&encode(SEQUENCE, &[&short, &signed])).unwrap();
         assert_eq!(found, [&[0; 31][..], &[7], &[0xff; 32]].concat());
     }
 
     #[test]
-    fn a_key_for_another_algorithm_is_explained() {
+    fn wrong_key_type_error_names_the_required_key() {
         let key = include_str!("../tests/stores/self-signed.pem").into();
         assert_eq!(JwtAlgorithm::Es256.sign(b"m", &key, None, "k").unwrap().len(), 64);
         let error = JwtAlgorithm::Rs256.sign(b"m", &key, None, "k").unwrap_err().to_string();

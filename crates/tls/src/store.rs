@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use crate::certificate::{certificate_facts, subject};
 use crate::crl::Crl;
-use crate::error::{Fault, TlsError};
+use crate::error::{StoreError, TlsError};
 use crate::scheme::{PrivateKey, SUPPORTED_KEYS};
 use crate::settings::{StoreType, TlsSettings};
 use crate::{default_trust, jks, pem, pkcs12};
@@ -33,12 +33,12 @@ pub(crate) struct Passwords<'a> {
     pub(crate) store: Option<&'a str>,
     pub(crate) key: Option<&'a str>,
     /// False for a trust store: its keys are not needed, and may have a different password.
-    pub(crate) opens_keys: bool,
+    pub(crate) decrypts_keys: bool,
 }
 
 impl<'a> Passwords<'a> {
     pub(crate) fn key(&self) -> Option<&'a str> {
-        self.key.or(self.store).filter(|_| self.opens_keys)
+        self.key.or(self.store).filter(|_| self.decrypts_keys)
     }
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Identity {
 impl Stores {
     pub(crate) fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
         settings.check_stores()?;
-        let (identity, trusted) = (identity(settings)?, trusted(settings)?);
+        let (identity, trusted) = (load_identity(settings)?, load_trusted(settings)?);
         let default_trusted =
             trusted.is_none().then(default_trust::read_store).flatten().and_then(Result::ok);
         Ok(Self { identity, trusted, default_trusted, crls: crls(settings)? })
@@ -91,7 +91,7 @@ pub(crate) fn crls(settings: &TlsSettings) -> Result<Option<Arc<[Crl]>>, TlsErro
     Ok(Some(crls))
 }
 
-fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
+fn load_identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
     let key_password = settings.key_password.as_ref().map(Secret::expose);
     let (place, entries) = match (&settings.key, &settings.certificate_chain, &settings.key_store) {
         (Some(key), Some(chain), _) => {
@@ -106,17 +106,21 @@ fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
                 pem::text(&bytes).and_then(|text| pem_identity(&text, &text, key_password))
             } else {
                 let store = settings.key_store_password.as_ref().map(Secret::expose);
-                binary(&bytes, Passwords { store, key: key_password, opens_keys: true })
+                parse_binary_store(
+                    &bytes,
+                    Passwords { store, key: key_password, decrypts_keys: true },
+                )
             };
             (place, entries)
         }
         _ => return Ok(None),
     };
-    let mut entries = entries.map_err(|fault| fault.at(&place))?;
+    let mut entries = entries.map_err(|error| error.with_location(&place))?;
     entries.sort_by(|a, b| a.alias.cmp(&b.alias));
     let keys = entries.iter().filter_map(|entry| Some((entry, entry.key.as_ref()?)));
-    let keys: Vec<_> =
-        keys.map(|(entry, key)| certified(&entry.chain, key, &place)).collect::<Result<_, _>>()?;
+    let keys: Vec<_> = keys
+        .map(|(entry, key)| certified_key(&entry.chain, key, &place))
+        .collect::<Result<_, _>>()?;
     if keys.is_empty() {
         return Err(TlsError::NoPrivateKey { place });
     }
@@ -124,7 +128,7 @@ fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
     Ok(Some(Identity { place, entries, keys }))
 }
 
-pub(crate) fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsError> {
+pub(crate) fn load_trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsError> {
     let (place, found) = match (&settings.trust_certificates, &settings.trust_store) {
         (Some(text), _) => {
             ("ssl.truststore.certificates".to_owned(), pem::certificates(text.expose()))
@@ -136,7 +140,10 @@ pub(crate) fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsEr
                 pem::text(&bytes).and_then(|text| pem::certificates(&text))
             } else {
                 let store = settings.trust_store_password.as_ref().map(Secret::expose);
-                let entries = binary(&bytes, Passwords { store, key: None, opens_keys: false });
+                let entries = parse_binary_store(
+                    &bytes,
+                    Passwords { store, key: None, decrypts_keys: false },
+                );
                 // As in Java, a key entry's own certificate is trusted, but its issuers are not.
                 entries
                     .map(|all| all.into_iter().filter_map(|e| e.chain.into_iter().next()).collect())
@@ -145,7 +152,7 @@ pub(crate) fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsEr
         }
         _ => return Ok(None),
     };
-    let found: Vec<_> = found.map_err(|fault| fault.at(&place))?;
+    let found: Vec<_> = found.map_err(|error| error.with_location(&place))?;
     // Kafka loads an empty JKS or PKCS12 store, which trusts nothing.
     if found.is_empty() && settings.trust_store_type == StoreType::Pem {
         return Err(TlsError::NoCertificate { place, trusted: true });
@@ -160,10 +167,10 @@ pub(crate) fn trusted(settings: &TlsSettings) -> Result<Option<Vec<X509>>, TlsEr
 /// Fails if the PEM text contains no certificate.
 pub fn trust_store(certificate: &str, password: &Secret, salt: &[u8]) -> Result<Vec<u8>, TlsError> {
     let place = "the certificate";
-    let found = pem::certificates(certificate).map_err(|fault| fault.at(place))?;
-    let none = || TlsError::NoCertificate { place: place.to_owned(), trusted: true };
-    let own = found.first().and_then(|own| own.to_der().ok()).ok_or_else(none)?;
-    Ok(pkcs12::trust_store(&own, "ca", password.expose(), salt))
+    let found = pem::certificates(certificate).map_err(|error| error.with_location(place))?;
+    let no_certificate = || TlsError::NoCertificate { place: place.to_owned(), trusted: true };
+    let leaf = found.first().and_then(|leaf| leaf.to_der().ok()).ok_or_else(no_certificate)?;
+    Ok(pkcs12::trust_store(&leaf, "ca", password.expose(), salt))
 }
 
 fn read(path: &Path, place: &str) -> Result<Zeroizing<Vec<u8>>, TlsError> {
@@ -174,9 +181,9 @@ fn read(path: &Path, place: &str) -> Result<Zeroizing<Vec<u8>>, TlsError> {
 
 /// Parses a JKS or PKCS12 store, detecting the format from the content. Java does not enforce the configured type
 /// either.
-fn binary(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
+fn parse_binary_store(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, StoreError> {
     match bytes {
-        [0xce, 0xce, 0xce, 0xce, ..] => Err(Fault::Malformed(
+        [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Malformed(
             "it is a JCEKS store; convert it with `keytool -importkeystore -deststoretype PKCS12`"
                 .to_owned(),
         )),
@@ -184,48 +191,49 @@ fn binary(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, Fault> {
         // An ASN.1 SEQUENCE.
         [0x30, ..] => pkcs12::parse(bytes, passwords),
         _ if String::from_utf8_lossy(bytes).contains("-----BEGIN ") => {
-            Err(Fault::malformed("it is PEM; set its type to PEM"))
+            Err(StoreError::malformed("it is PEM; set its type to PEM"))
         }
-        _ => Err(Fault::malformed("it is neither JKS nor PKCS12")),
+        _ => Err(StoreError::malformed("it is neither JKS nor PKCS12")),
     }
 }
 
-fn pem_identity(key: &str, chain: &str, password: Option<&str>) -> Result<Vec<Entry>, Fault> {
+fn pem_identity(key: &str, chain: &str, password: Option<&str>) -> Result<Vec<Entry>, StoreError> {
     let Some(key) = pem::private_key(key, password)? else { return Ok(Vec::new()) };
     let chain = pem::certificates(chain)?;
     Ok(vec![Entry { alias: "kafka".to_owned(), chain, key: Some(key) }])
 }
 
-pub(crate) fn parse_certificate(der: &[u8]) -> Result<X509, Fault> {
-    X509::from_der(der).map_err(|_| Fault::malformed("one of its certificates is corrupt"))
+pub(crate) fn parse_certificate(der: &[u8]) -> Result<X509, StoreError> {
+    X509::from_der(der).map_err(|_| StoreError::malformed("one of its certificates is corrupt"))
 }
 
 /// Parses a PKCS #8, PKCS #1 or SEC 1 private key.
-pub(crate) fn parse_key(der: &[u8]) -> Result<PKey<Private>, Fault> {
-    PKey::private_key_from_der(der).map_err(|_| Fault::malformed("its private key is corrupt"))
+pub(crate) fn parse_key(der: &[u8]) -> Result<PKey<Private>, StoreError> {
+    PKey::private_key_from_der(der).map_err(|_| StoreError::malformed("its private key is corrupt"))
 }
 
 /// Combines a key with its chain, after checking that they match.
-fn certified(
+fn certified_key(
     chain: &[X509],
     key: &PKey<Private>,
     place: &str,
 ) -> Result<Arc<CertifiedKey>, TlsError> {
     let no_certificate = || TlsError::NoCertificate { place: place.to_owned(), trusted: false };
-    let own = chain.first().ok_or_else(no_certificate)?;
-    if !own.public_key().is_ok_and(|public| public.public_eq(key)) {
-        return Err(TlsError::KeyDoesNotFit { place: place.to_owned(), name: subject(own) });
+    let leaf = chain.first().ok_or_else(no_certificate)?;
+    if !leaf.public_key().is_ok_and(|public| public.public_eq(key)) {
+        return Err(TlsError::KeyDoesNotFit { place: place.to_owned(), name: subject(leaf) });
     }
     let unsupported = || {
-        Fault::Malformed(format!(
+        StoreError::Malformed(format!(
             "its {}-bit private key is not supported; supported keys are {SUPPORTED_KEYS}",
             key.bits()
         ))
     };
-    let key = PrivateKey::new(key.clone()).ok_or_else(|| unsupported().at(place))?;
+    let key = PrivateKey::new(key.clone()).ok_or_else(|| unsupported().with_location(place))?;
     let chain = chain.iter().map(|it| it.to_der().map(Into::into)).collect::<Result<_, _>>();
-    let chain =
-        chain.map_err(|_| Fault::malformed("one of its certificates is corrupt").at(place))?;
+    let chain = chain.map_err(|_| {
+        StoreError::malformed("one of its certificates is corrupt").with_location(place)
+    })?;
     Ok(Arc::new(CertifiedKey::new(chain, Arc::new(key))))
 }
 
@@ -233,11 +241,11 @@ impl Identity {
     /// Fails if the certificate that peers see has expired.
     pub(crate) fn check_expiry(&self, now: WallTime) -> Result<(), TlsError> {
         let mut all = self.keys.iter().filter_map(|key| certificate_facts(key.cert.first()?));
-        let Some(own) = all.find(|own| own.expires < now) else { return Ok(()) };
-        let (place, name, expired) = (self.place.clone(), own.name, own.expires);
+        let Some(leaf) = all.find(|leaf| leaf.expires < now) else { return Ok(()) };
+        let (place, name, expired) = (self.place.clone(), leaf.name, leaf.expires);
         Err(TlsError::Expired { place, name, expired, now })
     }
 }
 
 #[cfg(test)]
-mod damage;
+mod corruption;

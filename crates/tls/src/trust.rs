@@ -17,7 +17,7 @@ use openssl::x509::{
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
-use crate::anchor::anchor;
+use crate::anchor::build_anchor;
 use crate::certificate::{self, subject, wall_time};
 use crate::error::rejection;
 use crate::extensions::{Extensions, NAME_CONSTRAINTS, NETSCAPE_CERT_TYPE};
@@ -48,14 +48,14 @@ pub(crate) enum Role {
 
 /// A trust store with its revocation checks.
 #[derive(Debug)]
-pub(crate) struct Trust {
+pub(crate) struct TrustManager {
     /// Each trusted certificate with its anchor, which is built lazily: a system store has about 150 certificates, and
     /// a client needs only one.
     trusted: Vec<(X509, OnceLock<Option<X509>>)>,
     revocation: Revocation,
 }
 
-impl Trust {
+impl TrustManager {
     pub(crate) fn new(certificates: Vec<X509>, revocation: Revocation) -> Self {
         let trusted = certificates.into_iter().map(|it| (it, OnceLock::new())).collect();
         Self { trusted, revocation }
@@ -68,7 +68,7 @@ impl Trust {
     /// Verifies everything except the host name. Returns the parsed certificate.
     pub(crate) fn verify(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         role: Role,
         now: UnixTime,
@@ -76,42 +76,42 @@ impl Trust {
         if intermediates.len() >= CHAIN_MAX {
             return Err(rejection(format!("the chain has more than {CHAIN_MAX} certificates")));
         }
-        let own = parse(own)?;
-        if !own.public_key().is_ok_and(|key| scheme::is_supported(&key)) {
+        let leaf = parse(leaf)?;
+        if !leaf.public_key().is_ok_and(|key| scheme::is_supported(&key)) {
             return Err(rejected(
-                &own,
+                &leaf,
                 &format!("its key is not supported; supported keys are {SUPPORTED_KEYS}"),
             ));
         }
         // As in Java, a directly trusted certificate needs no issuer and does not expire.
-        if self.certificates().any(|trusted| *trusted == own) {
-            self.check_not_revoked(&own)?;
-            return Ok(own);
+        if self.certificates().any(|trusted| *trusted == leaf) {
+            self.check_not_revoked(&leaf)?;
+            return Ok(leaf);
         }
         let intermediates = intermediates.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let (path, trusted) = self.build_path(&own, &intermediates, now)?;
-        check_usage(&own, role).map_err(|reason| rejected(&own, reason))?;
+        let (path, trusted) = self.build_path(&leaf, &intermediates, now)?;
+        check_usage(&leaf, role).map_err(|reason| rejected(&leaf, reason))?;
         if !is_self_issued(trusted) {
             self.check_not_revoked(trusted)?;
         }
         self.revocation.check_path(&path, now)?;
-        Ok(own)
+        Ok(leaf)
     }
 
     /// Checks that no CRL lists a trust store certificate, or any of its issuers in the store up to the root.
     fn check_not_revoked(&self, trusted: &X509) -> Result<(), CertificateError> {
-        if !self.revocation.is_on() {
+        if !self.revocation.is_enabled() {
             return Ok(());
         }
-        let mut own = trusted;
+        let mut current = trusted;
         for _ in 0..CHAIN_MAX {
             let issuer = self.certificates().find(|it| {
-                is_same_name(it.subject_name(), own.issuer_name())
-                    && it.public_key().is_ok_and(|key| own.verify(&key).unwrap_or(false))
+                is_same_name(it.subject_name(), current.issuer_name())
+                    && it.public_key().is_ok_and(|key| current.verify(&key).unwrap_or(false))
             });
-            self.revocation.check_trusted(own, issuer)?;
+            self.revocation.check_trusted(current, issuer)?;
             let Some(issuer) = issuer.filter(|it| !is_self_issued(it)) else { break };
-            own = issuer;
+            current = issuer;
         }
         Ok(())
     }
@@ -121,33 +121,37 @@ impl Trust {
     /// rotation two anchors often share a name.
     fn build_path(
         &self,
-        own: &X509,
+        leaf: &X509,
         intermediates: &[X509],
         now: UnixTime,
     ) -> Result<(Vec<X509>, &X509), CertificateError> {
-        let is_named = |trusted: &X509| {
-            let mut sent = [own].into_iter().chain(intermediates);
+        let is_candidate = |trusted: &X509| {
+            let mut sent = [leaf].into_iter().chain(intermediates);
             sent.any(|it| is_same_name(it.issuer_name(), trusted.subject_name()))
         };
         let (mut paths, mut error) = (Vec::new(), CertificateError::UnknownIssuer);
-        for (trusted, built) in self.trusted.iter().filter(|(trusted, _)| is_named(trusted)) {
-            let Some(anchor) = built.get_or_init(|| anchor(trusted)) else { continue };
-            let is_namesake = is_signed_by_namesake(own, anchor);
+        for (trusted, lazy_anchor) in
+            self.trusted.iter().filter(|(trusted, _)| is_candidate(trusted))
+        {
+            let Some(anchor) = lazy_anchor.get_or_init(|| build_anchor(trusted)) else { continue };
+            let has_same_subject = is_signed_by_same_subject_anchor(leaf, anchor);
             let outcome = validate(
-                own,
+                leaf,
                 intermediates,
-                if is_namesake { own } else { anchor },
+                if has_same_subject { leaf } else { anchor },
                 |parameters| {
                     parameters.set_time(now.as_secs().try_into().unwrap_or_default());
                     parameters.set_auth_level(SECURITY_LEVEL);
                     parameters.set_flags(X509VerifyFlags::POLICY_CHECK)
                 },
             );
-            match outcome.map_err(|error| rejected(own, &error.to_string()))? {
-                Ok(_) if is_namesake => paths.push((vec![own.clone(), anchor.clone()], trusted)),
+            match outcome.map_err(|error| rejected(leaf, &error.to_string()))? {
+                Ok(_) if has_same_subject => {
+                    paths.push((vec![leaf.clone(), anchor.clone()], trusted))
+                }
                 Ok(path) => paths.push((path, trusted)),
                 Err((result, _)) if NO_ISSUER.contains(&result.as_raw()) => {}
-                Err((result, culprit)) => error = explain(result, &culprit, now),
+                Err((result, offending)) => error = to_certificate_error(result, &offending, now),
             }
         }
         paths.into_iter().min_by_key(|(path, _)| path.len()).ok_or(error)
@@ -161,26 +165,26 @@ fn is_self_issued(certificate: &X509Ref) -> bool {
 /// Whether the anchor has signed a certificate with the same subject as its own, as when both were issued for
 /// `CN=localhost`. OpenSSL treats such a certificate as self-signed and builds no path, so this function verifies the
 /// link and OpenSSL verifies the certificate on its own. An anchor with name constraints is left to OpenSSL.
-fn is_signed_by_namesake(own: &X509Ref, anchor: &X509Ref) -> bool {
-    let algorithm = own.signature_algorithm().object().nid();
+fn is_signed_by_same_subject_anchor(leaf: &X509Ref, anchor: &X509Ref) -> bool {
+    let algorithm = leaf.signature_algorithm().object().nid();
     let is_strong = |it: SignatureAlgorithms| {
         [Nid::SHA256, Nid::SHA384, Nid::SHA512].contains(&it.digest)
             || [Id::ED25519, Id::ED448].contains(&Id::from_raw(it.pkey.as_raw()))
     };
-    is_self_issued(own)
-        && is_same_name(own.issuer_name(), anchor.subject_name())
+    is_self_issued(leaf)
+        && is_same_name(leaf.issuer_name(), anchor.subject_name())
         && algorithm.signature_algorithms().is_some_and(is_strong)
         && Extensions::of_certificate(anchor).is_some_and(|it| it.get(NAME_CONSTRAINTS).is_none())
         && anchor
             .public_key()
-            .is_ok_and(|key| scheme::is_supported(&key) && own.verify(&key).unwrap_or(false))
+            .is_ok_and(|key| scheme::is_supported(&key) && leaf.verify(&key).unwrap_or(false))
 }
 
 /// The validated path, or OpenSSL's error with the offending certificate.
 type Validation = Result<Vec<X509>, (X509VerifyResult, X509)>;
 
 fn validate(
-    own: &X509Ref,
+    leaf: &X509Ref,
     intermediates: &[X509],
     anchor: &X509Ref,
     configure: impl FnOnce(&mut X509VerifyParam) -> Result<(), ErrorStack>,
@@ -194,40 +198,44 @@ fn validate(
     store.add_cert(anchor.to_owned())?;
     let mut untrusted = Stack::new()?;
     intermediates.iter().try_for_each(|it| untrusted.push(it.clone()))?;
-    X509StoreContext::new()?.init(&store.build(), own, &untrusted, |context| {
+    X509StoreContext::new()?.init(&store.build(), leaf, &untrusted, |context| {
         if context.verify_cert()? {
             return Ok(Ok(context.chain().into_iter().flatten().map(X509Ref::to_owned).collect()));
         }
         // Clear the thread's error queue, or these errors would be reported with the next failure.
         drop(ErrorStack::get());
-        Ok(Err((context.error(), context.current_cert().unwrap_or(own).to_owned())))
+        Ok(Err((context.error(), context.current_cert().unwrap_or(leaf).to_owned())))
     })
 }
 
-fn explain(result: X509VerifyResult, culprit: &X509Ref, time: UnixTime) -> CertificateError {
+fn to_certificate_error(
+    result: X509VerifyResult,
+    offending: &X509Ref,
+    time: UnixTime,
+) -> CertificateError {
     let unix_time = |date| {
         let millis = wall_time(date).and_then(|it| u64::try_from(it.as_millis()).ok());
         UnixTime::since_unix_epoch(std::time::Duration::from_millis(millis.unwrap_or_default()))
     };
     match result.as_raw() {
         EXPIRED => {
-            CertificateError::ExpiredContext { time, not_after: unix_time(culprit.not_after()) }
+            CertificateError::ExpiredContext { time, not_after: unix_time(offending.not_after()) }
         }
         NOT_YET_VALID => CertificateError::NotValidYetContext {
             time,
-            not_before: unix_time(culprit.not_before()),
+            not_before: unix_time(offending.not_before()),
         },
         code if TOO_WEAK.contains(&code) => {
             let advice = "SHA-1 and RSA below 2048 bits are not accepted; reissue the certificate";
-            rejected(culprit, &format!("{result}; {advice}"))
+            rejected(offending, &format!("{result}; {advice}"))
         }
-        _ => rejected(culprit, result.error_string()),
+        _ => rejected(offending, result.error_string()),
     }
 }
 
 /// Mirrors Java's `EndEntityChecker`. OpenSSL's purpose checks differ: they reject `anyExtendedKeyUsage` and also apply
 /// to CAs.
-fn check_usage(own: &X509Ref, role: Role) -> Result<(), &'static str> {
+fn check_usage(leaf: &X509Ref, role: Role) -> Result<(), &'static str> {
     use X509ExtendedKeyUsage as Usage;
     let (usages, netscape_bit, missing) = match role {
         Role::Client => (Usage::SSL_CLIENT, 0x80, "its extendedKeyUsage lacks clientAuth"),
@@ -235,13 +243,13 @@ fn check_usage(own: &X509Ref, role: Role) -> Result<(), &'static str> {
             (Usage::SSL_SERVER | Usage::SGC, 0x40, "its extendedKeyUsage lacks serverAuth")
         }
     };
-    if own.key_usage().is_some_and(|it| !it.contains(X509KeyUsage::DIGITAL_SIGNATURE)) {
+    if leaf.key_usage().is_some_and(|it| !it.contains(X509KeyUsage::DIGITAL_SIGNATURE)) {
         return Err("its keyUsage lacks digitalSignature");
     }
-    if own.extended_key_usage().is_some_and(|it| !it.intersects(usages | Usage::ANYEKU)) {
+    if leaf.extended_key_usage().is_some_and(|it| !it.intersects(usages | Usage::ANYEKU)) {
         return Err(missing);
     }
-    let extensions = Extensions::of_certificate(own).ok_or("its extensions are malformed")?;
+    let extensions = Extensions::of_certificate(leaf).ok_or("its extensions are malformed")?;
     let Some(netscape) = extensions.get(NETSCAPE_CERT_TYPE) else { return Ok(()) };
     match yasna::parse_ber(&netscape.value, |bits| bits.read_bitvec_bytes()) {
         Ok((bits, _)) if bits.first().is_some_and(|it| it & netscape_bit != 0) => Ok(()),
@@ -251,12 +259,12 @@ fn check_usage(own: &X509Ref, role: Role) -> Result<(), &'static str> {
 }
 
 /// Checks that the host matches a subject alternative name, or the common name if the certificate has no DNS names.
-pub(crate) fn check_host(own: &X509Ref, host: &ServerName<'_>) -> Result<(), CertificateError> {
+pub(crate) fn check_host(leaf: &X509Ref, host: &ServerName<'_>) -> Result<(), CertificateError> {
     let is_dns_name = |name: &Vec<u8>| name.first() == Some(&DNS_NAME_TAG);
     let lacks_dns_name =
-        certificate::alternative_names(own).is_some_and(|all| !all.iter().any(is_dns_name));
+        certificate::alternative_names(leaf).is_some_and(|all| !all.iter().any(is_dns_name));
     // Use the certificate as its own anchor, so that only the name is checked.
-    let outcome = validate(own, &[], own, |parameters| {
+    let outcome = validate(leaf, &[], leaf, |parameters| {
         parameters.set_flags(X509VerifyFlags::NO_CHECK_TIME | X509VerifyFlags::IGNORE_CRITICAL)?;
         parameters.set_hostflags(match lacks_dns_name {
             true => X509CheckFlags::ALWAYS_CHECK_SUBJECT,
@@ -270,8 +278,8 @@ pub(crate) fn check_host(own: &X509Ref, host: &ServerName<'_>) -> Result<(), Cer
     if matches!(outcome, Ok(Ok(_))) {
         return Ok(());
     }
-    let mut presented = certificate::hosts(own);
-    presented.extend(presented.is_empty().then(|| subject(own)));
+    let mut presented = certificate::hosts(leaf);
+    presented.extend(presented.is_empty().then(|| subject(leaf)));
     Err(CertificateError::NotValidForNameContext { expected: host.to_owned(), presented })
 }
 

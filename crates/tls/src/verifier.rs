@@ -1,4 +1,4 @@
-//! rustls's certificate verifiers, on top of [`Trust`].
+//! rustls's certificate verifiers, on top of [`TrustManager`].
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -9,7 +9,7 @@ use rustls::{
 };
 
 use crate::scheme;
-use crate::trust::{self, Role, Trust};
+use crate::trust::{self, Role, TrustManager};
 
 /// The maximum total size of the CA names sent to a client, in bytes; Java rejects handshake messages above 32 KiB.
 const HINTS_MAX: usize = 30_000;
@@ -17,10 +17,10 @@ const HINTS_MAX: usize = 30_000;
 fn verify_signature(
     version: ProtocolVersion,
     message: &[u8],
-    own: &CertificateDer<'_>,
+    leaf: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let key = trust::parse(own)?.public_key().map_err(|_| CertificateError::BadEncoding)?;
+    let key = trust::parse(leaf)?.public_key().map_err(|_| CertificateError::BadEncoding)?;
     if scheme::verify(&key, version, signed.scheme, message, signed.signature()) {
         return Ok(HandshakeSignatureValid::assertion());
     }
@@ -57,20 +57,20 @@ macro_rules! handshake_signature_methods {
 /// Verifies servers for a client.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
-    pub(crate) trust: Trust,
+    pub(crate) trust: TrustManager,
     pub(crate) verify_host: bool,
 }
 
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.trust.verify(own, intermediates, Role::Server, now)?;
+        let verified = self.trust.verify(leaf, intermediates, Role::Server, now)?;
         if self.verify_host {
             trust::check_host(&verified, host)?;
         }
@@ -83,13 +83,13 @@ impl ServerCertVerifier for ServerVerifier {
 /// Verifies clients for a server.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
-    trust: Trust,
+    trust: TrustManager,
     is_required: bool,
     hints: Vec<DistinguishedName>,
 }
 
 impl ClientVerifier {
-    pub(crate) fn new(trust: Trust, is_required: bool) -> Self {
+    pub(crate) fn new(trust: TrustManager, is_required: bool) -> Self {
         let names = trust.certificates().filter_map(|it| it.subject_name().to_der().ok());
         let mut hints: Vec<_> = names.map(DistinguishedName::from).collect();
         if hints.iter().map(|hint| hint.as_ref().len() + 2).sum::<usize>() > HINTS_MAX {
@@ -110,11 +110,11 @@ impl ClientCertVerifier for ClientVerifier {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(own, intermediates, Role::Client, now)?;
+        self.trust.verify(leaf, intermediates, Role::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 

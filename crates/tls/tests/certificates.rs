@@ -9,58 +9,60 @@ mod shared;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use connection::{connect, outcome, trusting};
+use connection::{connect, handshake, with_trust_store};
 use ottla_tls::{ClientAuth, Crl, CrlFetcher, ServerTls, TlsSettings};
-use shared::{NOW, pem_keys, stores};
+use shared::{NOW, pem_key_store, store_path};
 
 /// Settings with a key store from `stores/certificates`.
 fn peer(name: &str) -> TlsSettings {
-    let mut settings =
-        trusting(pem_keys(&format!("certificates/{name}.pem")), "certificates/trust.pem");
+    let mut settings = with_trust_store(
+        pem_key_store(&format!("certificates/{name}.pem")),
+        "certificates/trust.pem",
+    );
     settings.client_auth = ClientAuth::Required;
     settings
 }
 
-fn names(prefix: &str) -> Vec<String> {
-    let files = std::fs::read_dir(stores("certificates")).unwrap();
+fn fixture_names(prefix: &str) -> Vec<String> {
+    let files = std::fs::read_dir(store_path("certificates")).unwrap();
     let files =
         files.map(|file| file.unwrap().path().file_stem().unwrap().to_str().unwrap().to_owned());
-    let mut names = Vec::from_iter(files.filter(|name| name.starts_with(prefix)));
-    names.sort();
-    names
+    let mut fixture_names = Vec::from_iter(files.filter(|name| name.starts_with(prefix)));
+    fixture_names.sort();
+    fixture_names
 }
 
 /// The error with which `verifier` rejects the certificate as a client certificate, in both protocol versions; empty if
 /// it is accepted.
-fn as_client(name: &str, verifier: &TlsSettings) -> String {
-    let [old, new] = ["TLSv1.2", "TLSv1.3"].map(|protocol| {
+fn client_error(name: &str, verifier: &TlsSettings) -> String {
+    let [tls12, tls13] = ["TLSv1.2", "TLSv1.3"].map(|protocol| {
         let mut client = peer(name);
         client.protocols = vec![protocol.to_owned()];
-        outcome(verifier, &client, "localhost").err().unwrap_or_default()
+        handshake(verifier, &client, "localhost").err().unwrap_or_default()
     });
     // Compare only part of the message, because validity errors include the current time.
-    assert_eq!(old.split(':').nth(1), new.split(':').nth(1), "{name}: {old} / {new}");
-    new
+    assert_eq!(tls12.split(':').nth(1), tls13.split(':').nth(1), "{name}: {tls12} / {tls13}");
+    tls13
 }
 
-fn as_server(name: &str, verifier: &TlsSettings) -> String {
+fn server_error(name: &str, verifier: &TlsSettings) -> String {
     let (mut server, mut verifier) = (peer(name), verifier.clone());
     (server.client_auth, verifier.verify_host) =
         (ClientAuth::None, !name.contains("version1") && !name.contains("second"));
-    outcome(&server, &verifier, "localhost").err().unwrap_or_default()
+    handshake(&server, &verifier, "localhost").err().unwrap_or_default()
 }
 
 #[test]
-fn what_java_accepts_is_accepted_from_clients_and_servers() {
-    let (names, usual) = (names("accept-"), peer("accept-usual"));
+fn accepts_the_same_certificates_as_java() {
+    let (names, usual) = (fixture_names("accept-"), peer("accept-usual"));
     assert!(names.len() > 20);
     for name in names {
-        assert_eq!([as_client(&name, &usual), as_server(&name, &usual)], ["", ""], "{name}");
+        assert_eq!([client_error(&name, &usual), server_error(&name, &usual)], ["", ""], "{name}");
     }
 }
 
 #[test]
-fn each_rejection_has_its_reason() {
+fn each_rejection_reports_its_reason() {
     let reasons = [
         ("reject-expired", "certificate expired on Feb  1 00:00:00 2020"),
         ("reject-expired-intermediate", "certificate expired on Feb  1 00:00:00 2020"),
@@ -90,12 +92,15 @@ fn each_rejection_has_its_reason() {
         ("strict-sha1", "SHA-1 and RSA below 2048 bits are not accepted"),
         ("strict-sha1-namesake", "UnknownIssuer"),
     ];
-    assert_eq!(reasons.map(|(name, _)| name)[..], [names("reject-"), names("strict-")].concat());
+    assert_eq!(
+        reasons.map(|(name, _)| name)[..],
+        [fixture_names("reject-"), fixture_names("strict-")].concat()
+    );
     let usual = peer("accept-usual");
     for (name, reason) in reasons {
-        let error = as_client(name, &usual);
+        let error = client_error(name, &usual);
         assert!(error.contains(reason), "{name}: {error}");
-        let error = as_server(name, &usual);
+        let error = server_error(name, &usual);
         assert!(
             if name.contains("server") { error.is_empty() } else { error.contains(reason) },
             "{name}: {error}"
@@ -104,11 +109,11 @@ fn each_rejection_has_its_reason() {
 }
 
 fn crl_bytes(name: &str) -> Vec<u8> {
-    std::fs::read(stores(&format!("certificates/crl-{name}"))).unwrap()
+    std::fs::read(store_path(&format!("certificates/crl-{name}"))).unwrap()
 }
 
 #[test]
-fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
+fn certificate_needs_a_current_complete_crl_that_does_not_list_it() {
     let path = std::env::temp_dir().join(format!("ottla-tls-crls-{}", std::process::id()));
     let mut verifier = peer("accept-usual");
     verifier.crl_file = Some(path.clone());
@@ -153,7 +158,7 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
         ("accept-pinned", "revokes-pinned.pem", "it is revoked"),
     ] {
         std::fs::write(&path, Vec::from_iter(crls.split(' ').flat_map(crl_bytes))).unwrap();
-        for error in [as_client(name, &verifier), as_server(name, &verifier)] {
+        for error in [client_error(name, &verifier), server_error(name, &verifier)] {
             assert!(
                 error.contains(reason) && error.is_empty() == reason.is_empty(),
                 "{name} {crls}: {error}"
@@ -185,9 +190,9 @@ fn a_certificate_needs_a_current_complete_crl_that_does_not_list_it() {
 }
 
 #[test]
-fn distribution_points_are_asked_in_every_handshake_and_only_for_trusted_certificates() {
+fn distribution_points_are_fetched_in_every_handshake_and_only_for_trusted_certificates() {
     static IS_REVOKED: AtomicBool = AtomicBool::new(false);
-    let checking = |mut settings: TlsSettings| {
+    let with_fetcher = |mut settings: TlsSettings| {
         settings.crl_fetcher = Some(CrlFetcher::new(|url| {
             let name = if IS_REVOKED.load(Ordering::SeqCst) { "revokes.der" } else { "root.pem" };
             let crls = Crl::parse_all(&crl_bytes(name), url).unwrap();
@@ -196,9 +201,10 @@ fn distribution_points_are_asked_in_every_handshake_and_only_for_trusted_certifi
         settings
     };
     for protocol in ["TLSv1.2", "TLSv1.3"] {
-        let mut own = peer("crl-client");
-        own.protocols = vec![protocol.to_owned()];
-        for (server, client) in [(checking(own.clone()), own.clone()), (own.clone(), checking(own))]
+        let mut base = peer("crl-client");
+        base.protocols = vec![protocol.to_owned()];
+        for (server, client) in
+            [(with_fetcher(base.clone()), base.clone()), (base.clone(), with_fetcher(base))]
         {
             // Reuse the configurations, so that the second handshake could resume the first session.
             let (server, client) =
@@ -210,20 +216,20 @@ fn distribution_points_are_asked_in_every_handshake_and_only_for_trusted_certifi
             }
         }
     }
-    let mut verifier = checking(peer("accept-usual"));
-    assert!(as_client("accept-usual", &verifier).contains("it names no CRL distribution point"));
+    let mut verifier = with_fetcher(peer("accept-usual"));
+    assert!(client_error("accept-usual", &verifier).contains("it names no CRL distribution point"));
     // An older CRL file does not override the distribution point.
-    verifier.crl_file = Some(stores("certificates/crl-root.pem"));
-    assert!(as_client("crl-client", &verifier).contains("it is revoked"));
+    verifier.crl_file = Some(store_path("certificates/crl-root.pem"));
+    assert!(client_error("crl-client", &verifier).contains("it is revoked"));
 
-    let mut verifier = trusting(peer("accept-usual"), "ca.pem");
+    let mut verifier = with_trust_store(peer("accept-usual"), "ca.pem");
     verifier.crl_fetcher =
         Some(CrlFetcher::new(|url| panic!("fetched {url} for an untrusted certificate")));
-    assert!(as_server("crl-client", &verifier).contains("UnknownIssuer"));
+    assert!(server_error("crl-client", &verifier).contains("UnknownIssuer"));
 }
 
 #[test]
-fn nothing_in_a_crl_file_is_skipped() {
+fn crl_file_with_trailing_or_mixed_content_is_rejected() {
     let (pem, der) = (crl_bytes("root.pem"), crl_bytes("revokes.der"));
     let utf16 = Vec::from_iter([0xff, 0xfe].into_iter().chain(pem.iter().flat_map(|it| [*it, 0])));
     for (parts, reason) in [
@@ -239,10 +245,10 @@ fn nothing_in_a_crl_file_is_skipped() {
 }
 
 #[test]
-fn a_verified_crl_is_replaced_only_by_a_usable_one_that_is_not_older() {
+fn verified_crl_is_replaced_only_by_a_usable_crl_that_is_not_older() {
     let parse = |name| Crl::parse_all(&crl_bytes(name), "f").unwrap();
     let mut verifier = peer("accept-usual");
-    verifier.crl_file = Some(stores("certificates/crl-own-partition.pem"));
+    verifier.crl_file = Some(store_path("certificates/crl-own-partition.pem"));
     let tls = ServerTls::server(verifier).unwrap();
     connect(tls.config(), peer("crl-client").client_config().unwrap(), "localhost").unwrap();
     let crls = tls.crls();

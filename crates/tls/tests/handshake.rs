@@ -7,28 +7,28 @@ mod shared;
 
 use std::sync::Arc;
 
-use connection::{connect, outcome, trusting};
+use connection::{connect, handshake, with_trust_store};
 use ottla_tls::rustls::{ClientConfig, ClientConnection, Connection, ServerConnection};
 use ottla_tls::{
     ClientAuth, ServerTls, TlsSettings, cipher_suite_name, distinguished_name, protocol_name,
 };
-use shared::{NOW, pem_keys, stores};
+use shared::{NOW, pem_key_store, store_path};
 
 fn client(trust: &str) -> TlsSettings {
-    trusting(TlsSettings::default(), trust)
+    with_trust_store(TlsSettings::default(), trust)
 }
 
 fn alice() -> TlsSettings {
     let mut settings = client("ca.pem");
-    settings.key_store = Some(stores("client.p12"));
+    settings.key_store = Some(store_path("client.p12"));
     settings.key_store_password = Some("secret".into());
     settings
 }
 
 #[test]
-fn keys_are_exchanged_on_the_cheapest_curve() {
-    let tls = ServerTls::server(pem_keys("server.pem")).unwrap();
-    let chosen = |client: Arc<ClientConfig>| {
+fn key_exchange_uses_the_cheapest_curve() {
+    let tls = ServerTls::server(pem_key_store("server.pem")).unwrap();
+    let negotiated_curve = |client: Arc<ClientConfig>| {
         let mut hello = Vec::new();
         ClientConnection::new(client, "localhost".try_into().unwrap())
             .unwrap()
@@ -39,21 +39,22 @@ fn keys_are_exchanged_on_the_cheapest_curve() {
         server.process_new_packets().unwrap();
         server.negotiated_key_exchange_group().unwrap().name().as_str()
     };
-    let usual = client("ca.pem").client_config().unwrap();
-    let mut strict = Arc::clone(usual.crypto_provider());
-    assert_eq!(chosen(usual), Some("X25519"));
-    Arc::make_mut(&mut strict).kx_groups = vec![rustls::crypto::ring::kx_group::SECP384R1];
-    let strict =
-        ClientConfig::builder_with_provider(strict).with_safe_default_protocol_versions().unwrap();
-    let strict =
-        strict.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
-    assert_eq!(chosen(Arc::new(strict)), Some("secp384r1"));
+    let default_client = client("ca.pem").client_config().unwrap();
+    let mut p384_only = Arc::clone(default_client.crypto_provider());
+    assert_eq!(negotiated_curve(default_client), Some("X25519"));
+    Arc::make_mut(&mut p384_only).kx_groups = vec![rustls::crypto::ring::kx_group::SECP384R1];
+    let p384_only = ClientConfig::builder_with_provider(p384_only)
+        .with_safe_default_protocol_versions()
+        .unwrap();
+    let p384_only =
+        p384_only.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
+    assert_eq!(negotiated_curve(Arc::new(p384_only)), Some("secp384r1"));
 }
 
 #[test]
-fn a_server_is_trusted_as_by_java() {
+fn server_certificates_are_verified_like_java() {
     let unknown = "invalid peer certificate: UnknownIssuer";
-    for (keys, trust, host, refusal) in [
+    for (keys, trust, host, expected_error) in [
         ("server.pem", "ca.pem", "localhost", ""),
         ("server.pem", "ca.pem", "b1.brokers.example", ""),
         ("server.pem", "ca.pem", "127.0.0.1", ""),
@@ -79,59 +80,74 @@ fn a_server_is_trusted_as_by_java() {
         // A directly trusted certificate does not expire.
         ("expired.pem", "expired.pem", "localhost", ""),
     ] {
-        let what = format!("{keys} {trust} {host}");
+        let case = format!("{keys} {trust} {host}");
         for protocol in ["TLSv1.2", "TLSv1.3"] {
-            let mut server = pem_keys(keys);
+            let mut server = pem_key_store(keys);
             server.protocols = vec![protocol.to_owned()];
-            match outcome(&server, &client(trust), host) {
+            match handshake(&server, &client(trust), host) {
                 Ok(connection) => {
-                    assert_eq!(refusal, "", "{what}");
+                    assert_eq!(expected_error, "", "{case}");
                     assert_eq!(protocol_name(connection.protocol_version().unwrap()), protocol);
                 }
                 Err(error) => {
-                    assert!(!refusal.is_empty() && error.starts_with(refusal), "{what}: {error}");
+                    assert!(
+                        !expected_error.is_empty() && error.starts_with(expected_error),
+                        "{case}: {error}"
+                    );
                 }
             }
         }
-        let mut careless = client(trust);
-        careless.verify_host = false;
-        assert_eq!(outcome(&pem_keys(keys), &careless, host).is_ok(), refusal != unknown, "{what}");
+        let mut unverified_host = client(trust);
+        unverified_host.verify_host = false;
+        assert_eq!(
+            handshake(&pem_key_store(keys), &unverified_host, host).is_ok(),
+            expected_error != unknown,
+            "{case}"
+        );
     }
 }
 
 #[test]
-fn clients_show_a_certificate_if_they_must() {
+fn client_auth_mode_decides_which_clients_are_accepted() {
     let server = |auth| {
-        let mut settings = trusting(pem_keys("server.pem"), "ca.pem");
+        let mut settings = with_trust_store(pem_key_store("server.pem"), "ca.pem");
         settings.client_auth = auth;
         settings
     };
     let name = |connection: Connection| {
         connection.peer_certificates().and_then(|chain| distinguished_name(&chain[0]))
     };
-    let known = Some("CN=alice,OU=Clients".to_owned());
-    let stranger = trusting(pem_keys("self-signed.pem"), "ca.pem");
-    for (auth, with, without, strange) in [
+    let alice_name = Some("CN=alice,OU=Clients".to_owned());
+    let untrusted = with_trust_store(pem_key_store("self-signed.pem"), "ca.pem");
+    for (auth, expected_name, accepts_anonymous, accepts_untrusted) in [
         (ClientAuth::None, None, true, true),
-        (ClientAuth::Requested, known.clone(), true, false),
-        (ClientAuth::Required, known, false, false),
+        (ClientAuth::Requested, alice_name.clone(), true, false),
+        (ClientAuth::Required, alice_name, false, false),
     ] {
         let server = server(auth);
-        assert_eq!(name(outcome(&server, &alice(), "localhost").unwrap()), with);
-        assert_eq!(outcome(&server, &client("ca.pem"), "localhost").is_ok(), without, "{auth:?}");
-        assert_eq!(outcome(&server, &stranger, "localhost").is_ok(), strange, "{auth:?}");
+        assert_eq!(name(handshake(&server, &alice(), "localhost").unwrap()), expected_name);
+        assert_eq!(
+            handshake(&server, &client("ca.pem"), "localhost").is_ok(),
+            accepts_anonymous,
+            "{auth:?}"
+        );
+        assert_eq!(
+            handshake(&server, &untrusted, "localhost").is_ok(),
+            accepts_untrusted,
+            "{auth:?}"
+        );
     }
 }
 
 #[test]
-fn cipher_suites_go_by_javas_names() {
-    let mut server = pem_keys("server.pem");
+fn cipher_suites_use_java_names() {
+    let mut server = pem_key_store("server.pem");
     server.cipher_suites =
         ["TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"]
             .map(String::from)
             .to_vec();
     assert_eq!(server.ignored_cipher_suites(), ["TLS_RSA_WITH_AES_128_CBC_SHA"]);
-    let connection = outcome(&server, &client("ca.pem"), "localhost").unwrap();
+    let connection = handshake(&server, &client("ca.pem"), "localhost").unwrap();
     let suite = connection.negotiated_cipher_suite().unwrap().suite();
     assert_eq!(cipher_suite_name(suite), "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256");
     server.cipher_suites.pop();
@@ -145,13 +161,13 @@ fn cipher_suites_go_by_javas_names() {
 }
 
 #[test]
-fn a_new_store_is_taken_if_it_is_good() {
-    let folder = std::env::temp_dir().join(format!("ottla-tls-reload-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    let path = folder.join("keys.pem");
-    let put = |name: &str| std::fs::copy(stores(name), &path).unwrap();
-    put("self-signed.pem");
-    let mut settings = pem_keys("");
+fn reload_applies_only_valid_compatible_stores() {
+    let dir = std::env::temp_dir().join(format!("ottla-tls-reload-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
+    let path = dir.join("keys.pem");
+    let install = |name: &str| std::fs::copy(store_path(name), &path).unwrap();
+    install("self-signed.pem");
+    let mut settings = pem_key_store("");
     settings.key_store = Some(path.clone());
     let tls = ServerTls::server(settings.clone()).unwrap();
     assert!(!tls.reload(NOW).unwrap());
@@ -160,32 +176,32 @@ fn a_new_store_is_taken_if_it_is_good() {
     };
     assert!(trusts("self-signed.pem"));
 
-    let refused = |name: &str, reason: &str| {
-        put(name);
+    let assert_rejected = |name: &str, reason: &str| {
+        install(name);
         let text = tls.reload(NOW).unwrap_err().to_string();
         assert!(text.contains(reason), "{name}: {text}");
         assert!(trusts("self-signed.pem"), "{name}");
     };
-    refused("ca.pem", "has no private key");
-    refused("expired.pem", "the certificate of CN=localhost expired");
-    refused(
+    assert_rejected("ca.pem", "has no private key");
+    assert_rejected("expired.pem", "the certificate of CN=localhost expired");
+    assert_rejected(
         "version-1.pem",
         "its distinguished name is CN=localhost,O=Ottla instead of CN=localhost",
     );
 
-    put("self-signed-keytool.pem");
+    install("self-signed-keytool.pem");
     assert!(tls.reload(NOW).unwrap());
     assert!(!trusts("self-signed.pem") && trusts("self-signed-keytool.pem"));
 
-    put("server.pem");
+    install("server.pem");
     settings.allow_dn_changes = true;
     assert!(tls.replace(settings.clone(), NOW).unwrap());
     // The broker's certificate has subject alternative names, which the next one lacks.
-    put("self-signed.pem");
+    install("self-signed.pem");
     assert!(
         tls.reload(NOW).unwrap_err().to_string().contains("it lacks subject alternative names")
     );
     settings.allow_san_changes = true;
     assert!(tls.replace(settings, NOW).unwrap());
-    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::remove_dir_all(&dir).unwrap();
 }

@@ -13,59 +13,60 @@ use ottla_types::WallTime;
 const NOW: WallTime = WallTime::from_millis(1_798_761_600_000);
 const DAY: Duration = Duration::from_secs(86_400);
 
-fn for_days(days: u32) -> Validity {
+fn valid_for_days(days: u32) -> Validity {
     Validity { begins: NOW.minus(DAY), expires: NOW.plus(DAY * days) }
 }
 
-fn settings(authority: &Authority, own: &Issued) -> TlsSettings {
+fn settings(ca: &Authority, issued: &Issued) -> TlsSettings {
     let mut settings = TlsSettings::default();
     settings.key_store_type = StoreType::Pem;
-    settings.key = Some(own.key.clone());
-    settings.certificate_chain = Some(own.certificate.as_str().into());
+    settings.key = Some(issued.key.clone());
+    settings.certificate_chain = Some(issued.certificate.as_str().into());
     settings.trust_store_type = StoreType::Pem;
-    settings.trust_certificates = Some(authority.files().certificate.as_str().into());
+    settings.trust_certificates = Some(ca.files().certificate.as_str().into());
     settings
 }
 
 #[test]
-fn a_node_is_trusted_by_its_authority_and_for_its_hosts() {
-    let authority = Authority::new("CA of a cluster", for_days(100)).unwrap();
+fn issued_certificate_is_trusted_and_valid_for_its_hosts() {
+    let ca = Authority::new("CA of a cluster", valid_for_days(100)).unwrap();
     let hosts = ["b1.example", "10.0.0.1", "::1"].map(str::to_owned);
-    let own = authority.issue("node-1", &hosts, for_days(40)).unwrap();
-    let settings = settings(&authority, &own);
+    let issued = ca.issue("node-1", &hosts, valid_for_days(40)).unwrap();
+    let settings = settings(&ca, &issued);
     settings.check_own_certificate(NOW).unwrap();
     let tls = ServerTls::server(settings.clone()).unwrap();
     let facts = tls.certificate().unwrap();
     assert_eq!((facts.name.as_str(), facts.issuer.as_str()), ("CN=node-1", "CN=CA of a cluster"));
     assert_eq!((facts.days_left(NOW), facts.hosts), (40, hosts.to_vec()));
-    for (host, fits) in [("b1.example", true), ("[::1]", true), ("b2.example", false), ("?", false)]
+    for (host, matches_host) in
+        [("b1.example", true), ("[::1]", true), ("b2.example", false), ("?", false)]
     {
-        assert_eq!(tls.is_for_host(host), fits, "{host}");
+        assert_eq!(tls.is_for_host(host), matches_host, "{host}");
     }
     let late = NOW.plus(41 * DAY);
     assert!(settings.check_own_certificate(late).unwrap_err().to_string().contains("expired"));
-    let error = authority.issue("n", &["no host".to_owned()], for_days(1)).unwrap_err();
+    let error = ca.issue("n", &["no host".to_owned()], valid_for_days(1)).unwrap_err();
     assert_eq!(error.to_string(), "\"no host\" is not a valid host name or IP address");
 }
 
 #[test]
-fn an_authority_goes_on_from_its_files() {
-    let first = Authority::new("CA", for_days(100)).unwrap();
+fn ca_can_be_reopened_from_its_pem_files() {
+    let first = Authority::new("CA", valid_for_days(100)).unwrap();
     let Issued { certificate, key } = first.files();
-    let again = Authority::open(certificate, key, "ca.pem").unwrap();
-    let own = again.issue("node-1", &["a".to_owned()], for_days(1)).unwrap();
-    settings(&first, &own).check_own_certificate(NOW).unwrap();
-    let other = Authority::new("CA", for_days(100)).unwrap();
-    assert!(settings(&other, &own).check_own_certificate(NOW).is_err());
+    let reopened = Authority::open(certificate, key, "ca.pem").unwrap();
+    let issued = reopened.issue("node-1", &["a".to_owned()], valid_for_days(1)).unwrap();
+    settings(&first, &issued).check_own_certificate(NOW).unwrap();
+    let other = Authority::new("CA", valid_for_days(100)).unwrap();
+    assert!(settings(&other, &issued).check_own_certificate(NOW).is_err());
     let error = Authority::open(certificate, &other.files().key, "ca.pem").unwrap_err();
     assert!(error.to_string().contains("ca.pem: the private key does not belong to"), "{error}");
-    assert!(!format!("{first:?} {own:?}").contains("PRIVATE"));
+    assert!(!format!("{first:?} {issued:?}").contains("PRIVATE"));
 }
 
 #[test]
-fn a_trust_store_is_read_with_its_password_alone() {
-    let authority = Authority::new("CA", for_days(100)).unwrap();
-    let store = trust_store(&authority.files().certificate, &"hush".into(), &[7; 20]).unwrap();
+fn trust_store_opens_only_with_its_password() {
+    let ca = Authority::new("CA", valid_for_days(100)).unwrap();
+    let store = trust_store(&ca.files().certificate, &"hush".into(), &[7; 20]).unwrap();
     let path = std::env::temp_dir().join(format!("ottla-trust-{}.p12", std::process::id()));
     std::fs::write(&path, store).unwrap();
     let open = |password: &str| {

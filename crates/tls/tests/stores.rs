@@ -8,27 +8,27 @@ use ottla_tls::rustls::pki_types::CertificateDer;
 use ottla_tls::rustls::pki_types::pem::PemObject;
 use ottla_tls::{ServerTls, StoreType, TlsSettings, certificate_facts};
 use proptest::prelude::*;
-use shared::{NOW, pem_keys, stores};
+use shared::{NOW, pem_key_store, store_path};
 
 /// Reads a store as text.
 fn read(name: &str) -> String {
-    std::fs::read_to_string(stores(name)).unwrap()
+    std::fs::read_to_string(store_path(name)).unwrap()
 }
 
 /// Settings with this key store, whose password is `secret`.
-fn keys(name: &str) -> TlsSettings {
+fn key_store(name: &str) -> TlsSettings {
     if name.ends_with(".pem") {
-        return pem_keys(name);
+        return pem_key_store(name);
     }
     let mut settings = TlsSettings::default();
-    settings.key_store = Some(stores(name));
+    settings.key_store = Some(store_path(name));
     settings.key_store_password = Some(if name.contains("empty") { "" } else { "secret" }.into());
     settings
 }
 
-fn said(settings: &TlsSettings) -> String {
+fn config_error(settings: &TlsSettings) -> String {
     let text = settings.server_config().unwrap_err().to_string();
-    text.replace(&format!("{}/", stores("").display()).replace("//", "/"), "")
+    text.replace(&format!("{}/", store_path("").display()).replace("//", "/"), "")
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn every_format_has_the_same_key_and_chain() {
         "server-aes.pem",
         "server-3des.pem",
     ] {
-        let mut settings = keys(name);
+        let mut settings = key_store(name);
         settings.key_password = match name {
             "server.jks" | "server-key-password.p12" => Some("key-secret".into()),
             "server-aes.pem" | "server-3des.pem" => Some("secret".into()),
@@ -77,8 +77,8 @@ fn stores_may_be_inline() {
 #[test]
 fn trust_stores_of_any_format_trust_the_broker() {
     for name in ["trust.p12", "trust.jks", "ca.pem"] {
-        let mut settings = keys("server.p12");
-        settings.trust_store = Some(stores(name));
+        let mut settings = key_store("server.p12");
+        settings.trust_store = Some(store_path(name));
         if name == "ca.pem" {
             settings.trust_store_type = StoreType::Pem;
         } else {
@@ -89,10 +89,10 @@ fn trust_stores_of_any_format_trust_the_broker() {
 }
 
 #[test]
-fn an_empty_trust_store_loads_and_trusts_nothing() {
+fn empty_trust_store_loads_and_trusts_nothing() {
     for name in ["trust-empty.p12", "trust-empty.jks"] {
-        let mut settings = keys("server.p12");
-        settings.trust_store = Some(stores(name));
+        let mut settings = key_store("server.p12");
+        settings.trust_store = Some(store_path(name));
         settings.trust_store_password = Some("secret".into());
         settings.client_config().unwrap();
         let error = settings.check_own_certificate(NOW).unwrap_err().to_string();
@@ -102,52 +102,53 @@ fn an_empty_trust_store_loads_and_trusts_nothing() {
 
 #[test]
 fn errors_name_the_file_and_the_cause() {
-    let with = |name: &str, change: fn(&mut TlsSettings)| {
-        let mut settings = keys(name);
+    let error_with = |name: &str, change: fn(&mut TlsSettings)| {
+        let mut settings = key_store(name);
         change(&mut settings);
-        said(&settings)
+        config_error(&settings)
     };
     let wrong = |settings: &mut TlsSettings| settings.key_store_password = Some("wrong".into());
     let wrong_key = |settings: &mut TlsSettings| settings.key_password = Some("wrong".into());
     for name in ["server.p12", "server-openssl.p12", "server-legacy.p12", "server.jks"] {
         let expected = format!("key store {name}: the store password is wrong");
-        assert_eq!(with(name, wrong), expected);
+        assert_eq!(error_with(name, wrong), expected);
     }
     for name in ["server.p12", "server.jks", "server-aes.pem", "server-3des.pem"] {
         let expected = format!("key store {name}: the key password is wrong");
-        assert_eq!(with(name, wrong_key), expected);
+        assert_eq!(error_with(name, wrong_key), expected);
     }
-    let as_is = |name: &str| with(name, |_| {});
-    assert_eq!(as_is("missing.p12"), "failed to read key store missing.p12");
+    let error_for = |name: &str| error_with(name, |_| {});
+    assert_eq!(error_for("missing.p12"), "failed to read key store missing.p12");
     assert_eq!(
-        with("server.p12", |s| (s.key_store_type, s.key_store_password) = (StoreType::Pem, None)),
+        error_with("server.p12", |s| (s.key_store_type, s.key_store_password) =
+            (StoreType::Pem, None)),
         "key store server.p12 cannot be used: it has binary or UTF-16 content; PEM must be ASCII or UTF-8 text"
     );
-    assert_eq!(as_is("trust.p12"), "key store trust.p12 has no private key");
-    assert_eq!(as_is("ca.pem"), "key store ca.pem has no private key");
+    assert_eq!(error_for("trust.p12"), "key store trust.p12 has no private key");
+    assert_eq!(error_for("ca.pem"), "key store ca.pem has no private key");
     assert_eq!(
-        as_is("server-aes.pem"),
+        error_for("server-aes.pem"),
         "key store server-aes.pem: the key is encrypted, but no password is configured"
     );
     assert_eq!(
-        with("server.pem", |s| {
+        error_with("server.pem", |s| {
             s.key_store_type = StoreType::Jks;
             s.key_store_password = Some("secret".into());
         }),
         "key store server.pem cannot be used: it is PEM; set its type to PEM"
     );
     assert_eq!(
-        with("server.p12", |s| s.key_store_password = None),
+        error_with("server.p12", |s| s.key_store_password = None),
         "ssl.keystore.location needs ssl.keystore.password"
     );
     assert_eq!(
-        with("server.p12", |s| s.protocols = vec!["TLSv1".to_owned()]),
+        error_with("server.p12", |s| s.protocols = vec!["TLSv1".to_owned()]),
         "ssl.enabled.protocols=TLSv1 lists no secure protocol; add TLSv1.2 or TLSv1.3"
     );
 }
 
 #[test]
-fn a_key_of_another_certificate_is_told() {
+fn reports_key_that_does_not_match_its_certificate() {
     let section = |text: &str, label: &str| {
         let (begin, end) = (format!("-----BEGIN {label}-----"), format!("-----END {label}-----"));
         let (from, to) = (text.find(&begin).unwrap(), text.find(&end).unwrap() + end.len());
@@ -162,7 +163,7 @@ fn a_key_of_another_certificate_is_told() {
             settings.key_store_type = StoreType::Pem;
             settings.key = Some(section(&read(key), "PRIVATE KEY").into());
             settings.certificate_chain = Some(section(&read(chain), "CERTIFICATE").into());
-            let text = said(&settings);
+            let text = config_error(&settings);
             let expected = "ssl.keystore.key: the private key does not belong to the certificate of CN=localhost";
             assert!(text.starts_with(expected), "{key} {chain}: {text}");
         }
@@ -170,29 +171,29 @@ fn a_key_of_another_certificate_is_told() {
 }
 
 #[test]
-fn a_broker_must_trust_its_own_certificate() {
-    let mut settings = keys("expired.pem");
-    settings.trust_store = Some(stores("ca.pem"));
+fn broker_must_trust_its_own_certificate() {
+    let mut settings = key_store("expired.pem");
+    settings.trust_store = Some(store_path("ca.pem"));
     settings.trust_store_type = StoreType::Pem;
     let text = settings.check_own_certificate(NOW).unwrap_err().to_string();
     assert!(text.contains("the certificate of CN=localhost expired"), "{text}");
-    settings.key_store = Some(stores("self-signed.pem"));
+    settings.key_store = Some(store_path("self-signed.pem"));
     let text = settings.check_own_certificate(NOW).unwrap_err().to_string();
     assert!(text.contains("the trust store does not accept its certificate"), "{text}");
 }
 
 /// A client's certificate is parsed before the client is trusted.
 #[test]
-fn damaged_certificates_do_no_harm() {
+fn corrupt_certificates_never_panic() {
     for name in ["server.pem", "version-1.pem"] {
-        let whole = CertificateDer::from_pem_file(stores(name)).unwrap();
-        assert!(certificate_facts(&whole).is_some());
-        for at in 0..whole.len() {
-            assert_eq!(certificate_facts(&whole[..at]), None);
+        let original = CertificateDer::from_pem_file(store_path(name)).unwrap();
+        assert!(certificate_facts(&original).is_some());
+        for at in 0..original.len() {
+            assert_eq!(certificate_facts(&original[..at]), None);
             for bit in 0..8 {
-                let mut damaged = whole.to_vec();
-                damaged[at] ^= 1 << bit;
-                let _ = certificate_facts(&damaged);
+                let mut corrupt = original.to_vec();
+                corrupt[at] ^= 1 << bit;
+                let _ = certificate_facts(&corrupt);
             }
         }
     }
@@ -207,16 +208,16 @@ proptest! {
 
 /// Flips one bit and truncates each store at many positions. The result may be an error, but never a panic.
 #[test]
-fn damaged_stores_do_no_harm() {
-    let folder = std::env::temp_dir().join(format!("ottla-tls-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    let path = folder.join("corrupt");
+fn corrupt_stores_never_panic() {
+    let dir = std::env::temp_dir().join(format!("ottla-tls-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
+    let path = dir.join("corrupt");
     for name in ["server.jks", "trust.jks", "trust.p12", "server-legacy.p12"] {
-        let whole = std::fs::read(stores(name)).unwrap();
-        for at in (0..whole.len()).step_by(if name.ends_with(".p12") { 17 } else { 3 }) {
-            let mut damaged = whole.clone();
-            damaged[at] ^= 1 << (at % 8);
-            for bytes in [&damaged[..], &whole[..at]] {
+        let original = std::fs::read(store_path(name)).unwrap();
+        for at in (0..original.len()).step_by(if name.ends_with(".p12") { 17 } else { 3 }) {
+            let mut corrupt = original.clone();
+            corrupt[at] ^= 1 << (at % 8);
+            for bytes in [&corrupt[..], &original[..at]] {
                 std::fs::write(&path, bytes).unwrap();
                 // Without a password the checksum is not verified, so the corruption reaches the parser.
                 let mut settings = TlsSettings::default();
@@ -225,5 +226,5 @@ fn damaged_stores_do_no_harm() {
             }
         }
     }
-    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::remove_dir_all(&dir).unwrap();
 }

@@ -6,9 +6,9 @@
 use ottla_types::{ProducerEpoch, ProducerId};
 
 /// At this epoch the producer needs a new id. One epoch is reserved for the marker that ends its transaction.
-const EXHAUSTED: ProducerEpoch = ProducerEpoch(32_766);
+const EXHAUSTED_EPOCH: ProducerEpoch = ProducerEpoch(32_766);
 /// The highest epoch; it is never given to clients.
-const HIGHEST: ProducerEpoch = ProducerEpoch(32_767);
+const MAX_EPOCH: ProducerEpoch = ProducerEpoch(32_767);
 
 /// The producer of a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,50 +45,52 @@ impl Producer {
 
     /// Whether a client with this id and epoch is this producer, under its current id or its exhausted previous id
     /// (KIP-360).
-    pub(crate) fn was(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
+    pub(crate) fn matches_current_or_previous(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         id == self.id || (Some(id) == self.previous_id && is_exhausted(epoch))
     }
 
     /// Keeps the id and epoch, for a change that affects neither.
-    pub(crate) fn same(self) -> Self {
+    pub(crate) fn with_same_epoch(self) -> Self {
         Self { previous_id: Some(self.id), ..self }
     }
 
-    /// Bumps the epoch. `remember` keeps the current epoch as `last_epoch`, for a client that may still retry with it.
-    pub(crate) fn bumped(self, remember: bool) -> Self {
-        let last_epoch = remember.then_some(self.epoch);
-        let epoch = ProducerEpoch(self.epoch.0 + 1).min(HIGHEST);
-        Self { epoch, last_epoch, ..self.same() }
+    /// Bumps the epoch. `keep_last_epoch` keeps the current epoch as `last_epoch`, for a client that may still retry with it.
+    pub(crate) fn bumped(self, keep_last_epoch: bool) -> Self {
+        let last_epoch = keep_last_epoch.then_some(self.epoch);
+        let epoch = ProducerEpoch(self.epoch.0 + 1).min(MAX_EPOCH);
+        Self { epoch, last_epoch, ..self.with_same_epoch() }
     }
 
     /// Switches to a new producer id, at epoch zero.
-    pub(crate) fn rotated(self, id: ProducerId, remember: bool) -> Self {
-        let last_epoch = remember.then_some(self.epoch);
-        Self { id, epoch: ProducerEpoch::ZERO, last_epoch, ..self.same() }
+    pub(crate) fn rotated(self, id: ProducerId, keep_last_epoch: bool) -> Self {
+        let last_epoch = keep_last_epoch.then_some(self.epoch);
+        Self { id, epoch: ProducerEpoch::ZERO, last_epoch, ..self.with_same_epoch() }
     }
 
     /// The producer after the end of a transaction: with the id that was reserved for it, if any.
-    pub(crate) fn settled(self) -> Self {
-        let done = Self { next_id: None, ..self.same() };
+    pub(crate) fn after_completion(self) -> Self {
+        let completed = Self { next_id: None, ..self.with_same_epoch() };
         match self.next_id {
-            Some(id) => Self { id, epoch: ProducerEpoch::ZERO, ..done },
-            None => done,
+            Some(id) => Self { id, epoch: ProducerEpoch::ZERO, ..completed },
+            None => completed,
         }
     }
 
     /// Whether this producer results from ending a transaction with `id` and `epoch`, which means that the client is
     /// retrying a request whose response it missed.
-    pub(crate) fn has_followed(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
+    pub(crate) fn is_successor_of(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let bumped = self.id == id && u32::from(self.epoch.0) == u32::from(epoch.0) + 1;
         bumped || self.has_replaced(id, epoch)
     }
 
     /// Whether this producer replaced `id`, whose epochs were exhausted.
     pub(crate) fn has_replaced(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
-        self.previous_id == Some(id) && epoch == EXHAUSTED && self.epoch == ProducerEpoch::ZERO
+        self.previous_id == Some(id)
+            && epoch == EXHAUSTED_EPOCH
+            && self.epoch == ProducerEpoch::ZERO
     }
 }
 
 fn is_exhausted(epoch: ProducerEpoch) -> bool {
-    EXHAUSTED <= epoch
+    EXHAUSTED_EPOCH <= epoch
 }

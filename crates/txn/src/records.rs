@@ -17,24 +17,24 @@ use crate::transaction::{Ending, Idle, Open, Stage, Transaction};
 /// The only record type that a key can have.
 const TRANSACTION_LOG: i16 = 0;
 
-/// Encodes the record for a transactional id; a tombstone if `stage` is `None`. `level` is the cluster's transaction
+/// Encodes the record for a transactional id; a tombstone if `stage_from_log_value` is `None`. `level` is the cluster's transaction
 /// version.
-pub(crate) fn write(
+pub(crate) fn encode(
     id: &TransactionalId,
     stage: Option<&Stage>,
     level: TransactionVersion,
 ) -> Record {
     let key = TransactionLogKey { transactional_id: Str::from(id.as_str()) };
     let version = i16::from(TransactionVersion::V1 <= level);
-    let value = stage.map(|stage| value(stage, version));
-    let led = "the transactional id and its partitions came from requests, which have the same length limits";
+    let value = stage.map(|stage| log_value(stage, version));
+    let reason = "the transactional id and its partitions came from requests, which have the same length limits";
     Record {
-        key: encode_led(TRANSACTION_LOG, &key, 0).expect(led),
-        value: value.map(|value| encode_led(version, &value, version).expect(led)),
+        key: encode_led(TRANSACTION_LOG, &key, 0).expect(reason),
+        value: value.map(|value| encode_led(version, &value, version).expect(reason)),
     }
 }
 
-fn value(stage: &Stage, version: i16) -> TransactionLogValue {
+fn log_value(stage: &Stage, version: i16) -> TransactionLogValue {
     let producer = stage.producer();
     let mut topics: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
     for partition in stage.partitions().into_iter().flatten() {
@@ -44,7 +44,7 @@ fn value(stage: &Stage, version: i16) -> TransactionLogValue {
         topic: Str::from(&**topic),
         partition_ids,
     });
-    let mut value = TransactionLogValue {
+    let mut log_value = TransactionLogValue {
         producer_id: producer.id.to_wire(),
         producer_epoch: producer.epoch.to_wire(),
         transaction_timeout_ms: i32::try_from(stage.timeout().as_millis()).unwrap_or(i32::MAX),
@@ -55,34 +55,37 @@ fn value(stage: &Stage, version: i16) -> TransactionLogValue {
         ..TransactionLogValue::default()
     };
     if 1 <= version {
-        value.previous_producer_id = ProducerId::option_to_wire(producer.previous_id);
-        value.next_producer_id = ProducerId::option_to_wire(producer.next_id);
-        value.client_transaction_version = stage.version().level();
+        log_value.previous_producer_id = ProducerId::option_to_wire(producer.previous_id);
+        log_value.next_producer_id = ProducerId::option_to_wire(producer.next_id);
+        log_value.client_transaction_version = stage.version().level();
     }
-    value
+    log_value
 }
 
 /// Decodes a record; `None` if it is corrupt or was written by a newer Kafka version.
-pub(crate) fn read(key: &Bytes, value: Option<&Bytes>) -> Option<(TransactionalId, Option<Stage>)> {
-    let (id, key) = led(key)?;
+pub(crate) fn decode(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Option<(TransactionalId, Option<Stage>)> {
+    let (id, key) = split_prefix(key)?;
     if id != TRANSACTION_LOG {
         return None;
     }
     let key: TransactionLogKey = decode_exact(key, 0).ok()?;
     let id = TransactionalId::from(&*key.transactional_id);
     let Some(value) = value else { return Some((id, None)) };
-    let (version, value) = led(value)?;
+    let (version, value) = split_prefix(value)?;
     let value = decode_exact(value, version).ok()?;
-    Some((id, Some(stage(value)?)))
+    Some((id, Some(stage_from_log_value(value)?)))
 }
 
-fn led(bytes: &Bytes) -> Option<(i16, Bytes)> {
+fn split_prefix(bytes: &Bytes) -> Option<(i16, Bytes)> {
     let mut reader = Reader::new(bytes.clone());
-    let lead = reader.i16("lead").ok()?;
-    Some((lead, bytes.slice(2..)))
+    let prefix = reader.i16("lead").ok()?;
+    Some((prefix, bytes.slice(2..)))
 }
 
-fn stage(value: TransactionLogValue) -> Option<Stage> {
+fn stage_from_log_value(value: TransactionLogValue) -> Option<Stage> {
     let status = Status::ALL.into_iter().find(|status| status.id() == value.transaction_status)?;
     let producer = Producer {
         id: ProducerId::from_wire(value.producer_id)?,
@@ -100,7 +103,7 @@ fn stage(value: TransactionLogValue) -> Option<Stage> {
         state: (),
     };
     let started = WallTime::from_millis(value.transaction_start_timestamp_ms);
-    let partitions = partitions(value.transaction_partitions.unwrap_or_default())?;
+    let partitions = partition_set(value.transaction_partitions.unwrap_or_default())?;
     let idle = |last| Stage::Idle(common.with(Idle { last }));
     let ending = |outcome| Ending { outcome, partitions: partitions.clone(), started };
     Some(match status {
@@ -113,14 +116,14 @@ fn stage(value: TransactionLogValue) -> Option<Stage> {
     })
 }
 
-fn partitions(topics: Vec<PartitionsSchema>) -> Option<BTreeSet<TopicPartition>> {
-    let mut partitions = BTreeSet::new();
+fn partition_set(topics: Vec<PartitionsSchema>) -> Option<BTreeSet<TopicPartition>> {
+    let mut partition_set = BTreeSet::new();
     for topic in topics {
         let name = TopicName::parse(&topic.topic).ok()?;
         for partition in topic.partition_ids {
             let partition = PartitionIndex::from_wire(partition)?;
-            partitions.insert(TopicPartition::new(name.clone(), partition));
+            partition_set.insert(TopicPartition::new(name.clone(), partition));
         }
     }
-    Some(partitions)
+    Some(partition_set)
 }

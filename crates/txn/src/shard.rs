@@ -4,12 +4,12 @@
 //! are methods of the types in [`crate::transaction`]; [`commit`] writes them to the log.
 
 mod commit;
+mod describe;
 mod end;
 mod init;
-mod look;
 mod machine;
 mod partitions;
-mod time;
+mod timers;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,27 +29,29 @@ use waiting::WaitingRequests;
 
 /// The state of one transactional id.
 #[derive(Debug, Default)]
-struct Entry {
+struct TxnEntry {
     /// The committed state; `None` until the first record is committed.
     stage: Option<Stage>,
     /// Whether a change is pending.
-    changing: bool,
+    has_pending_change: bool,
 }
 
-impl Entry {
+impl TxnEntry {
     /// The committed state. Fails while a change is pending or markers are being written.
-    fn settled(&self) -> Result<&Stage, TxnError> {
+    fn stable_stage(&self) -> Result<&Stage, TxnError> {
         match &self.stage {
-            Some(stage @ (Stage::Idle(_) | Stage::Open(_))) if !self.changing => Ok(stage),
+            Some(stage @ (Stage::Idle(_) | Stage::Open(_))) if !self.has_pending_change => {
+                Ok(stage)
+            }
             _ => Err(TxnError::ConcurrentTransactions),
         }
     }
 }
 
 /// The result of handling a request.
-enum Step {
+enum RequestOutcome {
     /// A response that is sent immediately.
-    Answer(Response),
+    Respond(Response),
     /// A change, and the response to send when it is committed.
     Change(Stage, Response),
     /// The request must wait for a new producer id.
@@ -58,28 +60,28 @@ enum Step {
 
 /// A preallocated producer id.
 #[derive(Debug, Default)]
-struct Spare {
+struct SpareProducerId {
     id: Option<ProducerId>,
     /// Whether a request needed a producer id and none was available.
-    wanted: bool,
+    is_needed: bool,
     /// Whether [`Output::WantProducerId`] has already been returned.
-    asked: bool,
+    is_requested: bool,
 }
 
-impl Spare {
+impl SpareProducerId {
     fn take(&mut self) -> Option<ProducerId> {
-        self.wanted |= self.id.is_none();
+        self.is_needed |= self.id.is_none();
         self.id.take()
     }
 }
 
 /// When the periodic checks are due; `None` if there is nothing to check.
 #[derive(Debug, Default)]
-struct Alarms {
+struct Timers {
     /// The next check for timed-out transactions.
-    late: Option<MonoTime>,
+    timeout_check: Option<MonoTime>,
     /// The next check for expired transactional ids.
-    unused: Option<MonoTime>,
+    expiration_check: Option<MonoTime>,
     /// The next retry of completion records that failed to append.
     retry: Option<MonoTime>,
 }
@@ -91,21 +93,21 @@ struct Alarms {
 pub struct TxnShard {
     phase: Phase,
     config: TxnConfig,
-    ids: BTreeMap<TransactionalId, Entry>,
+    ids: BTreeMap<TransactionalId, TxnEntry>,
     /// Ids with an open transaction.
     open: BTreeSet<TransactionalId>,
     journal: Journal,
     high_watermark: Offset,
     replies: VecDeque<(Token, Response)>,
     markers: VecDeque<Markers>,
-    spare: Spare,
+    spare: SpareProducerId,
     /// Requests waiting for a producer id.
-    parked: VecDeque<(Token, Request)>,
+    awaiting_producer_id: VecDeque<(Token, Request)>,
     /// Requests waiting for the producer's previous transaction to complete.
     waiting: WaitingRequests,
     /// Ids whose markers are written, but whose completion record failed to append.
-    unfinished: BTreeSet<TransactionalId>,
-    alarms: Alarms,
+    completion_retries: BTreeSet<TransactionalId>,
+    timers: Timers,
     skipped_records: u64,
     failed_appends: u64,
 }
@@ -123,11 +125,11 @@ impl TxnShard {
             high_watermark: Offset::ZERO,
             replies: VecDeque::new(),
             markers: VecDeque::new(),
-            spare: Spare::default(),
-            parked: VecDeque::new(),
+            spare: SpareProducerId::default(),
+            awaiting_producer_id: VecDeque::new(),
             waiting: WaitingRequests::default(),
-            unfinished: BTreeSet::new(),
-            alarms: Alarms::default(),
+            completion_retries: BTreeSet::new(),
+            timers: Timers::default(),
             skipped_records: 0,
             failed_appends: 0,
         }
@@ -148,13 +150,13 @@ impl TxnShard {
             self.phase == Phase::Loading,
             "records can be replayed only while the shard is loading"
         );
-        match key.and_then(|key| records::read(key, value)) {
+        match key.and_then(|key| records::decode(key, value)) {
             None => self.skipped_records += 1,
             Some((id, None)) => {
                 self.ids.remove(&id);
             }
             Some((id, stage)) => {
-                self.ids.insert(id, Entry { stage, changing: false });
+                self.ids.insert(id, TxnEntry { stage, has_pending_change: false });
             }
         }
     }
@@ -170,35 +172,45 @@ impl TxnShard {
         self.high_watermark = end;
         let ids: Vec<_> = self.ids.keys().cloned().collect();
         for id in ids {
-            self.follow(now, &id);
+            self.on_state_committed(now, &id);
         }
     }
 
     /// Handles a request. [`Self::poll_output`] returns the response, possibly after later calls.
     pub fn handle(&mut self, now: Now, request: Request, token: Token) {
-        let give_up_at = now.mono.after(self.config.end_patience);
-        self.handle_until(now, request, token, give_up_at);
+        let deadline = now.mono.after(self.config.end_patience);
+        self.handle_with_deadline(now, request, token, deadline);
     }
 
-    fn handle_until(&mut self, now: Now, request: Request, token: Token, give_up_at: MonoTime) {
-        let step = match self.phase {
+    fn handle_with_deadline(
+        &mut self,
+        now: Now,
+        request: Request,
+        token: Token,
+        deadline: MonoTime,
+    ) {
+        let outcome = match self.phase {
             Phase::Loading => Err(TxnError::CoordinatorLoadInProgress),
             Phase::Closed => Err(TxnError::NotCoordinator),
-            Phase::Active => self.decide(now, &request),
+            Phase::Active => self.dispatch(now, &request),
         };
-        match step {
-            Ok(Step::Answer(response)) => self.replies.push_back((token, response)),
-            Ok(Step::Change(next, response)) => {
+        match outcome {
+            Ok(RequestOutcome::Respond(response)) => self.replies.push_back((token, response)),
+            Ok(RequestOutcome::Change(next, response)) => {
                 let id =
                     request.id().expect("only a request with a transactional id changes state");
-                self.change(id, Some(next), Some((token, response)));
+                self.write_change(id, Some(next), Some((token, response)));
             }
-            Ok(Step::WantProducerId) => self.parked.push_back((token, request)),
-            Err(TxnError::ConcurrentTransactions) if waiting::waits(&request, now, give_up_at) => {
-                self.waiting.push(give_up_at, token, request);
+            Ok(RequestOutcome::WantProducerId) => {
+                self.awaiting_producer_id.push_back((token, request))
+            }
+            Err(TxnError::ConcurrentTransactions)
+                if waiting::should_wait(&request, now, deadline) =>
+            {
+                self.waiting.push(deadline, token, request);
             }
             Err(TxnError::ConcurrentTransactions) => {
-                self.replies.push_back((token, request.refuse(self.busy(now, request.id()))));
+                self.replies.push_back((token, request.refuse(self.busy_error(now, request.id()))));
             }
             Err(error) => self.replies.push_back((token, request.refuse(error))),
         }
@@ -206,20 +218,20 @@ impl TxnShard {
 
     /// The error for a request that cannot be handled yet: the client should retry, or rediscover the coordinator if
     /// this one appears to be partitioned from the cluster.
-    fn busy(&self, now: Now, id: Option<&TransactionalId>) -> TxnError {
-        let patience = self.config.commit_patience;
+    fn busy_error(&self, now: Now, id: Option<&TransactionalId>) -> TxnError {
+        let timeout = self.config.commit_patience;
         let stage = id.and_then(|id| self.ids.get(id)).and_then(|entry| entry.stage.as_ref());
         // Whether the transaction's markers have been pending for too long.
-        let unmarked = stage.is_some_and(|stage| {
-            matches!(stage, Stage::Ending(ending) if ending.updated.plus(patience) <= now.wall)
+        let markers_overdue = stage.is_some_and(|stage| {
+            matches!(stage, Stage::Ending(ending) if ending.updated.plus(timeout) <= now.wall)
         });
-        match unmarked || self.journal.waits_for(now.mono, patience) {
+        match markers_overdue || self.journal.waits_for(now.mono, timeout) {
             true => TxnError::CoordinatorNotAvailable,
             false => TxnError::ConcurrentTransactions,
         }
     }
 
-    fn decide(&mut self, now: Now, request: &Request) -> Result<Step, TxnError> {
+    fn dispatch(&mut self, now: Now, request: &Request) -> Result<RequestOutcome, TxnError> {
         match request {
             Request::InitProducerId(request) => self.init_producer_id(now, request),
             Request::AddPartitions(request) => self.add_partitions(now, request),
@@ -232,16 +244,16 @@ impl TxnShard {
 
     /// Provides a new producer id, as requested by [`Output::WantProducerId`].
     pub fn producer_id(&mut self, now: Now, id: ProducerId) {
-        self.spare = Spare { id: Some(id), wanted: false, asked: false };
-        for (token, request) in std::mem::take(&mut self.parked) {
+        self.spare = SpareProducerId { id: Some(id), is_needed: false, is_requested: false };
+        for (token, request) in std::mem::take(&mut self.awaiting_producer_id) {
             self.handle(now, request, token);
         }
     }
 
     /// Reports that no producer id is currently available; requests waiting for one fail with a retriable error.
     pub fn no_producer_id(&mut self) {
-        self.spare = Spare::default();
-        for (token, request) in std::mem::take(&mut self.parked) {
+        self.spare = SpareProducerId::default();
+        for (token, request) in std::mem::take(&mut self.awaiting_producer_id) {
             let response = request.refuse(TxnError::CoordinatorLoadInProgress);
             self.replies.push_back((token, response));
         }
@@ -258,19 +270,19 @@ impl TxnShard {
         if let Some(markers) = self.markers.pop_front() {
             return Some(Output::Mark(markers));
         }
-        let ask = self.spare.wanted && !self.spare.asked;
-        self.spare.asked |= ask;
-        ask.then_some(Output::WantProducerId)
+        let should_request = self.spare.is_needed && !self.spare.is_requested;
+        self.spare.is_requested |= should_request;
+        should_request.then_some(Output::WantProducerId)
     }
 
     /// The shard's current statistics.
     pub fn stats(&self) -> Stats {
-        let ending = |entry: &&Entry| matches!(entry.stage, Some(Stage::Ending(_)));
+        let ending = |entry: &&TxnEntry| matches!(entry.stage, Some(Stage::Ending(_)));
         Stats {
             ids: self.ids.len(),
             open: self.open.len(),
             ending: self.ids.values().filter(ending).count(),
-            unfinished: self.unfinished.len(),
+            unfinished: self.completion_retries.len(),
             uncommitted: self.journal.changes(),
             skipped_records: self.skipped_records,
             failed_appends: self.failed_appends,
@@ -282,20 +294,23 @@ impl TxnShard {
     /// next coordinator writes the markers again.
     pub fn close(&mut self) {
         self.phase = Phase::Closed;
-        let refused = |response: Response| response.fail(TxnError::NotCoordinator);
+        let reject = |response: Response| response.fail(TxnError::NotCoordinator);
         let uncommitted = self.journal.close();
-        self.replies.extend(uncommitted.map(|(token, response)| (token, refused(response))));
-        let parked = std::mem::take(&mut self.parked).into_iter().chain(self.waiting.take_all());
+        self.replies.extend(uncommitted.map(|(token, response)| (token, reject(response))));
+        let awaiting_producer_id = std::mem::take(&mut self.awaiting_producer_id)
+            .into_iter()
+            .chain(self.waiting.take_all());
         self.replies.extend(
-            parked.map(|(token, request)| (token, request.refuse(TxnError::NotCoordinator))),
+            awaiting_producer_id
+                .map(|(token, request)| (token, request.refuse(TxnError::NotCoordinator))),
         );
         // With no ids left, late marker completions and timers have no effect.
         self.ids.clear();
         self.open.clear();
         self.markers.clear();
-        self.unfinished.clear();
-        self.spare = Spare::default();
-        self.alarms = Alarms::default();
+        self.completion_retries.clear();
+        self.spare = SpareProducerId::default();
+        self.timers = Timers::default();
     }
 
     /// Whether the shard serves requests: it is loaded and not closed.
@@ -303,7 +318,7 @@ impl TxnShard {
         self.phase == Phase::Active
     }
 
-    fn find(&self, id: &TransactionalId) -> Result<&Entry, TxnError> {
+    fn find_entry(&self, id: &TransactionalId) -> Result<&TxnEntry, TxnError> {
         if id.is_empty() {
             return Err(TxnError::InvalidRequest);
         }
@@ -312,7 +327,7 @@ impl TxnShard {
 }
 
 /// Checks that the id and epoch match the current producer.
-fn check(stage: &Stage, (id, epoch): Credentials) -> Result<(), TxnError> {
+fn check_producer(stage: &Stage, (id, epoch): Credentials) -> Result<(), TxnError> {
     let producer = stage.producer();
     if producer.id != id {
         Err(TxnError::InvalidProducerIdMapping)

@@ -66,15 +66,15 @@ pub struct Ending {
 impl Transaction<()> {
     /// The same transactional id in another state, as read from a record.
     pub(crate) fn with<S>(&self, state: S) -> Transaction<S> {
-        self.to(self.producer, self.updated, state)
+        self.transition(self.producer, self.updated, state)
     }
 }
 
 impl<S> Transaction<S> {
-    fn to<T>(&self, producer: Producer, updated: WallTime, state: T) -> Transaction<T> {
+    fn transition<T>(&self, producer: Producer, updated: WallTime, state: T) -> Transaction<T> {
         // A lower epoch would let a fenced process write again.
-        let grows = producer.id != self.producer.id || self.producer.epoch <= producer.epoch;
-        assert!(grows, "the epoch of a producer id must not decrease");
+        let is_monotonic = producer.id != self.producer.id || self.producer.epoch <= producer.epoch;
+        assert!(is_monotonic, "the epoch of a producer id must not decrease");
         Transaction { producer, timeout: self.timeout, version: self.version, updated, state }
     }
 }
@@ -94,29 +94,29 @@ impl Transaction<Idle> {
     /// Initialises the producer for a new process, or for a client that is recovering from an error and sends its
     /// current epoch (KIP-360). Returns `None` if a newer process has taken over.
     ///
-    /// `fresh` is the new producer id, required if [`Self::needs_id`].
+    /// `new_id` is the new producer id, required if [`Self::needs_id`].
     pub fn initialise(
         &self,
         expected: Option<ProducerEpoch>,
-        fresh: Option<ProducerId>,
+        new_id: Option<ProducerId>,
         timeout: Duration,
         now: WallTime,
     ) -> Option<Self> {
         assert!(
-            fresh.is_some() || !self.needs_id(expected),
+            new_id.is_some() || !self.needs_id(expected),
             "a new producer id is required, but none was given"
         );
-        let producer = match (expected, fresh) {
+        let producer = match (expected, new_id) {
             (_, Some(id)) if self.needs_id(expected) => {
                 self.producer.rotated(id, expected.is_some())
             }
             (None, _) => self.producer.bumped(false),
             (Some(epoch), _) if epoch == self.producer.epoch => self.producer.bumped(true),
             // The client missed the last response.
-            (Some(_), _) if expected == self.producer.last_epoch => self.producer.same(),
+            (Some(_), _) if expected == self.producer.last_epoch => self.producer.with_same_epoch(),
             _ => return None,
         };
-        Some(Self { timeout, ..self.to(producer, now, Idle { last: None }) })
+        Some(Self { timeout, ..self.transition(producer, now, Idle { last: None }) })
     }
 
     /// Begins a transaction with its first partitions.
@@ -126,7 +126,11 @@ impl Transaction<Idle> {
         version: TransactionVersion,
         now: WallTime,
     ) -> Transaction<Open> {
-        let open = self.to(self.producer.same(), now, Open { partitions, started: now });
+        let open = self.transition(
+            self.producer.with_same_epoch(),
+            now,
+            Open { partitions, started: now },
+        );
         Transaction { version, ..open }
     }
 
@@ -135,7 +139,7 @@ impl Transaction<Idle> {
     pub fn end_nothing(&self, next_id: Option<ProducerId>, now: WallTime) -> Transaction<Ending> {
         let state = Ending { outcome: Outcome::Abort, partitions: BTreeSet::new(), started: now };
         let producer = Producer { next_id, ..self.producer.bumped(true) };
-        Transaction { version: TransactionVersion::V2, ..self.to(producer, now, state) }
+        Transaction { version: TransactionVersion::V2, ..self.transition(producer, now, state) }
     }
 }
 
@@ -149,7 +153,7 @@ impl Transaction<Open> {
     ) -> Self {
         partitions.extend(self.state.partitions.iter().cloned());
         let open = Open { partitions, started: self.state.started };
-        Self { version, ..self.to(self.producer.same(), now, open) }
+        Self { version, ..self.transition(self.producer.with_same_epoch(), now, open) }
     }
 
     /// Whether the transaction has timed out.
@@ -169,9 +173,9 @@ impl Transaction<Open> {
         let producer = if version.bumps_epochs() {
             Producer { next_id, ..self.producer.bumped(true) }
         } else {
-            Producer { next_id: None, ..self.producer.same() }
+            Producer { next_id: None, ..self.producer.with_same_epoch() }
         };
-        self.ending(outcome, version, producer, now)
+        self.to_ending(outcome, version, producer, now)
     }
 
     /// Aborts the transaction and fences its client, because a new process has taken over or the
@@ -185,10 +189,10 @@ impl Transaction<Open> {
         let bumps = version.bumps_epochs();
         let producer =
             Producer { next_id: next_id.filter(|_| bumps), ..self.producer.bumped(bumps) };
-        self.ending(Outcome::Abort, version, producer, now)
+        self.to_ending(Outcome::Abort, version, producer, now)
     }
 
-    fn ending(
+    fn to_ending(
         &self,
         outcome: Outcome,
         version: TransactionVersion,
@@ -196,7 +200,7 @@ impl Transaction<Open> {
         now: WallTime,
     ) -> Transaction<Ending> {
         let Open { partitions, started } = self.state.clone();
-        let ending = self.to(producer, now, Ending { outcome, partitions, started });
+        let ending = self.transition(producer, now, Ending { outcome, partitions, started });
         // As in Kafka, version 1 is stored as 0: only version 2 behaves differently.
         let version = if version.bumps_epochs() { version } else { TransactionVersion::V0 };
         Transaction { version, ..ending }
@@ -207,7 +211,11 @@ impl Transaction<Ending> {
     /// Completes the transaction, once all partitions have their marker.
     pub fn complete(&self, now: WallTime) -> Transaction<Idle> {
         let Ending { outcome, started, .. } = self.state;
-        self.to(self.producer.settled(), now, Idle { last: Some((outcome, started)) })
+        self.transition(
+            self.producer.after_completion(),
+            now,
+            Idle { last: Some((outcome, started)) },
+        )
     }
 }
 

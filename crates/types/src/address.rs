@@ -55,8 +55,8 @@ impl FromStr for HostPort {
         let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = inner.unwrap_or(host);
         // An IPv6 address may have a zone such as %eth0.
-        let digits = host.split_once('%').map_or(host, |(digits, _)| digits);
-        let is_v6 = digits.parse::<Ipv6Addr>().is_ok();
+        let without_zone = host.split_once('%').map_or(host, |(without_zone, _)| without_zone);
+        let is_v6 = without_zone.parse::<Ipv6Addr>().is_ok();
         let is_name = !host.contains(|char: char| char.is_whitespace() || "/[]:,".contains(char));
         match host {
             "" if inner.is_none() => Ok(Self::new("localhost", port)),
@@ -87,8 +87,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_kafkas_clients_read_them() {
-        for (text, host, port, shown) in [
+    fn addresses_are_parsed_as_by_kafka_clients() {
+        for (text, host, port, displayed) in [
             ("localhost:9092", "localhost", 9092, "localhost:9092"),
             (" kafka_1.example:9092 ", "kafka_1.example", 9092, "kafka_1.example:9092"),
             (":9092", "localhost", 9092, "localhost:9092"),
@@ -100,12 +100,12 @@ mod tests {
         ] {
             let parsed: HostPort = text.parse().unwrap();
             assert_eq!(parsed, HostPort::new(host, port), "{text}");
-            assert_eq!(parsed.to_string(), shown);
+            assert_eq!(parsed.to_string(), displayed);
         }
     }
 
     #[test]
-    fn what_is_no_address_is_named() {
+    fn error_quotes_the_invalid_address() {
         for text in [
             "",
             "localhost",
@@ -130,13 +130,13 @@ mod tests {
     }
 
     #[test]
-    fn a_list_may_have_blanks_and_empty_items_and_its_error_names_the_wrong_one() {
-        let read = |text| {
+    fn list_ignores_blank_items_and_reports_the_invalid_item() {
+        let parse = |text| {
             let all = HostPort::parse_list(text).map_err(|error| error.text)?;
             Ok::<_, String>(all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
         };
-        assert_eq!(read("a:1, b:2,,:3,"), Ok("a:1 b:2 localhost:3".to_owned()));
-        assert_eq!(read("a:1, b ,c:2"), Err("b".to_owned()));
-        assert_eq!(read(" , "), Err(" , ".to_owned()));
+        assert_eq!(parse("a:1, b:2,,:3,"), Ok("a:1 b:2 localhost:3".to_owned()));
+        assert_eq!(parse("a:1, b ,c:2"), Err("b".to_owned()));
+        assert_eq!(parse(" , "), Err(" , ".to_owned()));
     }
 }

@@ -212,7 +212,7 @@ mod tests {
     use super::ErrorCode;
 
     #[test]
-    fn codes_are_dense_and_map_both_ways() {
+    fn codes_are_contiguous_and_round_trip() {
         for (at, &error) in ErrorCode::ALL.iter().enumerate() {
             assert_eq!(usize::try_from(error.code() + 1), Ok(at), "{error}");
             assert_eq!(ErrorCode::from_code(error.code()), Some(error));

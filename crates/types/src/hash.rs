@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_values_of_java() {
+    fn hashes_match_known_java_values() {
         // From Kafka's own UtilsTest.
         for (text, expected) in [
             ("21", -973_932_308),

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sentinels_are_none_and_come_back() {
+    fn negative_sentinels_round_trip_as_none() {
         assert_eq!(Offset::from_wire(-1), None);
         assert_eq!(Offset::from_wire(7), Some(Offset(7)));
         assert_eq!(Offset::option_to_wire(None), -1);

@@ -35,8 +35,8 @@ impl MonoTime {
 
     /// Adds `duration`, saturating on overflow.
     #[must_use]
-    pub fn after(self, wait: Duration) -> Self {
-        let nanos = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX);
+    pub fn after(self, duration: Duration) -> Self {
+        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(nanos))
     }
 
@@ -71,14 +71,14 @@ impl WallTime {
 
     /// Adds `duration`, saturating on overflow.
     #[must_use]
-    pub fn plus(self, wait: Duration) -> Self {
-        Self(self.0.saturating_add(millis(wait)))
+    pub fn plus(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(millis(duration)))
     }
 
     /// Subtracts `duration`, saturating on overflow.
     #[must_use]
-    pub fn minus(self, wait: Duration) -> Self {
-        Self(self.0.saturating_sub(millis(wait)))
+    pub fn minus(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(millis(duration)))
     }
 
     /// Converts to a record timestamp.
@@ -87,8 +87,8 @@ impl WallTime {
     }
 }
 
-fn millis(wait: Duration) -> i64 {
-    i64::try_from(wait.as_millis()).unwrap_or(i64::MAX)
+fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// A record timestamp: milliseconds since the Unix epoch, or [`Timestamp::NONE`].

@@ -35,7 +35,7 @@ pub enum InvalidTopicName {
 impl InvalidTopicName {
     /// The error message that Kafka's brokers and tools report for this name.
     pub fn message(&self, name: &str) -> String {
-        let why = match self {
+        let reason = match self {
             Self::Empty => "the empty string is not allowed".to_owned(),
             Self::Dots => format!("'{name}' is not allowed"),
             Self::TooLong(_) => format!(
@@ -46,19 +46,20 @@ impl InvalidTopicName {
                  and '-'"
             ),
         };
-        format!("Topic name is invalid: {why}")
+        format!("Topic name is invalid: {reason}")
     }
 }
 
 impl TopicName {
     /// Validates `name` against Kafka's rules and copies it.
     pub fn parse(name: &str) -> Result<Self, InvalidTopicName> {
-        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        let is_allowed =
+            |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         match name {
             "" => Err(InvalidTopicName::Empty),
             "." | ".." => Err(InvalidTopicName::Dots),
             _ if name.len() > MAX_TOPIC_NAME_LEN => Err(InvalidTopicName::TooLong(name.len())),
-            _ if !name.bytes().all(allowed) => Err(InvalidTopicName::BadCharacter),
+            _ if !name.bytes().all(is_allowed) => Err(InvalidTopicName::BadCharacter),
             _ => Ok(Self(Arc::from(name))),
         }
     }
@@ -71,8 +72,8 @@ impl TopicName {
     /// Whether two names would share a metric name: Kafka treats `.` and `_` as equal there and rejects the second
     /// topic.
     pub fn collides_with(&self, other: &str) -> bool {
-        let same = |byte: u8| if byte == b'.' { b'_' } else { byte };
-        self.0.bytes().map(same).eq(other.bytes().map(same))
+        let normalize = |byte: u8| if byte == b'.' { b'_' } else { byte };
+        self.0.bytes().map(normalize).eq(other.bytes().map(normalize))
     }
 }
 
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_obey_kafkas_rule() {
+    fn names_are_validated_as_in_kafka() {
         for good in ["a", "orders.v1", "__consumer_offsets", &"x".repeat(249), "..."] {
             assert!(TopicName::parse(good).is_ok(), "{good}");
         }
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_names_come_back() {
+    fn directory_names_round_trip() {
         let partition = TopicPartition::parse("my-topic-12").unwrap();
         assert_eq!((&*partition.topic, partition.partition.0), ("my-topic", 12));
         assert_eq!(partition.to_string(), "my-topic-12");

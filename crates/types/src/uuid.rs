@@ -49,8 +49,8 @@ impl Uuid {
         bytes[6] = bytes[6] & 0x0f | 0x40;
         bytes[8] = bytes[8] & 0x3f | 0x80;
         let uuid = Self(bytes);
-        let dash = bytes[0] >> 2 == 62;
-        (!dash && !uuid.is_reserved()).then_some(uuid)
+        let starts_with_dash = bytes[0] >> 2 == 62;
+        (!starts_with_dash && !uuid.is_reserved()).then_some(uuid)
     }
 }
 
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_kafkas() {
+    fn string_form_matches_kafka() {
         assert_eq!(Uuid::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(Uuid::ONE.to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
         let all = Uuid([0xff; 16]);

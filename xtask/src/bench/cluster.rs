@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Kind, Node};
+use ottla_testkit::{Node, NodeKind};
 use serde_json::{Value, json};
 
 use super::compare::{self, Contestant};
@@ -43,7 +43,7 @@ pub(crate) struct Arguments {
 /// A sync writes less metadata where the file already has zeros.
 const AHEAD: Contestant = Contestant {
     name: "ottla ahead",
-    kind: Kind::Ottla,
+    kind: NodeKind::Ottla,
     properties: &[("ottla.durability", "fsync"), ("log.preallocate", "true")],
 };
 /// Contestants of the parts `faults` and `many`.
@@ -191,11 +191,11 @@ impl Bench<'_> {
         ] {
             options = options.with(name, value);
         }
-        let nodes = Node::prepare_together(3, &options)?;
+        let nodes = Node::prepare_quorum(3, &options)?;
         let mut cluster = Cluster { name: contestant.name, nodes };
         cluster.each(|node| {
             node.format(contestant.kind)?;
-            node.start_within(contestant.kind, PATIENCE)
+            node.start_with_timeout(contestant.kind, PATIENCE)
         })?;
         Ok(cluster)
     }
@@ -327,11 +327,15 @@ impl Bench<'_> {
         let figures = finish(client)?;
         self.push(cluster.name, 1, "controller killed", figures);
         let (kind, all) = (cluster.nodes.first().context("no nodes")?.kind(), thousands * 1000);
-        cluster.nodes.get_mut(controller).context("no such node")?.start_within(kind, PATIENCE)?;
+        cluster
+            .nodes
+            .get_mut(controller)
+            .context("no such node")?
+            .start_with_timeout(kind, PATIENCE)?;
 
-        cluster.each(|node| node.stop_within(PATIENCE))?;
+        cluster.each(|node| node.stop_with_timeout(PATIENCE))?;
         let begun = Instant::now();
-        cluster.each(|node| node.start_within(kind, PATIENCE))?;
+        cluster.each(|node| node.start_with_timeout(kind, PATIENCE))?;
         let answers = begun.elapsed().as_secs_f64();
         self.ask(cluster, &format!("led {all}"))?;
         let led = begun.elapsed().as_secs_f64();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use ottla_testkit::{Java, Kind, Node, NodeOptions};
+use ottla_testkit::{Java, Node, NodeKind, NodeOptions};
 use serde_json::json;
 
 use super::report::{self, Measured};
@@ -35,22 +35,26 @@ pub(crate) struct Arguments {
 /// A broker with the settings that distinguish it from the others.
 pub(crate) struct Contestant {
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: NodeKind,
     pub(crate) properties: &'static [(&'static str, &'static str)],
 }
 
 /// The others are compared with the first one.
 pub(crate) const CONTESTANTS: &[Contestant] = &[
-    Contestant { name: "kafka", kind: Kind::Kafka, properties: &[] },
-    Contestant { name: "ottla os", kind: Kind::Ottla, properties: &[("ottla.durability", "os")] },
+    Contestant { name: "kafka", kind: NodeKind::Kafka, properties: &[] },
+    Contestant {
+        name: "ottla os",
+        kind: NodeKind::Ottla,
+        properties: &[("ottla.durability", "os")],
+    },
     Contestant {
         name: "ottla fsync",
-        kind: Kind::Ottla,
+        kind: NodeKind::Ottla,
         properties: &[("ottla.durability", "fsync")],
     },
     Contestant {
         name: "kafka flush 1",
-        kind: Kind::Kafka,
+        kind: NodeKind::Kafka,
         properties: &[("log.flush.interval.messages", "1")],
     },
 ];
@@ -136,7 +140,7 @@ pub(crate) fn use_release_binary(workspace: &Workspace) -> Result<()> {
         process::run(&mut process::cargo(&workspace.root, &build))?;
         ottla_testkit::use_binary(workspace.target.join("release/ottla"));
     }
-    ottla_testkit::use_peers(workspace::peers_folder(workspace));
+    ottla_testkit::use_peers(workspace::peers_dir(workspace));
     let found = peers::prepare_all(workspace);
     eprintln!("{}", peers::table(&found));
     Ok(())
@@ -176,7 +180,7 @@ fn start_encrypted(contestant: &Contestant) -> Result<Measuring> {
 }
 
 fn client_settings(node: Node, address: String, text: &str) -> Result<Measuring> {
-    let path = node.folder().join("client.properties");
+    let path = node.dir().join("client.properties");
     std::fs::write(&path, text)?;
     let path = path.to_str().context("path")?.to_owned();
     Ok(Measuring(node, address, path))

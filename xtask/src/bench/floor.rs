@@ -83,10 +83,10 @@ fn measure(
     }
     let mut all = vec![
         Contestant::floor(setting, floor)?,
-        Contestant::broker(setting, ottla_testkit::Kind::Ottla)?,
+        Contestant::broker(setting, ottla_testkit::NodeKind::Ottla)?,
     ];
     if !arguments.no_kafka {
-        all.push(Contestant::broker(setting, ottla_testkit::Kind::Kafka)?);
+        all.push(Contestant::broker(setting, ottla_testkit::NodeKind::Kafka)?);
     }
     for other in arguments.other.iter().filter(|_| setting.name == SETTINGS[0].name) {
         all.push(Contestant::other(other)?);

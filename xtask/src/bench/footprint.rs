@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Kind, Node, NodeOptions};
+use ottla_testkit::{Node, NodeKind, NodeOptions};
 
 use super::compare;
 use crate::workspace::Workspace;
@@ -24,13 +24,13 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let mut ready = Vec::new();
     for _ in 0..STARTS {
         let mut node = Node::prepare(NodeOptions::default())?;
-        node.format(Kind::Ottla)?;
-        ready.push(node.start_as(Kind::Ottla)?);
+        node.format(NodeKind::Ottla)?;
+        ready.push(node.start_as(NodeKind::Ottla)?);
         node.kill9()?;
     }
     ready.sort_unstable();
     let median = ready[STARTS / 2];
-    let mut node = Node::start(Kind::Ottla, NodeOptions::default())?;
+    let mut node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
     let before = node.usage()?;
     let begun = Instant::now();
     std::thread::sleep(IDLE);

@@ -38,7 +38,7 @@ struct Goal {
     workload: &'static str,
     contestant: &'static str,
     /// The contestant whose result the bound is relative to.
-    beside: Option<&'static str>,
+    baseline: Option<&'static str>,
     bound: Bound,
 }
 
@@ -49,42 +49,42 @@ enum Bound {
 }
 
 const GOALS: [Goal; 11] = [
-    Goal::beside("append 16 KiB", "ottla, checked", "pwrite", 0.7),
-    Goal::beside("append 64 KiB", "ottla, checked", "pwrite", 0.7),
-    Goal::beside("append 1 MiB", "ottla, checked", "pwrite", 0.85),
-    Goal::beside("commit, 16 threads", "ottla", "pwrite, fdatasync", 0.6),
-    Goal::beside("commit, 200 partitions", "ottla", "one file, fdatasync", 0.5),
-    Goal::alone("index lookup", Bound::Below(100.0)),
-    Goal::alone("read plan, reading on", Bound::Below(300.0)),
-    Goal::beside("recovery", "ottla", "pread, CRC-32C", 0.7),
-    Goal::alone("compaction", Bound::AtLeast(800.0)),
-    Goal::beside("compaction", "ottla", cleaner::NAME, 3.0),
-    Goal::alone("opening 10,000 partitions", Bound::Below(200.0)),
+    Goal::relative("append 16 KiB", "ottla, checked", "pwrite", 0.7),
+    Goal::relative("append 64 KiB", "ottla, checked", "pwrite", 0.7),
+    Goal::relative("append 1 MiB", "ottla, checked", "pwrite", 0.85),
+    Goal::relative("commit, 16 threads", "ottla", "pwrite, fdatasync", 0.6),
+    Goal::relative("commit, 200 partitions", "ottla", "one file, fdatasync", 0.5),
+    Goal::absolute("index lookup", Bound::Below(100.0)),
+    Goal::absolute("read plan, reading on", Bound::Below(300.0)),
+    Goal::relative("recovery", "ottla", "pread, CRC-32C", 0.7),
+    Goal::absolute("compaction", Bound::AtLeast(800.0)),
+    Goal::relative("compaction", "ottla", cleaner::NAME, 3.0),
+    Goal::absolute("opening 10,000 partitions", Bound::Below(200.0)),
 ];
 
 impl Goal {
-    const fn beside(
+    const fn relative(
         workload: &'static str,
         contestant: &'static str,
         other: &'static str,
         ratio: f64,
     ) -> Self {
-        Self { workload, contestant, beside: Some(other), bound: Bound::AtLeast(ratio) }
+        Self { workload, contestant, baseline: Some(other), bound: Bound::AtLeast(ratio) }
     }
 
-    const fn alone(workload: &'static str, bound: Bound) -> Self {
-        Self { workload, contestant: "ottla", beside: None, bound }
+    const fn absolute(workload: &'static str, bound: Bound) -> Self {
+        Self { workload, contestant: "ottla", baseline: None, bound }
     }
 }
 
 /// Runs the benchmarks, prints the table and writes the report.
 pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
-    let folder = arguments.folder.clone().unwrap_or_else(|| workspace.target.join("bench-log"));
-    std::fs::create_dir_all(&folder)?;
-    let measure = |more: &[&str]| {
+    let dir = arguments.folder.clone().unwrap_or_else(|| workspace.target.join("bench-log"));
+    std::fs::create_dir_all(&dir)?;
+    let measure = |extra_arguments: &[&str]| {
         let bench = ["bench", "--quiet", "--workspace", "--bench", "log_alone"];
         let mut command = process::cargo(&workspace.root, &bench);
-        command.args(["--", "--folder"]).arg(&folder).args(more);
+        command.args(["--", "--folder"]).arg(&dir).args(extra_arguments);
         if arguments.short {
             command.arg("--short");
         }
@@ -93,15 +93,15 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let mut runs = Vec::new();
     // This part runs first because it needs Java and Kafka, which may be missing.
     if !arguments.short && "compaction".contains(&arguments.only) {
-        let keyed = folder.join("keyed");
-        measure(&["--keyed", keyed.to_str().context("path")?])?;
-        let cleaned = cleaner::run(workspace, &keyed.join("bench-0"));
-        std::fs::remove_dir_all(&keyed)?;
+        let keyed_dir = dir.join("keyed");
+        measure(&["--keyed", keyed_dir.to_str().context("path")?])?;
+        let cleaned = cleaner::run(workspace, &keyed_dir.join("bench-0"));
+        std::fs::remove_dir_all(&keyed_dir)?;
         runs.push(cleaned?);
     }
     let rounds = if arguments.short { 1 } else { arguments.rounds };
-    let told = measure(&["--rounds", &rounds.to_string(), "--only", &arguments.only])?;
-    for line in told.lines() {
+    let stdout = measure(&["--rounds", &rounds.to_string(), "--only", &arguments.only])?;
+    for line in stdout.lines() {
         runs.push(serde_json::from_str(line).with_context(|| line.to_string())?);
     }
     ensure!(!runs.is_empty(), "no benchmark name contains `{}`", arguments.only);
@@ -151,26 +151,26 @@ fn table(rows: &[Row]) -> String {
 }
 
 fn goals(rows: &[Row]) -> String {
-    let figure = |workload: &str, contestant: &str| {
+    let find_row = |workload: &str, contestant: &str| {
         rows.iter().find(|r| r.workload == workload && r.contestant == contestant)
     };
     let mut text = String::new();
-    for Goal { workload, contestant, beside, bound } in &GOALS {
-        let Some(own) = figure(workload, contestant) else { continue };
-        let (value, of) = match beside {
-            None => (own.value, own.unit.clone()),
-            Some(other) => match figure(workload, other) {
-                Some(other) => (own.value / other.value, format!("of {}", other.contestant)),
+    for Goal { workload, contestant, baseline, bound } in &GOALS {
+        let Some(row) = find_row(workload, contestant) else { continue };
+        let (value, unit) = match baseline {
+            None => (row.value, row.unit.clone()),
+            Some(other) => match find_row(workload, other) {
+                Some(other) => (row.value / other.value, format!("of {}", other.contestant)),
                 None => continue,
             },
         };
-        let (words, bound, held) = match *bound {
+        let (comparison, bound, is_met) = match *bound {
             Bound::AtLeast(bound) => ("at least", bound, value >= bound),
             Bound::Below(bound) => ("below", bound, value < bound),
         };
-        let verdict = if held { "held" } else { "MISSED" };
+        let verdict = if is_met { "held" } else { "MISSED" };
         text.push_str(&format!(
-            "{workload:<30}{value:>8.2} {of:<22} goal {words} {bound:<6} {verdict}\n"
+            "{workload:<30}{value:>8.2} {unit:<22} goal {comparison} {bound:<6} {verdict}\n"
         ));
     }
     text

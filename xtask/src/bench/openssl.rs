@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Folder, Process, free_port, wait_until};
+use ottla_testkit::{Process, TempDir, free_port, wait_until};
 
 use super::compare::{CONSUME, KIB};
 use super::report::Measured;
@@ -21,7 +21,7 @@ const SUITE: [&str; 3] = ["-tls1_3", "-ciphersuites", "TLS_AES_256_GCM_SHA384"];
 
 /// Moves as many bytes as `records` of 1 KiB have, in each direction.
 pub(super) fn measure(round: u32, records: u64) -> Result<Vec<Measured>> {
-    let folder = Folder::new("openssl")?;
+    let folder = TempDir::new("openssl")?;
     let (folder, bytes) = (folder.path(), records * 1024);
     let measured = |workload, server: &Process, begun: Instant| {
         let usage = server.usage()?;
@@ -70,7 +70,8 @@ fn serve(
         .args(SUITE)
         .args(flags);
     server.arg("-cert").arg(workspace::root().join("crates/tls/tests/stores/server.pem"));
-    let (server, input) = Process::start_fed(server.current_dir(folder), &folder.join(output))?;
+    let (server, input) =
+        Process::start_with_stdin(server.current_dir(folder), &folder.join(output))?;
     wait_until("openssl s_server", LIMIT, || TcpStream::connect(&address).is_ok())?;
     let mut client = Command::new("openssl");
     client.args(["s_client", "-quiet", "-nocommands", "-connect", &address]).args(SUITE);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Kind, Node, NodeOptions, Usage};
+use ottla_testkit::{Node, NodeKind, NodeOptions, ResourceUsage};
 use serde_json::{Value, json};
 
 use super::compare::{self, create};
@@ -35,42 +35,42 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let client = Load::build(workspace, "overload")?;
     let options = NodeOptions::default().with("log.retention.check.interval.ms", "1000");
     let mut node = Node::prepare(options)?;
-    node.format(Kind::Ottla)?;
+    node.format(NodeKind::Ottla)?;
     // The node reads its memory limit at startup, so the cgroup must exist by then.
-    let group = Group::make(arguments.memory << 20);
-    match &group {
-        Ok(group) => group.take_in(std::process::id())?,
-        Err(why) => {
-            eprintln!("failed to set a memory limit ({why}); memory usage is only monitored")
+    let cgroup = Cgroup::create(arguments.memory << 20);
+    match &cgroup {
+        Ok(cgroup) => cgroup.add_process(std::process::id())?,
+        Err(error) => {
+            eprintln!("failed to set a memory limit ({error}); memory usage is only monitored")
         }
     }
-    let started = node.start_as(Kind::Ottla);
-    if let Ok(group) = &group {
-        group.let_out(std::process::id())?;
+    let started = node.start_as(NodeKind::Ottla);
+    if let Ok(cgroup) = &cgroup {
+        cgroup.remove_process(std::process::id())?;
     }
     started?;
     for (topic, partitions) in [("small", "8"), ("large", "4"), ("probe", "1")] {
         create(node.bootstrap(), topic, partitions)?;
     }
-    keep_little(&node, "large")?;
-    let watch = Watch::start(node.process()?.pid());
+    limit_retention(&node, "large")?;
+    let monitor = UsageMonitor::start(node.process()?.pid());
     let seconds = arguments.seconds.to_string();
     let run = client.ask(&[node.bootstrap(), &seconds]);
-    let peak = watch.stop()?;
+    let peak = monitor.stop()?;
     let mut run = run.with_context(|| node.tail())?;
-    ensure!(node.process()?.ended().is_none(), "the node exited\n{}", node.tail());
+    ensure!(node.process()?.exit_status().is_none(), "the node exited\n{}", node.tail());
     node.stop()?;
-    run["memory_limit_bytes"] = json!(group.is_ok().then_some(arguments.memory << 20));
+    run["memory_limit_bytes"] = json!(cgroup.is_ok().then_some(arguments.memory << 20));
     run["peak_resident_bytes"] = json!(peak.resident);
     run["peak_files"] = json!(peak.files);
-    drop(group);
+    drop(cgroup);
     let table = table(&run);
     println!("{table}");
     compare::save(workspace, "overload", vec![run], &table).map(|_| ())
 }
 
 /// Limits retention, because the records that are read back at the end must fit on the disk.
-fn keep_little(node: &Node, topic: &str) -> Result<()> {
+fn limit_retention(node: &Node, topic: &str) -> Result<()> {
     let mut command = Command::new(ottla_testkit::ottla_binary()?);
     command.args(["config", "alter", "topic", topic, "--brokers", node.bootstrap()]);
     for config in ["retention.bytes=536870912", "segment.bytes=67108864", "file.delete.delay.ms=0"]
@@ -81,65 +81,66 @@ fn keep_little(node: &Node, topic: &str) -> Result<()> {
 }
 
 /// A cgroup with a memory limit. It is removed on drop.
-struct Group {
-    folder: PathBuf,
-    around: PathBuf,
+struct Cgroup {
+    dir: PathBuf,
+    parent: PathBuf,
 }
 
-impl Group {
-    fn make(bytes: u64) -> Result<Self> {
+impl Cgroup {
+    fn create(bytes: u64) -> Result<Self> {
         let versions =
             [("/sys/fs/cgroup/memory", "memory.limit_in_bytes"), ("/sys/fs/cgroup", "memory.max")];
-        let (around, file) = versions
+        let (parent, file) = versions
             .into_iter()
-            .find(|(around, _)| Path::new(around).join("cgroup.procs").exists())
+            .find(|(parent, _)| Path::new(parent).join("cgroup.procs").exists())
             .context("cgroups are not available")?;
-        let around = PathBuf::from(around);
-        let folder = around.join(format!("ottla-bench-{}", std::process::id()));
-        std::fs::create_dir(&folder)?;
-        let group = Self { folder, around };
-        std::fs::write(group.folder.join(file), bytes.to_string())?;
-        Ok(group)
+        let parent = PathBuf::from(parent);
+        let dir = parent.join(format!("ottla-bench-{}", std::process::id()));
+        std::fs::create_dir(&dir)?;
+        let cgroup = Self { dir, parent };
+        std::fs::write(cgroup.dir.join(file), bytes.to_string())?;
+        Ok(cgroup)
     }
 
-    fn take_in(&self, pid: u32) -> Result<()> {
-        Ok(std::fs::write(self.folder.join("cgroup.procs"), pid.to_string())?)
+    fn add_process(&self, pid: u32) -> Result<()> {
+        Ok(std::fs::write(self.dir.join("cgroup.procs"), pid.to_string())?)
     }
 
-    fn let_out(&self, pid: u32) -> Result<()> {
-        Ok(std::fs::write(self.around.join("cgroup.procs"), pid.to_string())?)
+    fn remove_process(&self, pid: u32) -> Result<()> {
+        Ok(std::fs::write(self.parent.join("cgroup.procs"), pid.to_string())?)
     }
 }
 
-impl Drop for Group {
+impl Drop for Cgroup {
     fn drop(&mut self) {
         // A cgroup can only be removed after its processes have exited.
-        std::fs::remove_dir(&self.folder).ok();
+        std::fs::remove_dir(&self.dir).ok();
     }
 }
 
 /// Samples a process's resident memory and open files until stopped.
-struct Watch {
+struct UsageMonitor {
     done: Arc<AtomicBool>,
-    thread: std::thread::JoinHandle<Peak>,
+    thread: std::thread::JoinHandle<PeakUsage>,
 }
 
 #[derive(Default, Clone, Copy)]
-struct Peak {
+struct PeakUsage {
     resident: u64,
     files: u64,
 }
 
-impl Watch {
+impl UsageMonitor {
     fn start(pid: u32) -> Self {
         let done = Arc::new(AtomicBool::new(false));
         let stop = done.clone();
         let thread = std::thread::spawn(move || {
-            let mut peak = Peak::default();
+            let mut peak = PeakUsage::default();
             while !stop.load(Ordering::Acquire) {
-                if let Ok(usage) = Usage::of(pid) {
+                if let Ok(usage) = ResourceUsage::of(pid) {
                     peak.resident = peak.resident.max(usage.resident);
-                    peak.files = peak.files.max(u64::try_from(usage.files).unwrap_or(u64::MAX));
+                    peak.files =
+                        peak.files.max(u64::try_from(usage.open_files).unwrap_or(u64::MAX));
                 }
                 std::thread::sleep(Duration::from_millis(200));
             }
@@ -148,7 +149,7 @@ impl Watch {
         Self { done, thread }
     }
 
-    fn stop(self) -> Result<Peak> {
+    fn stop(self) -> Result<PeakUsage> {
         self.done.store(true, Ordering::Release);
         self.thread.join().ok().context("the monitor thread panicked")
     }
@@ -157,16 +158,16 @@ impl Watch {
 fn table(run: &Value) -> String {
     let mut text =
         format!("{:<34}{:>12}{:>12}{:>12}{:>12}\n", "microseconds", "p50", "p99", "p99.9", "max");
-    for (what, phase) in [
+    for (label, phase) in [
         ("idle", "quiet"),
         ("at capacity", "capacity_probe"),
         ("with 2,000 stalled connections", "stalled"),
         ("at three times capacity", "overload_probe"),
         ("after the overload", "after"),
     ] {
-        text.push_str(&format!("{what:<34}"));
-        for figure in ["p50", "p99", "p999", "max"] {
-            text.push_str(&format!("{:>12}", run[phase][figure].to_string()));
+        text.push_str(&format!("{label:<34}"));
+        for statistic in ["p50", "p99", "p999", "max"] {
+            text.push_str(&format!("{:>12}", run[phase][statistic].to_string()));
         }
         text.push('\n');
     }
@@ -208,11 +209,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_phase_has_a_line() {
-        let seen = |p50: u64| json!({"p50": p50, "p99": 2, "p999": 3, "max": 4});
+    fn table_has_a_line_per_phase() {
+        let latencies = |p50: u64| json!({"p50": p50, "p99": 2, "p999": 3, "max": 4});
         let run = json!({
-            "quiet": seen(11), "capacity_probe": seen(12), "stalled": seen(13),
-            "overload_probe": seen(14), "after": seen(15),
+            "quiet": latencies(11), "capacity_probe": latencies(12), "stalled": latencies(13),
+            "overload_probe": latencies(14), "after": latencies(15),
             "capacity": {"small_per_second": 10.0, "large_per_second": 5.0},
             "overload": {"small_per_second": 9.0, "large_per_second": 4.0},
             "overload_seconds": 600, "back_bound_us": 4, "back_after_seconds": 1,
@@ -223,8 +224,8 @@ mod tests {
         let lines: Vec<&str> = table.lines().collect();
         assert_eq!(lines.len(), 11, "{table}");
         for (line, p50) in lines[1..6].iter().zip(11..) {
-            let figures = line.split_whitespace().rev().take(4).collect::<Vec<_>>();
-            assert_eq!(figures, ["4", "3", "2", p50.to_string().as_str()], "{line}");
+            let values = line.split_whitespace().rev().take(4).collect::<Vec<_>>();
+            assert_eq!(values, ["4", "3", "2", p50.to_string().as_str()], "{line}");
         }
         assert!(table.contains("no limit, peak 7 MB resident"), "{table}");
     }

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Kind, Node, Usage, free_port};
+use ottla_testkit::{Node, NodeKind, ResourceUsage, free_port};
 use serde_json::{Value, json};
 
 use super::compare::{self, Contestant, create};
@@ -46,8 +46,8 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
 fn measure(contestant: &Contestant, topics: u32) -> Result<Value> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let more: &[(&str, &str)] = match contestant.kind {
-        Kind::Ottla => &[("ottla.http.listener", &http)],
-        Kind::Kafka => &[],
+        NodeKind::Ottla => &[("ottla.http.listener", &http)],
+        NodeKind::Kafka => &[],
     };
     let mut node = compare::start_with(contestant, more)?;
     let empty = node.usage()?;
@@ -74,7 +74,8 @@ fn measure(contestant: &Contestant, topics: u32) -> Result<Value> {
     std::thread::sleep(Duration::from_secs(5));
     let again = node.usage()?;
     let stopped = node.stop()?;
-    let figures = |usage: Usage| json!({"resident_bytes": usage.resident, "files": usage.files});
+    let figures =
+        |usage: ResourceUsage| json!({"resident_bytes": usage.resident, "files": usage.open_files});
     Ok(json!({
         "contestant": contestant.name,
         "partitions": wanted,
@@ -108,14 +109,14 @@ fn scrape(node: &Node, http: &str) -> Result<Value> {
 
 /// Counts the directories of this benchmark's partitions.
 fn directories(node: &Node) -> Result<usize> {
-    let entries = std::fs::read_dir(node.data())?;
+    let entries = std::fs::read_dir(node.data_dir())?;
     let ours = |entry: &std::fs::DirEntry| entry.file_name().to_string_lossy().starts_with("many-");
     Ok(entries.filter_map(Result::ok).filter(ours).count())
 }
 
 /// Writes one record, and retries until it is accepted.
 fn write(node: &Node, topic: &str) -> Result<()> {
-    let file = node.folder().join("record");
+    let file = node.dir().join("record");
     std::fs::write(&file, "x\n")?;
     let begun = Instant::now();
     loop {

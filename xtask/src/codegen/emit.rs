@@ -7,7 +7,9 @@ use std::fmt::Write as _;
 
 use ottla_schema::{Field, Message, Struct, Type, Versions};
 
-use super::rust::{default_value, derives_default, differs, doc, min_size, primitive, rust_type};
+use super::rust::{
+    default_value, derives_default, differs_from_default, doc, min_size, primitive, rust_type,
+};
 
 /// Returns the source of one message's module.
 pub(crate) fn module(message: &Message) -> String {
@@ -20,7 +22,7 @@ pub(crate) fn module(message: &Message) -> String {
          schema table instead.\n",
         message.name
     );
-    let body: String = message.structs.iter().map(|inner| structure(message, inner)).collect();
+    let body: String = message.structs.iter().map(|inner| emit_struct(message, inner)).collect();
     out.push_str(&imports(&body));
     out.push_str(&body);
     out
@@ -51,14 +53,14 @@ fn imports(body: &str) -> String {
     out
 }
 
-fn structure(message: &Message, inner: &Struct) -> String {
-    let top = inner.name == message.name;
+fn emit_struct(message: &Message, inner: &Struct) -> String {
+    let is_top_level = inner.name == message.name;
     let mut out = String::new();
-    let _ = match top {
+    let _ = match is_top_level {
         true => writeln!(out, "/// {} `{}`.", title(&message.kind), inner.name),
         false => writeln!(out, "/// `{}` of [`{}`].", inner.name, message.name),
     };
-    let doc = |field: &Field| doc(field, super::fields::meaning(&inner.name, &field.name));
+    let doc = |field: &Field| doc(field, super::fields::description(&inner.name, &field.name));
     let derive = if derives_default(inner) { "Default, " } else { "" };
     let _ =
         writeln!(out, "#[derive(Clone, Debug, {derive}PartialEq)]\npub struct {} {{", inner.name);
@@ -73,7 +75,7 @@ fn structure(message: &Message, inner: &Struct) -> String {
         }
         out.push_str("}}}\n\n");
     }
-    if top {
+    if is_top_level {
         let (low, high) = (message.versions.low, message.versions.high);
         let _ = write!(
             out,
@@ -84,9 +86,9 @@ fn structure(message: &Message, inner: &Struct) -> String {
     } else {
         let _ = writeln!(out, "impl {} {{", inner.name);
     }
-    decoder(message, inner, top, &mut out);
-    encoder(message, inner, top, &mut out);
-    if top && message.kind == "response" && inner.fields.iter().any(is_throttle_time) {
+    emit_decoder(message, inner, is_top_level, &mut out);
+    emit_encoder(message, inner, is_top_level, &mut out);
+    if is_top_level && message.kind == "response" && inner.fields.iter().any(is_throttle_time) {
         out.push_str(
             "\nfn throttle_time_ms(&mut self) -> Option<&mut i32> {\nSome(&mut self.throttle_time_ms)\n}\n",
         );
@@ -114,20 +116,20 @@ fn title(kind: &str) -> &str {
     }
 }
 
-fn decoder(message: &Message, inner: &Struct, top: bool, out: &mut String) {
+fn emit_decoder(message: &Message, inner: &Struct, is_top_level: bool, out: &mut String) {
     let flexible = !message.flexible.is_empty();
-    let version = if top || uses_version(message, inner) { "version" } else { "_version" };
+    let version = if is_top_level || uses_version(message, inner) { "version" } else { "_version" };
     let reader = if inner.fields.is_empty() && !flexible { "_r" } else { "r" };
     let _ = writeln!(
         out,
         "fn decode({reader}: &mut Reader, {version}: i16) -> Result<Self, DecodeError> {{"
     );
-    if top {
+    if is_top_level {
         out.push_str("wire::check_decode(Self::NAME, version, Self::VERSIONS)?;\n");
     }
     if inner.fields.is_empty() {
         if flexible {
-            tags_reader(message, inner, out);
+            emit_tags_reader(message, inner, out);
         }
         out.push_str("Ok(Self {})\n}\n\n");
         return;
@@ -136,15 +138,15 @@ fn decoder(message: &Message, inner: &Struct, top: bool, out: &mut String) {
     for field in inner.fields.iter().filter(|field| field.tag.is_none()) {
         let read = read_field(message, field);
         let line = format!("value.{} = {read};\n", field.rust_name());
-        out.push_str(&guarded(message, field.versions, &line));
+        out.push_str(&version_guarded(message, field.versions, &line));
     }
     if flexible {
-        tags_reader(message, inner, out);
+        emit_tags_reader(message, inner, out);
     }
     out.push_str("Ok(value)\n}\n\n");
 }
 
-fn tags_reader(message: &Message, inner: &Struct, out: &mut String) {
+fn emit_tags_reader(message: &Message, inner: &Struct, out: &mut String) {
     let tagged: Vec<&Field> = inner.fields.iter().filter(|field| field.tag.is_some()).collect();
     let mut body = String::new();
     if tagged.is_empty() {
@@ -161,19 +163,19 @@ fn tags_reader(message: &Message, inner: &Struct, out: &mut String) {
         }
         body.push_str("_ => return Ok(false),\n}\nOk(true) })?;\n");
     }
-    out.push_str(&guarded(message, message.flexible, &body));
+    out.push_str(&version_guarded(message, message.flexible, &body));
 }
 
-fn encoder(message: &Message, inner: &Struct, top: bool, out: &mut String) {
-    let uses = top || uses_version(message, inner);
-    let version = if uses { "version" } else { "_version" };
-    let idle = inner.fields.is_empty() && message.flexible.is_empty();
-    let sink = if idle { "_s" } else { "s" };
+fn emit_encoder(message: &Message, inner: &Struct, is_top_level: bool, out: &mut String) {
+    let needs_version = is_top_level || uses_version(message, inner);
+    let version = if needs_version { "version" } else { "_version" };
+    let is_sink_unused = inner.fields.is_empty() && message.flexible.is_empty();
+    let sink = if is_sink_unused { "_s" } else { "s" };
     let _ = writeln!(
         out,
         "fn encode<S: Sink>(&self, {version}: i16, {sink}: &mut S) -> Result<(), EncodeError> {{"
     );
-    if top {
+    if is_top_level {
         out.push_str("wire::check_encode(Self::NAME, version, Self::VERSIONS)?;\n");
     }
     for field in inner.fields.iter() {
@@ -181,19 +183,19 @@ fn encoder(message: &Message, inner: &Struct, top: bool, out: &mut String) {
         let versions = field.versions.within(message.versions);
         if field.tag.is_none() {
             let line = write_field(message, field, &format!("self.{name}"));
-            out.push_str(&guarded(message, versions, &line));
+            out.push_str(&version_guarded(message, versions, &line));
         }
         if !field.ignorable && !versions.covers(message.versions) {
             let absent = negated(&condition(versions, message.versions).unwrap_or_default());
-            let set = differs(field, &format!("self.{name}"));
-            let when = if absent == "true" { set } else { format!("{absent} && {set}") };
+            let is_set = differs_from_default(field, &format!("self.{name}"));
+            let when = if absent == "true" { is_set } else { format!("{absent} && {is_set}") };
             let name = &field.name;
             let _ = writeln!(out, "if {when} {{ wire::not_in_version(\"{name}\", version)?; }}");
         }
     }
     if !message.flexible.is_empty() {
         let tags = tags_writer(message, inner);
-        out.push_str(&guarded(message, message.flexible, &tags));
+        out.push_str(&version_guarded(message, message.flexible, &tags));
     }
     out.push_str("Ok(())\n}\n");
 }
@@ -211,7 +213,7 @@ fn tags_writer(message: &Message, inner: &Struct) -> String {
     let mut out = String::new();
     for (field, _, versions) in &tagged {
         let name = field.rust_name();
-        let mut present = differs(field, &format!("self.{name}"));
+        let mut present = differs_from_default(field, &format!("self.{name}"));
         if let Some(condition) = condition(*versions, flexible_range(message)) {
             present = format!("{condition} && {present}");
         }
@@ -419,7 +421,7 @@ fn element_writer(message: &Message, element: &Type, name: &str) -> String {
 }
 
 /// Wraps a statement in a check for `versions`.
-fn guarded(message: &Message, versions: Versions, statement: &str) -> String {
+fn version_guarded(message: &Message, versions: Versions, statement: &str) -> String {
     let versions = versions.within(message.versions);
     if versions.is_empty() {
         return String::new();
@@ -489,12 +491,12 @@ fn field_flexible(message: &Message, name: &str) -> String {
 fn uses_version(message: &Message, inner: &Struct) -> bool {
     let mut body = String::new();
     for field in &inner.fields {
-        body.push_str(&guarded(message, field.versions, &read_field(message, field)));
+        body.push_str(&version_guarded(message, field.versions, &read_field(message, field)));
         body.push_str(&write_field(message, field, "self.x"));
         if field.tag.is_some() || !field.versions.covers(message.versions) && !field.ignorable {
             body.push_str("version");
         }
     }
-    body.push_str(&guarded(message, message.flexible, "tags"));
+    body.push_str(&version_guarded(message, message.flexible, "tags"));
     body.contains("version")
 }

@@ -12,12 +12,12 @@ const TABLES: [&str; 6] = [
     include_str!("../../../crates/log/schemas/fields.txt"),
 ];
 
-static MEANINGS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| lines().collect());
+static DESCRIPTIONS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| lines().collect());
 
 /// Returns the description of this struct's field, falling back to the one for all fields with that name.
-pub(super) fn meaning(inner: &str, field: &str) -> Option<&'static str> {
-    let exact = MEANINGS.get(&*format!("{inner}.{field}"));
-    exact.or_else(|| MEANINGS.get(field)).copied()
+pub(super) fn description(struct_name: &str, field: &str) -> Option<&'static str> {
+    let exact = DESCRIPTIONS.get(&*format!("{struct_name}.{field}"));
+    exact.or_else(|| DESCRIPTIONS.get(field)).copied()
 }
 
 fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_line_is_about_a_field_that_there_is() {
+    fn every_description_refers_to_an_existing_field() {
         let root = crate::workspace::root();
         let mut code = String::new();
         for path in crate::source::files(&root, ".schema").unwrap() {
@@ -38,17 +38,20 @@ mod tests {
         }
         let names: std::collections::BTreeSet<&str> =
             code.split(|c: char| !c.is_alphanumeric()).collect();
-        for (key, meaning) in lines() {
+        for (key, description) in lines() {
             assert!(key.split('.').all(|name| names.contains(name)), "no schema defines {key}");
-            assert!(meaning.ends_with('.'), "the description of {key} does not end with a period");
+            assert!(
+                description.ends_with('.'),
+                "the description of {key} does not end with a period"
+            );
         }
-        assert_eq!(lines().count(), MEANINGS.len(), "a field is described twice");
+        assert_eq!(lines().count(), DESCRIPTIONS.len(), "a field is described twice");
     }
 
     #[test]
-    fn the_line_of_a_struct_comes_before_the_general_one() {
-        assert_eq!(meaning("TopicRecord", "TopicId"), meaning("FetchTopic", "TopicId"));
-        assert_ne!(meaning("AclCreation", "Host"), meaning("Coordinator", "Host"));
-        assert_eq!(meaning("TopicRecord", "NoSuchField"), None);
+    fn struct_specific_description_takes_precedence() {
+        assert_eq!(description("TopicRecord", "TopicId"), description("FetchTopic", "TopicId"));
+        assert_ne!(description("AclCreation", "Host"), description("Coordinator", "Host"));
+        assert_eq!(description("TopicRecord", "NoSuchField"), None);
     }
 }

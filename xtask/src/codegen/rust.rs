@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use ottla_schema::{Field, Message, Struct, Type, Versions};
 
 /// Returns the expression that tests whether the field differs from its default.
-pub(super) fn differs(field: &Field, place: &str) -> String {
+pub(super) fn differs_from_default(field: &Field, place: &str) -> String {
     let nullable = !field.nullable.is_empty();
     let default = field.default.as_deref();
     if nullable {
@@ -28,7 +28,7 @@ pub(super) fn differs(field: &Field, place: &str) -> String {
         Type::Plain("string" | "bytes" | "records") | Type::Array(_) => {
             format!("!{place}.is_empty()")
         }
-        Type::Plain(_) => format!("{place} != {}", number(default)),
+        Type::Plain(_) => format!("{place} != {}", default_number(default)),
         Type::Struct(_) => format!("{place} != Default::default()"),
     }
 }
@@ -47,7 +47,7 @@ pub(super) fn default_value(field: &Field) -> String {
         Type::Plain("uuid" | "string" | "bytes" | "records" | "float64")
         | Type::Array(_)
         | Type::Struct(_) => "Default::default()".to_owned(),
-        Type::Plain(_) => number(default),
+        Type::Plain(_) => default_number(default),
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) fn derives_default(inner: &Struct) -> bool {
     })
 }
 
-pub(super) fn number(default: Option<&str>) -> String {
+pub(super) fn default_number(default: Option<&str>) -> String {
     match default {
         None => "0".to_owned(),
         Some("9223372036854775807") => "i64::MAX".to_owned(),
@@ -144,7 +144,7 @@ pub(super) fn primitive(plain: &str) -> &'static str {
 }
 
 /// Returns a field's doc comment: its description, if there is one, and its versions.
-pub(super) fn doc(field: &Field, meaning: Option<&str>) -> String {
+pub(super) fn doc(field: &Field, description: Option<&str>) -> String {
     let mut text = format!("Versions {}", range(field.versions));
     if !field.nullable.is_empty() {
         let _ = write!(text, ", may be null in {}", range(field.nullable));
@@ -158,8 +158,9 @@ pub(super) fn doc(field: &Field, meaning: Option<&str>) -> String {
     if field.ignorable {
         text.push_str(", dropped elsewhere");
     }
-    let meaning = meaning.map(|meaning| format!("/// {meaning}\n///\n")).unwrap_or_default();
-    format!("{meaning}/// {text}.")
+    let description =
+        description.map(|description| format!("/// {description}\n///\n")).unwrap_or_default();
+    format!("{description}/// {text}.")
 }
 
 pub(super) fn range(versions: Versions) -> String {

@@ -5,20 +5,20 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::tree::{Tree, date};
-use super::{Contents, GLIBC, VERSION};
+use super::tree::{PackageTree, source_date_epoch};
+use super::{GLIBC, PackageContents, VERSION};
 use crate::{process, workspace};
 
-pub(super) fn pack(contents: &Contents<'_>, out: &Path) -> Result<PathBuf> {
-    let (tree, processor) = (Tree::new()?, contents.processor);
+pub(super) fn pack(contents: &PackageContents<'_>, out: &Path) -> Result<PathBuf> {
+    let (tree, architecture) = (PackageTree::new()?, contents.architecture);
     tree.copy(&workspace::root().join("packaging/debian"), ".")?;
     contents.install(&tree, "usr")?;
     let size =
         process::output(Command::new("du").args(["-sk", "--apparent-size"]).arg(tree.root()))?;
-    let control = std::fs::read_to_string(tree.place("DEBIAN/control")?)?;
+    let control = std::fs::read_to_string(tree.entry_path("DEBIAN/control")?)?;
     let fields = [
         ("@VERSION@", VERSION),
-        ("@ARCHITECTURE@", processor),
+        ("@ARCHITECTURE@", architecture),
         ("@GLIBC@", GLIBC),
         ("@KIB@", size.split('\t').next().unwrap_or("0")),
     ];
@@ -27,10 +27,10 @@ pub(super) fn pack(contents: &Contents<'_>, out: &Path) -> Result<PathBuf> {
         &fields.iter().fold(control, |text, (name, value)| text.replace(name, value)),
     )?;
     tree.set_modes()?;
-    let package = out.join(format!("ottla_{VERSION}_{processor}.deb"));
+    let package = out.join(format!("ottla_{VERSION}_{architecture}.deb"));
     let mut dpkg = Command::new("dpkg-deb");
     // Every dpkg version supports gzip.
     dpkg.args(["--root-owner-group", "-Zgzip", "-z6", "--build"]).args([tree.root(), &package]);
-    process::output(dpkg.env("SOURCE_DATE_EPOCH", date()))?;
+    process::output(dpkg.env("SOURCE_DATE_EPOCH", source_date_epoch()))?;
     Ok(package)
 }

@@ -7,8 +7,8 @@ use std::process::Command;
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::tree::{Tree, date, sha256};
-use super::{Contents, VERSION};
+use super::tree::{PackageTree, sha256, source_date_epoch};
+use super::{PackageContents, VERSION};
 use crate::{process, workspace};
 
 /// The BusyBox applets used by startup scripts and health checks in compose files.
@@ -16,7 +16,7 @@ const APPLETS: &str = "awk basename cat chmod chown cp cut date df dirname du ec
                        kill less ln ls mkdir mktemp mv netstat nslookup printf ps readlink rm sed seq sh sleep sort stat tail \
                        tar tee test timeout touch tr true uniq vi wc wget which xargs";
 /// Directories writable by the node's user and by group 0, which OpenShift uses to run the container.
-const WRITABLE: [&str; 5] = [
+const WRITABLE_DIRS: [&str; 5] = [
     "etc/kafka/secrets",
     "mnt/shared/config",
     "opt/kafka/config",
@@ -24,19 +24,20 @@ const WRITABLE: [&str; 5] = [
     "var/lib/kafka/data",
 ];
 
-pub(super) fn pack(contents: &Contents<'_>, packages: &Path, out: &Path) -> Result<PathBuf> {
-    let (layout, name) = (Tree::new()?, format!("ottla:{VERSION}"));
-    let (mut layers, mut unpacked) = (Vec::new(), Vec::new());
-    for tar in
-        [base(packages, layout.place("base.tar")?)?, own(contents, layout.place("own.tar")?)?]
-    {
-        unpacked.push(format!("sha256:{}", sha256(&tar)?));
+pub(super) fn pack(contents: &PackageContents<'_>, packages: &Path, out: &Path) -> Result<PathBuf> {
+    let (layout, name) = (PackageTree::new()?, format!("ottla:{VERSION}"));
+    let (mut layers, mut diff_ids) = (Vec::new(), Vec::new());
+    for tar in [
+        base_layer(packages, layout.entry_path("base.tar")?)?,
+        ottla_layer(contents, layout.entry_path("own.tar")?)?,
+    ] {
+        diff_ids.push(format!("sha256:{}", sha256(&tar)?));
         process::run(Command::new("gzip").arg("-n").arg(&tar))?;
-        layers.push(blob(&layout, &tar.with_added_extension("gz"), "layer.v1.tar+gzip")?);
+        layers.push(add_blob(&layout, &tar.with_added_extension("gz"), "layer.v1.tar+gzip")?);
     }
-    let document = |json: Value, kind| {
+    let add_json_blob = |json: Value, kind| {
         layout.write("next", &json.to_string())?;
-        blob(&layout, &layout.place("next")?, kind)
+        add_blob(&layout, &layout.entry_path("next")?, kind)
     };
     let mut settings: Value =
         serde_json::from_str(include_str!("../../../packaging/image/config.json"))?;
@@ -45,15 +46,15 @@ pub(super) fn pack(contents: &Contents<'_>, packages: &Path, out: &Path) -> Resu
         "-u",
         "+%FT%TZ",
         "-d",
-        &format!("@{}", date()),
+        &format!("@{}", source_date_epoch()),
     ]))?;
     let config = json!({
-        "created": created.trim(), "architecture": contents.processor, "os": "linux", "config": settings,
-        "rootfs": {"type": "layers", "diff_ids": unpacked},
+        "created": created.trim(), "architecture": contents.architecture, "os": "linux", "config": settings,
+        "rootfs": {"type": "layers", "diff_ids": diff_ids},
     });
-    let config = document(config, "config.v1+json")?;
+    let config = add_json_blob(config, "config.v1+json")?;
     let kind = "manifest.v1+json";
-    let mut manifest = document(
+    let mut manifest = add_json_blob(
         json!({"schemaVersion": 2, "mediaType": media_type(kind), "config": config, "layers": layers}),
         kind,
     )?;
@@ -67,7 +68,7 @@ pub(super) fn pack(contents: &Contents<'_>, packages: &Path, out: &Path) -> Resu
     };
     let docker = json!([{"Config": path(&config), "RepoTags": [name], "Layers": layers.iter().map(path).collect::<Vec<_>>()}]);
     layout.write("manifest.json", &docker.to_string())?;
-    layout.pack(out.join(format!("ottla-image-{VERSION}-{}.tar", contents.processor)))
+    layout.pack(out.join(format!("ottla-image-{VERSION}-{}.tar", contents.architecture)))
 }
 
 fn media_type(kind: &str) -> String {
@@ -75,30 +76,28 @@ fn media_type(kind: &str) -> String {
 }
 
 /// Moves a file to its content-addressed path, and returns its descriptor.
-fn blob(layout: &Tree, file: &Path, kind: &str) -> Result<Value> {
+fn add_blob(layout: &PackageTree, file: &Path, kind: &str) -> Result<Value> {
     let (sum, size) = (sha256(file)?, file.metadata()?.len());
-    std::fs::rename(file, layout.place(&format!("blobs/sha256/{sum}"))?)?;
+    std::fs::rename(file, layout.entry_path(&format!("blobs/sha256/{sum}"))?)?;
     Ok(json!({"mediaType": media_type(kind), "digest": format!("sha256:{sum}"), "size": size}))
 }
 
-fn base(packages: &Path, archive: PathBuf) -> Result<PathBuf> {
-    let tree = Tree::new()?;
+fn base_layer(packages: &Path, archive: PathBuf) -> Result<PathBuf> {
+    let tree = PackageTree::new()?;
     tree.copy(packages, ".")?;
-    let authorities = std::fs::read_dir(tree.place("usr/share/ca-certificates/mozilla")?)?;
-    let mut authorities = authorities
+    let ca_certificates = std::fs::read_dir(tree.entry_path("usr/share/ca-certificates/mozilla")?)?;
+    let mut ca_certificates = ca_certificates
         .map(|entry| std::fs::read_to_string(entry?.path()))
         .collect::<Result<Vec<_>, _>>()?;
-    authorities.sort();
-    tree.write("etc/ssl/certs/ca-certificates.crt", &authorities.concat())?;
+    ca_certificates.sort();
+    tree.write("etc/ssl/certs/ca-certificates.crt", &ca_certificates.concat())?;
     // Removes all documentation except the licences.
     let prune = "rm -rf fetched.lock usr/lib/*/gconv usr/share/ca-certificates usr/share/locale usr/share/man && \
                  find usr/share/doc -type f ! -name copyright -delete";
     process::run(Command::new("sh").args(["-c", prune]).current_dir(tree.root()))?;
     // Since Debian 13, packages install everything under `/usr`.
-    for folder in
-        ["bin", "lib", "lib64"].into_iter().filter(|folder| !tree.root().join(folder).exists())
-    {
-        tree.link(&format!("usr/{folder}"), folder)?;
+    for dir in ["bin", "lib", "lib64"].into_iter().filter(|dir| !tree.root().join(dir).exists()) {
+        tree.link(&format!("usr/{dir}"), dir)?;
     }
     APPLETS.split(' ').try_for_each(|applet| tree.link("busybox", &format!("bin/{applet}")))?;
     // Health checks use `nc -z`, which Debian's BusyBox lacks.
@@ -109,8 +108,8 @@ fn base(packages: &Path, archive: PathBuf) -> Result<PathBuf> {
     tree.pack(archive)
 }
 
-fn own(contents: &Contents<'_>, archive: PathBuf) -> Result<PathBuf> {
-    let tree = Tree::new()?;
+fn ottla_layer(contents: &PackageContents<'_>, archive: PathBuf) -> Result<PathBuf> {
+    let tree = PackageTree::new()?;
     tree.copy(&workspace::root().join("packaging/image/etc"), "etc")?;
     tree.copy(contents.binary, "usr/bin/ottla")?;
     tree.copy(&workspace::root().join("LICENSE"), "usr/share/doc/ottla/copyright")?;
@@ -120,13 +119,14 @@ fn own(contents: &Contents<'_>, archive: PathBuf) -> Result<PathBuf> {
         tree.link("ottla", &format!("usr/bin/{}", tool.trim_end_matches(".sh")))?;
     }
     tree.link("/etc/kafka/docker/run", "etc/confluent/docker/run")?;
-    WRITABLE.iter().try_for_each(|folder| tree.place(folder).map(drop))?;
+    WRITABLE_DIRS.iter().try_for_each(|dir| tree.entry_path(dir).map(drop))?;
     let archive = tree.pack(archive)?;
-    for (folders, rights) in
-        [(&WRITABLE[..], ["--owner=1000", "--mode=775"]), (&["tmp"], ["--owner=0", "--mode=1777"])]
-    {
-        folders.iter().try_for_each(|folder| std::fs::create_dir(tree.root().join(folder)))?;
-        process::run(tree.tar(&archive).arg("--append").args(rights).args(folders))?;
+    for (dirs, permissions) in [
+        (&WRITABLE_DIRS[..], ["--owner=1000", "--mode=775"]),
+        (&["tmp"], ["--owner=0", "--mode=1777"]),
+    ] {
+        dirs.iter().try_for_each(|dir| std::fs::create_dir(tree.root().join(dir)))?;
+        process::run(tree.tar(&archive).arg("--append").args(permissions).args(dirs))?;
     }
     Ok(archive)
 }

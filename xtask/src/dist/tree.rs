@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use ottla_testkit::Folder;
+use ottla_testkit::TempDir;
 
 use crate::{process, workspace};
 
-pub(super) struct Tree(Folder);
+pub(super) struct PackageTree(TempDir);
 
-impl Tree {
+impl PackageTree {
     pub(super) fn new() -> Result<Self> {
-        Folder::new("package").map(Self)
+        TempDir::new("package").map(Self)
     }
 
     pub(super) fn root(&self) -> &Path {
@@ -20,23 +20,23 @@ impl Tree {
     }
 
     /// Returns the path of an entry, creating its parent directory.
-    pub(super) fn place(&self, name: &str) -> Result<PathBuf> {
+    pub(super) fn entry_path(&self, name: &str) -> Result<PathBuf> {
         let path = self.root().join(name);
         std::fs::create_dir_all(path.parent().context("path has no parent directory")?)?;
         Ok(path)
     }
 
     pub(super) fn write(&self, name: &str, text: &str) -> Result<()> {
-        Ok(std::fs::write(self.place(name)?, text)?)
+        Ok(std::fs::write(self.entry_path(name)?, text)?)
     }
 
     pub(super) fn link(&self, target: &str, name: &str) -> Result<()> {
-        std::os::unix::fs::symlink(target, self.place(name)?).with_context(|| name.to_owned())
+        std::os::unix::fs::symlink(target, self.entry_path(name)?).with_context(|| name.to_owned())
     }
 
     /// Copies a file, or a directory recursively.
     pub(super) fn copy(&self, from: &Path, name: &str) -> Result<()> {
-        process::run(Command::new("cp").arg("-RPT").arg(from).arg(self.place(name)?))
+        process::run(Command::new("cp").arg("-RPT").arg(from).arg(self.entry_path(name)?))
     }
 
     /// Makes all entries world-readable and owner-writable.
@@ -62,7 +62,7 @@ impl Tree {
             "--sort=name",
             "--numeric-owner",
             "--group=0",
-            &format!("--mtime=@{}", date()),
+            &format!("--mtime=@{}", source_date_epoch()),
         ]);
         tar.arg("--file").arg(archive);
         tar
@@ -70,7 +70,7 @@ impl Tree {
 }
 
 /// Returns the Unix timestamp for all files: `SOURCE_DATE_EPOCH`, or else the time of the last commit.
-pub(super) fn date() -> String {
+pub(super) fn source_date_epoch() -> String {
     let commit = || {
         process::output(
             Command::new("git").args(["log", "-1", "--format=%ct"]).current_dir(workspace::root()),

@@ -9,14 +9,19 @@ use crate::process;
 use crate::workspace::{Package, Workspace};
 
 /// Returns the selected packages and their transitive dependencies in this workspace, in workspace order.
-pub(super) fn needed<'a>(workspace: &'a Workspace, chosen: &[&'a Package]) -> Vec<&'a Package> {
-    let mut names: Vec<&str> = chosen.iter().map(|package| package.name.as_str()).collect();
+pub(super) fn with_dependencies<'a>(
+    workspace: &'a Workspace,
+    selected: &[&'a Package],
+) -> Vec<&'a Package> {
+    let mut names: Vec<&str> = selected.iter().map(|package| package.name.as_str()).collect();
     let mut at = 0;
     while let Some(name) = names.get(at).copied() {
         let package = workspace.packages.iter().find(|package| package.name == name);
-        for used in package.into_iter().flat_map(|p| &p.dependencies).filter(|used| !used.dev) {
-            if !names.contains(&used.name.as_str()) {
-                names.push(&used.name);
+        for dependency in
+            package.into_iter().flat_map(|p| &p.dependencies).filter(|dependency| !dependency.dev)
+        {
+            if !names.contains(&dependency.name.as_str()) {
+                names.push(&dependency.name);
             }
         }
         at += 1;
@@ -25,30 +30,30 @@ pub(super) fn needed<'a>(workspace: &'a Workspace, chosen: &[&'a Package]) -> Ve
 }
 
 /// Packages and unpacks the crates, and returns the `[patch]` section that substitutes them for the registry's.
-pub(super) fn unpack(workspace: &Workspace, needed: &[&Package], folder: &Path) -> Result<String> {
+pub(super) fn unpack(workspace: &Workspace, needed: &[&Package], dir: &Path) -> Result<String> {
     // Includes uncommitted files. Verification is skipped, because the example programs build the packages anyway.
     let arguments = ["package", "--quiet", "--allow-dirty", "--no-verify", "--exclude-lockfile"];
     let mut command = process::cargo(&workspace.root, &arguments);
     needed.iter().for_each(|package| _ = command.args(["--package", &package.name]));
     process::run(&mut command)?;
-    let fresh = folder.with_extension("new");
+    let staging_dir = dir.with_extension("new");
     let mut patches = "[patch.crates-io]\n".to_owned();
     for package in needed {
-        std::fs::create_dir_all(&fresh)?;
+        std::fs::create_dir_all(&staging_dir)?;
         let stem = format!("{}-{}", package.name, env!("CARGO_PKG_VERSION"));
         let packed = workspace.target.join("package").join(format!("{stem}.crate"));
-        process::run(Command::new("tar").arg("-xzf").arg(&packed).arg("-C").arg(&fresh))?;
-        ensure!(fresh.join(&stem).join("LICENSE").is_file(), "{stem} has no LICENSE");
-        update(&fresh.join(&stem), &folder.join(&stem))?;
-        patches.push_str(&format!("{} = {{ path = {:?} }}\n", package.name, folder.join(&stem)));
-        std::fs::remove_dir_all(&fresh)?;
+        process::run(Command::new("tar").arg("-xzf").arg(&packed).arg("-C").arg(&staging_dir))?;
+        ensure!(staging_dir.join(&stem).join("LICENSE").is_file(), "{stem} has no LICENSE");
+        sync_directory(&staging_dir.join(&stem), &dir.join(&stem))?;
+        patches.push_str(&format!("{} = {{ path = {:?} }}\n", package.name, dir.join(&stem)));
+        std::fs::remove_dir_all(&staging_dir)?;
     }
     Ok(patches)
 }
 
 /// Makes `old` identical to `new`. Unchanged files keep their modification time, which cargo uses to decide what to
 /// recompile; the files in a package all have the same timestamp.
-fn update(new: &Path, old: &Path) -> Result<()> {
+fn sync_directory(new: &Path, old: &Path) -> Result<()> {
     std::fs::create_dir_all(old)?;
     for entry in std::fs::read_dir(old)? {
         let entry = entry?;
@@ -63,11 +68,11 @@ fn update(new: &Path, old: &Path) -> Result<()> {
     }
     for entry in std::fs::read_dir(new)? {
         let entry = entry?;
-        let place = old.join(entry.file_name());
+        let destination = old.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            update(&entry.path(), &place)?;
+            sync_directory(&entry.path(), &destination)?;
         } else {
-            write_if_changed(&place, &std::fs::read(entry.path())?)?;
+            write_if_changed(&destination, &std::fs::read(entry.path())?)?;
         }
     }
     Ok(())
@@ -86,12 +91,12 @@ mod tests {
     use crate::workspace::Dependency;
 
     #[test]
-    fn packages_come_with_what_they_need() {
+    fn includes_transitive_dependencies_except_dev() {
         let package = |short: &str, uses: &[(&str, bool)]| Package {
-            short: short.into(),
+            short_name: short.into(),
             name: format!("ottla-{short}"),
-            folder: "/".into(),
-            published: true,
+            dir: "/".into(),
+            is_publishable: true,
             dependencies: uses
                 .iter()
                 .map(|(name, dev)| Dependency { name: (*name).into(), dev: *dev })
@@ -104,23 +109,23 @@ mod tests {
             package("log", &[("ottla-record", false), ("bytes", false), ("ottla-net", true)]),
         ];
         let workspace = Workspace { root: "/".into(), target: "/".into(), packages };
-        let found = needed(&workspace, &[&workspace.packages[3]]);
-        let names: Vec<&str> = found.iter().map(|package| package.short.as_str()).collect();
+        let found = with_dependencies(&workspace, &[&workspace.packages[3]]);
+        let names: Vec<&str> = found.iter().map(|package| package.short_name.as_str()).collect();
         assert_eq!(names, ["types", "record", "log"]);
     }
 
     #[test]
-    fn an_update_leaves_what_did_not_change() {
-        let folder = ottla_testkit::Folder::new("update").unwrap();
-        let (new, old) = (folder.path().join("new"), folder.path().join("old"));
+    fn sync_leaves_unchanged_files_untouched() {
+        let dir = ottla_testkit::TempDir::new("update").unwrap();
+        let (new, old) = (dir.path().join("new"), dir.path().join("old"));
         for (file, text) in [("new/a", "1"), ("new/sub/b", "2"), ("old/a", "1"), ("old/c/d", "3")] {
-            let path = folder.path().join(file);
+            let path = dir.path().join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
         let time = || old.join("a").metadata().unwrap().modified().unwrap();
         let before = time();
-        update(&new, &old).unwrap();
+        sync_directory(&new, &old).unwrap();
         assert_eq!(time(), before);
         assert_eq!(std::fs::read(old.join("sub/b")).unwrap(), b"2");
         assert!(!old.join("c").exists());

@@ -9,7 +9,7 @@ pub(super) struct Readme {
     /// The first Rust example, as a program.
     pub(super) program: String,
     /// False if the example needs an external service, such as a broker.
-    pub(super) runs: bool,
+    pub(super) is_runnable: bool,
 }
 
 impl Readme {
@@ -21,26 +21,26 @@ impl Readme {
         if let Some(link) = relative_link(text) {
             bail!("the relative link {link} is broken outside the repository");
         }
-        let dependencies = blocks(text, "toml").map(|(_, block)| block);
+        let dependencies = code_blocks(text, "toml").map(|(_, block)| block);
         let dependencies = dependencies
             .into_iter()
             .find(|block| block.starts_with("[dependencies]"))
             .unwrap_or_else(|| {
                 format!("[dependencies]\n{name} = \"{}\"\n", env!("CARGO_PKG_VERSION"))
             });
-        let (fence, example) = blocks(text, "rust")
+        let (fence, example) = code_blocks(text, "rust")
             .find(|(fence, _)| !fence.contains("ignore"))
             .unwrap_or_else(|| ("", format!("use {} as _;\n", name.replace('-', "_"))));
         Ok(Self {
             dependencies,
-            program: program(&shown(&example)),
-            runs: !fence.contains("no_run"),
+            program: wrap_in_main(&unhidden(&example)),
+            is_runnable: !fence.contains("no_run"),
         })
     }
 }
 
 /// Returns the code blocks in `language`, each with its opening fence.
-fn blocks<'a>(text: &'a str, language: &str) -> impl Iterator<Item = (&'a str, String)> {
+fn code_blocks<'a>(text: &'a str, language: &str) -> impl Iterator<Item = (&'a str, String)> {
     let opening = format!("```{language}");
     let mut lines = text.lines();
     std::iter::from_fn(move || {
@@ -56,13 +56,13 @@ fn relative_link(text: &str) -> Option<&str> {
 }
 
 /// Strips rustdoc's hidden-line markers from an example.
-fn shown(example: &str) -> String {
+fn unhidden(example: &str) -> String {
     let lines = example.lines();
-    let shown = lines.map(|l| l.strip_prefix("# ").unwrap_or(if l == "#" { "" } else { l }));
-    shown.flat_map(|line| [line, "\n"]).collect()
+    let unhidden = lines.map(|l| l.strip_prefix("# ").unwrap_or(if l == "#" { "" } else { l }));
+    unhidden.flat_map(|line| [line, "\n"]).collect()
 }
 
-fn program(example: &str) -> String {
+fn wrap_in_main(example: &str) -> String {
     if example.contains("fn main(") {
         return example.to_string();
     }
@@ -89,26 +89,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_example_is_the_program() {
+    fn first_example_becomes_the_program() {
         let text = "# x\n\n```toml\n[a]\n```\n\n```toml\n[dependencies]\na = \"1\"\n```\n\n```rust,no_run\n# use a::b;\nlet c = 1;\n```\n";
         let readme = Readme::parse(text, "a").unwrap();
         assert_eq!(readme.dependencies, "[dependencies]\na = \"1\"\n");
         assert_eq!(readme.program, "fn main() {\nuse a::b;\nlet c = 1;\n}\n");
-        assert!(!readme.runs);
+        assert!(!readme.is_runnable);
         let readme = Readme::parse("```rust,ignore\n```", "ottla-a").unwrap();
         assert_eq!(readme.program, "fn main() {\nuse ottla_a as _;\n}\n");
         assert!(readme.dependencies.starts_with("[dependencies]\nottla-a = \""));
-        assert_eq!(program("fn main() {}"), "fn main() {}");
+        assert_eq!(wrap_in_main("fn main() {}"), "fn main() {}");
     }
 
     #[test]
-    fn links_lead_somewhere_from_everywhere() {
+    fn detects_relative_links() {
         assert_eq!(relative_link("[a](https://a.example) [b](../b.md)"), Some("../b.md"));
         assert_eq!(relative_link("[a](https://a.example) [b](#b)"), None);
     }
 
     #[test]
-    fn our_crates_can_come_from_git() {
+    fn rewrites_our_crates_as_git_dependencies() {
         let text = "[dependencies]\nbytes = \"1\"\nottla-log = \"0.1\"\n";
         let expected = "[dependencies]\nbytes = \"1\"\nottla-log = { git = \"file:///r\" }\n";
         assert_eq!(with_git(text, "file:///r"), expected);

@@ -15,7 +15,7 @@ use crate::{faults, process};
 use table::{MUTANTS, StorageMutant, Switch};
 
 /// The environment variable that lists the enabled switches, as in `[0][7]`.
-const VARIABLE: &str = "OTTLA_MUTANT_SWITCHES";
+const SWITCHES_VARIABLE: &str = "OTTLA_MUTANT_SWITCHES";
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 pub(super) enum Harness {
@@ -30,18 +30,18 @@ pub(super) fn run(
     harness: Harness,
     only: &str,
     limit: Duration,
-    copy: &Path,
+    source_copy: &Path,
     directory: &Path,
 ) -> Result<()> {
     let applies = |it: &&StorageMutant| it.is_simulated || harness == Harness::Nodes;
-    let chosen: Vec<_> =
+    let selected: Vec<_> =
         MUTANTS.iter().filter(applies).filter(|it| it.name.contains(only)).collect();
     ensure!(
-        !chosen.is_empty(),
+        !selected.is_empty(),
         "no storage bug for this harness has a name that contains `{only}`"
     );
     for (number, switch) in switches().into_iter().enumerate() {
-        let path = copy.join("crates").join(switch.file);
+        let path = source_copy.join("crates").join(switch.file);
         std::fs::write(&path, with_switch(&std::fs::read_to_string(&path)?, switch, number)?)?;
     }
     let (build, binary) = match harness {
@@ -51,10 +51,10 @@ pub(super) fn run(
         Harness::Nodes => ("--workspace --bin ottla", "debug/ottla"),
     };
     let target = directory.join("target");
-    let mut command = process::cargo(copy, &["build", "--quiet"]);
+    let mut command = process::cargo(source_copy, &["build", "--quiet"]);
     process::run(command.args(build.split(' ')).env("CARGO_TARGET_DIR", &target))?;
     let (binary, mut missed) = (target.join(binary), Vec::new());
-    for mutant in chosen {
+    for mutant in selected {
         let finding = match harness {
             Harness::Simulation => simulate(&binary, mutant, limit)?,
             Harness::Nodes => run_nodes(&binary, mutant, limit, &directory.join("faults.jsonl"))?,
@@ -81,12 +81,13 @@ fn with_switch(source: &str, switch: &Switch, number: usize) -> Result<String> {
     let Switch { file, find, replace } = switch;
     let count = source.matches(find).count();
     ensure!(count == 1, "{file} contains `{find}` {count} times instead of once");
-    let on = format!("std::env::var({VARIABLE:?}).is_ok_and(|on| on.contains(\"[{number}]\"))");
+    let on =
+        format!("std::env::var({SWITCHES_VARIABLE:?}).is_ok_and(|on| on.contains(\"[{number}]\"))");
     Ok(source.replace(find, &replace.replace("$on", &on).replace("$found", find)))
 }
 
-/// Returns the value of [`VARIABLE`] that enables `mutant`.
-fn selection(mutant: &StorageMutant) -> String {
+/// Returns the value of [`SWITCHES_VARIABLE`] that enables `mutant`.
+fn enabled_switches(mutant: &StorageMutant) -> String {
     let on = switches().into_iter().enumerate().filter(|(_, it)| mutant.switches.contains(it));
     on.map(|(number, _)| format!("[{number}]")).collect()
 }
@@ -94,7 +95,9 @@ fn selection(mutant: &StorageMutant) -> String {
 /// Describes the first seed that fails with the bug, after checking that it passes without the bug.
 fn simulate(binary: &Path, mutant: &StorageMutant, limit: Duration) -> Result<Option<String>> {
     let mut search = Command::new(binary);
-    search.args(["--seeds", "1000000000", "--failures", "1"]).env(VARIABLE, selection(mutant));
+    search
+        .args(["--seeds", "1000000000", "--failures", "1"])
+        .env(SWITCHES_VARIABLE, enabled_switches(mutant));
     let (started, mut found) = (Instant::now(), None);
     process::run_bounded(search.stderr(Stdio::null()), limit, |line| {
         let failure = line.strip_prefix("seed ").and_then(|rest| rest.split_once(": "));
@@ -116,8 +119,9 @@ fn run_nodes(
     record: &Path,
 ) -> Result<Option<String>> {
     std::fs::write(record, "")?;
-    let mut campaign = faults::campaign(binary, limit, record);
-    let status = campaign.env(VARIABLE, selection(mutant)).stdout(Stdio::null()).status()?;
+    let mut campaign = faults::campaign_command(binary, limit, record);
+    let status =
+        campaign.env(SWITCHES_VARIABLE, enabled_switches(mutant)).stdout(Stdio::null()).status()?;
     if status.success() {
         return Ok(None);
     }
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_switch_has_its_place_and_every_bug_its_result() {
+    fn every_switch_applies_and_every_bug_is_documented() {
         let root = crate::workspace::root();
         let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
         for switch in switches() {

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::Unavailable;
+use super::FetchError;
 use crate::process;
 use crate::workspace::{self, Workspace};
 
 /// Apache Kafka itself: broker, tools, clients, Connect.
-pub(super) const KAFKA: Jars = Jars {
+pub(super) const KAFKA: JarSet = JarSet {
     name: "java",
     pom: "crates/conformance/java/peers/pom.xml",
     lock: "crates/conformance/java/peers/jars.lock",
@@ -23,7 +23,7 @@ pub(super) const KAFKA: Jars = Jars {
 };
 
 /// Only the client library, in the versions of the client matrix.
-pub(super) const CLIENTS: Jars = Jars {
+pub(super) const CLIENTS: JarSet = JarSet {
     name: "kafka-clients",
     pom: "crates/conformance/clients/java/pom.xml",
     lock: "crates/conformance/clients/java/jars.lock",
@@ -31,10 +31,10 @@ pub(super) const CLIENTS: Jars = Jars {
 };
 
 const ATTEMPTS: u32 = 3;
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(600);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A set of jars that is fetched together.
-pub(super) struct Jars {
+pub(super) struct JarSet {
     /// The subdirectory of the peers directory.
     name: &'static str,
     pom: &'static str,
@@ -44,135 +44,135 @@ pub(super) struct Jars {
 }
 
 /// The paths of a jar set's directories and marker files.
-struct Places {
+struct JarPaths {
     libs: PathBuf,
     rejected: PathBuf,
     /// A copy of the pom that the jars were fetched with.
-    fetched: PathBuf,
+    fetched_pom: PathBuf,
     /// A copy of the lock file that the jars were verified against.
-    checked: PathBuf,
+    checked_lock: PathBuf,
 }
 
-impl Jars {
-    fn places(&self, workspace: &Workspace) -> Places {
-        let folder = workspace::peers_folder(workspace).join(self.name);
-        Places {
-            libs: folder.join("libs"),
-            rejected: folder.join("libs-rejected"),
-            fetched: folder.join("fetched-pom.xml"),
-            checked: folder.join("checked-jars.lock"),
+impl JarSet {
+    fn paths(&self, workspace: &Workspace) -> JarPaths {
+        let dir = workspace::peers_dir(workspace).join(self.name);
+        JarPaths {
+            libs: dir.join("libs"),
+            rejected: dir.join("libs-rejected"),
+            fetched_pom: dir.join("fetched-pom.xml"),
+            checked_lock: dir.join("checked-jars.lock"),
         }
     }
 
     /// Fetches the jars, unless they already match the current pom and lock file.
-    pub(super) fn fetch(&self, workspace: &Workspace) -> Result<(), Unavailable> {
+    pub(super) fn fetch(&self, workspace: &Workspace) -> Result<(), FetchError> {
         self.fetch_unchecked(workspace)?;
         self.check_fetched(workspace)
     }
 
     /// Fetches the jars and writes their checksums to the lock file. Used after the pom has changed.
     pub(super) fn update_lock(&self, workspace: &Workspace) -> Result<()> {
-        let places = self.places(workspace);
+        let paths = self.paths(workspace);
         // The existing jars may be the rejected ones, so they are refetched.
-        std::fs::remove_file(&places.fetched).ok();
+        std::fs::remove_file(&paths.fetched_pom).ok();
         self.fetch_unchecked(workspace)
-            .map_err(Unavailable::into_error)
+            .map_err(FetchError::into_error)
             .context("failed to fetch the jars")?;
-        let (sums, lock) = (self.sums(&places.libs)?, self.lock);
-        std::fs::write(workspace.root.join(lock), &sums)?;
-        std::fs::write(&places.checked, &sums)?;
-        let count = sums.lines().count();
+        let (checksums, lock) = (self.checksums(&paths.libs)?, self.lock);
+        std::fs::write(workspace.root.join(lock), &checksums)?;
+        std::fs::write(&paths.checked_lock, &checksums)?;
+        let count = checksums.lines().count();
         println!(
             "wrote the checksums of {count} jars to {lock}; review the diff before committing it"
         );
         Ok(())
     }
 
-    fn fetch_unchecked(&self, workspace: &Workspace) -> Result<(), Unavailable> {
-        let other = |e: std::io::Error| Unavailable::Other(e.to_string());
-        let (places, pom) = (self.places(workspace), workspace.root.join(self.pom));
-        let wanted = std::fs::read_to_string(&pom).map_err(other)? + &self.versions.join(" ");
-        if std::fs::read_to_string(&places.fetched).is_ok_and(|old| old == wanted) {
+    fn fetch_unchecked(&self, workspace: &Workspace) -> Result<(), FetchError> {
+        let other = |e: std::io::Error| FetchError::Other(e.to_string());
+        let (paths, pom) = (self.paths(workspace), workspace.root.join(self.pom));
+        let current_pom = std::fs::read_to_string(&pom).map_err(other)? + &self.versions.join(" ");
+        if std::fs::read_to_string(&paths.fetched_pom).is_ok_and(|old| old == current_pom) {
             return Ok(());
         }
         // Old versions must not stay on the classpath.
-        if places.libs.is_dir() {
-            std::fs::remove_dir_all(&places.libs).map_err(other)?;
+        if paths.libs.is_dir() {
+            std::fs::remove_dir_all(&paths.libs).map_err(other)?;
         }
-        std::fs::remove_file(&places.checked).ok();
-        std::fs::create_dir_all(&places.libs).map_err(other)?;
-        let mut last = String::new();
+        std::fs::remove_file(&paths.checked_lock).ok();
+        std::fs::create_dir_all(&paths.libs).map_err(other)?;
+        let mut last_error = String::new();
         for attempt in 1..=ATTEMPTS {
             eprintln!("fetching {} from Maven, attempt {attempt} of {ATTEMPTS}", self.name);
-            match self.fetch_versions(&pom, &places.libs) {
-                Ok(()) => return std::fs::write(&places.fetched, &wanted).map_err(other),
-                Err(error) => last = format!("{error:#}"),
+            match self.fetch_versions(&pom, &paths.libs) {
+                Ok(()) => return std::fs::write(&paths.fetched_pom, &current_pom).map_err(other),
+                Err(error) => last_error = format!("{error:#}"),
             }
         }
-        Err(Unavailable::Registry(last))
+        Err(FetchError::Registry(last_error))
     }
 
     fn fetch_versions(&self, pom: &Path, libs: &Path) -> Result<()> {
         if self.versions.is_empty() {
-            return maven(pom, libs, None);
+            return run_maven(pom, libs, None);
         }
         let mut versions = self.versions.iter();
-        versions.try_for_each(|version| maven(pom, &libs.join(version), Some(version)))
+        versions.try_for_each(|version| run_maven(pom, &libs.join(version), Some(version)))
     }
 
-    fn check_fetched(&self, workspace: &Workspace) -> Result<(), Unavailable> {
-        let (places, lock_path) = (self.places(workspace), self.lock);
-        let other = |error: anyhow::Error| Unavailable::Other(format!("{error:#}"));
+    fn check_fetched(&self, workspace: &Workspace) -> Result<(), FetchError> {
+        let (paths, lock_path) = (self.paths(workspace), self.lock);
+        let other = |error: anyhow::Error| FetchError::Other(format!("{error:#}"));
         let lock = std::fs::read_to_string(workspace.root.join(lock_path));
         let lock = lock.context(lock_path).map_err(other)?;
-        if std::fs::read_to_string(&places.checked).is_ok_and(|old| old == lock) {
+        if std::fs::read_to_string(&paths.checked_lock).is_ok_and(|old| old == lock) {
             return Ok(());
         }
-        let differences = differences(&lock, &self.sums(&places.libs).map_err(other)?);
+        let differences = differences(&lock, &self.checksums(&paths.libs).map_err(other)?);
         if differences.is_empty() {
-            return std::fs::write(&places.checked, &lock).map_err(|e| other(e.into()));
+            return std::fs::write(&paths.checked_lock, &lock).map_err(|e| other(e.into()));
         }
-        std::fs::remove_file(&places.fetched).ok();
-        std::fs::remove_dir_all(&places.rejected).ok();
-        std::fs::rename(&places.libs, &places.rejected).map_err(|e| other(e.into()))?;
-        Err(Unavailable::Wrong(format!(
+        std::fs::remove_file(&paths.fetched_pom).ok();
+        std::fs::remove_dir_all(&paths.rejected).ok();
+        std::fs::rename(&paths.libs, &paths.rejected).map_err(|e| other(e.into()))?;
+        Err(FetchError::ChecksumMismatch(format!(
             "the jars from Maven do not match {lock_path} ({}) and were moved to {}. If pom.xml was changed on \
              purpose, regenerate the lock file with `cargo xtask peers {} --update-lock` and review the diff. \
              Otherwise do not use the jars: empty ~/.m2/repository and fetch again, from another network if the \
              mismatch persists",
             differences.join("; "),
-            places.rejected.display(),
+            paths.rejected.display(),
             self.name
         )))
     }
 
     /// Returns one line per jar, with its SHA-256 and its versioned file name.
-    fn sums(&self, libs: &Path) -> Result<String> {
-        let folders = if self.versions.is_empty() { &[""] } else { self.versions };
+    fn checksums(&self, libs: &Path) -> Result<String> {
+        let dirs = if self.versions.is_empty() { &[""] } else { self.versions };
         let mut names: Vec<PathBuf> = Vec::new();
-        for folder in folders {
-            for entry in std::fs::read_dir(libs.join(folder))? {
-                names.push(Path::new(folder).join(entry?.file_name()));
+        for dir in dirs {
+            for entry in std::fs::read_dir(libs.join(dir))? {
+                names.push(Path::new(dir).join(entry?.file_name()));
             }
         }
         names.sort();
         ensure!(!names.is_empty(), "no jars in {}", libs.display());
-        let ran = Command::new("sha256sum").args(names).current_dir(libs).output();
-        let ran = ran.context("failed to start sha256sum (Debian: coreutils)")?;
-        ensure!(ran.status.success(), "sha256sum: {}", String::from_utf8_lossy(&ran.stderr));
-        Ok(String::from_utf8(ran.stdout)?)
+        let output = Command::new("sha256sum").args(names).current_dir(libs).output();
+        let output = output.context("failed to start sha256sum (Debian: coreutils)")?;
+        ensure!(output.status.success(), "sha256sum: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
     }
 }
 
 /// Fetches the broker of an arbitrary Apache Kafka release, without a lock file, and returns its jar directory.
 pub(crate) fn kafka_release(workspace: &Workspace, version: &str) -> Result<PathBuf> {
-    let libs = workspace::peers_folder(workspace).join(format!("kafka-{version}/libs"));
-    let (all, pom) =
+    let libs = workspace::peers_dir(workspace).join(format!("kafka-{version}/libs"));
+    let (full_pom, pom) =
         (std::fs::read_to_string(workspace.root.join(KAFKA.pom))?, libs.with_file_name("pom.xml"));
     let is_needed = |line: &&str| !line.contains(">org.apache.kafka<") || line.contains(">kafka_");
     std::fs::create_dir_all(&libs)?;
-    std::fs::write(&pom, all.split_inclusive('\n').filter(is_needed).collect::<String>())?;
-    maven(&pom, &libs, Some(version))?;
+    std::fs::write(&pom, full_pom.split_inclusive('\n').filter(is_needed).collect::<String>())?;
+    run_maven(&pom, &libs, Some(version))?;
     Ok(libs)
 }
 
@@ -180,13 +180,13 @@ pub(crate) fn kafka_release(workspace: &Workspace, version: &str) -> Result<Path
 fn differences(lock: &str, found: &str) -> Vec<String> {
     let (lock, found) = (by_name(lock), by_name(found));
     let names: BTreeSet<&str> = lock.keys().chain(found.keys()).copied().collect();
-    let words = |name: &str| match (lock.get(name), found.get(name)) {
+    let describe = |name: &str| match (lock.get(name), found.get(name)) {
         (Some(expected), Some(sum)) if expected == sum => None,
         (Some(expected), Some(sum)) => Some(format!("{name} has SHA-256 {sum}, not {expected}")),
         (Some(_), None) => Some(format!("{name} was not downloaded")),
         (None, _) => Some(format!("{name} is not in the lock file")),
     };
-    names.into_iter().filter_map(words).collect()
+    names.into_iter().filter_map(describe).collect()
 }
 
 fn by_name(list: &str) -> BTreeMap<&str, &str> {
@@ -194,14 +194,14 @@ fn by_name(list: &str) -> BTreeMap<&str, &str> {
     pairs.map(|(sum, name)| (name, sum)).collect()
 }
 
-fn maven(pom: &Path, libs: &Path, version: Option<&str>) -> Result<()> {
+fn run_maven(pom: &Path, libs: &Path, version: Option<&str>) -> Result<()> {
     let mut command = Command::new("mvn");
     command.args(["-B", "-ntp", "-f"]).arg(pom);
     command.arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies");
     command.arg(format!("-DoutputDirectory={}", libs.display())).arg("-DincludeScope=runtime");
     command.args(version.map(|version| format!("-Dkafka.version={version}")));
     let mut last_error = String::new();
-    let ended = process::run_bounded(&mut command, ATTEMPT_LIMIT, |line| {
+    let succeeded = process::run_bounded(&mut command, ATTEMPT_TIMEOUT, |line| {
         if line.contains("Copying ") || line.contains("Downloading") {
             eprintln!("{line}");
         }
@@ -209,7 +209,7 @@ fn maven(pom: &Path, libs: &Path, version: Option<&str>) -> Result<()> {
             last_error = line.to_string();
         }
     })?;
-    if ended { Ok(()) } else { bail!("mvn failed: {last_error}") }
+    if succeeded { Ok(()) } else { bail!("mvn failed: {last_error}") }
 }
 
 #[cfg(test)]
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_jar_is_the_one_in_the_lock() {
+    fn reports_differences_from_the_lock_file() {
         let lock = "aa  one-1.jar\nbb  two-2.jar\n";
         for (found, expected) in [
             (lock, vec![]),
@@ -234,29 +234,29 @@ mod tests {
     }
 
     #[test]
-    fn jars_that_differ_leave_the_class_path() {
+    fn mismatching_jars_are_moved_off_the_classpath() {
         let root = std::env::temp_dir().join(format!("ottla-jars-{}", std::process::id()));
         let workspace =
             Workspace { root: root.clone(), target: root.join("target"), packages: Vec::new() };
-        let places = KAFKA.places(&workspace);
+        let paths = KAFKA.paths(&workspace);
         // If `OTTLA_PEERS` is set, the test must not modify that directory.
-        if places.libs.starts_with(&root) {
-            for folder in [&places.libs, &root.join(KAFKA.lock).parent().unwrap().to_path_buf()] {
-                std::fs::create_dir_all(folder).unwrap();
+        if paths.libs.starts_with(&root) {
+            for dir in [&paths.libs, &root.join(KAFKA.lock).parent().unwrap().to_path_buf()] {
+                std::fs::create_dir_all(dir).unwrap();
             }
-            std::fs::write(places.libs.join("one-1.jar"), "one").unwrap();
-            std::fs::write(root.join(KAFKA.lock), KAFKA.sums(&places.libs).unwrap()).unwrap();
+            std::fs::write(paths.libs.join("one-1.jar"), "one").unwrap();
+            std::fs::write(root.join(KAFKA.lock), KAFKA.checksums(&paths.libs).unwrap()).unwrap();
             assert!(KAFKA.check_fetched(&workspace).is_ok());
-            std::fs::remove_file(&places.checked).unwrap();
-            std::fs::write(places.libs.join("one-1.jar"), "other").unwrap();
-            let Err(Unavailable::Wrong(why)) = KAFKA.check_fetched(&workspace) else {
+            std::fs::remove_file(&paths.checked_lock).unwrap();
+            std::fs::write(paths.libs.join("one-1.jar"), "other").unwrap();
+            let Err(FetchError::ChecksumMismatch(reason)) = KAFKA.check_fetched(&workspace) else {
                 panic!("taken")
             };
             assert!(
-                why.contains("one-1.jar has") && why.contains("peers java --update-lock"),
-                "{why}"
+                reason.contains("one-1.jar has") && reason.contains("peers java --update-lock"),
+                "{reason}"
             );
-            assert!(!places.libs.exists() && places.rejected.join("one-1.jar").is_file());
+            assert!(!paths.libs.exists() && paths.rejected.join("one-1.jar").is_file());
         }
         std::fs::remove_dir_all(&root).ok();
     }

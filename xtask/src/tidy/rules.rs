@@ -235,7 +235,7 @@ fn core_purity(source: &Source, violations: &mut Vec<Violation>) {
 
 /// Reports exceptions that no code needs any more.
 pub(super) fn unused_exceptions(sources: &[Source], violations: &mut Vec<Violation>) {
-    let used = |location: &str, word: &str| {
+    let used = |path: &str, word: &str| {
         let mut matching = sources.iter().filter(|source| source.path.starts_with(path));
         matching.any(|source| source.production_code().contains(word))
     };

@@ -32,16 +32,16 @@ fn crates_are_described(workspace: &Workspace, violations: &mut Vec<Violation>) 
     let words: Vec<&str> =
         architecture.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-').collect();
     for package in &workspace.packages {
-        if !words.contains(&package.short.as_str()) {
+        if !words.contains(&package.short_name.as_str()) {
             violations.push(Violation {
                 location: "docs/architecture.md".into(),
-                problem: format!("crate `{}` is missing", package.short),
+                problem: format!("crate `{}` is missing", package.short_name),
                 advice: "add it to its layer",
             });
         }
-        if package.published && !package.folder.join("README.md").is_file() {
+        if package.is_publishable && !package.dir.join("README.md").is_file() {
             violations.push(Violation {
-                location: package.folder.display().to_string(),
+                location: package.dir.display().to_string(),
                 problem: "no README.md".into(),
                 advice: "add one with an example, or set publish = false",
             });
@@ -154,14 +154,14 @@ fn no_machine_paths(root: &Path, violations: &mut Vec<Violation>) -> Result<()> 
 
 #[cfg(test)]
 mod tests {
-    use ottla_testkit::Folder;
+    use ottla_testkit::TempDir;
 
     use super::*;
     use crate::workspace::Package;
 
     /// The violations of a small valid repository, after one file is written or, without content, removed.
     fn problems(path: &str, content: Option<&str>) -> Result<Vec<String>> {
-        let dir = Folder::new("tidy")?;
+        let dir = TempDir::new("tidy")?;
         let root = dir.path();
         let write = |path: &str, content: &str| {
             std::fs::create_dir_all(root.join(path).parent().unwrap_or(root))?;
@@ -179,10 +179,10 @@ mod tests {
             .try_for_each(|it| write(&format!("crates/{it}/clippy.toml"), ""))?;
         content.map_or_else(|| std::fs::remove_file(root.join(path)), |it| write(path, it))?;
         let log = Package {
-            short: "log".into(),
+            short_name: "log".into(),
             name: "ottla-log".into(),
-            folder: root.join("crates/log"),
-            published: true,
+            dir: root.join("crates/log"),
+            is_publishable: true,
             dependencies: Vec::new(),
         };
         let workspace =

@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::Result;
 use serde_json::Value;
 
-use self::syntax::{Syntax, all, kind, text};
+use self::syntax::{TypeRenderer, elements, str_value, variant};
 use crate::{dag, process};
 
 /// Generates the lines for the embeddable crates of the workspace at `source`.
@@ -43,7 +43,7 @@ pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
     let mut lines = BTreeSet::new();
     for (json, found) in &crates {
         for (path, id) in found {
-            let syntax = Syntax { json, public: &public, own: path.clone() };
+            let syntax = TypeRenderer { json, public_paths: &public, self_type: path.clone() };
             let mut uses = vec![format!("use {path};")];
             if public.get(&json["paths"][id]["path"].to_string()) == Some(path) {
                 uses.extend(item(syntax, &json["index"][id]));
@@ -56,62 +56,69 @@ pub(super) fn uses(source: &Path, target: &Path) -> Result<String> {
 
 /// Collects the paths under a module, with the ids of their items.
 fn walk(json: &Value, module: &Value, path: &str, found: &mut Vec<(String, String)>) {
-    for id in all(&json["index"][module.to_string()]["inner"]["module"]["items"]) {
+    for id in elements(&json["index"][module.to_string()]["inner"]["module"]["items"]) {
         let item = &json["index"][id.to_string()];
         let export = item["inner"].get("use").unwrap_or(item);
-        let mut below = path.to_owned();
+        let mut child_path = path.to_owned();
         if export["is_glob"] != true {
-            below = format!("{path}::{}", text(&export["name"]));
-            found.push((below.clone(), export["id"].to_string()));
+            child_path = format!("{path}::{}", str_value(&export["name"]));
+            found.push((child_path.clone(), export["id"].to_string()));
         }
-        walk(json, &export["id"], &below, found);
+        walk(json, &export["id"], &child_path, found);
     }
 }
 
-fn item(mut syntax: Syntax<'_>, item: &Value) -> Vec<String> {
-    let (path, (what, inner)) = (syntax.own.clone(), kind(&item["inner"]));
-    match what {
-        "function" | "constant" => member(&syntax, &path, item, &[]).into_iter().collect(),
+fn item(mut syntax: TypeRenderer<'_>, item: &Value) -> Vec<String> {
+    let (path, (item_kind, inner)) = (syntax.self_type.clone(), variant(&item["inner"]));
+    match item_kind {
+        "function" | "constant" => member_usage(&syntax, &path, item, &[]).into_iter().collect(),
         "struct" | "enum" => {
             let mut lines = shapes(&syntax, item).unwrap_or_default();
             let mut traits = BTreeSet::new();
-            for one in
-                all(&inner["impls"]).map(|id| &syntax.item(id)["inner"]["impl"]).collect::<Vec<_>>()
+            for entry in elements(&inner["impls"])
+                .map(|id| &syntax.item(id)["inner"]["impl"])
+                .collect::<Vec<_>>()
             {
-                let Some(own) = syntax.of(&one["for"]) else { continue };
-                syntax.own = own;
-                if one["trait"].is_null() {
-                    let members = all(&one["items"]).map(|id| syntax.item(id));
-                    let of = |it: &Value| {
-                        member(
+                let Some(self_type) = syntax.render_type(&entry["for"]) else { continue };
+                syntax.self_type = self_type;
+                if entry["trait"].is_null() {
+                    let members = elements(&entry["items"]).map(|id| syntax.item(id));
+                    let usage = |it: &Value| {
+                        member_usage(
                             &syntax,
-                            &format!("<{}>::{}", syntax.own, text(&it["name"])),
+                            &format!("<{}>::{}", syntax.self_type, str_value(&it["name"])),
                             it,
-                            &[&one["generics"]],
+                            &[&entry["generics"]],
                         )
                     };
-                    lines.extend(members.filter_map(of));
-                } else if syntax.own == path && is_promised(one) {
+                    lines.extend(members.filter_map(usage));
+                } else if syntax.self_type == path && is_public_api(entry) {
                     // A lifetime cannot be elided in a bound.
-                    let named = |name: String| name.replace('&', "&'static ");
-                    let named = |name| named(name).replace("'static '", "'");
-                    traits.extend(syntax.path(&one["trait"]).map(named));
+                    let with_static_lifetime = |name: String| name.replace('&', "&'static ");
+                    let with_static_lifetime =
+                        |name| with_static_lifetime(name).replace("'static '", "'");
+                    traits.extend(syntax.path(&entry["trait"]).map(with_static_lifetime));
                 }
             }
-            let traits = traits.into_iter().reduce(|one, other| format!("{one} + {other}"));
+            let traits = traits.into_iter().reduce(|entry, other| format!("{entry} + {other}"));
             lines
                 .into_iter()
                 .chain(traits.map(|traits| format!("fn f() where {path}: {traits} {{}}")))
                 .collect()
         }
-        "trait" if all(&inner["generics"]["params"]).next().is_none() => {
-            "Own".clone_into(&mut syntax.own);
-            let members = all(&inner["items"]).map(|id| syntax.item(id));
+        "trait" if elements(&inner["generics"]["params"]).next().is_none() => {
+            "Own".clone_into(&mut syntax.self_type);
+            let members = elements(&inner["items"]).map(|id| syntax.item(id));
             let bound = serde_json::json!([{"trait_bound": {"trait": {"id": item["id"]}}}]);
-            let own = serde_json::json!({"params": [{"name": "Own", "kind": {"type": {"bounds": bound}}}]});
+            let self_type = serde_json::json!({"params": [{"name": "Own", "kind": {"type": {"bounds": bound}}}]});
             members
                 .filter_map(|it| {
-                    member(&syntax, &format!("<Own as {path}>::{}", text(&it["name"])), it, &[&own])
+                    member_usage(
+                        &syntax,
+                        &format!("<Own as {path}>::{}", str_value(&it["name"])),
+                        it,
+                        &[&self_type],
+                    )
                 })
                 .collect()
         }
@@ -121,78 +128,93 @@ fn item(mut syntax: Syntax<'_>, item: &Value) -> Vec<String> {
 
 /// Whether a trait implementation is part of the public API. Of the compiler-generated ones, only `Send` and `Sync`
 /// are.
-fn is_promised(implementation: &Value) -> bool {
-    let name = text(&implementation["trait"]["path"]);
-    let is_added = implementation["is_synthetic"] == true || name.starts_with("Structural");
+fn is_public_api(implementation: &Value) -> bool {
+    let name = str_value(&implementation["trait"]["path"]);
+    let is_generated = implementation["is_synthetic"] == true || name.starts_with("Structural");
     let is_plain = implementation["is_negative"] == false
-        && all(&implementation["generics"]["params"]).next().is_none();
-    is_plain && (!is_added || ["Send", "Sync"].contains(&name))
+        && elements(&implementation["generics"]["params"]).next().is_none();
+    is_plain && (!is_generated || ["Send", "Sync"].contains(&name))
 }
 
 /// Generates code that calls a function or reads a constant, with explicit types.
-fn member(syntax: &Syntax<'_>, path: &str, item: &Value, outer: &[&Value]) -> Option<String> {
-    let (what, inner) = kind(&item["inner"]);
+fn member_usage(
+    syntax: &TypeRenderer<'_>,
+    path: &str,
+    item: &Value,
+    outer: &[&Value],
+) -> Option<String> {
+    let (item_kind, inner) = variant(&item["inner"]);
     let (generics, bounds) = syntax.generics(&[outer, &[&inner["generics"]]].concat())?;
-    if what != "function" {
-        return (what != "assoc_type").then(|| {
+    if item_kind != "function" {
+        return (item_kind != "assoc_type").then(|| {
             format!(
                 "fn f{generics}(){bounds} {{ let _: {} = {path}; }}",
-                syntax.inferred(&inner["type"])
+                syntax.let_annotation(&inner["type"])
             )
         });
     }
     let (mut parameters, mut arguments) = (Vec::new(), Vec::new());
-    for (input, name) in all(&inner["sig"]["inputs"]).zip('a'..) {
-        let known = syntax.of(&input[1]).map(|of| format!("{name}: {of}"));
-        arguments.push(if known.is_some() { name.to_string() } else { "panic!()".to_owned() });
-        parameters.extend(known);
+    for (input, name) in elements(&inner["sig"]["inputs"]).zip('a'..) {
+        let parameter = syntax.render_type(&input[1]).map(|ty| format!("{name}: {ty}"));
+        arguments.push(if parameter.is_some() { name.to_string() } else { "panic!()".to_owned() });
+        parameters.extend(parameter);
     }
     let (head, tail) =
         if inner["header"]["is_async"] == true { ("async ", ".await") } else { ("", "") };
-    let (output, given) =
-        (syntax.inferred(&inner["sig"]["output"]), syntax::arguments(&inner["generics"]));
+    let (output, generic_arguments) =
+        (syntax.let_annotation(&inner["sig"]["output"]), syntax::turbofish(&inner["generics"]));
     let (parameters, arguments) = (parameters.join(", "), arguments.join(", "));
     Some(format!(
-        "{head}fn f{generics}({parameters}){bounds} {{ let _: {output} = {path}{given}({arguments}){tail}; }}"
+        "{head}fn f{generics}({parameters}){bounds} {{ let _: {output} = {path}{generic_arguments}({arguments}){tail}; }}"
     ))
 }
 
 /// Generates code that destructures a struct or each enum variant, plus an exhaustive match if user code can write one.
-fn shapes(syntax: &Syntax<'_>, item: &Value) -> Option<Vec<String>> {
-    let (path, (what, inner)) = (&syntax.own, kind(&item["inner"]));
+fn shapes(syntax: &TypeRenderer<'_>, item: &Value) -> Option<Vec<String>> {
+    let (path, (item_kind, inner)) = (&syntax.self_type, variant(&item["inner"]));
     let (generics, bounds) = syntax.generics(&[&inner["generics"]])?;
-    let named: Vec<_> = all(&inner["generics"]["params"]).map(|one| text(&one["name"])).collect();
-    let head = format!("fn f{generics}(it: &{path}{}){bounds}", syntax::enclosed("<", &named, ">"));
-    let is_open = |item: &Value| item["attrs"].to_string().contains("non_exhaustive");
-    let variants = all(&inner["variants"])
+    let parameter_names: Vec<_> = elements(&inner["generics"]["params"])
+        .map(|parameter| str_value(&parameter["name"]))
+        .collect();
+    let head = format!(
+        "fn f{generics}(it: &{path}{}){bounds}",
+        syntax::enclosed("<", &parameter_names, ">")
+    );
+    let is_non_exhaustive = |item: &Value| item["attrs"].to_string().contains("non_exhaustive");
+    let variants = elements(&inner["variants"])
         .map(|id| syntax.item(id))
-        .map(|it| (format!("{path}::{}", text(&it["name"])), it));
+        .map(|it| (format!("{path}::{}", str_value(&it["name"])), it));
     let shapes: Vec<_> =
-        if what == "enum" { variants.collect() } else { vec![(path.clone(), item)] };
-    let (mut lines, mut whole, mut is_closed) = (Vec::new(), Vec::new(), !is_open(item));
+        if item_kind == "enum" { variants.collect() } else { vec![(path.clone(), item)] };
+    let (mut lines, mut patterns, mut is_exhaustive) =
+        (Vec::new(), Vec::new(), !is_non_exhaustive(item));
     for (name, shape) in shapes {
-        let form = kind(&kind(&shape["inner"]).1["kind"]).1;
+        let form = variant(&variant(&shape["inner"]).1["kind"]).1;
         let ids = form.get("fields").unwrap_or(form);
-        is_closed &=
-            !is_open(shape) && form["has_stripped_fields"] != true && !all(ids).any(Value::is_null);
-        let (mut bound, mut ignored, mut types) = (String::new(), String::new(), String::new());
-        for (at, field) in all(ids).filter(|id| !id.is_null()).map(|id| syntax.item(id)).enumerate()
+        is_exhaustive &= !is_non_exhaustive(shape)
+            && form["has_stripped_fields"] != true
+            && !elements(ids).any(Value::is_null);
+        let (mut bindings, mut ignored, mut types) = (String::new(), String::new(), String::new());
+        for (at, field) in
+            elements(ids).filter(|id| !id.is_null()).map(|id| syntax.item(id)).enumerate()
         {
-            let label = text(&field["name"]);
+            let label = str_value(&field["name"]);
             let raw = if ["type", "match"].contains(&label) { "r#" } else { "" };
-            bound += &format!("{raw}{label}: f{at}, ");
+            bindings += &format!("{raw}{label}: f{at}, ");
             ignored += &format!("{raw}{label}: _, ");
-            types +=
-                &format!("let _: &{} = f{at}; ", syntax.inferred(&field["inner"]["struct_field"]));
+            types += &format!(
+                "let _: &{} = f{at}; ",
+                syntax.let_annotation(&field["inner"]["struct_field"])
+            );
         }
-        if what == "enum" || !bound.is_empty() {
-            lines.push(format!("{head} {{ if let {name} {{ {bound}.. }} = it {{ {types}}} }}"));
+        if item_kind == "enum" || !bindings.is_empty() {
+            lines.push(format!("{head} {{ if let {name} {{ {bindings}.. }} = it {{ {types}}} }}"));
         }
-        whole.push(format!("{name} {{ {ignored}}}"));
+        patterns.push(format!("{name} {{ {ignored}}}"));
     }
     lines.extend(
-        (is_closed && !whole.is_empty())
-            .then(|| format!("{head} {{ match it {{ {} => {{}} }} }}", whole.join(" | "))),
+        (is_exhaustive && !patterns.is_empty())
+            .then(|| format!("{head} {{ match it {{ {} => {{}} }} }}", patterns.join(" | "))),
     );
     Some(lines)
 }

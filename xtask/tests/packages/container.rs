@@ -7,25 +7,25 @@ use std::process::{ChildStdin, Command};
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Folder, Process, wait_until};
+use ottla_testkit::{Process, TempDir, wait_until};
 use serde_json::{Value, json};
 
-use crate::{LIMIT, PROCESSOR, once, output, packages, tool};
+use crate::{ARCHITECTURE, TIMEOUT, output, packages, shared_dir, tool};
 
 /// Returns the directory in which skopeo and umoci unpacked the image: `bundle`, with the image config in `image.json`.
-fn unpacked() -> Result<&'static Path> {
-    static MADE: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    once(&MADE, "image", |folder| {
-        let archive =
-            packages()?.join(format!("ottla-image-{}-{PROCESSOR}.tar", env!("CARGO_PKG_VERSION")));
+fn unpacked_image() -> Result<&'static Path> {
+    static IMAGE_DIR: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    shared_dir(&IMAGE_DIR, "image", |dir| {
+        let archive = packages()?
+            .join(format!("ottla-image-{}-{ARCHITECTURE}.tar", env!("CARGO_PKG_VERSION")));
         let script = r#"skopeo --insecure-policy copy "oci-archive:$0" oci:layout:it && umoci unpack --image layout:it bundle &&
                         skopeo inspect --config --raw "docker-archive:$0" > image.json"#;
-        output(tool("sh").args(["-c", script]).arg(archive).current_dir(folder)).map(drop)
+        output(tool("sh").args(["-c", script]).arg(archive).current_dir(dir)).map(drop)
     })
 }
 
-fn read(file: &str) -> Result<Value> {
-    Ok(serde_json::from_slice(&std::fs::read(unpacked()?.join(file))?)?)
+fn read_json(file: &str) -> Result<Value> {
+    Ok(serde_json::from_slice(&std::fs::read(unpacked_image()?.join(file))?)?)
 }
 
 /// A network namespace that exists until this is dropped or the test process exits.
@@ -38,8 +38,8 @@ impl Namespace {
     fn new(log: &Path) -> Result<Self> {
         let script = "ip link set lo up && echo made && exec cat";
         let (holder, _input) =
-            Process::start_fed(tool("unshare").args(["--net", "sh", "-c", script]), log)?;
-        wait_until("a namespace", LIMIT, || holder.output().contains("made"))
+            Process::start_with_stdin(tool("unshare").args(["--net", "sh", "-c", script]), log)?;
+        wait_until("a namespace", TIMEOUT, || holder.output().contains("made"))
             .with_context(|| holder.tail())?;
         Ok(Self { holder, _input })
     }
@@ -58,12 +58,12 @@ impl Namespace {
 pub(crate) struct Network {
     hosts: BTreeMap<String, Namespace>,
     _bridge: Namespace,
-    folder: Folder,
+    dir: TempDir,
 }
 
 /// The options for starting one container.
 #[derive(Clone, Default)]
-pub(crate) struct Launch {
+pub(crate) struct LaunchOptions {
     pub(crate) host: String,
     pub(crate) environment: Vec<String>,
     /// If empty, the image's default command is used.
@@ -74,132 +74,134 @@ pub(crate) struct Launch {
 
 impl Network {
     pub(crate) fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Self> {
-        let folder = Folder::new("network")?;
-        let bridge = Namespace::new(&folder.path().join("bridge.log"))?;
+        let dir = TempDir::new("network")?;
+        let bridge = Namespace::new(&dir.path().join("bridge.log"))?;
         bridge.run("ip link add name hub up type bridge")?;
-        let (mut hosts, mut known) = (BTreeMap::new(), "127.0.0.1 localhost\n".to_owned());
+        let (mut hosts, mut hosts_file) = (BTreeMap::new(), "127.0.0.1 localhost\n".to_owned());
         for (number, name) in (1..).zip(names) {
-            let host = Namespace::new(&folder.path().join(format!("{number}.log")))?;
+            let host = Namespace::new(&dir.path().join(format!("{number}.log")))?;
             bridge.run(&format!(
                 "ip link add port{number} master hub up type veth peer name eth0 netns {}",
                 host.holder.pid()
             ))?;
             host.run(&format!("ip address add 192.0.2.{number}/24 dev eth0; ip link set eth0 up"))?;
-            known += &format!("192.0.2.{number} {name}\n");
+            hosts_file += &format!("192.0.2.{number} {name}\n");
             hosts.insert(name.to_owned(), host);
         }
-        std::fs::write(folder.path().join("hosts"), known)?;
-        Ok(Self { hosts, _bridge: bridge, folder })
+        std::fs::write(dir.path().join("hosts"), hosts_file)?;
+        Ok(Self { hosts, _bridge: bridge, dir })
     }
 
     /// Runs the image as its configured user, with a read-only root file system and no capabilities.
-    pub(crate) fn start(&self, launch: &Launch) -> Result<Container> {
-        let mut spec = self.spec(launch)?;
-        spec["root"] = json!({"path": unpacked()?.join("bundle/rootfs"), "readonly": true});
+    pub(crate) fn start(&self, options: &LaunchOptions) -> Result<Container> {
+        let mut spec = self.spec(options)?;
+        spec["root"] = json!({"path": unpacked_image()?.join("bundle/rootfs"), "readonly": true});
         spec["process"]["capabilities"] = json!({});
-        let image = read("image.json")?;
+        let image = read_json("image.json")?;
         let volumes = image["config"]["Volumes"].as_object().context("volumes")?.keys();
-        for place in volumes.filter(|place| !launch.mounts.contains_key(*place)) {
+        for mount_point in volumes.filter(|mount_point| !options.mounts.contains_key(*mount_point))
+        {
             // As in Docker, a new volume starts as a copy of the image's directory, including its owner.
             let volume =
-                self.folder.path().join(format!("{}{}", launch.host, place.replace('/', "-")));
+                self.dir.path().join(format!("{}{}", options.host, mount_point.replace('/', "-")));
             output(
                 Command::new("cp")
                     .arg("-aT")
-                    .arg(unpacked()?.join(format!("bundle/rootfs{place}")))
+                    .arg(unpacked_image()?.join(format!("bundle/rootfs{mount_point}")))
                     .arg(&volume),
             )?;
-            spec["mounts"].as_array_mut().context("mounts")?.push(bind(place, &volume));
+            spec["mounts"].as_array_mut().context("mounts")?.push(bind_mount(mount_point, &volume));
         }
         Container::start(&spec)
     }
 
     /// Creates a writable `/tmp` mount for one host.
-    pub(crate) fn scratch(&self, host: &str) -> Result<(String, PathBuf)> {
-        let folder = self.folder.path().join(format!("{host}-tmp"));
+    pub(crate) fn tmp_mount(&self, host: &str) -> Result<(String, PathBuf)> {
+        let dir = self.dir.path().join(format!("{host}-tmp"));
         output(
-            Command::new("cp").arg("-aT").arg(unpacked()?.join("bundle/rootfs/tmp")).arg(&folder),
+            Command::new("cp")
+                .arg("-aT")
+                .arg(unpacked_image()?.join("bundle/rootfs/tmp"))
+                .arg(&dir),
         )?;
-        Ok(("/tmp".to_owned(), folder))
+        Ok(("/tmp".to_owned(), dir))
     }
 
     /// Returns the runtime spec that umoci derives from the image config, adapted for this host.
-    pub(crate) fn spec(&self, launch: &Launch) -> Result<Value> {
-        let mut spec = read("bundle/config.json")?;
-        spec["hostname"] = launch.host.as_str().into();
+    pub(crate) fn spec(&self, options: &LaunchOptions) -> Result<Value> {
+        let mut spec = read_json("bundle/config.json")?;
+        spec["hostname"] = options.host.as_str().into();
         let process = &mut spec["process"];
         process["terminal"] = false.into();
         process["rlimits"] = json!([]);
         process["env"]
             .as_array_mut()
             .context("env")?
-            .extend(launch.environment.iter().map(|pair| json!(pair)));
-        if !launch.command.is_empty() {
-            process["args"] = json!(launch.command);
+            .extend(options.environment.iter().map(|pair| json!(pair)));
+        if !options.command.is_empty() {
+            process["args"] = json!(options.command);
         }
-        let network = json!({"type": "network", "path": self.hosts[&launch.host].path()});
+        let network = json!({"type": "network", "path": self.hosts[&options.host].path()});
         spec["linux"]["namespaces"] = ["pid", "ipc", "uts", "mount", "cgroup"]
             .map(|kind| json!({"type": kind}))
             .into_iter()
             .chain([network])
             .collect();
         let mounts = spec["mounts"].as_array_mut().context("mounts")?;
-        mounts.push(bind("/etc/hosts", &self.folder.path().join("hosts")));
-        mounts.extend(launch.mounts.iter().map(|(place, folder)| bind(place, folder)));
+        mounts.push(bind_mount("/etc/hosts", &self.dir.path().join("hosts")));
+        mounts.extend(options.mounts.iter().map(|(mount_point, dir)| bind_mount(mount_point, dir)));
         Ok(spec)
     }
 }
 
-fn bind(place: &str, from: &Path) -> Value {
-    json!({"destination": place, "source": from, "options": ["bind"]})
+fn bind_mount(mount_point: &str, from: &Path) -> Value {
+    json!({"destination": mount_point, "source": from, "options": ["bind"]})
 }
 
 /// A running container, which is killed when this is dropped.
 pub(crate) struct Container {
     pub(crate) process: Process,
-    folder: Folder,
+    dir: TempDir,
 }
 
-fn runc(folder: &Folder, words: &[&str]) -> Command {
+fn runc(dir: &TempDir, arguments: &[&str]) -> Command {
     let mut runc = tool("runc");
-    runc.current_dir(folder.path())
+    runc.current_dir(dir.path())
         .args(["--root", "state"])
-        .args(words)
-        .args(folder.path().file_name());
+        .args(arguments)
+        .args(dir.path().file_name());
     runc
 }
 
 impl Container {
     pub(crate) fn start(spec: &Value) -> Result<Self> {
-        let folder = Folder::new("container")?;
-        std::fs::write(folder.path().join("config.json"), spec.to_string())?;
-        let process = Process::start(
-            &mut runc(&folder, &["run", "--no-new-keyring"]),
-            &folder.path().join("log"),
-        )?;
-        let mut container = Self { process, folder };
+        let dir = TempDir::new("container")?;
+        std::fs::write(dir.path().join("config.json"), spec.to_string())?;
+        let process =
+            Process::start(&mut runc(&dir, &["run", "--no-new-keyring"]), &dir.path().join("log"))?;
+        let mut container = Self { process, dir };
         container.wait_for("true")?;
         Ok(container)
     }
 
     pub(crate) fn sh(&self, script: &str) -> Result<String> {
-        output(runc(&self.folder, &["exec"]).args(["sh", "-ec", script]))
+        output(runc(&self.dir, &["exec"]).args(["sh", "-ec", script]))
             .with_context(|| self.process.tail())
     }
 
     /// Retries a script until it succeeds.
     pub(crate) fn wait_for(&mut self, script: &str) -> Result<()> {
         let mut last = Ok(());
-        let _ = wait_until(script, LIMIT, || {
+        let _ = wait_until(script, TIMEOUT, || {
             last = self.sh(script).map(drop);
-            last.is_ok() || self.process.ended().is_some()
+            last.is_ok() || self.process.exit_status().is_some()
         });
         last
     }
 
     pub(crate) fn wait_healthy(&mut self) -> Result<()> {
         self.wait_for(
-            read("image.json")?["config"]["Healthcheck"]["Test"][1]
+            read_json("image.json")?["config"]["Healthcheck"]["Test"][1]
                 .as_str()
                 .context("the image has no health check")?,
         )
@@ -207,14 +209,14 @@ impl Container {
 
     /// Like `docker stop`: sends SIGTERM to the init process, which must exit successfully.
     pub(crate) fn stop(mut self) -> Result<()> {
-        output(&mut runc(&self.folder, &["kill"]))?;
-        ensure!(self.process.wait(LIMIT)?.success(), "{}", self.process.tail());
+        output(&mut runc(&self.dir, &["kill"]))?;
+        ensure!(self.process.wait(TIMEOUT)?.success(), "{}", self.process.tail());
         Ok(())
     }
 }
 
 impl Drop for Container {
     fn drop(&mut self) {
-        let _ = output(&mut runc(&self.folder, &["delete", "--force"]));
+        let _ = output(&mut runc(&self.dir, &["delete", "--force"]));
     }
 }

@@ -7,17 +7,18 @@ use anyhow::{Context, Result, ensure};
 use ottla_testkit::wait_until;
 use serde_json::Value;
 
-use crate::container::{Launch, Network};
-use crate::{LIMIT, lacks, output, packages, tool, typed};
+use crate::container::{LaunchOptions, Network};
+use crate::{TIMEOUT, documented_commands, output, packages, should_skip, tool};
 
 #[test]
-fn the_page_leads_to_a_record_that_outlives_its_container() -> Result<()> {
-    if lacks("containers") {
+fn documented_commands_store_a_record_that_survives_the_container() -> Result<()> {
+    if should_skip("containers") {
         return Ok(());
     }
-    let page = typed("Container image")?;
+    let commands = documented_commands("Container image")?;
     let last_word = |start| {
-        page.lines()
+        commands
+            .lines()
             .find(|line| line.starts_with(start))
             .and_then(|line| line.rsplit(' ').next())
             .context(start)
@@ -25,16 +26,21 @@ fn the_page_leads_to_a_record_that_outlives_its_container() -> Result<()> {
     let image =
         format!("docker-archive:{}:{}", last_word("docker load")?, last_word("docker run")?);
     output(tool("skopeo").args(["inspect", &image]).current_dir(packages()?))?;
-    let inside: Vec<_> = page.lines().filter(|line| line.contains("docker exec")).collect();
-    let inside =
-        inside.join("\n").replace("docker exec -i ottla", "").replace("docker exec ottla", "");
-    let (network, launch) =
-        (Network::new(["ottla"])?, Launch { host: "ottla".into(), ..Launch::default() });
+    let exec_commands: Vec<_> =
+        commands.lines().filter(|line| line.contains("docker exec")).collect();
+    let exec_commands = exec_commands
+        .join("\n")
+        .replace("docker exec -i ottla", "")
+        .replace("docker exec ottla", "");
+    let (network, options) = (
+        Network::new(["ottla"])?,
+        LaunchOptions { host: "ottla".into(), ..LaunchOptions::default() },
+    );
     for expected in [1, 2] {
-        let mut container = network.start(&launch)?;
+        let mut container = network.start(&options)?;
         container.wait_healthy()?;
         assert_eq!(
-            container.sh(&inside)?.lines().filter(|line| *line == "hello").count(),
+            container.sh(&exec_commands)?.lines().filter(|line| *line == "hello").count(),
             expected
         );
         assert_eq!(
@@ -51,19 +57,21 @@ fn the_page_leads_to_a_record_that_outlives_its_container() -> Result<()> {
 
 /// `OTTLA_COMPOSE` is a colon-separated list of files to test instead of those in `compose/`.
 #[test]
-fn compose_files_for_apaches_image_work() -> Result<()> {
-    if lacks("containers") {
+fn compose_files_for_the_apache_image_work() -> Result<()> {
+    if should_skip("containers") {
         return Ok(());
     }
-    let own = ["apart.yml", "tls.yml"].map(|name| {
+    let default_files = ["apart.yml", "tls.yml"].map(|name| {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/packages/compose").join(name)
     });
     let files: Vec<PathBuf> = std::env::var_os("OTTLA_COMPOSE")
-        .map_or_else(|| own.into(), |list| std::env::split_paths(&list).collect());
-    files.iter().try_for_each(|file| compose(file).with_context(|| file.display().to_string()))
+        .map_or_else(|| default_files.into(), |list| std::env::split_paths(&list).collect());
+    files
+        .iter()
+        .try_for_each(|file| run_compose_file(file).with_context(|| file.display().to_string()))
 }
 
-fn compose(file: &Path) -> Result<()> {
+fn run_compose_file(file: &Path) -> Result<()> {
     let document: Value = serde_norway::from_slice(&std::fs::read(file)?)?;
     let services = document["services"].as_object().context("services")?;
     let network = Network::new(services.keys().map(String::as_str))?;
@@ -78,17 +86,17 @@ fn compose(file: &Path) -> Result<()> {
             .as_array()
             .into_iter()
             .flatten()
-            .filter_map(|one| one.as_str()?.split_once(':'));
+            .filter_map(|volume| volume.as_str()?.split_once(':'));
         containers.push(
-            network.start(&Launch {
+            network.start(&LaunchOptions {
                 host: name.clone(),
                 environment: variables
                     .filter(|(key, _)| *key != "<<")
                     .map(|(key, value)| format!("{key}={}", text(value)))
                     .collect(),
                 mounts: volumes
-                    .map(|(from, place)| (place.to_owned(), file.with_file_name(from)))
-                    .chain([network.scratch(name)?])
+                    .map(|(from, mount_point)| (mount_point.to_owned(), file.with_file_name(from)))
+                    .chain([network.tmp_mount(name)?])
                     .collect(),
                 command: Vec::new(),
             })?,
@@ -104,8 +112,8 @@ fn compose(file: &Path) -> Result<()> {
 /// As in Testcontainers 2.0, the container waits for a script that contains the mapped port, and the test waits for a
 /// log line.
 #[test]
-fn testcontainers_start_it_as_apaches_and_as_confluents() -> Result<()> {
-    if lacks("containers") {
+fn testcontainers_starts_it_as_apache_and_confluent_image() -> Result<()> {
+    if should_skip("containers") {
         return Ok(());
     }
     let settings = "LISTENERS=PLAINTEXT://0.0.0.0:9092,BROKER://0.0.0.0:9093,CONTROLLER://0.0.0.0:9094 NODE_ID=1 \
@@ -116,7 +124,7 @@ fn testcontainers_start_it_as_apaches_and_as_confluents() -> Result<()> {
     let id = "4L6g3nShT-eMCtK--X86sw";
     let network = Network::new(["kafka", "confluent"])?;
     for vendor in ["kafka", "confluent"] {
-        let container = network.start(&Launch {
+        let container = network.start(&LaunchOptions {
             host: vendor.into(),
             environment: settings
                 .split(' ')
@@ -126,35 +134,35 @@ fn testcontainers_start_it_as_apaches_and_as_confluents() -> Result<()> {
             command: ["sh", "-c", "while [ ! -f /tmp/start ]; do sleep 0.1; done; /tmp/start"]
                 .map(String::from)
                 .into(),
-            mounts: [network.scratch(vendor)?].into(),
+            mounts: [network.tmp_mount(vendor)?].into(),
         })?;
         let script = format!(
             "#!/bin/bash\nexport KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092,BROKER://{vendor}:9093\n/etc/{vendor}/docker/run"
         );
         container.sh(&format!("cd /tmp; echo '{script}' > new; chmod +x new; mv new start"))?;
         let line = "Transitioning from RECOVERY to RUNNING";
-        wait_until(line, LIMIT, || container.process.output().contains(line))
+        wait_until(line, TIMEOUT, || container.process.output().contains(line))
             .with_context(|| container.process.tail())?;
-        let used = "ottla cluster id; echo one | kafka-console-producer --bootstrap-server localhost:9092 --topic t
+        let smoke_test = "ottla cluster id; echo one | kafka-console-producer --bootstrap-server localhost:9092 --topic t
                     ottla consume t --group g --from-beginning --count 1";
-        assert_eq!(container.sh(used)?, format!("{id}\none\n"));
+        assert_eq!(container.sh(smoke_test)?, format!("{id}\none\n"));
     }
     Ok(())
 }
 
 #[test]
-fn kafkas_scripts_run_a_node_in_the_background() -> Result<()> {
-    if lacks("containers") {
+fn kafka_scripts_run_a_node_as_a_daemon() -> Result<()> {
+    if should_skip("containers") {
         return Ok(());
     }
     let network = Network::new(["box"])?;
     let environment = ["CLUSTER_ID=box", "LOG_DIR=/tmp/logs"].map(String::from).into();
     let command = ["sleep", "300"].map(String::from).into();
-    let mut container = network.start(&Launch {
+    let mut container = network.start(&LaunchOptions {
         host: "box".into(),
         environment,
         command,
-        mounts: [network.scratch("box")?].into(),
+        mounts: [network.tmp_mount("box")?].into(),
     })?;
     container.sh("kafka-server-start.sh -daemon /etc/kafka/docker/server.properties --override log.dirs=/tmp/data")?;
     container.wait_healthy()?;

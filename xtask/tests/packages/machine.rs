@@ -3,11 +3,11 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Folder, SmallDisk};
+use ottla_testkit::{SmallDisk, TempDir};
 use serde_json::json;
 
-use crate::container::{Container, Launch, Network};
-use crate::{lacks, output, packages, typed};
+use crate::container::{Container, LaunchOptions, Network};
+use crate::{documented_commands, output, packages, should_skip};
 
 /// A stand-in for sudo, which may not be installed. The tests already run as root.
 const SUDO: &str = r#"sudo() { if [ "$1" = -u ]; then user=$2; shift 2; runuser -u "$user" -- "$@"; else "$@"; fi; }"#;
@@ -23,13 +23,12 @@ impl Drop for Overlay {
     }
 }
 
-fn on_a_machine(test: impl Fn(&mut Container) -> Result<()>) -> Result<()> {
-    if lacks("containers") {
+fn with_machine(test: impl Fn(&mut Container) -> Result<()>) -> Result<()> {
+    if should_skip("containers") {
         return Ok(());
     }
-    let (network, folder) = (Network::new(["machine"])?, Folder::new("machine")?);
-    let overlay =
-        Overlay(SmallDisk::mount(folder.path(), 2048).context("failed to mount a tmpfs")?);
+    let (network, dir) = (Network::new(["machine"])?, TempDir::new("machine")?);
+    let overlay = Overlay(SmallDisk::mount(dir.path(), 2048).context("failed to mount a tmpfs")?);
     // The script removes the host's services, so that none of them starts.
     let script = r#"mkdir upper scratch merged; mount -t overlay -o lowerdir=/,upperdir=upper,workdir=scratch overlay merged
         cp -R "$0" merged/downloads; cd merged; rm -rf etc/fstab etc/systemd/system/* lib/systemd/system/*.target.wants
@@ -38,31 +37,35 @@ fn on_a_machine(test: impl Fn(&mut Container) -> Result<()>) -> Result<()> {
         Command::new("sh").args(["-ec", script]).arg(packages()?).current_dir(overlay.0.path()),
     )?;
     let command = ["/lib/systemd/systemd", "--unit=bare.target"].map(String::from).into();
-    let mut spec =
-        network.spec(&Launch { host: "machine".into(), command, ..Launch::default() })?;
+    let mut spec = network.spec(&LaunchOptions {
+        host: "machine".into(),
+        command,
+        ..LaunchOptions::default()
+    })?;
     spec["root"] = json!({"path": overlay.0.path().join("merged")});
-    let rights: Vec<_> = CAPABILITIES.split(' ').map(|name| format!("CAP_{name}")).collect();
+    let capabilities: Vec<_> = CAPABILITIES.split(' ').map(|name| format!("CAP_{name}")).collect();
     let process = &mut spec["process"];
-    process["capabilities"] = json!({"bounding": rights, "effective": rights, "permitted": rights});
+    process["capabilities"] =
+        json!({"bounding": capabilities, "effective": capabilities, "permitted": capabilities});
     process["user"] = json!({"uid": 0, "gid": 0});
     process["env"] = json!(["container=runc", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]);
     process["cwd"] = "/downloads".into();
     let mounts = spec["mounts"].as_array_mut().context("mounts")?;
     mounts.retain(|mount| mount["type"] != "cgroup");
-    mounts.extend(
-        [("/run", "tmpfs"), ("/sys/fs/cgroup", "cgroup")]
-            .map(|(place, kind)| json!({"destination": place, "type": kind, "source": kind})),
-    );
+    mounts.extend([("/run", "tmpfs"), ("/sys/fs/cgroup", "cgroup")].map(
+        |(mount_point, kind)| json!({"destination": mount_point, "type": kind, "source": kind}),
+    ));
     let mut machine = Container::start(&spec)?;
     machine.wait_for("systemctl is-active bare.target")?;
     test(&mut machine).with_context(|| machine.sh("journalctl -n 40").unwrap_or_default())
 }
 
 #[test]
-fn the_archive_leads_to_a_record() -> Result<()> {
-    on_a_machine(|machine| {
-        let said = machine.sh(&format!("{SUDO}\n{}kill $!; wait $!", typed("Archive")?))?;
-        ensure!(said.ends_with("\nhello\n"), "{said}");
+fn archive_install_produces_and_consumes_a_record() -> Result<()> {
+    with_machine(|machine| {
+        let stdout =
+            machine.sh(&format!("{SUDO}\n{}kill $!; wait $!", documented_commands("Archive")?))?;
+        ensure!(stdout.ends_with("\nhello\n"), "{stdout}");
         machine.sh("cd /usr/local; zgrep -i partitions share/man/man1/ottla-topic-create.1.gz
                     bash -n share/bash-completion/completions/ottla; lib/ottla/bin/kafka-topics.sh --version").map(drop)
     })
@@ -70,25 +73,25 @@ fn the_archive_leads_to_a_record() -> Result<()> {
 
 #[test]
 fn the_debian_package_keeps_records_through_upgrade_and_removal() -> Result<()> {
-    on_a_machine(|machine| {
-        let page = format!("{SUDO}\n{}", typed("Debian and Ubuntu")?);
+    with_machine(|machine| {
+        let commands = format!("{SUDO}\n{}", documented_commands("Debian and Ubuntu")?);
         let (install, read) = (
-            page.lines().take(2).collect::<Vec<_>>().join("\n"),
-            page.lines().last().context("page")?,
+            commands.lines().take(2).collect::<Vec<_>>().join("\n"),
+            commands.lines().last().context("page")?,
         );
-        let said = machine.sh(&page)?;
-        ensure!(said.ends_with("\nhello\n"), "{said}");
-        let state = "systemctl show --value -p MainPID -p StatusText ottla";
-        let first = machine.sh(state)?;
-        ensure!(first.contains("ready"), "{first}");
+        let stdout = machine.sh(&commands)?;
+        ensure!(stdout.ends_with("\nhello\n"), "{stdout}");
+        let show_state = "systemctl show --value -p MainPID -p StatusText ottla";
+        let initial_state = machine.sh(show_state)?;
+        ensure!(initial_state.contains("ready"), "{initial_state}");
         // The exposure score must be below 2.5.
         machine.sh("systemd-analyze security --offline=true --threshold=24 /lib/systemd/system/ottla.service")?;
 
         machine.sh(&format!(
             "echo num.partitions=7 >> /etc/ottla/server.properties; dpkg-deb -R ottla_*_{}.deb next
-             sed -i 's/^Version:.*/Version: 99/' next/DEBIAN/control; dpkg-deb -Znone -b next; dpkg -i next.deb", crate::PROCESSOR
+             sed -i 's/^Version:.*/Version: 99/' next/DEBIAN/control; dpkg-deb -Znone -b next; dpkg -i next.deb", crate::ARCHITECTURE
         ))?;
-        assert_eq!(machine.sh(state)?, first, "an upgrade must not restart the node");
+        assert_eq!(machine.sh(show_state)?, initial_state, "an upgrade must not restart the node");
         machine.sh("systemctl kill --signal=KILL ottla")?;
         machine.wait_for("ottla config describe broker 1 --all | grep '^num.partitions *7'")?;
         assert_eq!(machine.sh(read)?, "hello\n");

@@ -15,21 +15,21 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{note_skip, ottla_binary, peers_folder, run_bounded};
+use ottla_testkit::{ottla_binary, peers_dir, report_skip, run_with_timeout};
 
-const LIMIT: Duration = Duration::from_secs(120);
-const PROCESSOR: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+const TIMEOUT: Duration = Duration::from_secs(120);
+const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
 /// Returns true, and reports the skip, if the test cannot run on this machine.
-fn lacks(peer: &str) -> bool {
+fn should_skip(peer: &str) -> bool {
     let test = std::thread::current().name().unwrap_or("?").to_owned();
     let missing = [peer, "containers"]
         .into_iter()
-        .find(|peer| !peers_folder().join(peer).join("fetched.lock").exists());
+        .find(|peer| !peers_dir().join(peer).join("fetched.lock").exists());
     match missing {
-        Some(peer) => note_skip(&test, peer, "the peer has not been fetched"),
+        Some(peer) => report_skip(&test, peer, "the peer has not been fetched"),
         None if output(Command::new("unshare").args(["--net", "true"])).is_err() => {
-            note_skip(&test, peer, "namespaces require root")
+            report_skip(&test, peer, "namespaces require root")
         }
         None => return false,
     }
@@ -38,23 +38,21 @@ fn lacks(peer: &str) -> bool {
 
 /// Runs a command, which must succeed, and returns its stdout.
 fn output(command: &mut Command) -> Result<String> {
-    let ran = run_bounded(command, "", LIMIT)?;
+    let result = run_with_timeout(command, "", TIMEOUT)?;
     ensure!(
-        ran.code == Some(0),
+        result.code == Some(0),
         "{command:?} exited with {:?}\n{}{}",
-        ran.code,
-        ran.stdout,
-        ran.stderr
+        result.code,
+        result.stdout,
+        result.stderr
     );
-    Ok(ran.stdout)
+    Ok(result.stdout)
 }
 
 /// Returns a command for a program from the fetched tools or the host.
 fn tool(program: &str) -> Command {
-    let (tools, helm) = (
-        peers_folder().join("containers").display().to_string(),
-        peers_folder().join("helm/conda/bin"),
-    );
+    let (tools, helm) =
+        (peers_dir().join("containers").display().to_string(), peers_dir().join("helm/conda/bin"));
     let libraries = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
     let mut command = Command::new(program);
     command.env(
@@ -70,42 +68,41 @@ fn tool(program: &str) -> Command {
 
 /// Returns a directory with the packages, which are copied from `OTTLA_PACKAGES` or else built on first use.
 fn packages() -> Result<&'static Path> {
-    static MADE: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    once(&MADE, "packages", |folder| {
-        if let Some(given) = std::env::var_os("OTTLA_PACKAGES") {
-            return output(Command::new("cp").arg("-RT").arg(given).arg(folder)).map(drop);
+    static PACKAGES_DIR: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    shared_dir(&PACKAGES_DIR, "packages", |dir| {
+        if let Some(prebuilt) = std::env::var_os("OTTLA_PACKAGES") {
+            return output(Command::new("cp").arg("-RT").arg(prebuilt).arg(dir)).map(drop);
         }
-        let binary = folder.join("stripped");
+        let binary = dir.join("stripped");
         output(Command::new("strip").arg(ottla_binary()?).arg("-o").arg(&binary))?;
         output(
             Command::new(env!("CARGO_BIN_EXE_xtask"))
                 .args(["dist", "--binary"])
                 .arg(&binary)
                 .arg("--out")
-                .arg(folder),
+                .arg(dir),
         )
         .map(drop)
     })
 }
 
 /// Returns a directory that is populated once per test run.
-fn once(
+fn shared_dir(
     cell: &'static OnceLock<Result<PathBuf, String>>,
     name: &str,
     fill: impl Fn(&Path) -> Result<()>,
 ) -> Result<&'static Path> {
-    let made = cell.get_or_init(|| {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        let _ = std::fs::remove_dir_all(&folder);
-        let filled =
-            std::fs::create_dir_all(&folder).map_err(Into::into).and_then(|()| fill(&folder));
-        filled.map(|()| folder).map_err(|error| format!("{error:#}"))
+    let result = cell.get_or_init(|| {
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        let _ = std::fs::remove_dir_all(&dir);
+        let filled = std::fs::create_dir_all(&dir).map_err(Into::into).and_then(|()| fill(&dir));
+        filled.map(|()| dir).map_err(|error| format!("{error:#}"))
     });
-    made.as_deref().map_err(|error| anyhow::anyhow!("{error}"))
+    result.as_deref().map_err(|error| anyhow::anyhow!("{error}"))
 }
 
 /// Returns the commands in the first code block under a heading of docs/install.md.
-fn typed(heading: &str) -> Result<String> {
+fn documented_commands(heading: &str) -> Result<String> {
     let section = include_str!("../../../docs/install.md")
         .split_once(&format!("\n## {heading}\n"))
         .context("no such heading")?
@@ -115,11 +112,11 @@ fn typed(heading: &str) -> Result<String> {
         .nth(1)
         .and_then(|block| block.strip_prefix("sh\n"))
         .context("the section has no shell code block")?;
-    Ok(block.replace("amd64", PROCESSOR))
+    Ok(block.replace("amd64", ARCHITECTURE))
 }
 
 #[test]
-fn the_readme_shows_commands_that_are_typed() -> Result<()> {
+fn readme_commands_appear_in_the_install_guide() -> Result<()> {
     let page = include_str!("../../../docs/install.md");
     let block = include_str!("../../../README.md")
         .split("```")

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ottla_codec::{RecordData, decode_exact};
 use ottla_conformance::RawClient;
-use ottla_conformance::load::PRODUCE;
+use ottla_conformance::load::PRODUCE_VERSION;
 use ottla_protocol::{
     ApiKey, FetchRequest, FetchResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     ListOffsetsRequest, ListOffsetsResponse, ProduceResponse, fetch_request, list_offsets_request,
@@ -49,7 +49,7 @@ pub(crate) fn read_answer(mut stream: impl Read) -> Result<()> {
     stream.read_exact(&mut answer)?;
     ensure!(5 < answer.len(), "an answer of {} bytes", answer.len());
     // Correlation id and an empty tag buffer.
-    check(&decode_exact(Bytes::from(answer).slice(5..), PRODUCE)?)
+    check(&decode_exact(Bytes::from(answer).slice(5..), PRODUCE_VERSION)?)
 }
 
 /// Returns the offset at which a partition begins or ends.

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use ottla_codec::encode_to_bytes;
-use ottla_conformance::load::{PRODUCE, produce};
+use ottla_conformance::load::{PRODUCE_VERSION, produce};
 use ottla_conformance::{RawClient, frame};
 use ottla_protocol::create_topics_request::CreatableTopic;
 use ottla_protocol::metadata_request::MetadataRequestTopic;
@@ -151,7 +151,7 @@ fn serial(brokers: &[&str], topic: &str, seconds: u64) -> Result<Value> {
     let (begun, mut nanos) = (Instant::now(), Vec::new());
     while begun.elapsed() < Duration::from_secs(seconds) {
         let sent = Instant::now();
-        check(&client.call(ApiKey::Produce, PRODUCE, &one)?)?;
+        check(&client.call(ApiKey::Produce, PRODUCE_VERSION, &one)?)?;
         if begun.elapsed() > WARM {
             nanos.push(u64::try_from(sent.elapsed().as_nanos())?);
         }
@@ -182,8 +182,8 @@ fn paced(brokers: &[&str], topic: &str, rate: u32, seconds: u32, least: usize) -
         next += u32::try_from(batch.len())?;
         let request = produce((topic, 0), -1, &VALUE, batch.len())?;
         sent.send(batch)?;
-        let body = encode_to_bytes(&request, PRODUCE)?;
-        stream.write_all(&frame(ApiKey::Produce, PRODUCE, 0, &body)?)?;
+        let body = encode_to_bytes(&request, PRODUCE_VERSION)?;
+        stream.write_all(&frame(ApiKey::Produce, PRODUCE_VERSION, 0, &body)?)?;
     }
     drop(sent);
     let (mut nanos, requests) = reader.join().ok().context("the reader panicked")??;
@@ -276,7 +276,7 @@ fn write_one(client: &mut Option<RawClient>, brokers: &[&str], to: (&str, i32)) 
         None => leader_of(brokers, to)?,
     };
     let one = produce(to, -1, &VALUE, 1)?;
-    check(&client.insert(leader).call(ApiKey::Produce, PRODUCE, &one)?)
+    check(&client.insert(leader).call(ApiKey::Produce, PRODUCE_VERSION, &one)?)
 }
 
 fn create_one(client: &mut Option<RawClient>, brokers: &[&str], turn: u32) -> Result<()> {

@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use ottla_testkit::{Folder, Usage};
+use ottla_testkit::{ResourceUsage, TempDir};
 use serde_json::json;
 
 use crate::client::{percentiles, wait_for_due};
@@ -35,7 +35,7 @@ fn keep(bytes: usize, others: &[&str]) -> Result<()> {
     println!("{}", listener.local_addr()?);
     let (mut client, _) = listener.accept()?;
     client.set_nodelay(true)?;
-    let folder = Folder::new("copies")?;
+    let folder = TempDir::new("copies")?;
     let mut file = std::fs::File::create(folder.path().join("log"))?;
     let (mut request, mut answer) = (vec![0; bytes], ANSWER);
     // The process ends with its client.
@@ -79,7 +79,7 @@ fn measure(bytes: usize, rate: u32, seconds: u32) -> Result<()> {
         times.push(u64::try_from((begun.elapsed() - due).as_nanos())?);
     }
     let mut keepers = [first.0, second.0, third.0];
-    let cpu = keepers.iter().map(|keeper| Ok(Usage::of(keeper.id())?.cpu));
+    let cpu = keepers.iter().map(|keeper| Ok(ResourceUsage::of(keeper.id())?.cpu));
     let cpu: Duration = cpu.sum::<Result<_>>()?;
     drop(leader);
     keepers.iter_mut().try_for_each(|keeper| keeper.wait().map(drop))?;

@@ -49,8 +49,8 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
     let capacity = crowd.stop()?;
     eprintln!("capacity: {:?}, probe {capacity_probe}", capacity.rates());
     let stalled = {
-        let held = stuck::stalled(bootstrap, "large", 1000)?;
-        let half_open = stuck::half_open(bootstrap, 1000)?;
+        let held = stuck::connect_stalled(bootstrap, "large", 1000)?;
+        let half_open = stuck::connect_half_open(bootstrap, 1000)?;
         let seen = probe.watch(STALLED);
         eprintln!(
             "beside {} stalled and half-open connections: {seen}",

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use ottla_codec::encode_to_bytes;
-use ottla_conformance::load::{PRODUCE, produce};
+use ottla_conformance::load::{PRODUCE_VERSION, produce};
 use ottla_conformance::{RawClient, frame};
 use ottla_protocol::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ProduceResponse};
 
@@ -81,8 +81,13 @@ fn steady(bootstrap: &str, seconds: u32) -> Result<Vec<u64>> {
         for (place, byte) in value.iter_mut().zip(stamp) {
             *place = byte;
         }
-        let body = encode_to_bytes(&produce(STEADY, 1, &value, STEADY_RECORDS)?, PRODUCE)?;
-        stream.write_all(&frame(ApiKey::Produce, PRODUCE, i32::try_from(number)?, &body)?)?;
+        let body = encode_to_bytes(&produce(STEADY, 1, &value, STEADY_RECORDS)?, PRODUCE_VERSION)?;
+        stream.write_all(&frame(
+            ApiKey::Produce,
+            PRODUCE_VERSION,
+            i32::try_from(number)?,
+            &body,
+        )?)?;
     }
     reader.join().ok().context("the reader of answers panicked")??;
     let waited = Instant::now();
@@ -151,7 +156,7 @@ fn request(bootstrap: &str, number: u32, seconds: u32, begun: Instant) -> Result
     for turn in 0..seconds * 10 {
         let due = first + REQUESTS_EVERY * turn;
         wait_for_due(begun, due);
-        check(&client.call(ApiKey::Produce, PRODUCE, &one)?)?;
+        check(&client.call(ApiKey::Produce, PRODUCE_VERSION, &one)?)?;
         if due > WARM {
             let late = begun.elapsed().saturating_sub(due);
             nanos.push(u64::try_from(late.as_nanos())?);
@@ -173,7 +178,7 @@ fn among(bootstrap: &str, seconds: u64, others: i32) -> Result<Vec<u64>> {
     let mut nanos = Vec::new();
     while begun.elapsed() < WARM + Duration::from_secs(seconds) {
         let sent = Instant::now();
-        check(&client.call(ApiKey::Produce, PRODUCE, &one)?)?;
+        check(&client.call(ApiKey::Produce, PRODUCE_VERSION, &one)?)?;
         if WARM < begun.elapsed() {
             nanos.push(u64::try_from(sent.elapsed().as_nanos())?);
         }
@@ -200,7 +205,7 @@ fn keep_busy(bootstrap: &str, others: i32, done: &AtomicBool) -> Result<u64> {
     }
     let mut requests = 0;
     while 0 < others && !done.load(Ordering::Acquire) {
-        check(&client.call(ApiKey::Produce, PRODUCE, &request)?)?;
+        check(&client.call(ApiKey::Produce, PRODUCE_VERSION, &request)?)?;
         requests += 1;
     }
     Ok(requests)
@@ -240,7 +245,7 @@ fn answer(stream: TcpStream) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut requests = BufReader::new(stream.try_clone()?);
     let mut answers = stream;
-    let body = encode_to_bytes(&ProduceResponse::default(), PRODUCE)?;
+    let body = encode_to_bytes(&ProduceResponse::default(), PRODUCE_VERSION)?;
     loop {
         let mut length = [0; 4];
         requests.read_exact(&mut length)?;

@@ -40,7 +40,7 @@ impl PatternFilter {
     /// Whether a filter with the optional resource name `name` matches an ACL's pattern.
     pub fn matches(self, name: Option<&str>, pattern_type: PatternType, pattern: &str) -> bool {
         match (self, name, pattern_type) {
-            (Self::Type(wanted), ..) if wanted != pattern_type => false,
+            (Self::Type(expected), ..) if expected != pattern_type => false,
             (_, None, _) => true,
             (Self::Match, Some(name), PatternType::Literal) => {
                 name == pattern || pattern == WILDCARD
@@ -71,23 +71,23 @@ pub struct AclFilter {
 }
 
 /// Whether a filter field matches `value`.
-fn takes<T: PartialEq + ?Sized>(wanted: Option<&T>, value: &T) -> bool {
-    wanted.is_none_or(|wanted| wanted == value)
+fn field_matches<T: PartialEq + ?Sized>(expected: Option<&T>, value: &T) -> bool {
+    expected.is_none_or(|expected| expected == value)
 }
 
 impl AclFilter {
     /// Whether the filter matches `acl`.
     pub fn matches(&self, acl: &Acl) -> bool {
-        takes(self.resource_type.as_ref(), &acl.resource_type)
+        field_matches(self.resource_type.as_ref(), &acl.resource_type)
             && self.pattern.matches(
                 self.resource_name.as_deref(),
                 acl.pattern_type,
                 &acl.resource_name,
             )
-            && takes(self.principal.as_deref(), acl.principal.as_str())
-            && takes(self.host.as_deref(), &acl.host)
-            && takes(self.operation.as_ref(), &acl.operation)
-            && takes(self.permission.as_ref(), &acl.permission)
+            && field_matches(self.principal.as_deref(), acl.principal.as_str())
+            && field_matches(self.host.as_deref(), &acl.host)
+            && field_matches(self.operation.as_ref(), &acl.operation)
+            && field_matches(self.permission.as_ref(), &acl.permission)
     }
 }
 
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     /// The sample topic ACLs that match a filter with this name and pattern.
-    fn taken(name: Option<&str>, pattern: PatternFilter) -> Vec<String> {
+    fn matching_acls(name: Option<&str>, pattern: PatternFilter) -> Vec<String> {
         let acls = [
             (PatternType::Literal, "orders"),
             (PatternType::Literal, "*"),
@@ -116,41 +116,41 @@ mod tests {
     }
 
     #[test]
-    fn match_finds_what_is_for_a_resource_and_the_others_compare_names() {
+    fn match_selects_applicable_patterns_and_other_filters_compare_names() {
         let all = ["Literal:orders", "Literal:*", "Prefixed:or", "Prefixed:orders", "Literal:or"];
-        assert_eq!(taken(None, PatternFilter::Any), all);
-        assert_eq!(taken(None, PatternFilter::Match), all);
-        assert_eq!(taken(Some("orders"), PatternFilter::Match), all[..4]);
+        assert_eq!(matching_acls(None, PatternFilter::Any), all);
+        assert_eq!(matching_acls(None, PatternFilter::Match), all);
+        assert_eq!(matching_acls(Some("orders"), PatternFilter::Match), all[..4]);
         assert_eq!(
-            taken(Some("orders"), PatternFilter::Any),
+            matching_acls(Some("orders"), PatternFilter::Any),
             ["Literal:orders", "Prefixed:orders"]
         );
         let literal = PatternFilter::Type(PatternType::Literal);
-        assert_eq!(taken(Some("*"), literal), ["Literal:*"]);
-        assert_eq!(taken(Some("orders"), literal), ["Literal:orders"]);
+        assert_eq!(matching_acls(Some("*"), literal), ["Literal:*"]);
+        assert_eq!(matching_acls(Some("orders"), literal), ["Literal:orders"]);
         let prefixed = PatternFilter::Type(PatternType::Prefixed);
-        assert_eq!(taken(Some("or"), prefixed), ["Prefixed:or"]);
-        assert_eq!(taken(None, prefixed), ["Prefixed:or", "Prefixed:orders"]);
+        assert_eq!(matching_acls(Some("or"), prefixed), ["Prefixed:or"]);
+        assert_eq!(matching_acls(None, prefixed), ["Prefixed:or", "Prefixed:orders"]);
     }
 
     #[test]
-    fn the_rest_is_compared_as_it_is_written() {
+    fn other_fields_are_compared_literally() {
         let acl = Acl::allow("User:*".parse().unwrap(), Operation::All, ResourceType::Topic, "t");
-        let with = |change: fn(&mut AclFilter)| {
+        let matches_with = |change: fn(&mut AclFilter)| {
             let mut filter = AclFilter::default();
             change(&mut filter);
             filter.matches(&acl)
         };
-        assert!(with(|_| ()));
-        assert!(!with(|f| f.principal = Some("User:a".into())));
-        assert!(!with(|f| f.host = Some("10.0.0.1".into())));
-        assert!(!with(|f| f.operation = Some(Operation::Read)));
-        assert!(!with(|f| f.permission = Some(Permission::Deny)));
-        assert!(!with(|f| f.resource_type = Some(ResourceType::Group)));
+        assert!(matches_with(|_| ()));
+        assert!(!matches_with(|f| f.principal = Some("User:a".into())));
+        assert!(!matches_with(|f| f.host = Some("10.0.0.1".into())));
+        assert!(!matches_with(|f| f.operation = Some(Operation::Read)));
+        assert!(!matches_with(|f| f.permission = Some(Permission::Deny)));
+        assert!(!matches_with(|f| f.resource_type = Some(ResourceType::Group)));
     }
 
     #[test]
-    fn codes_are_those_of_kafka() {
+    fn codes_match_kafka() {
         for code in 1..=4 {
             assert_eq!(PatternFilter::from_code(code).unwrap().code(), code);
         }

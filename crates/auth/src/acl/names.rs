@@ -17,9 +17,9 @@ pub struct UnknownName {
 const ANY: i8 = 1;
 
 /// Compares two names ignoring case and underscores, as Kafka's tools do.
-fn is_same(a: &str, b: &str) -> bool {
-    let letters = |text| str::bytes(text).filter(|&b| b != b'_').map(|b| b.to_ascii_uppercase());
-    letters(a).eq(letters(b))
+fn names_match(a: &str, b: &str) -> bool {
+    let normalized = |text| str::bytes(text).filter(|&b| b != b'_').map(|b| b.to_ascii_uppercase());
+    normalized(a).eq(normalized(b))
 }
 
 macro_rules! names {
@@ -88,7 +88,7 @@ macro_rules! names {
             type Err = UnknownName;
 
             fn from_str(text: &str) -> Result<Self, UnknownName> {
-                let found = Self::ALL.iter().find(|one| is_same(one.name(), text));
+                let found = Self::ALL.iter().find(|one| names_match(one.name(), text));
                 found.copied().ok_or_else(|| UnknownName { kind: $kind, value: text.to_owned() })
             }
         }
@@ -165,8 +165,8 @@ names! {
 
 impl Operation {
     /// Whether an ACL that allows this operation also allows `requested`.
-    pub const fn allows(self, wanted: Self) -> bool {
-        match wanted {
+    pub const fn allows(self, requested: Self) -> bool {
+        match requested {
             Self::Describe => matches!(
                 self,
                 Self::All | Self::Describe | Self::Read | Self::Write | Self::Delete | Self::Alter
@@ -174,13 +174,13 @@ impl Operation {
             Self::DescribeConfigs => {
                 matches!(self, Self::All | Self::DescribeConfigs | Self::AlterConfigs)
             }
-            _ => self.covers(wanted),
+            _ => self.covers(requested),
         }
     }
 
     /// Whether an ACL that denies this operation also denies `requested`. Denials imply no other operations.
-    pub const fn covers(self, wanted: Self) -> bool {
-        matches!(self, Self::All) || self.code() == wanted.code()
+    pub const fn covers(self, requested: Self) -> bool {
+        matches!(self, Self::All) || self.code() == requested.code()
     }
 }
 
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_and_names_come_back() {
+    fn codes_and_names_round_trip() {
         for &operation in Operation::ALL {
             assert_eq!(Operation::from_code(operation.code()).unwrap(), operation);
             assert_eq!(operation.name().parse::<Operation>().unwrap(), operation);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_of_filters_are_of_no_acl() {
+    fn filter_codes_are_invalid_in_acls() {
         assert_eq!(ResourceType::wanted(1), Ok(None));
         assert_eq!(ResourceType::wanted(2), Ok(Some(ResourceType::Topic)));
         assert_eq!(

@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 use crate::acl::{Acl, Operation, PatternType, Permission, WILDCARD};
 
 /// An ACL with its id from the cluster metadata.
-pub(super) struct Numbered {
+pub(super) struct StoredAcl {
     pub(super) id: Uuid,
     pub(super) acl: Acl,
 }
@@ -19,23 +19,23 @@ struct Rule {
     operation: Operation,
     permission: Permission,
     /// Whether the rule applies to all hosts.
-    anywhere: bool,
-    numbered: Arc<Numbered>,
+    is_any_host: bool,
+    stored: Arc<StoredAcl>,
 }
 
 impl Rule {
-    fn new(numbered: Arc<Numbered>) -> Self {
-        let Acl { operation, permission, ref host, .. } = numbered.acl;
-        Self { operation, permission, anywhere: host == WILDCARD, numbered }
+    fn new(stored: Arc<StoredAcl>) -> Self {
+        let Acl { operation, permission, ref host, .. } = stored.acl;
+        Self { operation, permission, is_any_host: host == WILDCARD, stored }
     }
 
     /// Whether the rule applies to this operation and host.
-    fn is_for(&self, operation: Operation, host: &str) -> bool {
-        let is_for_operation = match self.permission {
+    fn applies_to(&self, operation: Operation, host: &str) -> bool {
+        let matches_operation = match self.permission {
             Permission::Allow => self.operation.allows(operation),
             Permission::Deny => self.operation.covers(operation),
         };
-        is_for_operation && (self.anywhere || self.numbered.acl.host == host)
+        matches_operation && (self.is_any_host || self.stored.acl.host == host)
     }
 }
 
@@ -45,18 +45,18 @@ struct Entry {
     literal: Vec<Rule>,
     prefixed: Vec<Rule>,
     /// The index of the entry with the longest prefixed pattern that is a proper prefix of `name`.
-    outer: Option<usize>,
+    parent: Option<usize>,
 }
 
 /// Rules for one type of resource.
 #[derive(Default)]
 pub(super) struct Table {
     /// Rules for the name `*`.
-    all_names: Vec<Rule>,
+    wildcard_rules: Vec<Rule>,
     /// Sorted by name.
     entries: Vec<Entry>,
     /// The common prefix of all names.
-    common: Box<str>,
+    common_prefix: Box<str>,
     /// The first eight bytes of each name after the common prefix, stored contiguously. Most of a search touches only
     /// these.
     heads: Vec<u64>,
@@ -69,74 +69,75 @@ fn head(text: &[u8]) -> u64 {
 }
 
 /// The longest common prefix of two strings.
-fn common<'a>(a: &'a str, b: &str) -> &'a str {
-    let different = a.char_indices().zip(b.chars()).find(|&((_, a), b)| a != b);
-    let end = different.map_or_else(|| a.len().min(b.len()), |((at, _), _)| at);
+fn common_prefix<'a>(a: &'a str, b: &str) -> &'a str {
+    let mismatch = a.char_indices().zip(b.chars()).find(|&((_, a), b)| a != b);
+    let end = mismatch.map_or_else(|| a.len().min(b.len()), |((at, _), _)| at);
     a.get(..end).unwrap_or_default()
 }
 
 impl Table {
     /// Returns a copy of the table with the removals and additions applied.
-    pub(super) fn changed(
+    pub(super) fn with_changes(
         &self,
         is_removed: impl Fn(Uuid) -> bool,
-        added: impl Iterator<Item = Arc<Numbered>>,
+        added: impl Iterator<Item = Arc<StoredAcl>>,
     ) -> Self {
-        let kept = self.rules().map(|rule| &rule.numbered).filter(|rule| !is_removed(rule.id));
-        let mut all: Vec<_> = kept.cloned().chain(added).collect();
+        let retained = self.rules().map(|rule| &rule.stored).filter(|rule| !is_removed(rule.id));
+        let mut all: Vec<_> = retained.cloned().chain(added).collect();
         all.sort_by(|a, b| a.acl.resource_name.cmp(&b.acl.resource_name));
         let mut table = Self::default();
-        for numbered in all {
-            if numbered.acl.is_for_all_names() {
-                table.all_names.push(Rule::new(numbered));
+        for stored in all {
+            if stored.acl.is_for_all_names() {
+                table.wildcard_rules.push(Rule::new(stored));
             } else {
-                table.push(numbered);
+                table.push(stored);
             }
         }
-        table.link();
-        table.index();
+        table.link_parents();
+        table.build_index();
         table
     }
 
     /// Appends a rule. Rules must be pushed in name order.
-    fn push(&mut self, numbered: Arc<Numbered>) {
-        let name = &numbered.acl.resource_name;
+    fn push(&mut self, stored: Arc<StoredAcl>) {
+        let name = &stored.acl.resource_name;
         if self.entries.last().is_none_or(|last| *last.name != **name) {
             let name = name.as_str().into();
-            self.entries.push(Entry { name, literal: vec![], prefixed: vec![], outer: None });
+            self.entries.push(Entry { name, literal: vec![], prefixed: vec![], parent: None });
         }
         let Some(entry) = self.entries.last_mut() else { return };
-        match numbered.acl.pattern_type {
-            PatternType::Literal => entry.literal.push(Rule::new(numbered)),
-            PatternType::Prefixed => entry.prefixed.push(Rule::new(numbered)),
+        match stored.acl.pattern_type {
+            PatternType::Literal => entry.literal.push(Rule::new(stored)),
+            PatternType::Prefixed => entry.prefixed.push(Rule::new(stored)),
         }
     }
 
     /// Links each entry to its parent. In sorted order, names with a common prefix are contiguous and follow that
     /// prefix.
-    fn link(&mut self) {
-        let mut around: Vec<(usize, Box<str>)> = Vec::new();
+    fn link_parents(&mut self) {
+        let mut ancestors: Vec<(usize, Box<str>)> = Vec::new();
         for (at, entry) in self.entries.iter_mut().enumerate() {
-            while around.pop_if(|(_, prefix)| !entry.name.starts_with(&**prefix)).is_some() {}
-            entry.outer = around.last().map(|&(at, _)| at);
+            while ancestors.pop_if(|(_, prefix)| !entry.name.starts_with(&**prefix)).is_some() {}
+            entry.parent = ancestors.last().map(|&(at, _)| at);
             if !entry.prefixed.is_empty() {
-                around.push((at, entry.name.clone()));
+                ancestors.push((at, entry.name.clone()));
             }
         }
     }
 
     /// Builds the search index.
-    fn index(&mut self) {
+    fn build_index(&mut self) {
         let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else { return };
-        self.common = common(&first.name, &last.name).into();
-        let rests = self.entries.iter().map(|entry| entry.name.as_bytes().get(self.common.len()..));
-        self.heads = rests.map(|rest| head(rest.unwrap_or_default())).collect();
+        self.common_prefix = common_prefix(&first.name, &last.name).into();
+        let suffixes =
+            self.entries.iter().map(|entry| entry.name.as_bytes().get(self.common_prefix.len()..));
+        self.heads = suffixes.map(|rest| head(rest.unwrap_or_default())).collect();
     }
 
     /// Returns the last entry that sorts at or before `name`, and whether it is an exact match. Also returns `None` if
     /// `name` lacks the common prefix.
     fn nearest(&self, name: &str) -> Option<(&Entry, bool)> {
-        let head = head(name.strip_prefix(&*self.common)?.as_bytes());
+        let head = head(name.strip_prefix(&*self.common_prefix)?.as_bytes());
         let after = self.heads.partition_point(|&other| other <= head);
         let last = self.entries.get(after.checked_sub(1)?)?;
         match (*last.name).cmp(name) {
@@ -145,49 +146,49 @@ impl Table {
             Ordering::Greater => {}
         }
         // Only entries with the same eight-byte head can sort after `name`.
-        let same = self.heads.partition_point(|&other| other < head);
-        let equal = self.entries.get(same..after)?;
-        let after = same.checked_add(equal.partition_point(|entry| *entry.name <= *name))?;
+        let first_equal = self.heads.partition_point(|&other| other < head);
+        let equal = self.entries.get(first_equal..after)?;
+        let after = first_equal.checked_add(equal.partition_point(|entry| *entry.name <= *name))?;
         let last = self.entries.get(after.checked_sub(1)?)?;
         Some((last, *last.name == *name))
     }
 
     /// Whether the table has no rules.
     pub(super) fn is_empty(&self) -> bool {
-        self.all_names.is_empty() && self.entries.is_empty()
+        self.wildcard_rules.is_empty() && self.entries.is_empty()
     }
 
     /// Iterates over all rules.
     fn rules(&self) -> impl Iterator<Item = &Rule> {
         let entries =
             self.entries.iter().flat_map(|entry| entry.literal.iter().chain(&entry.prefixed));
-        self.all_names.iter().chain(entries)
+        self.wildcard_rules.iter().chain(entries)
     }
 
     /// Calls `visit` with the rules that apply to `name`, most specific first, until it returns `Some`.
     fn find<'a, T>(
         &'a self,
         name: &str,
-        mut look: impl FnMut(&'a [Rule]) -> Option<T>,
+        mut visit: impl FnMut(&'a [Rule]) -> Option<T>,
     ) -> Option<T> {
         // Every prefix of `name` that has rules is either the nearest entry or one of its ancestors.
         let nearest = if self.entries.is_empty() { None } else { self.nearest(name) };
-        if let Some((nearest, is_same)) = nearest {
-            if is_same && let Some(found) = look(&nearest.literal) {
+        if let Some((nearest, is_exact)) = nearest {
+            if is_exact && let Some(found) = visit(&nearest.literal) {
                 return Some(found);
             }
-            let mut around = Some(nearest);
-            while let Some(entry) = around {
+            let mut current = Some(nearest);
+            while let Some(entry) = current {
                 if !entry.prefixed.is_empty()
                     && name.starts_with(&*entry.name)
-                    && let Some(found) = look(&entry.prefixed)
+                    && let Some(found) = visit(&entry.prefixed)
                 {
                     return Some(found);
                 }
-                around = entry.outer.and_then(|outer| self.entries.get(outer));
+                current = entry.parent.and_then(|parent_index| self.entries.get(parent_index));
             }
         }
-        look(&self.all_names)
+        visit(&self.wildcard_rules)
     }
 
     /// Whether any rule applies to `name`, regardless of operation, host and permission type.
@@ -205,10 +206,10 @@ impl Table {
         allowed: &mut Option<&'a Acl>,
     ) -> Option<&'a Acl> {
         self.find(name, |rules| {
-            for rule in rules.iter().filter(|rule| rule.is_for(operation, host)) {
+            for rule in rules.iter().filter(|rule| rule.applies_to(operation, host)) {
                 match rule.permission {
-                    Permission::Deny => return Some(&rule.numbered.acl),
-                    Permission::Allow => *allowed = allowed.or(Some(&rule.numbered.acl)),
+                    Permission::Deny => return Some(&rule.stored.acl),
+                    Permission::Allow => *allowed = allowed.or(Some(&rule.stored.acl)),
                 }
             }
             None
@@ -216,33 +217,37 @@ impl Table {
     }
 
     /// The ACLs that apply to this name, operation and host, most specific first.
-    pub(super) fn saying(&self, name: &str, operation: Operation, host: &str) -> Vec<&Acl> {
+    pub(super) fn matching_acls(&self, name: &str, operation: Operation, host: &str) -> Vec<&Acl> {
         let mut acls = Vec::new();
         self.find(name, |rules| {
-            let rules = rules.iter().filter(|rule| rule.is_for(operation, host));
-            acls.extend(rules.map(|rule| &rule.numbered.acl));
+            let rules = rules.iter().filter(|rule| rule.applies_to(operation, host));
+            acls.extend(rules.map(|rule| &rule.stored.acl));
             None::<()>
         });
         acls
     }
 
     /// The ACLs for `host` that list this operation or `All`. Implied operations are ignored.
-    pub(super) fn naming(&self, operation: Operation, host: &str) -> impl Iterator<Item = &Acl> {
+    pub(super) fn explicit_acls(
+        &self,
+        operation: Operation,
+        host: &str,
+    ) -> impl Iterator<Item = &Acl> {
         let rules = self.rules().filter(move |rule| {
-            rule.operation.covers(operation) && (rule.anywhere || rule.numbered.acl.host == host)
+            rule.operation.covers(operation) && (rule.is_any_host || rule.stored.acl.host == host)
         });
-        rules.map(|rule| &rule.numbered.acl)
+        rules.map(|rule| &rule.stored.acl)
     }
 
     /// Whether the operation is denied for every name that `pattern` matches.
-    pub(super) fn forbids_pattern(&self, pattern: &Acl, operation: Operation, host: &str) -> bool {
-        self.saying(&pattern.resource_name, operation, host).into_iter().any(|acl| {
-            let is_as_wide = match pattern.pattern_type {
+    pub(super) fn denies_pattern(&self, pattern: &Acl, operation: Operation, host: &str) -> bool {
+        self.matching_acls(&pattern.resource_name, operation, host).into_iter().any(|acl| {
+            let covers_pattern = match pattern.pattern_type {
                 _ if acl.is_for_all_names() => true,
                 PatternType::Literal => !pattern.is_for_all_names(),
                 PatternType::Prefixed => acl.pattern_type == PatternType::Prefixed,
             };
-            acl.permission == Permission::Deny && is_as_wide
+            acl.permission == Permission::Deny && covers_pattern
         })
     }
 }

@@ -11,22 +11,22 @@ pub(super) enum Token {
     /// An unquoted number. Java does not preserve its text.
     Number,
     /// Any other character.
-    Sign(char),
+    Symbol(char),
 }
 
 pub(super) struct Tokens<'a>(Peekable<Chars<'a>>);
 
 /// Whether a word can start with this character.
-fn begins_word(letter: char) -> bool {
-    letter.is_ascii_alphabetic() || matches!(letter, '_' | '$') || letter >= '\u{a0}'
+fn is_word_start(ch: char) -> bool {
+    ch.is_ascii_alphabetic() || matches!(ch, '_' | '$') || ch >= '\u{a0}'
 }
 
-fn belongs_to_number(letter: char) -> bool {
-    letter.is_ascii_digit() || letter == '.'
+fn is_number_char(ch: char) -> bool {
+    ch.is_ascii_digit() || ch == '.'
 }
 
-fn belongs_to_word(letter: char) -> bool {
-    begins_word(letter) || belongs_to_number(letter) || letter == '-'
+fn is_word_char(ch: char) -> bool {
+    is_word_start(ch) || is_number_char(ch) || ch == '-'
 }
 
 impl<'a> Tokens<'a> {
@@ -34,44 +34,44 @@ impl<'a> Tokens<'a> {
         Self(text.chars().peekable())
     }
 
-    fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> String {
-        std::iter::from_fn(|| self.0.next_if(|&letter| belongs(letter))).collect()
+    fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> String {
+        std::iter::from_fn(|| self.0.next_if(|&ch| predicate(ch))).collect()
     }
 
     /// Skips a comment whose first slash has been consumed.
     fn skip_comment(&mut self) {
         if self.0.next_if_eq(&'*').is_none() {
             // A single slash also starts a line comment, as it does by default in Java's tokenizer.
-            self.take_while(|letter| !matches!(letter, '\n' | '\r'));
+            self.take_while(|ch| !matches!(ch, '\n' | '\r'));
             return;
         }
-        let mut before = ' ';
-        for letter in self.0.by_ref() {
-            if (before, letter) == ('*', '/') {
+        let mut previous = ' ';
+        for ch in self.0.by_ref() {
+            if (previous, ch) == ('*', '/') {
                 return;
             }
-            before = letter;
+            previous = ch;
         }
     }
 
     /// Reads a quoted string after its opening quote. A line break also terminates it.
-    fn quoted(&mut self, quote: char) -> String {
+    fn read_quoted(&mut self, quote: char) -> String {
         let mut text = String::new();
-        while let Some(letter) = self.0.next_if(|letter| !matches!(letter, '\n' | '\r')) {
-            match letter {
-                _ if letter == quote => break,
-                '\\' => text.extend(self.escaped()),
-                _ => text.push(letter),
+        while let Some(ch) = self.0.next_if(|ch| !matches!(ch, '\n' | '\r')) {
+            match ch {
+                _ if ch == quote => break,
+                '\\' => text.extend(self.read_escape()),
+                _ => text.push(ch),
             }
         }
         text
     }
 
     /// Reads the escape sequence after a backslash.
-    fn escaped(&mut self) -> Option<char> {
-        let letter = self.0.next()?;
-        let Some(first) = letter.to_digit(8) else {
-            return Some(match letter {
+    fn read_escape(&mut self) -> Option<char> {
+        let ch = self.0.next()?;
+        let Some(first) = ch.to_digit(8) else {
+            return Some(match ch {
                 'a' => '\u{7}',
                 'b' => '\u{8}',
                 'f' => '\u{c}',
@@ -79,7 +79,7 @@ impl<'a> Tokens<'a> {
                 'r' => '\r',
                 't' => '\t',
                 'v' => '\u{b}',
-                _ => letter,
+                _ => ch,
             });
         };
         // An octal escape has up to three digits, as long as the value fits in eight bits.
@@ -97,26 +97,26 @@ impl Iterator for Tokens<'_> {
 
     fn next(&mut self) -> Option<Token> {
         loop {
-            let letter = self.0.next()?;
-            return Some(match letter {
+            let ch = self.0.next()?;
+            return Some(match ch {
                 '\0'..=' ' => continue,
                 '/' => {
                     self.skip_comment();
                     continue;
                 }
-                '"' | '\'' => Token::Text(self.quoted(letter)),
-                '-' if self.0.peek().copied().is_some_and(belongs_to_number) => {
-                    self.take_while(belongs_to_number);
+                '"' | '\'' => Token::Text(self.read_quoted(ch)),
+                '-' if self.0.peek().copied().is_some_and(is_number_char) => {
+                    self.take_while(is_number_char);
                     Token::Number
                 }
-                _ if belongs_to_number(letter) => {
-                    self.take_while(belongs_to_number);
+                _ if is_number_char(ch) => {
+                    self.take_while(is_number_char);
                     Token::Number
                 }
-                _ if begins_word(letter) => {
-                    Token::Text(format!("{letter}{}", self.take_while(belongs_to_word)))
+                _ if is_word_start(ch) => {
+                    Token::Text(format!("{ch}{}", self.take_while(is_word_char)))
                 }
-                _ => Token::Sign(letter),
+                _ => Token::Symbol(ch),
             });
         }
     }

@@ -11,7 +11,7 @@ const BACKTRACK_LIMIT: usize = 100_000;
 /// A search was aborted at [`BACKTRACK_LIMIT`]. The caller must not fall through to the next rule, because Java would
 /// have completed this one.
 #[derive(Debug)]
-pub(super) struct TooComplex;
+pub(super) struct BacktrackLimitExceeded;
 
 /// The maximum size of a compiled expression, in bytes.
 const SIZE_LIMIT: usize = 1 << 20;
@@ -24,9 +24,9 @@ pub(super) const NAME_MAX: usize = 4_096;
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     /// The expression as written.
-    anywhere: Box<Regex>,
+    unanchored: Box<Regex>,
     /// The expression anchored at both ends.
-    whole: Box<Regex>,
+    anchored: Box<Regex>,
 }
 
 impl Pattern {
@@ -39,18 +39,19 @@ impl Pattern {
                 .map(Box::new)
                 .map_err(|error| error.to_string())
         };
-        let text = &escape_quotations(text);
-        Ok(Self { anywhere: compile(text)?, whole: compile(&format!(r"\A(?:{text})\z"))? })
+        let text = &escape_quoted_sections(text);
+        Ok(Self { unanchored: compile(text)?, anchored: compile(&format!(r"\A(?:{text})\z"))? })
     }
 
     /// Java's `matches`.
-    pub(super) fn is_whole(&self, text: &str) -> Result<bool, TooComplex> {
-        Ok(text.len() <= NAME_MAX && self.whole.is_match(text).map_err(|_| TooComplex)?)
+    pub(super) fn is_full_match(&self, text: &str) -> Result<bool, BacktrackLimitExceeded> {
+        Ok(text.len() <= NAME_MAX
+            && self.anchored.is_match(text).map_err(|_| BacktrackLimitExceeded)?)
     }
 
     /// The number of capture groups.
-    fn groups(&self) -> usize {
-        self.anywhere.captures_len().saturating_sub(1)
+    fn group_count(&self) -> usize {
+        self.unanchored.captures_len().saturating_sub(1)
     }
 
     /// Java's `replaceFirst`.
@@ -58,7 +59,7 @@ impl Pattern {
         &self,
         text: &str,
         replacement: &Replacement,
-    ) -> Result<String, TooComplex> {
+    ) -> Result<String, BacktrackLimitExceeded> {
         self.replace(text, replacement, 1)
     }
 
@@ -67,7 +68,7 @@ impl Pattern {
         &self,
         text: &str,
         replacement: &Replacement,
-    ) -> Result<String, TooComplex> {
+    ) -> Result<String, BacktrackLimitExceeded> {
         self.replace(text, replacement, usize::MAX)
     }
 
@@ -75,22 +76,25 @@ impl Pattern {
         &self,
         text: &str,
         replacement: &Replacement,
-        at_most: usize,
-    ) -> Result<String, TooComplex> {
+        limit: usize,
+    ) -> Result<String, BacktrackLimitExceeded> {
         let mut result = String::new();
         let (mut copied, mut from) = (0, 0);
-        for _ in 0..at_most {
-            let found = self.anywhere.captures_from_pos(text, from).map_err(|_| TooComplex)?;
-            let Some(found) = found else { break };
-            let Some(whole) = found.get(0) else { break };
-            result.push_str(text.get(copied..whole.start()).unwrap_or_default());
-            replacement.append(&found, &mut result);
-            copied = whole.end();
+        for _ in 0..limit {
+            let captures = self
+                .unanchored
+                .captures_from_pos(text, from)
+                .map_err(|_| BacktrackLimitExceeded)?;
+            let Some(captures) = captures else { break };
+            let Some(full_match) = captures.get(0) else { break };
+            result.push_str(text.get(copied..full_match.start()).unwrap_or_default());
+            replacement.append(&captures, &mut result);
+            copied = full_match.end();
             // After an empty match, resume the search after the next character.
-            let skipped = text.get(copied..).and_then(|rest| rest.chars().next());
-            from = match skipped {
-                _ if whole.start() < copied => copied,
-                Some(letter) => copied.saturating_add(letter.len_utf8()),
+            let next_char = text.get(copied..).and_then(|rest| rest.chars().next());
+            from = match next_char {
+                _ if full_match.start() < copied => copied,
+                Some(ch) => copied.saturating_add(ch.len_utf8()),
                 None => break,
             };
         }
@@ -100,7 +104,7 @@ impl Pattern {
 }
 
 /// Rewrites Java's `\Q...\E` literal sections as escaped text.
-fn escape_quotations(text: &str) -> String {
+fn escape_quoted_sections(text: &str) -> String {
     let (mut escaped, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('\\') {
         escaped.push_str(before);
@@ -120,7 +124,7 @@ fn escape_quotations(text: &str) -> String {
 /// A part of a replacement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
-    Letter(char),
+    Literal(char),
     Group(usize),
     Name(String),
 }
@@ -133,21 +137,25 @@ impl Replacement {
     /// Parses a replacement for `pattern`. With `keeps_unknown`, a reference to a nonexistent group is kept as literal
     /// text, unless the pattern has no groups at all.
     pub(super) fn new(text: &str, pattern: &Pattern, keeps_unknown: bool) -> Result<Self, String> {
-        let groups = pattern.groups();
+        let groups = pattern.group_count();
         let mut parts = Vec::new();
-        let mut letters = text.chars().peekable();
-        while let Some(letter) = letters.next() {
-            let part = match (letter, letters.peek()) {
+        let mut chars = text.chars().peekable();
+        while let Some(ch) = chars.next() {
+            let part = match (ch, chars.peek()) {
                 ('\\', None) => return Err("the replacement ends with a backslash".into()),
                 ('\\', Some(&escaped)) => {
-                    letters.next();
-                    Part::Letter(escaped)
+                    chars.next();
+                    Part::Literal(escaped)
                 }
                 ('$', Some('{')) => {
-                    letters.next();
-                    let name: String =
-                        letters.by_ref().take_while(|&letter| letter != '}').collect();
-                    if !pattern.anywhere.capture_names().flatten().any(|known| known == name) {
+                    chars.next();
+                    let name: String = chars.by_ref().take_while(|&ch| ch != '}').collect();
+                    if !pattern
+                        .unanchored
+                        .capture_names()
+                        .flatten()
+                        .any(|group_name| group_name == name)
+                    {
                         return Err(format!("the pattern has no group named `{name}`"));
                     }
                     Part::Name(name)
@@ -160,48 +168,48 @@ impl Replacement {
                         );
                     };
                     if first > groups && keeps_unknown && groups > 0 {
-                        parts.push(Part::Letter('$'));
+                        parts.push(Part::Literal('$'));
                         continue;
                     }
                     if first > groups {
                         return Err(format!("the pattern has no group {first}"));
                     }
-                    letters.next();
+                    chars.next();
                     // Consume more digits as long as they form an existing group number.
                     let mut group = first;
-                    while let Some(longer) = letters
+                    while let Some(longer) = chars
                         .peek()
                         .and_then(|&next| group.checked_mul(10)?.checked_add(digit(next)?))
                         .filter(|&longer| longer <= groups)
                     {
                         group = longer;
-                        letters.next();
+                        chars.next();
                     }
                     Part::Group(group)
                 }
                 ('$', None) => return Err("the replacement ends with `$`".into()),
-                _ => Part::Letter(letter),
+                _ => Part::Literal(ch),
             };
             parts.push(part);
         }
         Ok(Self(parts))
     }
 
-    fn append(&self, found: &Captures<'_, str>, result: &mut String) {
+    fn append(&self, captures: &Captures<'_, str>, result: &mut String) {
         for part in &self.0 {
             let group = match part {
-                Part::Letter(letter) => {
-                    result.push(*letter);
+                Part::Literal(ch) => {
+                    result.push(*ch);
                     continue;
                 }
-                Part::Group(group) => found.get(*group),
-                Part::Name(name) => found.name(name),
+                Part::Group(group) => captures.get(*group),
+                Part::Name(name) => captures.name(name),
             };
             result.push_str(group.map_or("", |group| group.as_str()));
         }
     }
 }
 
-fn digit(letter: char) -> Option<usize> {
-    letter.to_digit(10).and_then(|digit| usize::try_from(digit).ok())
+fn digit(ch: char) -> Option<usize> {
+    ch.to_digit(10).and_then(|digit| usize::try_from(digit).ok())
 }

@@ -2,13 +2,13 @@
 
 use regex::Regex;
 
-use super::java::{NAME_MAX, Pattern, Replacement, TooComplex};
+use super::java::{BacktrackLimitExceeded, NAME_MAX, Pattern, Replacement};
 use super::{Case, InvalidRule, NoRule};
 
 const KEY: &str = "sasl.kerberos.principal.to.local.rules";
 
 /// `RULE:[components:format](expression)s/pattern/replacement/g/L`. Everything after the square brackets is optional.
-const FORM: &str = r"\A(?:(DEFAULT)|RULE:\[(\d*):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?([LU])?)\z";
+const RULE_SYNTAX: &str = r"\A(?:(DEFAULT)|RULE:\[(\d*):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?([LU])?)\z";
 
 /// Mapping rules for names such as `kafka/host@REALM`. The first matching rule applies.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ struct Format {
     components: usize,
     /// Literal text, each with the index of the component that follows it.
     parts: Vec<(String, Option<usize>)>,
-    wanted: Option<Pattern>,
+    filter: Option<Pattern>,
     substitution: Option<(Pattern, Replacement, bool)>,
     case: Case,
 }
@@ -42,9 +42,10 @@ impl KerberosRules {
         realm: &str,
         rules: impl IntoIterator<Item = &'a str>,
     ) -> Result<Self, InvalidRule> {
-        let form = Regex::new(FORM).map_err(|error| InvalidRule::new(FORM, error.to_string()))?;
+        let syntax = Regex::new(RULE_SYNTAX)
+            .map_err(|error| InvalidRule::new(RULE_SYNTAX, error.to_string()))?;
         let parse = |rule: &str| -> Result<Rule, String> {
-            let found = form.captures(rule).ok_or(
+            let found = syntax.captures(rule).ok_or(
                 "expected `DEFAULT` or `RULE:[1:$1@$0](expression)s/pattern/replacement/`, optionally followed \
                  by `L` or `U`",
             )?;
@@ -66,13 +67,13 @@ impl KerberosRules {
             Ok(Rule::Format(Format {
                 components,
                 parts: parts(get(3).unwrap_or_default(), components)?,
-                wanted: get(4).map(Pattern::new).transpose()?,
+                filter: get(4).map(Pattern::new).transpose()?,
                 substitution,
-                case: Case::from_letter(get(8)),
+                case: Case::from_suffix(get(8)),
             }))
         };
         let rules = rules.into_iter();
-        let rules = rules.map(|rule| parse(rule).map_err(|why| InvalidRule::new(rule, why)));
+        let rules = rules.map(|rule| parse(rule).map_err(|reason| InvalidRule::new(rule, reason)));
         Ok(Self(rules.collect::<Result<_, _>>()?))
     }
 
@@ -88,19 +89,19 @@ impl KerberosRules {
         if realm.contains(['/', '@']) || parts.len() > 3 {
             return Err(no_rule());
         }
-        let found = self.0.iter().find_map(|rule| rule.apply(&parts).transpose());
-        let (found, case) = found.and_then(Result::ok).ok_or_else(no_rule)?;
-        if found.contains(['/', '@']) { Err(no_rule()) } else { Ok(case.apply(found)) }
+        let mapped = self.0.iter().find_map(|rule| rule.apply(&parts).transpose());
+        let (mapped, case) = mapped.and_then(Result::ok).ok_or_else(no_rule)?;
+        if mapped.contains(['/', '@']) { Err(no_rule()) } else { Ok(case.apply(mapped)) }
     }
 }
 
 impl Rule {
     /// Applies the rule to a name's realm and components. Returns `None` if it does not match.
-    fn apply(&self, parts: &[&str]) -> Result<Option<(String, Case)>, TooComplex> {
+    fn apply(&self, parts: &[&str]) -> Result<Option<(String, Case)>, BacktrackLimitExceeded> {
         let format = match self {
             Self::Default(realm) => {
                 let first = parts.get(1).filter(|_| parts.first() == Some(&realm.as_str()));
-                return Ok(first.map(|&first| (first.to_owned(), Case::Kept)));
+                return Ok(first.map(|&first| (first.to_owned(), Case::Unchanged)));
             }
             Self::Format(format) => format,
         };
@@ -112,8 +113,9 @@ impl Rule {
             name.push_str(text);
             name.push_str(part.and_then(|part| parts.get(part)).copied().unwrap_or_default());
         }
-        let is_wanted = format.wanted.as_ref().map_or(Ok(true), |wanted| wanted.is_whole(&name))?;
-        if name.len() > NAME_MAX || !is_wanted {
+        let is_match =
+            format.filter.as_ref().map_or(Ok(true), |filter| filter.is_full_match(&name))?;
+        if name.len() > NAME_MAX || !is_match {
             return Ok(None);
         }
         let name = match &format.substitution {
@@ -130,7 +132,7 @@ fn parts(format: &str, components: usize) -> Result<Vec<(String, Option<usize>)>
     let mut pieces = format.split('$');
     let mut parts = vec![(pieces.next().unwrap_or_default().to_owned(), None)];
     for piece in pieces {
-        let text = piece.trim_start_matches(|letter: char| letter.is_ascii_digit());
+        let text = piece.trim_start_matches(|ch: char| ch.is_ascii_digit());
         let number = piece.strip_suffix(text).unwrap_or_default();
         let number = number.parse().ok().filter(|&number: &usize| number <= components);
         let number = number.ok_or_else(|| {
@@ -177,16 +179,16 @@ mod tests {
     ];
 
     #[test]
-    fn names_are_mapped_as_by_kafka() {
+    fn names_are_mapped_as_in_kafka() {
         for (rules, name, expected) in MAPPED {
-            let rules_of_kafka = KerberosRules::parse("R.COM", rules.iter().copied());
-            let mapped = rules_of_kafka.ok().and_then(|rules| rules.apply(name).ok());
+            let parsed = KerberosRules::parse("R.COM", rules.iter().copied());
+            let mapped = parsed.ok().and_then(|rules| rules.apply(name).ok());
             assert_eq!(mapped.as_deref(), expected, "{rules:?} applied to {name}");
         }
     }
 
     #[test]
-    fn expressions_are_for_names_of_some_length() {
+    fn overlong_names_match_no_pattern() {
         let rules = KerberosRules::parse("R", ["RULE:[2:$1$2]s/a*b|a/c/g"]).unwrap();
         let name = |len| format!("{}/a@R", "a".repeat(len - 1));
         assert!(rules.apply(&name(NAME_MAX)).is_ok_and(|name| name == "c".repeat(NAME_MAX)));

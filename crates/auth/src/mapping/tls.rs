@@ -39,7 +39,8 @@ impl TlsNameRules {
         let mut rest = text.trim();
         while !rest.is_empty() {
             let (rule, after) = if let Some(rule) = rest.strip_prefix("RULE:") {
-                let (rule, after) = replacing(rule).map_err(|why| InvalidRule::new(rest, why))?;
+                let (rule, after) =
+                    parse_replace_rule(rule).map_err(|reason| InvalidRule::new(rest, reason))?;
                 (Some(rule), after)
             } else if let Some(after) = rest.strip_prefix("DEFAULT") {
                 (Some(Rule::Default), after)
@@ -52,8 +53,8 @@ impl TlsNameRules {
                 Some(after) => after.trim_start(),
                 None if after.is_empty() => after,
                 None => {
-                    let why = "expected `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by `L` or `U`";
-                    return Err(InvalidRule::new(rest, why));
+                    let reason = "expected `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by `L` or `U`";
+                    return Err(InvalidRule::new(rest, reason));
                 }
             };
         }
@@ -71,7 +72,7 @@ impl TlsNameRules {
             let Rule::Replace { pattern, replacement, case } = rule else {
                 return Ok(name.to_owned());
             };
-            if pattern.is_whole(name).map_err(|_| no_rule())? {
+            if pattern.is_full_match(name).map_err(|_| no_rule())? {
                 return Ok(
                     case.apply(pattern.replace_all(name, replacement).map_err(|_| no_rule())?)
                 );
@@ -82,22 +83,23 @@ impl TlsNameRules {
 }
 
 /// Parses a rule after its `RULE:` prefix. Returns the rule and the remaining input.
-fn replacing(text: &str) -> Result<(Rule, &str), String> {
-    let (pattern, rest) = up_to_slash(text).ok_or("the pattern does not end with `/`")?;
-    let (replacement, rest) = up_to_slash(rest).ok_or("the replacement does not end with `/`")?;
-    let letter = rest.get(..1).filter(|letter| ["L", "U"].contains(letter));
-    let rest = rest.get(letter.map_or(0, str::len)..).unwrap_or_default();
+fn parse_replace_rule(text: &str) -> Result<(Rule, &str), String> {
+    let (pattern, rest) = split_at_slash(text).ok_or("the pattern does not end with `/`")?;
+    let (replacement, rest) =
+        split_at_slash(rest).ok_or("the replacement does not end with `/`")?;
+    let suffix = rest.get(..1).filter(|suffix| ["L", "U"].contains(suffix));
+    let rest = rest.get(suffix.map_or(0, str::len)..).unwrap_or_default();
     let pattern = Pattern::new(pattern)?;
     let replacement = Replacement::new(replacement, &pattern, true)?;
-    Ok((Rule::Replace { pattern, replacement, case: Case::from_letter(letter) }, rest))
+    Ok((Rule::Replace { pattern, replacement, case: Case::from_suffix(suffix) }, rest))
 }
 
 /// Splits `text` at the first unescaped slash.
-fn up_to_slash(text: &str) -> Option<(&str, &str)> {
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
-    let slash = text.char_indices().find(|&(_, letter)| {
-        let is_end = letter == '/' && !is_escaped;
-        is_escaped = letter == '\\' && !is_escaped;
+    let slash = text.char_indices().find(|&(_, ch)| {
+        let is_end = ch == '/' && !is_escaped;
+        is_escaped = ch == '\\' && !is_escaped;
         is_end
     });
     let (at, _) = slash?;
@@ -150,7 +152,7 @@ mod tests {
     ];
 
     #[test]
-    fn names_are_mapped_as_by_kafka() {
+    fn names_are_mapped_as_in_kafka() {
         for (rules, name, expected) in MAPPED {
             let mapped = TlsNameRules::parse(rules).ok().and_then(|rules| rules.apply(name).ok());
             assert_eq!(mapped.as_deref(), expected, "{rules} applied to {name}");
@@ -159,15 +161,15 @@ mod tests {
     }
 
     #[test]
-    fn expressions_are_for_names_of_some_length() {
+    fn overlong_names_match_no_pattern() {
         let rules = TlsNameRules::parse("RULE:a+/b/,DEFAULT").unwrap();
         let name = |len| "a".repeat(len);
         assert_eq!(rules.apply(&name(NAME_MAX)), Ok("b".to_owned()));
-        assert!(rules.apply(&name(NAME_MAX + 1)).is_ok_and(|kept| kept == name(NAME_MAX + 1)));
+        assert!(rules.apply(&name(NAME_MAX + 1)).is_ok_and(|mapped| mapped == name(NAME_MAX + 1)));
     }
 
     #[test]
-    fn look_around_and_quotations_work_as_in_java() {
+    fn look_around_and_quoting_work_as_in_java() {
         let map = |rules: &str, name: &str| TlsNameRules::parse(rules).unwrap().apply(name).ok();
         let not_admin = "RULE:^CN=(?!admin)(.*?)(?<!-test),.*$/$1/,DEFAULT";
         assert_eq!(map(not_admin, DUKE).as_deref(), Some("Duke"));
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_to_do() {
+    fn errors_are_actionable() {
         let error = TlsNameRules::parse("DEFAULT, RULE:(a/b/").unwrap_err();
         assert!(
             error.to_string().starts_with("invalid rule `RULE:(a/b/`: Parsing error"),

@@ -118,10 +118,10 @@ impl AssertionRole {
             ],
         };
         fields.push(("scope", scope));
-        let set = fields
+        let pairs = fields
             .into_iter()
             .filter_map(|(name, value)| Some(format!("{name}={}", form_encoded(value?))));
-        set.collect::<Vec<_>>().join("&").into()
+        pairs.collect::<Vec<_>>().join("&").into()
     }
 }
 
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_overrides_names_but_neither_times_nor_the_algorithm() {
+    fn template_overrides_names_but_not_timestamps_or_algorithm() {
         let template = r#"{"header":{"kid":"k","alg":"none"},"payload":{"aud":["a"],"exp":1}}"#;
         let token = write(template).unwrap().signed(b"sign");
         let token = Jwt::parse(token.expose()).unwrap();
@@ -155,13 +155,13 @@ mod tests {
         let expected = json!({"iss": "ada", "aud": ["a"], "iat": 1000, "exp": 1300, "nbf": 940});
         assert_eq!(Value::Object(token.claims.0), expected);
         assert_eq!(token.signature, b"sign");
-        for wrong in ["", "[]", r#"{"header":1}"#] {
-            assert!(write(wrong).is_err(), "{wrong}");
+        for invalid in ["", "[]", r#"{"header":1}"#] {
+            assert!(write(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn values_stay_values_in_the_form() {
+    fn form_values_are_escaped() {
         let body = AssertionRole::Grant.body(&"a.b.c".into(), Some("read &x=1"));
         let expected = "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Ajwt-bearer\
                         &assertion=a.b.c&scope=read+%26x%3D1";

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use ottla_types::Secret;
 use serde_json::Value;
 
-use super::{OAuthError, shown};
+use super::{OAuthError, sanitize};
 
 /// The credentials for a token request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,10 +63,10 @@ pub(super) fn form_encoded(text: &str) -> String {
 /// # Errors
 ///
 /// Fails if the response contains no token. The error does not quote the response, which may contain secrets.
-pub fn granted_token(answer: &[u8]) -> Result<Secret, OAuthError> {
-    let answer: Value = serde_json::from_slice(answer)
+pub fn granted_token(response: &[u8]) -> Result<Secret, OAuthError> {
+    let response: Value = serde_json::from_slice(response)
         .map_err(|_| OAuthError::Answer("the body is not valid JSON".to_owned()))?;
-    let token = answer.get("access_token").and_then(Value::as_str).map(str::trim);
+    let token = response.get("access_token").and_then(Value::as_str).map(str::trim);
     token
         .filter(|token| !token.is_empty())
         .map(Secret::from)
@@ -74,13 +74,13 @@ pub fn granted_token(answer: &[u8]) -> Result<Secret, OAuthError> {
 }
 
 /// Extracts the reason from a provider's error response (RFC 6749, section 5.2), if the format is recognized.
-pub fn grant_refusal(answer: &[u8]) -> Option<String> {
-    let answer: Value = serde_json::from_slice(answer).ok()?;
-    let text = |name: &str| answer.get(name).and_then(Value::as_str).map(shown);
+pub fn grant_refusal(response: &[u8]) -> Option<String> {
+    let response: Value = serde_json::from_slice(response).ok()?;
+    let text = |name: &str| response.get(name).and_then(Value::as_str).map(sanitize);
     let error = text("error").or_else(|| text("errorCode"))?;
-    let more = text("error_description").or_else(|| text("errorSummary"));
-    Some(match more {
-        Some(more) => format!("{error}: {more}"),
+    let description = text("error_description").or_else(|| text("errorSummary"));
+    Some(match description {
+        Some(description) => format!("{error}: {description}"),
         None => error,
     })
 }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_written_as_by_kafkas_clients() {
+    fn request_is_encoded_as_by_kafka_clients() {
         let mut client = ClientCredentials {
             id: "billing app".into(),
             secret: "p:ss+ü".into(),
@@ -111,19 +111,19 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_a_token_or_a_reason() {
+    fn response_yields_token_or_error_reason() {
         let token = granted_token(br#"{"access_token":" a.b.c ","expires_in":300}"#).unwrap();
         assert_eq!(token.expose(), "a.b.c");
-        for answer in ["", "[]", r#"{"access_token":" "}"#, r#"{"access_token":{"hush":1}}"#] {
-            let error = granted_token(answer.as_bytes()).unwrap_err().to_string();
+        for response in ["", "[]", r#"{"access_token":" "}"#, r#"{"access_token":{"hush":1}}"#] {
+            let error = granted_token(response.as_bytes()).unwrap_err().to_string();
             assert!(!error.contains("hush"), "{error}");
         }
-        let said = |answer: &str| grant_refusal(answer.as_bytes());
-        assert_eq!(said(r#"{"error":"invalid_client"}"#).as_deref(), Some("invalid_client"));
+        let reason = |response: &str| grant_refusal(response.as_bytes());
+        assert_eq!(reason(r#"{"error":"invalid_client"}"#).as_deref(), Some("invalid_client"));
         assert_eq!(
-            said(r#"{"errorCode":"E1","errorSummary":"no\nway"}"#).as_deref(),
+            reason(r#"{"errorCode":"E1","errorSummary":"no\nway"}"#).as_deref(),
             Some("E1: no way")
         );
-        assert_eq!(said("<html>"), None);
+        assert_eq!(reason("<html>"), None);
     }
 }

@@ -22,22 +22,27 @@ pub(super) struct Jwt<'a> {
     pub(super) header: Map<String, Value>,
     pub(super) claims: Claims,
     /// The encoded header and payload, which the signature covers.
-    pub(super) signed: &'a str,
+    pub(super) signing_input: &'a str,
     pub(super) signature: Vec<u8>,
 }
 
 impl<'a> Jwt<'a> {
     pub(super) fn parse(token: &'a str) -> Result<Self, OAuthError> {
         let malformed = || OAuthError::token("not a JWT with three Base64-encoded parts");
-        let (signed, signature) = token.rsplit_once('.').ok_or_else(malformed)?;
-        let (header, claims) = signed.split_once('.').ok_or_else(malformed)?;
+        let (signing_input, signature) = token.rsplit_once('.').ok_or_else(malformed)?;
+        let (header, claims) = signing_input.split_once('.').ok_or_else(malformed)?;
         let object = |part| {
             let bytes = BASE64.decode(part).map_err(|_| malformed())?;
             serde_json::from_slice(&bytes)
                 .map_err(|_| OAuthError::token("the header or payload is not a JSON object"))
         };
         let signature = BASE64.decode(signature).map_err(|_| malformed())?;
-        Ok(Self { header: object(header)?, claims: Claims(object(claims)?), signed, signature })
+        Ok(Self {
+            header: object(header)?,
+            claims: Claims(object(claims)?),
+            signing_input,
+            signature,
+        })
     }
 
     /// The value of a string header parameter.
@@ -55,7 +60,7 @@ impl Claims {
     }
 
     /// Returns a required, non-blank string claim.
-    pub(super) fn text(&self, name: &str) -> Result<&str, OAuthError> {
+    pub(super) fn required_string(&self, name: &str) -> Result<&str, OAuthError> {
         let text = self.get(name).and_then(Value::as_str);
         text.filter(|text| !text.trim().is_empty())
             .ok_or_else(|| OAuthError::token(format!("claim `{name}` is missing or not a string")))
@@ -72,7 +77,7 @@ impl Claims {
     }
 
     /// Returns a claim that is either a list of strings or a single string.
-    pub(super) fn texts(&self, name: &str) -> Result<Vec<&str>, OAuthError> {
+    pub(super) fn strings(&self, name: &str) -> Result<Vec<&str>, OAuthError> {
         let error = || {
             OAuthError::token(format!("claim `{name}` is neither a string nor a list of strings"))
         };
@@ -80,7 +85,7 @@ impl Claims {
             None => Ok(Vec::new()),
             Some(Value::String(text)) => Ok(vec![text]),
             Some(Value::Array(list)) => {
-                list.iter().map(|one| one.as_str().ok_or_else(error)).collect()
+                list.iter().map(|item| item.as_str().ok_or_else(error)).collect()
             }
             Some(_) => Err(error()),
         }
@@ -88,7 +93,7 @@ impl Claims {
 }
 
 /// Converts seconds since the Unix epoch to a timestamp.
-pub(super) fn moment(seconds: f64) -> WallTime {
+pub(super) fn to_wall_time(seconds: f64) -> WallTime {
     #[expect(clippy::cast_possible_truncation, reason = "out-of-range values saturate")]
     WallTime::from_millis((seconds * 1_000.0).round() as i64)
 }

@@ -12,7 +12,7 @@ use ring::signature::{
 use serde_json::Value;
 
 use super::jwt::{BASE64, Jwt};
-use super::{OAuthError, shown};
+use super::{OAuthError, sanitize};
 
 /// The document is not a valid JWKS.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,11 +28,11 @@ pub(super) struct Key {
     id: Option<String>,
     /// The algorithm the key is restricted to, if any.
     algorithm: Option<String>,
-    material: Material,
+    material: KeyMaterial,
 }
 
 #[derive(Clone, PartialEq, Eq)]
-enum Material {
+enum KeyMaterial {
     Rsa {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
@@ -43,7 +43,7 @@ enum Material {
 }
 
 /// Prints only the key type: the key is public, but long.
-impl fmt::Debug for Material {
+impl fmt::Debug for KeyMaterial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Rsa { .. } => "RSA",
@@ -79,8 +79,10 @@ impl JsonWebKeys {
 
     /// Verifies a token's signature.
     pub(super) fn verify(&self, jwt: &Jwt<'_>) -> Result<(), OAuthError> {
-        let (algorithm, mut keys) = self.fitting(jwt)?;
-        if keys.any(|key| key.material.verify(algorithm, jwt.signed.as_bytes(), &jwt.signature)) {
+        let (algorithm, mut keys) = self.candidate_keys(jwt)?;
+        if keys
+            .any(|key| key.material.verify(algorithm, jwt.signing_input.as_bytes(), &jwt.signature))
+        {
             Ok(())
         } else {
             Err(OAuthError::token("signature verification failed"))
@@ -88,30 +90,30 @@ impl JsonWebKeys {
     }
 
     /// Returns the token's algorithm and the keys that may have signed it. On success there is at least one.
-    pub(super) fn fitting<'a>(
+    pub(super) fn candidate_keys<'a>(
         &'a self,
         jwt: &'a Jwt<'_>,
     ) -> Result<(&'a str, impl Iterator<Item = &'a Key>), OAuthError> {
         let algorithm = jwt.header("alg").unwrap_or_default();
         if !Key::ALGORITHMS.contains(&algorithm) {
-            let known = Key::ALGORITHMS.join(", ");
+            let supported = Key::ALGORITHMS.join(", ");
             return Err(OAuthError::token(format!(
-                "unsupported signature algorithm `{}`; expected one of {known}",
-                shown(algorithm)
+                "unsupported signature algorithm `{}`; expected one of {supported}",
+                sanitize(algorithm)
             )));
         }
         if jwt.header.contains_key("crit") {
             return Err(OAuthError::token("the header requires an unsupported extension (`crit`)"));
         }
         let id = jwt.header("kid");
-        let fits = move |key: &&Key| {
+        let is_candidate = move |key: &&Key| {
             id.is_none_or(|id| key.id.as_deref() == Some(id))
-                && key.algorithm.as_deref().is_none_or(|only| only == algorithm)
-                && key.material.is_for(algorithm)
+                && key.algorithm.as_deref().is_none_or(|key_algorithm| key_algorithm == algorithm)
+                && key.material.supports(algorithm)
         };
-        let mut keys = self.0.iter().filter(fits).peekable();
+        let mut keys = self.0.iter().filter(is_candidate).peekable();
         if keys.peek().is_none() {
-            return Err(OAuthError::UnknownKey(shown(id.unwrap_or("(no key id)"))));
+            return Err(OAuthError::UnknownKey(sanitize(id.unwrap_or("(no key id)"))));
         }
         Ok((algorithm, keys))
     }
@@ -136,10 +138,10 @@ impl Key {
                 // Some providers include a leading zero byte, which signature verification rejects.
                 let trim =
                     |bytes: Vec<u8>| bytes.into_iter().skip_while(|&byte| byte == 0).collect();
-                Material::Rsa { modulus: trim(bytes("n")?), exponent: trim(bytes("e")?) }
+                KeyMaterial::Rsa { modulus: trim(bytes("n")?), exponent: trim(bytes("e")?) }
             }
-            ("EC", Some("P-256")) => Material::P256(point(32)?),
-            ("EC", Some("P-384")) => Material::P384(point(48)?),
+            ("EC", Some("P-256")) => KeyMaterial::P256(point(32)?),
+            ("EC", Some("P-384")) => KeyMaterial::P384(point(48)?),
             _ => return None,
         };
         Some(Self {
@@ -150,32 +152,36 @@ impl Key {
     }
 }
 
-impl Material {
+impl KeyMaterial {
     /// Whether this key type supports `algorithm`.
-    fn is_for(&self, algorithm: &str) -> bool {
+    fn supports(&self, algorithm: &str) -> bool {
         match self {
-            Self::Rsa { .. } => rsa(algorithm).is_some(),
+            Self::Rsa { .. } => rsa_parameters(algorithm).is_some(),
             Self::P256(_) => algorithm == "ES256",
             Self::P384(_) => algorithm == "ES384",
         }
     }
 
-    fn verify(&self, algorithm: &str, signed: &[u8], signature: &[u8]) -> bool {
+    fn verify(&self, algorithm: &str, signing_input: &[u8], signature: &[u8]) -> bool {
         match self {
-            Self::Rsa { modulus: n, exponent: e } => rsa(algorithm).is_some_and(|parameters| {
-                RsaPublicKeyComponents { n, e }.verify(parameters, signed, signature).is_ok()
-            }),
+            Self::Rsa { modulus: n, exponent: e } => {
+                rsa_parameters(algorithm).is_some_and(|parameters| {
+                    RsaPublicKeyComponents { n, e }
+                        .verify(parameters, signing_input, signature)
+                        .is_ok()
+                })
+            }
             Self::P256(point) => UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point)
-                .verify(signed, signature)
+                .verify(signing_input, signature)
                 .is_ok(),
             Self::P384(point) => UnparsedPublicKey::new(&ECDSA_P384_SHA384_FIXED, point)
-                .verify(signed, signature)
+                .verify(signing_input, signature)
                 .is_ok(),
         }
     }
 }
 
-fn rsa(algorithm: &str) -> Option<&'static RsaParameters> {
+fn rsa_parameters(algorithm: &str) -> Option<&'static RsaParameters> {
     Some(match algorithm {
         "RS256" => &RSA_PKCS1_2048_8192_SHA256,
         "RS384" => &RSA_PKCS1_2048_8192_SHA384,

@@ -33,7 +33,7 @@ impl fmt::Debug for OAuthMessage {
     }
 }
 
-fn is_extension(name: &str, value: &str) -> bool {
+fn is_valid_extension(name: &str, value: &str) -> bool {
     let is_printable = |byte: u8| matches!(byte, b' '..=b'~' | b'\t' | b'\r' | b'\n');
     !name.is_empty()
         && name.bytes().all(|byte| byte.is_ascii_alphabetic())
@@ -41,7 +41,7 @@ fn is_extension(name: &str, value: &str) -> bool {
         && value.bytes().all(is_printable)
 }
 
-fn is_token(text: &str) -> bool {
+fn is_valid_token(text: &str) -> bool {
     let text = text.trim_end_matches('=');
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_~+/.".contains(&byte);
     !text.is_empty() && text.bytes().all(is_allowed)
@@ -54,11 +54,11 @@ impl OAuthMessage {
     ///
     /// Fails if the token or an extension contains invalid characters.
     pub fn new(token: Secret, extensions: BTreeMap<String, String>) -> Result<Self, OAuthError> {
-        if !is_token(token.expose()) {
+        if !is_valid_token(token.expose()) {
             return Err(OAuthError::Message("the token is empty or contains invalid characters"));
         }
         let is_valid =
-            |(name, value): (&String, &String)| name != "auth" && is_extension(name, value);
+            |(name, value): (&String, &String)| name != "auth" && is_valid_extension(name, value);
         if !extensions.iter().all(is_valid) {
             return Err(OAuthError::Message(
                 "an extension must have an alphabetic name other than `auth` and a printable value",
@@ -102,7 +102,7 @@ impl OAuthMessage {
         for pair in pairs.split(SEPARATOR) {
             let (name, value) = pair
                 .split_once('=')
-                .filter(|(name, value)| is_extension(name, value))
+                .filter(|(name, value)| is_valid_extension(name, value))
                 .ok_or(OAuthError::Message(
                     "expected `name=value` with an alphabetic name and a printable value",
                 ))?;
@@ -115,7 +115,7 @@ impl OAuthMessage {
             .split_once(' ')
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .map(|(_, token)| token.trim_start_matches(' '))
-            .filter(|token| is_token(token))
+            .filter(|token| is_valid_token(token))
             .ok_or(OAuthError::Message("`auth` must be `Bearer` followed by a token"))?;
         Ok(Self { acts_as: acts_as.to_owned(), token: token.into(), extensions })
     }
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_read_as_it_was_written() {
+    fn message_round_trips() {
         let extensions = BTreeMap::from([("traceId".to_owned(), "a b=c".to_owned())]);
         let message = OAuthMessage::new("a.b-c.d==".into(), extensions).unwrap();
         let bytes = message.to_bytes();
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_messages_are_refused() {
+    fn malformed_messages_are_rejected() {
         for bytes in [
             &b""[..],
             b"n,,",

@@ -18,9 +18,9 @@ pub struct RefreshTimes {
 
 /// The initial cooldown after a fetch. It doubles whenever a token triggers a fetch that returns unchanged keys, so
 /// that clients with bogus key ids cause at most one fetch per minute.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
+const INITIAL_COOLDOWN: Duration = Duration::from_secs(1);
 /// Matches how long Kafka waits before looking up the same missing key again.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const MAX_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// Schedules the next JWKS fetch.
 #[derive(Clone, Debug)]
@@ -30,17 +30,24 @@ pub struct KeyRefresh {
     /// Failures since the last success.
     failures: u32,
     /// Whether a token with an unknown key has expedited the next fetch.
-    is_hurried: bool,
-    pause: Duration,
+    is_expedited: bool,
+    cooldown: Duration,
     /// Tokens cannot trigger a fetch before this time.
-    calm_until: MonoTime,
+    cooldown_end: MonoTime,
 }
 
 impl KeyRefresh {
     /// Creates a schedule whose first fetch is due immediately.
     pub const fn new(times: RefreshTimes, now: MonoTime) -> Self {
-        let (failures, is_hurried) = (0, false);
-        Self { times, due: now, failures, is_hurried, pause: PAUSE_FIRST, calm_until: now }
+        let (failures, is_expedited) = (0, false);
+        Self {
+            times,
+            due: now,
+            failures,
+            is_expedited,
+            cooldown: INITIAL_COOLDOWN,
+            cooldown_end: now,
+        }
     }
 
     /// When the next fetch is due.
@@ -50,34 +57,34 @@ impl KeyRefresh {
 
     /// Expedites the next fetch because a token is signed with an unknown key. Returns the new due time.
     pub fn hurry(&mut self, now: MonoTime) -> MonoTime {
-        let sooner = now.max(self.calm_until);
+        let earliest = now.max(self.cooldown_end);
         // If the provider is down, a retry is already scheduled, and clients must not shorten its backoff.
-        if self.failures == 0 && sooner < self.due {
-            self.due = sooner;
-            self.is_hurried = true;
+        if self.failures == 0 && earliest < self.due {
+            self.due = earliest;
+            self.is_expedited = true;
         }
         self.due
     }
 
-    /// Records a successful fetch. `differ` is whether the keys changed.
-    pub fn fetched(&mut self, differ: bool, now: MonoTime) {
-        self.pause = match (differ, self.is_hurried) {
-            (true, _) => PAUSE_FIRST,
-            (false, true) => (self.pause * 2).min(PAUSE_MAX),
-            (false, false) => self.pause,
+    /// Records a successful fetch. `keys_changed` is whether the keys changed.
+    pub fn fetched(&mut self, keys_changed: bool, now: MonoTime) {
+        self.cooldown = match (keys_changed, self.is_expedited) {
+            (true, _) => INITIAL_COOLDOWN,
+            (false, true) => (self.cooldown * 2).min(MAX_COOLDOWN),
+            (false, false) => self.cooldown,
         };
-        (self.failures, self.is_hurried) = (0, false);
-        self.calm_until = now.after(self.pause);
+        (self.failures, self.is_expedited) = (0, false);
+        self.cooldown_end = now.after(self.cooldown);
         self.due = now.after(self.times.interval);
     }
 
     /// Records a failed fetch. Returns the number of consecutive failures.
     pub fn failed(&mut self, now: MonoTime) -> u32 {
-        let doubled = 2_u32.saturating_pow(self.failures);
-        let pause = self.times.retry_first.saturating_mul(doubled).min(self.times.retry_max);
+        let multiplier = 2_u32.saturating_pow(self.failures);
+        let backoff = self.times.retry_first.saturating_mul(multiplier).min(self.times.retry_max);
         self.failures = self.failures.saturating_add(1);
-        self.is_hurried = false;
-        self.due = now.after(pause);
+        self.is_expedited = false;
+        self.due = now.after(backoff);
         self.failures
     }
 }
@@ -98,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_fetched_regularly_and_for_an_unknown_one_at_once() {
+    fn keys_are_refreshed_periodically_and_on_unknown_key() {
         let mut refresh = refresh();
         assert_eq!(refresh.due(), at(0));
         refresh.fetched(true, at(0));
@@ -112,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn invented_keys_cause_one_fetch_in_a_minute() {
+    fn bogus_key_ids_cause_at_most_one_fetch_per_minute() {
         let mut refresh = refresh();
         refresh.fetched(true, at(0));
         let mut fetches = Vec::new();
@@ -131,17 +138,17 @@ mod tests {
     }
 
     #[test]
-    fn a_provider_that_is_down_is_asked_again_with_growing_pauses_whatever_clients_do() {
+    fn failed_fetches_back_off_exponentially_regardless_of_clients() {
         let mut refresh = refresh();
         let mut now = at(0);
-        let mut pauses = Vec::new();
+        let mut backoffs = Vec::new();
         for failures in 1..=9 {
             assert_eq!(refresh.failed(now), failures);
             assert_eq!(refresh.hurry(now), refresh.due());
-            pauses.push(refresh.due().since(now).as_millis());
+            backoffs.push(refresh.due().since(now).as_millis());
             now = refresh.due();
         }
-        assert_eq!(pauses, [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000]);
+        assert_eq!(backoffs, [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000]);
         refresh.fetched(false, now);
         assert_eq!(refresh.due(), now.after(HOUR));
     }

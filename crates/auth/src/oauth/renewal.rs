@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_types::{Secret, WallTime};
 
 use super::OAuthError;
-use super::jwt::{Jwt, moment};
+use super::jwt::{Jwt, to_wall_time};
 
 /// A token's validity period according to its claims. Only the broker verifies the signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,8 +26,8 @@ impl TokenLife {
         let jwt = Jwt::parse(token.expose())?;
         let expires = jwt.claims.seconds("exp")?;
         let expires = expires.ok_or_else(|| OAuthError::token("claim `exp` is missing"))?;
-        let issued = jwt.claims.seconds("iat")?.map(moment);
-        Ok(Self { issued, expires: moment(expires) })
+        let issued = jwt.claims.seconds("iat")?.map(to_wall_time);
+        Ok(Self { issued, expires: to_wall_time(expires) })
     }
 }
 
@@ -60,28 +60,28 @@ impl TokenRenewal {
     /// The delay after a failed refresh, and before refreshing a token that has already expired.
     pub const AFTER_FAILURE: Duration = Duration::from_secs(10);
     /// Prevents a busy loop if the provider's tokens expire immediately.
-    const SHORTEST: Duration = Duration::from_secs(1);
+    const MIN_DELAY: Duration = Duration::from_secs(1);
 
-    /// Returns the delay until the next refresh. `chance` is a random number between 0 and 1.
-    pub fn wait(&self, life: TokenLife, now: WallTime, chance: f64) -> Duration {
+    /// Returns the delay until the next refresh. `random` is a random number between 0 and 1.
+    pub fn wait(&self, life: TokenLife, now: WallTime, random: f64) -> Duration {
         if life.expires < now {
             return Self::AFTER_FAILURE;
         }
-        let share = self.window_factor + self.window_jitter * chance;
-        let share = if share.is_nan() { 0.0 } else { share.clamp(0.0, 1.0) };
-        let left = between(now, life.expires);
+        let fraction = self.window_factor + self.window_jitter * random;
+        let fraction = if fraction.is_nan() { 0.0 } else { fraction.clamp(0.0, 1.0) };
+        let remaining = duration_between(now, life.expires);
         // The remaining lifetime is too short to honor the minimum period and the buffer.
-        if left < self.min_period + self.buffer {
-            return left.mul_f64(share).max(Self::SHORTEST);
+        if remaining < self.min_period + self.buffer {
+            return remaining.mul_f64(fraction).max(Self::MIN_DELAY);
         }
-        let begun = life.issued.unwrap_or(now);
-        let proposed = begun.plus(between(begun, life.expires).mul_f64(share));
-        between(now, proposed).min(left - self.buffer).max(self.min_period)
+        let start = life.issued.unwrap_or(now);
+        let proposed = start.plus(duration_between(start, life.expires).mul_f64(fraction));
+        duration_between(now, proposed).min(remaining - self.buffer).max(self.min_period)
     }
 }
 
 /// The time from `from` to `to`, or zero if `to` is earlier.
-fn between(from: WallTime, to: WallTime) -> Duration {
+fn duration_between(from: WallTime, to: WallTime) -> Duration {
     let millis = to.as_millis().saturating_sub(from.as_millis());
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
@@ -106,8 +106,8 @@ impl LoginRetry {
     /// Returns the backoff after `failures` failures, or `None` if no time is left for another attempt.
     pub fn pause(&self, failures: u32, since_first: Duration) -> Option<Duration> {
         let pause = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
-        let left = self.total.saturating_sub(since_first);
-        Some(pause.min(left)).filter(|pause| !pause.is_zero())
+        let remaining = self.total.saturating_sub(since_first);
+        Some(pause.min(remaining)).filter(|pause| !pause.is_zero())
     }
 }
 
@@ -117,16 +117,16 @@ mod tests {
 
     const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
-    /// Seconds until the refresh of a token that is `age` seconds old and expires in `left` seconds.
-    fn wait(age: u64, left: u64, chance: f64) -> u64 {
+    /// Seconds until the refresh of a token that is `age` seconds old and expires in `remaining` seconds.
+    fn wait(age: u64, remaining: u64, random: f64) -> u64 {
         let issued = Some(NOW.minus(Duration::from_secs(age)));
-        let life = TokenLife { issued, expires: NOW.plus(Duration::from_secs(left)) };
-        TokenRenewal::default().wait(life, NOW, chance).as_secs()
+        let life = TokenLife { issued, expires: NOW.plus(Duration::from_secs(remaining)) };
+        TokenRenewal::default().wait(life, NOW, random).as_secs()
     }
 
     #[test]
-    fn tokens_are_renewed_as_by_kafkas_clients() {
-        for (age, left, chance, expected) in [
+    fn tokens_are_refreshed_as_by_kafka_clients() {
+        for (age, remaining, random, expected) in [
             (0, 3600, 0.0, 2880),
             (0, 3600, 1.0, 3060),
             // Never within the last five minutes.
@@ -138,29 +138,29 @@ mod tests {
             (0, 10, 0.5, 8),
             (100, 0, 0.0, 1),
         ] {
-            assert_eq!(wait(age, left, chance), expected, "{age} {left} {chance}");
+            assert_eq!(wait(age, remaining, random), expected, "{age} {remaining} {random}");
         }
-        let odd = TokenRenewal { window_factor: f64::NAN, ..TokenRenewal::default() };
+        let nan_factor = TokenRenewal { window_factor: f64::NAN, ..TokenRenewal::default() };
         let life = TokenLife { issued: None, expires: NOW.plus(Duration::from_secs(3600)) };
-        assert_eq!(odd.wait(life, NOW, 0.0), odd.min_period);
+        assert_eq!(nan_factor.wait(life, NOW, 0.0), nan_factor.min_period);
         let expired = TokenLife { issued: None, expires: NOW.minus(Duration::from_secs(1)) };
         assert_eq!(TokenRenewal::default().wait(expired, NOW, 0.0), TokenRenewal::AFTER_FAILURE);
     }
 
     #[test]
-    fn attempts_end_with_the_time_for_them() {
+    fn retries_stop_when_total_time_is_exhausted() {
         let retry = LoginRetry::default();
-        let (mut since, mut pauses) = (Duration::ZERO, Vec::new());
-        while let Some(pause) = retry.pause(u32::try_from(pauses.len()).unwrap() + 1, since) {
+        let (mut elapsed, mut pauses) = (Duration::ZERO, Vec::new());
+        while let Some(pause) = retry.pause(u32::try_from(pauses.len()).unwrap() + 1, elapsed) {
             pauses.push(pause.as_millis());
-            since += pause;
+            elapsed += pause;
         }
         assert_eq!(pauses, [100, 200, 400, 800, 1600, 3200, 3700]);
         assert_eq!(LoginRetry { first: Duration::ZERO, ..retry }.pause(1, Duration::ZERO), None);
     }
 
     #[test]
-    fn the_life_of_a_token_is_read_without_its_key() {
+    fn token_lifetime_is_read_without_verifying_signature() {
         // {"alg":"RS256"} and {"exp":1700003600,"iat":1700000000}
         let token = "eyJhbGciOiJSUzI1NiJ9.eyJleHAiOjE3MDAwMDM2MDAsImlhdCI6MTcwMDAwMDAwMH0.AAAA";
         let life = TokenLife::of(&token.into()).unwrap();

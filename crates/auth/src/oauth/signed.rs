@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_types::WallTime;
 
-use super::jwt::{Claims, Jwt, moment};
+use super::jwt::{Claims, Jwt, to_wall_time};
 use super::{JsonWebKeys, OAuthError, OAuthToken};
 
 /// The broker's validator for signed tokens, configured by `sasl.oauthbearer.*`.
@@ -58,35 +58,35 @@ impl SignedTokens {
     /// refreshed.
     pub fn lacks_key(&self, token: &str, keys: &JsonWebKeys, now: WallTime) -> bool {
         Jwt::parse(token.trim()).is_ok_and(|jwt| {
-            matches!(keys.fitting(&jwt), Err(OAuthError::UnknownKey(_)))
+            matches!(keys.candidate_keys(&jwt), Err(OAuthError::UnknownKey(_)))
                 && self.check_claims(&jwt.claims, now).is_ok()
         })
     }
 
     fn check_claims(&self, claims: &Claims, now: WallTime) -> Result<OAuthToken, OAuthError> {
         let (expires, issued) = self.check_times(claims, now)?;
-        let audiences = claims.texts("aud")?;
-        let is_meant =
+        let audiences = claims.strings("aud")?;
+        let audience_matches =
             audiences.iter().any(|audience| self.audiences.iter().any(|a| a == audience));
-        if !is_meant && (claims.get("aud").is_some() || !self.audiences.is_empty()) {
+        if !audience_matches && (claims.get("aud").is_some() || !self.audiences.is_empty()) {
             return Err(OAuthError::token(format!(
                 "the audience is {audiences:?}, but `sasl.oauthbearer.expected.audience` is {:?}",
                 self.audiences
             )));
         }
         if let Some(issuer) = &self.issuer
-            && claims.text("iss")? != issuer
+            && claims.required_string("iss")? != issuer
         {
             return Err(OAuthError::token(
                 "the issuer does not match `sasl.oauthbearer.expected.issuer`",
             ));
         }
-        let user = claims.text(&self.user_claim)?.trim().to_owned();
+        let user = claims.required_string(&self.user_claim)?.trim().to_owned();
         let mut scope = BTreeSet::new();
         // As in Kafka, a string claim is a single scope value, and values must not be blank or duplicated.
         let parts = if claims.get(&self.scope_claim).is_some_and(|v| v.is_string() || v.is_array())
         {
-            claims.texts(&self.scope_claim)?
+            claims.strings(&self.scope_claim)?
         } else {
             Vec::new()
         };
@@ -105,7 +105,7 @@ impl SignedTokens {
         now: WallTime,
     ) -> Result<(WallTime, WallTime), OAuthError> {
         // Compare whole seconds, as the RFC and Kafka do.
-        let time = |name| Ok(claims.seconds(name)?.map(|seconds| moment(seconds.trunc())));
+        let time = |name| Ok(claims.seconds(name)?.map(|seconds| to_wall_time(seconds.trunc())));
         let missing = |name| OAuthError::token(format!("claim `{name}` is missing"));
         let expires = time("exp")?.ok_or_else(|| missing("exp"))?;
         let issued = time("iat")?.ok_or_else(|| missing("iat"))?;
@@ -131,15 +131,15 @@ mod tests {
 
     /// Each case lists the claims, the expected audiences and issuer, and whether Kafka 4.3.1 accepts the token.
     #[test]
-    fn claims_are_checked_as_by_kafka() {
-        let ours = |claims: &str, audiences: &[&str], issuer: Option<&str>| {
-            let rules = SignedTokens {
+    fn claims_are_validated_as_in_kafka() {
+        let is_accepted = |claims: &str, audiences: &[&str], issuer: Option<&str>| {
+            let validator = SignedTokens {
                 audiences: audiences.iter().map(|&audience| audience.to_owned()).collect(),
                 issuer: issuer.map(str::to_owned),
                 ..SignedTokens::default()
             };
             let claims = format!("{{{claims}}}").replace("TIMES", TIMES);
-            rules.check_claims(&Claims(serde_json::from_str(&claims).unwrap()), NOW).is_ok()
+            validator.check_claims(&Claims(serde_json::from_str(&claims).unwrap()), NOW).is_ok()
         };
         for (claims, audiences, issuer, expected) in [
             (r#""sub":"a",TIMES"#, &[][..], None, true),
@@ -170,7 +170,7 @@ mod tests {
             (r#""sub":"a","scope":"",TIMES"#, &[], None, false),
         ] {
             assert_eq!(
-                ours(claims, audiences, issuer),
+                is_accepted(claims, audiences, issuer),
                 expected,
                 "{claims} {audiences:?} {issuer:?}"
             );

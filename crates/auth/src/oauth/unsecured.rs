@@ -6,7 +6,7 @@ use base64::Engine;
 use ottla_types::{Secret, WallTime};
 use serde_json::{Map, Value, json};
 
-use super::jwt::{BASE64, Jwt, moment};
+use super::jwt::{BASE64, Jwt, to_wall_time};
 use super::{OAuthError, OAuthToken};
 use crate::JaasModule;
 
@@ -46,17 +46,17 @@ impl UnsecuredTokens {
     ///
     /// Fails if the clock skew is not a number.
     pub fn from_module(module: &JaasModule) -> Result<Self, OAuthError> {
-        let or = |name, default: &str| option(module, name).unwrap_or(default).to_owned();
-        let skew = or("unsecuredValidatorAllowableClockSkewMs", "0");
+        let option_or = |name, default: &str| option(module, name).unwrap_or(default).to_owned();
+        let skew = option_or("unsecuredValidatorAllowableClockSkewMs", "0");
         let skew = skew.parse().map_err(|_| {
             OAuthError::token(
                 "option `unsecuredValidatorAllowableClockSkewMs` must be a number of milliseconds",
             )
         })?;
         Ok(Self {
-            user_claim: or("unsecuredValidatorPrincipalClaimName", "sub"),
-            scope_claim: or("unsecuredValidatorScopeClaimName", "scope"),
-            required_scope: or("unsecuredValidatorRequiredScope", "")
+            user_claim: option_or("unsecuredValidatorPrincipalClaimName", "sub"),
+            scope_claim: option_or("unsecuredValidatorScopeClaimName", "scope"),
+            required_scope: option_or("unsecuredValidatorRequiredScope", "")
                 .split_ascii_whitespace()
                 .map(str::to_owned)
                 .collect(),
@@ -76,29 +76,29 @@ impl UnsecuredTokens {
                 "it is signed, but the broker is configured for unsecured tokens",
             ));
         }
-        let user = jwt.claims.text(&self.user_claim)?.to_owned();
+        let user = jwt.claims.required_string(&self.user_claim)?.to_owned();
         let expires = jwt.claims.seconds("exp")?;
         let expires = expires.ok_or_else(|| OAuthError::token("claim `exp` is missing"))?;
         let issued = jwt.claims.seconds("iat")?;
-        if issued.is_some_and(|issued| moment(issued) > now.plus(self.clock_skew)) {
+        if issued.is_some_and(|issued| to_wall_time(issued) > now.plus(self.clock_skew)) {
             return Err(OAuthError::token("it was issued in the future: check for clock skew"));
         }
-        if moment(expires) <= now.minus(self.clock_skew) {
+        if to_wall_time(expires) <= now.minus(self.clock_skew) {
             return Err(OAuthError::token("it has expired"));
         }
         if issued.is_some_and(|issued| expires <= issued) {
             return Err(OAuthError::token("it expires before it was issued"));
         }
         // A string claim is a single scope value, even if it contains spaces.
-        let scope = jwt.claims.texts(&self.scope_claim)?;
-        let scope = scope.into_iter().map(str::trim).filter(|one| !one.is_empty());
+        let scope = jwt.claims.strings(&self.scope_claim)?;
+        let scope = scope.into_iter().map(str::trim).filter(|value| !value.is_empty());
         let token = OAuthToken {
             user,
             scope: scope.map(str::to_owned).collect(),
-            expires: moment(expires),
-            issued: issued.map(moment),
+            expires: to_wall_time(expires),
+            issued: issued.map(to_wall_time),
         };
-        if self.required_scope.iter().all(|wanted| token.scope.contains(wanted)) {
+        if self.required_scope.iter().all(|required| token.scope.contains(required)) {
             Ok(token)
         } else {
             Err(OAuthError::Scope(self.required_scope.clone()))
@@ -130,7 +130,7 @@ pub fn unsecured_token(module: &JaasModule, now: WallTime) -> Result<Secret, OAu
         } else if let Some(claim) = name.strip_prefix("unsecuredLoginNumberClaim_") {
             (claim, json!(value.parse::<f64>().map_err(|_| invalid(name))?))
         } else if let Some(claim) = name.strip_prefix("unsecuredLoginListClaim_") {
-            (claim, list(value))
+            (claim, parse_list(value))
         } else {
             continue;
         };
@@ -145,10 +145,10 @@ pub fn unsecured_token(module: &JaasModule, now: WallTime) -> Result<Secret, OAu
 }
 
 /// Parses a list whose first character is the delimiter: `|read|write`.
-fn list(text: &str) -> Value {
-    let mut letters = text.chars();
-    let Some(separator) = letters.next() else { return json!([]) };
-    let items = letters.as_str();
+fn parse_list(text: &str) -> Value {
+    let mut chars = text.chars();
+    let Some(separator) = chars.next() else { return json!([]) };
+    let items = chars.as_str();
     if items.is_empty() { json!([]) } else { json!(items.split(separator).collect::<Vec<_>>()) }
 }
 
@@ -159,37 +159,40 @@ mod tests {
     const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
     /// Validates an unsecured token with these claims.
-    fn check(rules: &UnsecuredTokens, claims: &Value) -> Result<OAuthToken, OAuthError> {
+    fn check(validator: &UnsecuredTokens, claims: &Value) -> Result<OAuthToken, OAuthError> {
         let claims = BASE64.encode(claims.to_string());
-        rules.check(&format!("{}.{claims}.", BASE64.encode(r#"{"alg":"none"}"#)), NOW)
+        validator.check(&format!("{}.{claims}.", BASE64.encode(r#"{"alg":"none"}"#)), NOW)
     }
 
     #[test]
-    fn a_client_makes_a_token_that_the_broker_takes() {
+    fn broker_accepts_token_created_by_client() {
         let text = r#"OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="alice"
             unsecuredLoginListClaim_scope="|read|write" unsecuredLoginLifetimeSeconds="60"
             unsecuredValidatorRequiredScope="write";"#;
         let module = JaasModule::parse_all(text).unwrap().remove(0);
         let token = unsecured_token(&module, NOW).unwrap();
-        let rules = UnsecuredTokens::from_module(&module).unwrap();
-        let accepted = rules.check(token.expose(), NOW).unwrap();
+        let validator = UnsecuredTokens::from_module(&module).unwrap();
+        let accepted = validator.check(token.expose(), NOW).unwrap();
         assert_eq!(accepted.user, "alice");
         assert_eq!(accepted.scope, ["read", "write"].map(str::to_owned).into());
         assert_eq!(accepted.expires, NOW.plus(Duration::from_secs(60)));
-        let late = NOW.plus(Duration::from_secs(60));
-        assert_eq!(rules.check(token.expose(), late), Err(OAuthError::token("it has expired")));
+        let expiry = NOW.plus(Duration::from_secs(60));
+        assert_eq!(
+            validator.check(token.expose(), expiry),
+            Err(OAuthError::token("it has expired"))
+        );
     }
 
     #[test]
     fn claims_are_checked() {
-        let rules = UnsecuredTokens {
+        let validator = UnsecuredTokens {
             required_scope: vec!["read".into()],
             clock_skew: Duration::from_secs(1),
             ..UnsecuredTokens::default()
         };
         let seconds = 1_700_000_000;
         let valid = json!({"sub": "a", "scope": "read", "exp": seconds + 9, "iat": seconds + 1});
-        assert!(check(&rules, &valid).is_ok());
+        assert!(check(&validator, &valid).is_ok());
         for (claim, value) in [
             ("sub", json!(5)),
             ("sub", json!(" ")),
@@ -201,11 +204,11 @@ mod tests {
         ] {
             let mut claims = valid.clone();
             claims[claim] = value;
-            assert!(matches!(check(&rules, &claims), Err(OAuthError::Token(_))), "{claims}");
+            assert!(matches!(check(&validator, &claims), Err(OAuthError::Token(_))), "{claims}");
         }
         let mut claims = valid;
         claims["scope"] = json!("read write");
-        let error = check(&rules, &claims).unwrap_err();
+        let error = check(&validator, &claims).unwrap_err();
         assert_eq!(
             error.answer().unwrap(),
             br#"{"status":"insufficient_scope", "scope":"[read]"}"#

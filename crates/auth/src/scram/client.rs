@@ -15,7 +15,7 @@ pub struct ScramClient {
     password: Secret,
     nonce: String,
     /// The client-first message without its header. Both sides sign it.
-    bare: String,
+    client_first_bare: String,
 }
 
 impl ScramClient {
@@ -40,9 +40,9 @@ impl ScramClient {
         nonce: &str,
     ) -> (Vec<u8>, Self) {
         let extension = if is_token { ",tokenauth=true" } else { "" };
-        let bare = format!("n={},r={nonce}{extension}", escape(user));
-        let message = format!("n,,{bare}").into_bytes();
-        (message, Self { mechanism, password, nonce: nonce.to_owned(), bare })
+        let client_first_bare = format!("n={},r={nonce}{extension}", escape(user));
+        let message = format!("n,,{client_first_bare}").into_bytes();
+        (message, Self { mechanism, password, nonce: nonce.to_owned(), client_first_bare })
     }
 
     /// Handles the server's challenge. Returns the client-final message with the proof, and the next state. Takes
@@ -53,12 +53,12 @@ impl ScramClient {
     /// Fails if the challenge is malformed, does not extend the client's nonce, or has an iteration count out of range.
     pub fn answer(self, challenge: &[u8]) -> Result<(Vec<u8>, ScramVerifier), ScramError> {
         let mut attributes = Attributes::new("challenge", challenge)?;
-        let whole = attributes.rest();
+        let server_first = attributes.rest();
         let nonce = attributes.take("r", "the nonce is missing")?;
         if !nonce.starts_with(&self.nonce) || nonce == self.nonce {
             return Err(attributes.error("the server nonce does not extend the client nonce"));
         }
-        let salt = attributes.bytes("s", "the salt is missing or not valid Base64")?;
+        let salt = attributes.take_base64("s", "the salt is missing or not valid Base64")?;
         let iterations = attributes.take("i", "the iteration count is missing")?;
         let iterations = iterations
             .parse()
@@ -70,21 +70,21 @@ impl ScramClient {
         let salted =
             mechanism.salted_password(self.password.expose().as_bytes(), &salt, iterations);
         // `biws` is the header `n,,` in Base64.
-        let unsigned = format!("c=biws,r={nonce}");
-        let signed = format!("{},{whole},{unsigned}", self.bare);
-        let key = mechanism.hmac(&salted, b"Client Key");
-        let signature = mechanism.hmac(&mechanism.hash(&key), signed.as_bytes());
-        let message = format!("{unsigned},p={}", base64(&xor(&key, &signature)));
+        let without_proof = format!("c=biws,r={nonce}");
+        let auth_message = format!("{},{server_first},{without_proof}", self.client_first_bare);
+        let client_key = mechanism.hmac(&salted, b"Client Key");
+        let signature = mechanism.hmac(&mechanism.hash(&client_key), auth_message.as_bytes());
+        let message = format!("{without_proof},p={}", base64(&xor(&client_key, &signature)));
         let server_key = mechanism.hmac(&salted, b"Server Key");
-        let expected = mechanism.hmac(&server_key, signed.as_bytes());
-        Ok((message.into_bytes(), ScramVerifier { expected }))
+        let expected_signature = mechanism.hmac(&server_key, auth_message.as_bytes());
+        Ok((message.into_bytes(), ScramVerifier { expected_signature }))
     }
 }
 
 /// The client state while awaiting the server's signature.
 #[derive(Clone)]
 pub struct ScramVerifier {
-    expected: Vec<u8>,
+    expected_signature: Vec<u8>,
 }
 
 impl fmt::Debug for ScramVerifier {
@@ -104,7 +104,12 @@ impl ScramVerifier {
         if let Some(reason) = attributes.rest().strip_prefix("e=") {
             return Err(ScramError::Refused(reason.chars().take(200).collect()));
         }
-        let signature = attributes.bytes("v", "it contains neither a signature nor an error")?;
-        if bool::from(signature.ct_eq(&self.expected)) { Ok(()) } else { Err(ScramError::Server) }
+        let signature =
+            attributes.take_base64("v", "it contains neither a signature nor an error")?;
+        if bool::from(signature.ct_eq(&self.expected_signature)) {
+            Ok(())
+        } else {
+            Err(ScramError::Server)
+        }
     }
 }

@@ -12,15 +12,15 @@ pub(super) struct Attributes<'a> {
 }
 
 impl<'a> Attributes<'a> {
-    /// Starts parsing `bytes`. `message` names the message in errors.
+    /// Starts parsing `take_base64`. `message` names the message in errors.
     pub(super) fn new(message: &'static str, bytes: &'a [u8]) -> Result<Self, ScramError> {
         let text = std::str::from_utf8(bytes)
             .map_err(|_| ScramError::Malformed { message, what: "not valid UTF-8" })?;
         Ok(Self { message, rest: Some(text) })
     }
 
-    pub(super) fn error(&self, what: &'static str) -> ScramError {
-        ScramError::Malformed { message: self.message, what }
+    pub(super) fn error(&self, reason: &'static str) -> ScramError {
+        ScramError::Malformed { message: self.message, what: reason }
     }
 
     /// The unconsumed input.
@@ -29,49 +29,49 @@ impl<'a> Attributes<'a> {
     }
 
     /// Consumes the input up to the next comma.
-    pub(super) fn part(&mut self) -> Option<&'a str> {
+    pub(super) fn next_part(&mut self) -> Option<&'a str> {
         let rest = self.rest?;
         let (part, rest) = rest.split_once(',').map_or((rest, None), |(a, b)| (a, Some(b)));
         self.rest = rest;
         Some(part)
     }
 
-    /// Consumes the next attribute, which must be named `name`, and returns its value.
+    /// Consumes the next attribute, which must be named `take_name`, and returns its value.
     pub(super) fn take(
         &mut self,
         name: &str,
-        otherwise: &'static str,
+        error_reason: &'static str,
     ) -> Result<&'a str, ScramError> {
-        let value = self.part().and_then(|part| part.strip_prefix(name)?.strip_prefix('='));
-        value.filter(|value| !value.is_empty()).ok_or_else(|| self.error(otherwise))
+        let value = self.next_part().and_then(|part| part.strip_prefix(name)?.strip_prefix('='));
+        value.filter(|value| !value.is_empty()).ok_or_else(|| self.error(error_reason))
     }
 
     /// Consumes the next attribute and decodes its Base64 value.
-    pub(super) fn bytes(
+    pub(super) fn take_base64(
         &mut self,
         name: &str,
-        otherwise: &'static str,
+        error_reason: &'static str,
     ) -> Result<Vec<u8>, ScramError> {
-        let value = self.take(name, otherwise)?;
-        self.decode(value, otherwise)
+        let value = self.take(name, error_reason)?;
+        self.decode(value, error_reason)
     }
 
     /// Decodes a Base64 value.
     pub(super) fn decode(
         &self,
         value: &str,
-        otherwise: &'static str,
+        error_reason: &'static str,
     ) -> Result<Vec<u8>, ScramError> {
-        STANDARD.decode(value).map_err(|_| self.error(otherwise))
+        STANDARD.decode(value).map_err(|_| self.error(error_reason))
     }
 
     /// Consumes the next attribute and unescapes the commas and equals signs in its value.
-    pub(super) fn name(
+    pub(super) fn take_name(
         &mut self,
         name: &str,
-        otherwise: &'static str,
+        error_reason: &'static str,
     ) -> Result<String, ScramError> {
-        let value = self.take(name, otherwise)?;
+        let value = self.take(name, error_reason)?;
         unescape(value)
             .ok_or_else(|| self.error("an equals sign in a name must be escaped as `=3D`"))
     }
@@ -89,16 +89,16 @@ pub(super) fn escape(name: &str) -> String {
 
 fn unescape(name: &str) -> Option<String> {
     let mut parts = name.split('=');
-    let mut plain = parts.next()?.to_owned();
+    let mut unescaped = parts.next()?.to_owned();
     for part in parts {
-        let (sign, rest) = match part.strip_prefix("2C") {
+        let (ch, rest) = match part.strip_prefix("2C") {
             Some(rest) => (',', rest),
             None => ('=', part.strip_prefix("3D")?),
         };
-        plain.push(sign);
-        plain.push_str(rest);
+        unescaped.push(ch);
+        unescaped.push_str(rest);
     }
-    Some(plain)
+    Some(unescaped)
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_keep_their_commas_and_equals_signs() {
+    fn escaped_names_round_trip() {
         for name in ["alice", "CN=alice,O=shop", "=3D", "=2C,=", "müller"] {
             assert_eq!(unescape(&escape(name)).as_deref(), Some(name));
         }

@@ -25,15 +25,17 @@ impl ScramDecoy {
     }
 
     fn credential(&self, mechanism: ScramMechanism, user: &str) -> ScramCredential {
-        const LETTERS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-        let derived = |what: &str| mechanism.hmac(&self.secret, format!("{what}{user}").as_bytes());
+        const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+        let derive =
+            |label: &str| mechanism.hmac(&self.secret, format!("{label}{user}").as_bytes());
         // Kafka's tools generate salts of 26 base-36 characters.
-        let letters = derived("salt").into_iter().chain(derived("more salt"));
-        let letters = letters.map(|byte| LETTERS.get(usize::from(byte) % LETTERS.len()).copied());
+        let salt_chars = derive("salt").into_iter().chain(derive("more salt"));
+        let salt_chars =
+            salt_chars.map(|byte| ALPHABET.get(usize::from(byte) % ALPHABET.len()).copied());
         ScramCredential {
-            salt: letters.take(26).flatten().collect(),
-            stored_key: derived("stored key"),
-            server_key: derived("server key"),
+            salt: salt_chars.take(26).flatten().collect(),
+            stored_key: derive("stored key"),
+            server_key: derive("server key"),
             iterations: self.iterations,
         }
     }
@@ -51,10 +53,10 @@ impl fmt::Debug for ScramDecoy {
 pub struct ScramServer {
     mechanism: ScramMechanism,
     user: String,
-    by_token: bool,
+    is_token_auth: bool,
     nonce: String,
     /// The client-first message without its header. Both sides sign it.
-    bare: String,
+    client_first_bare: String,
 }
 
 impl ScramServer {
@@ -65,36 +67,36 @@ impl ScramServer {
     /// Fails if the message is malformed or the authorization id differs from the username.
     pub fn start(mechanism: ScramMechanism, message: &[u8]) -> Result<Self, ScramError> {
         let mut attributes = Attributes::new("first", message)?;
-        if attributes.part() != Some("n") {
+        if attributes.next_part() != Some("n") {
             return Err(attributes
                 .error("channel binding is not supported: the message must start with `n,`"));
         }
-        let mut acts_as = None;
+        let mut authorization_id = None;
         if attributes.rest().starts_with("a=") {
-            acts_as = Some(attributes.name("a", "the authorization id is empty")?);
-        } else if attributes.part() != Some("") {
+            authorization_id = Some(attributes.take_name("a", "the authorization id is empty")?);
+        } else if attributes.next_part() != Some("") {
             return Err(attributes.error("the authorization id must have the form `a=name`"));
         }
-        let bare = attributes.rest().to_owned();
-        if bare.starts_with("m=") {
+        let client_first_bare = attributes.rest().to_owned();
+        if client_first_bare.starts_with("m=") {
             return Err(attributes.error("it requires an unsupported extension"));
         }
-        let user = attributes.name("n", "the username is missing")?;
+        let user = attributes.take_name("n", "the username is missing")?;
         let nonce = attributes.take("r", "the nonce is missing")?.to_owned();
         if !nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(attributes.error("the nonce contains non-printable characters"));
         }
-        let mut by_token = false;
-        while let Some(extension) = attributes.part() {
+        let mut is_token_auth = false;
+        while let Some(extension) = attributes.next_part() {
             let (name, value) = extension
                 .split_once('=')
                 .ok_or_else(|| attributes.error("an extension has no value"))?;
-            by_token |= name == "tokenauth" && value.eq_ignore_ascii_case("true");
+            is_token_auth |= name == "tokenauth" && value.eq_ignore_ascii_case("true");
         }
-        if acts_as.is_some_and(|other| other != user) {
+        if authorization_id.is_some_and(|other| other != user) {
             return Err(ScramError::OtherUser);
         }
-        Ok(Self { mechanism, user, by_token, nonce, bare })
+        Ok(Self { mechanism, user, is_token_auth, nonce, client_first_bare })
     }
 
     /// The username or delegation token id whose credential is needed.
@@ -104,7 +106,7 @@ impl ScramServer {
 
     /// Whether the client authenticates with a delegation token, and therefore as the token's owner.
     pub const fn is_by_token(&self) -> bool {
-        self.by_token
+        self.is_token_auth
     }
 
     /// Returns the server-first message and the next state. If `credential` is `None`, authentication fails after the
@@ -128,19 +130,24 @@ impl ScramServer {
         decoy: &ScramDecoy,
         nonce: &str,
     ) -> Result<(Vec<u8>, ScramChallenge), ScramError> {
-        let invented = decoy.credential(self.mechanism, &self.user);
-        let is_known = credential.is_some();
-        let credential = credential.unwrap_or(invented);
+        let decoy_credential = decoy.credential(self.mechanism, &self.user);
+        let user_exists = credential.is_some();
+        let credential = credential.unwrap_or(decoy_credential);
         if credential.iterations < MIN_SCRAM_ITERATIONS {
             return Err(ScramError::Iterations(credential.iterations));
         }
         let nonce = format!("{}{nonce}", self.nonce);
-        let answer =
+        let server_first =
             format!("r={nonce},s={},i={}", base64(&credential.salt), credential.iterations);
-        let signed = format!("{},{answer},", self.bare);
-        let next =
-            ScramChallenge { mechanism: self.mechanism, credential, is_known, nonce, signed };
-        Ok((answer.into_bytes(), next))
+        let auth_message_prefix = format!("{},{server_first},", self.client_first_bare);
+        let next = ScramChallenge {
+            mechanism: self.mechanism,
+            credential,
+            user_exists,
+            nonce,
+            auth_message_prefix,
+        };
+        Ok((server_first.into_bytes(), next))
     }
 }
 
@@ -149,10 +156,10 @@ impl ScramServer {
 pub struct ScramChallenge {
     mechanism: ScramMechanism,
     credential: ScramCredential,
-    is_known: bool,
+    user_exists: bool,
     nonce: String,
     /// The RFC's `AuthMessage`, up to the client-final message.
-    signed: String,
+    auth_message_prefix: String,
 }
 
 impl ScramChallenge {
@@ -163,29 +170,30 @@ impl ScramChallenge {
     /// Fails if the password is wrong, the user is unknown, or the message is malformed.
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let mut attributes = Attributes::new("final", message)?;
-        let whole = attributes.rest();
+        let client_final = attributes.rest();
         // As in Kafka, the header repeated here is covered by the signature but not compared with the original.
-        attributes.bytes("c", "the channel binding is missing or not valid Base64")?;
+        attributes.take_base64("c", "the channel binding is missing or not valid Base64")?;
         let nonce = attributes.take("r", "the nonce is missing")?;
         if nonce != self.nonce {
             // Apache Kafka 4 rejects it too.
             let reason = "the nonce differs from the one in the challenge (a known bug in librdkafka before 2.6.1)";
             return Err(attributes.error(reason));
         }
-        let (unsigned, proof) =
-            whole.rsplit_once(",p=").ok_or_else(|| attributes.error("the proof is missing"))?;
+        let (without_proof, proof) = client_final
+            .rsplit_once(",p=")
+            .ok_or_else(|| attributes.error("the proof is missing"))?;
         let proof = attributes.decode(proof, "the proof is not valid Base64")?;
         if proof.len() != self.mechanism.key_len() {
             return Err(attributes.error("the proof has the wrong length"));
         }
-        let signed = format!("{}{unsigned}", self.signed);
+        let auth_message = format!("{}{without_proof}", self.auth_message_prefix);
         let ScramCredential { stored_key, server_key, .. } = &self.credential;
-        let signature = self.mechanism.hmac(stored_key, signed.as_bytes());
-        let key = self.mechanism.hash(&xor(&proof, &signature));
-        let answer = self.mechanism.hmac(server_key, signed.as_bytes());
+        let signature = self.mechanism.hmac(stored_key, auth_message.as_bytes());
+        let computed_key = self.mechanism.hash(&xor(&proof, &signature));
+        let server_signature = self.mechanism.hmac(server_key, auth_message.as_bytes());
         // Compute everything before branching, so that known and unknown users take the same time.
-        if bool::from(key.ct_eq(stored_key) & Choice::from(u8::from(self.is_known))) {
-            Ok(format!("v={}", base64(&answer)).into_bytes())
+        if bool::from(computed_key.ct_eq(stored_key) & Choice::from(u8::from(self.user_exists))) {
+            Ok(format!("v={}", base64(&server_signature)).into_bytes())
         } else {
             Err(ScramError::Credentials)
         }
@@ -214,13 +222,13 @@ mod tests {
         let (challenge, server) =
             server.challenge_with(Some(credential), &decoy, SERVER_NONCE).unwrap();
         let (last, client) = client.answer(&challenge).unwrap();
-        let answer = server.finish(&last).unwrap();
-        client.verify(&answer).unwrap();
-        [first, challenge, last, answer].map(|bytes| String::from_utf8(bytes).unwrap()).into()
+        let response = server.finish(&last).unwrap();
+        client.verify(&response).unwrap();
+        [first, challenge, last, response].map(|bytes| String::from_utf8(bytes).unwrap()).into()
     }
 
     #[test]
-    fn the_example_of_rfc_7677_passes() {
+    fn exchange_matches_rfc_7677_example() {
         let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
         let expected = [
             format!("n,,n=user,r={CLIENT_NONCE}"),
@@ -233,11 +241,11 @@ mod tests {
 
     /// No RFC has a SHA-512 example. These values were computed by Kafka 4.3.1 for the same user and nonces.
     #[test]
-    fn signatures_with_sha_512_are_those_of_kafka() {
+    fn sha_512_signatures_match_kafka() {
         let messages = exchange(ScramMechanism::Sha512);
         let proof = "p=gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==";
         assert!(messages[2].ends_with(proof), "{}", messages[2]);
-        let answer = "v=ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==";
-        assert_eq!(messages[3], answer);
+        let server_final = "v=ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==";
+        assert_eq!(messages[3], server_final);
     }
 }

@@ -4,24 +4,24 @@
 
 use std::fmt::Debug;
 
-use ottla_testkit::{Random, Replay, cases, seed};
+use ottla_testkit::{Random, ReplayHint, cases, seed};
 
 /// A marker contained in every password, key and token in these tests, and nowhere else.
-pub(crate) const MARK: &str = "hunter2";
+pub(crate) const SECRET_MARKER: &str = "hunter2";
 
 /// Runs `check` repeatedly with a seeded, reproducible random generator.
-pub(crate) fn with_random(file: &str, test: &str, own: u64, check: impl Fn(&mut Random)) {
+pub(crate) fn with_random(file: &str, test: &str, default_cases: u64, check: impl Fn(&mut Random)) {
     let seed = seed(7);
     let command = format!("OTTLA_SEED={seed} cargo test -p ottla-auth --test {file} {test}");
-    let _replay = Replay::with(command);
+    let _replay = ReplayHint::new(command);
     let mut random = Random::new(seed);
-    for _ in 0..cases(own) {
+    for _ in 0..cases(default_cases) {
         check(&mut random);
     }
 }
 
 /// Returns `message` with a few bytes changed, removed or duplicated, or with its end truncated.
-pub(crate) fn damaged(message: &[u8], random: &mut Random) -> Vec<u8> {
+pub(crate) fn corrupt(message: &[u8], random: &mut Random) -> Vec<u8> {
     let mut message = message.to_vec();
     for _ in 0..=random.below(3) {
         let at = random.index(message.len());
@@ -43,24 +43,24 @@ pub(crate) fn damaged(message: &[u8], random: &mut Random) -> Vec<u8> {
     message
 }
 
-pub(crate) fn damaged_text(text: &str, random: &mut Random) -> String {
-    String::from_utf8_lossy(&damaged(text.as_bytes(), random)).into_owned()
+pub(crate) fn corrupt_text(text: &str, random: &mut Random) -> String {
+    String::from_utf8_lossy(&corrupt(text.as_bytes(), random)).into_owned()
 }
 
 /// A random string of up to `max_chars` characters, many of them special to one of the parsers.
-pub(crate) fn text(random: &mut Random, letters_max: u64) -> String {
-    const LETTERS: [char; 32] = [
+pub(crate) fn random_text(random: &mut Random, max_chars: u64) -> String {
+    const CHARS: [char; 32] = [
         'a', 'B', '7', ' ', '"', '\'', '\\', ',', '=', ';', '/', '*', '$', '{', '}', '(', ')', '[',
         ']', '.', ':', '@', '#', '-', '_', '\n', '\r', '\t', '\u{1}', 'ü', '\u{a0}', '😀',
     ];
-    (0..random.below(letters_max + 1)).map(|_| *random.choose(&LETTERS)).collect()
+    (0..random.below(max_chars + 1)).map(|_| *random.choose(&CHARS)).collect()
 }
 
 /// Asserts that neither the `Debug` output nor the error message of `result` contains a secret.
-pub(crate) fn hides_secrets<T: Debug, E: Debug + ToString>(result: &Result<T, E>) {
-    let shown = match result {
+pub(crate) fn assert_no_secret_leak<T: Debug, E: Debug + ToString>(result: &Result<T, E>) {
+    let output = match result {
         Ok(value) => format!("{value:?}"),
         Err(error) => format!("{error:?} {}", error.to_string()),
     };
-    assert!(!shown.contains(MARK), "secret leaked: {shown}");
+    assert!(!output.contains(SECRET_MARKER), "secret leaked: {output}");
 }

@@ -19,9 +19,9 @@ use ottla_protocol::describe_acls_response::{
 };
 use ottla_types::ErrorCode;
 
-use super::controller::{self, right, told};
+use super::controller::{self, authorize_cluster, error_fields};
 use super::forward::forward;
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
 /// The UNKNOWN code of resource types, pattern types, operations and permission types. Kafka closes the connection if a
@@ -30,7 +30,7 @@ const UNKNOWN: i8 = 0;
 
 /// Handles DescribeAcls.
 pub(crate) fn describe(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: DescribeAclsRequest,
 ) -> Reply<DescribeAclsResponse> {
@@ -41,20 +41,20 @@ pub(crate) fn describe(
         request.permission_type,
     ];
     if types.contains(&UNKNOWN) {
-        return unknown();
+        return reject_unknown_type();
     }
-    let refused = |error: &ApiError| {
-        let (error_code, error_message) = told(error);
+    let error_reply = |error: &ApiError| {
+        let (error_code, error_message) = error_fields(error);
         Reply::Now(DescribeAclsResponse { error_code, error_message, ..Default::default() })
     };
-    if let Err(error) = right(ctx) {
-        return refused(&error);
+    if let Err(error) = authorize_cluster(ctx) {
+        return error_reply(&error);
     }
-    if !parts.authorization.is_on() {
+    if !parts.authorization.is_enabled() {
         let text = "No Authorizer is configured on the broker";
-        return refused(&ApiError::new(ErrorCode::SecurityDisabled, text));
+        return error_reply(&ApiError::new(ErrorCode::SecurityDisabled, text));
     }
-    let text = |wanted: Option<Str>| wanted.map(|text| text.to_string());
+    let text = |value: Option<Str>| value.map(|text| text.to_string());
     let filter = AclFilter {
         resource_type: request.resource_type_filter,
         resource_name: text(request.resource_name_filter),
@@ -64,16 +64,16 @@ pub(crate) fn describe(
         operation: request.operation,
         permission_type: request.permission_type,
     };
-    let resources = chosen(&parts.node.image.load(), &filter);
+    let resources = matching_acls(&parts.node.image.load(), &filter);
     Reply::Now(DescribeAclsResponse { error_message: None, resources, ..Default::default() })
 }
 
 /// The ACLs that match `filter`, grouped by resource pattern.
-fn chosen(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsResource> {
-    let mut found: BTreeMap<(i8, &str, i8), Vec<&Acl>> = BTreeMap::new();
+fn matching_acls(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsResource> {
+    let mut by_pattern: BTreeMap<(i8, &str, i8), Vec<&Acl>> = BTreeMap::new();
     for acl in image.acls().values().filter(|acl| filter.matches(acl)) {
         let pattern = (acl.resource_type, acl.resource_name.as_str(), acl.pattern_type);
-        found.entry(pattern).or_default().push(acl);
+        by_pattern.entry(pattern).or_default().push(acl);
     }
     let resource = |((resource_type, name, pattern_type), mut acls): (_, Vec<&Acl>)| {
         acls.sort_unstable();
@@ -88,12 +88,12 @@ fn chosen(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsResource>
         let (resource_name, acls) = (Str::from(name), acls.collect());
         DescribeAclsResource { resource_type, resource_name, pattern_type, acls }
     };
-    found.into_iter().map(resource).collect()
+    by_pattern.into_iter().map(resource).collect()
 }
 
 /// Handles CreateAcls.
 pub(crate) fn create(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: CreateAclsRequest,
 ) -> Reply<CreateAclsResponse> {
@@ -105,8 +105,8 @@ pub(crate) fn create(
             creation.permission_type,
         ]
     });
-    if types.into_iter().any(|one| one == UNKNOWN) {
-        return unknown();
+    if types.into_iter().any(|code| code == UNKNOWN) {
+        return reject_unknown_type();
     }
     match ctx.kind {
         ListenerKind::Broker => forward(&parts.forwarder, ctx, &request),
@@ -116,7 +116,7 @@ pub(crate) fn create(
 
 /// Handles DeleteAcls.
 pub(crate) fn delete(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: DeleteAclsRequest,
 ) -> Reply<DeleteAclsResponse> {
@@ -128,8 +128,8 @@ pub(crate) fn delete(
             filter.permission_type,
         ]
     });
-    if types.into_iter().any(|one| one == UNKNOWN) {
-        return unknown();
+    if types.into_iter().any(|code| code == UNKNOWN) {
+        return reject_unknown_type();
     }
     match ctx.kind {
         ListenerKind::Broker => forward(&parts.forwarder, ctx, &request),
@@ -137,7 +137,7 @@ pub(crate) fn delete(
     }
 }
 
-fn unknown<R>() -> Reply<R> {
+fn reject_unknown_type<R>() -> Reply<R> {
     Reply::Close("ACL request contains an UNKNOWN type or operation".into())
 }
 
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acls_are_described_by_what_they_are_for() {
+    fn acls_are_grouped_by_resource_pattern() {
         let mut image = ClusterImage::new();
         let all = [("b", 4, 1), ("a", 3, 2), ("b", 3, 3), ("b", 3, 3), ("b", 4, 4)];
         for ((name, operation, number), pattern_type) in all.into_iter().zip([3, 3, 3, 3, 4]) {
@@ -165,16 +165,19 @@ mod tests {
             };
             image.apply(&acl.into(), Offset(1)).unwrap();
         }
-        let said = |filter: &AclFilter| -> Vec<String> {
-            let resources = chosen(&image, filter);
-            let line = |one: &DescribeAclsResource| {
-                let operations: Vec<i8> = one.acls.iter().map(|acl| acl.operation).collect();
-                format!("{} {} {operations:?}", one.resource_name, one.pattern_type)
+        let describe_lines = |filter: &AclFilter| -> Vec<String> {
+            let resources = matching_acls(&image, filter);
+            let line = |resource: &DescribeAclsResource| {
+                let operations: Vec<i8> = resource.acls.iter().map(|acl| acl.operation).collect();
+                format!("{} {} {operations:?}", resource.resource_name, resource.pattern_type)
             };
             resources.iter().map(line).collect()
         };
-        assert_eq!(said(&AclFilter::ALL), ["a 3 [3]", "b 3 [3, 4]", "b 4 [4]"]);
-        assert_eq!(said(&AclFilter { operation: 3, ..AclFilter::ALL }), ["a 3 [3]", "b 3 [3]"]);
-        assert!(said(&AclFilter { operation: 99, ..AclFilter::ALL }).is_empty());
+        assert_eq!(describe_lines(&AclFilter::ALL), ["a 3 [3]", "b 3 [3, 4]", "b 4 [4]"]);
+        assert_eq!(
+            describe_lines(&AclFilter { operation: 3, ..AclFilter::ALL }),
+            ["a 3 [3]", "b 3 [3]"]
+        );
+        assert!(describe_lines(&AclFilter { operation: 99, ..AclFilter::ALL }).is_empty());
     }
 }

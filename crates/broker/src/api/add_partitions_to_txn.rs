@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{CoordinatorAnswer, Coordinators, outcomes};
-use ottla_links::NodeContext;
+use ottla_coordinator_service::{CoordinatorResponse, Coordinators, outcomes};
 use ottla_metadata::ClusterImage;
+use ottla_node_context::NodeContext;
 use ottla_protocol::ApiKey;
 use ottla_protocol::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -23,12 +23,12 @@ use ottla_types::{
     ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicName, TopicPartition,
 };
 
-use crate::coordinated::reply_all;
-use crate::error_code::known_to;
+use crate::coordinator_reply::reply_all;
+use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 
 /// First version that is sent by partition leaders instead of clients.
-const BROKERS: i16 = 4;
+const FIRST_BROKER_VERSION: i16 = 4;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -37,7 +37,7 @@ pub(crate) fn handle(
     request: AddPartitionsToTxnRequest,
 ) -> Reply<AddPartitionsToTxnResponse> {
     let version = ctx.version;
-    let transactions = match version < BROKERS {
+    let transactions = match version < FIRST_BROKER_VERSION {
         true => vec![AddPartitionsToTxnTransaction {
             transactional_id: request.v3_and_below_transactional_id,
             producer_id: request.v3_and_below_producer_id,
@@ -47,26 +47,28 @@ pub(crate) fn handle(
         }],
         false => request.transactions,
     };
-    if let Err(code) = check(ctx, &transactions) {
-        return Reply::Now(refused(version, &transactions, code));
+    if let Err(code) = authorize(ctx, &transactions) {
+        return Reply::Now(error_response(version, &transactions, code));
     }
-    let (asked, named): (Vec<_>, Vec<_>) = transactions
+    let (pending, resolved): (Vec<_>, Vec<_>) = transactions
         .into_iter()
         .map(|transaction| {
-            let partitions = existing(&node.image.load(), ctx, &transaction.topics);
-            let asked = match &partitions {
-                Ok(partitions) => ask(coordinators, version, &transaction, partitions.clone()),
+            let partitions = resolve_partitions(&node.image.load(), ctx, &transaction.topics);
+            let pending = match &partitions {
+                Ok(partitions) => {
+                    send_to_coordinator(coordinators, version, &transaction, partitions.clone())
+                }
                 // Skip the coordinator if any partition of the transaction is unknown or unauthorized.
-                Err(_) => CoordinatorAnswer::Now(Response::AddPartitions(Ok(()))),
+                Err(_) => CoordinatorResponse::Ready(Response::AddPartitions(Ok(()))),
             };
-            (asked, (transaction, partitions))
+            (pending, (transaction, partitions))
         })
         .unzip();
-    reply_all(asked, move |answers| {
-        let results = named.into_iter().zip(answers);
-        let mut results = results.map(|((transaction, partitions), answer)| {
-            let outcomes = partitions.map(|partitions| outcomes(&partitions, answer));
-            wire(version, &transaction, |partition| match &outcomes {
+    reply_all(pending, move |responses| {
+        let results = resolved.into_iter().zip(responses);
+        let mut results = results.map(|((transaction, partitions), response)| {
+            let outcomes = partitions.map(|partitions| outcomes(&partitions, response));
+            transaction_result(version, &transaction, |partition| match &outcomes {
                 Ok(outcomes) => partition.and_then(|partition| outcomes.get(&partition).copied()),
                 Err(failed) => Some(match partition {
                     None => ErrorCode::UnknownTopicOrPartition,
@@ -76,8 +78,8 @@ pub(crate) fn handle(
                 }),
             })
         });
-        if version < BROKERS {
-            return of_client(results.next());
+        if version < FIRST_BROKER_VERSION {
+            return client_response(results.next());
         }
         AddPartitionsToTxnResponse {
             results_by_transaction: results.collect(),
@@ -87,30 +89,34 @@ pub(crate) fn handle(
 }
 
 /// Authorizes a client for its transactional id, or a broker for the cluster.
-fn check(
+fn authorize(
     ctx: &RequestContext,
     transactions: &[AddPartitionsToTxnTransaction],
 ) -> Result<(), ErrorCode> {
-    if BROKERS <= ctx.version {
+    if FIRST_BROKER_VERSION <= ctx.version {
         return ctx.check_cluster();
     }
     let mut ids = transactions.iter().map(|transaction| &transaction.transactional_id);
     ids.try_for_each(|id| ctx.check_transactional_id(id))
 }
 
-fn refused(
+fn error_response(
     version: i16,
     transactions: &[AddPartitionsToTxnTransaction],
     code: ErrorCode,
 ) -> AddPartitionsToTxnResponse {
-    if BROKERS <= version {
+    if FIRST_BROKER_VERSION <= version {
         return AddPartitionsToTxnResponse { error_code: code.code(), ..Default::default() };
     }
-    of_client(transactions.first().map(|transaction| wire(version, transaction, |_| Some(code))))
+    client_response(
+        transactions
+            .first()
+            .map(|transaction| transaction_result(version, transaction, |_| Some(code))),
+    )
 }
 
 /// Builds the response to a client, whose request has a single transaction.
-fn of_client(result: Option<AddPartitionsToTxnResult>) -> AddPartitionsToTxnResponse {
+fn client_response(result: Option<AddPartitionsToTxnResult>) -> AddPartitionsToTxnResponse {
     AddPartitionsToTxnResponse {
         results_by_topic_v3_and_below: result.map(|it| it.topic_results).unwrap_or_default(),
         ..Default::default()
@@ -118,24 +124,25 @@ fn of_client(result: Option<AddPartitionsToTxnResult>) -> AddPartitionsToTxnResp
 }
 
 /// Returns all requested partitions, or fails with the ones that are unknown or unauthorized.
-fn existing(
+fn resolve_partitions(
     image: &ClusterImage,
     ctx: &RequestContext,
     topics: &[AddPartitionsToTxnTopic],
 ) -> Result<BTreeSet<TopicPartition>, BTreeMap<TopicPartition, ErrorCode>> {
-    let (mut found, mut failed, mut nameless) = (BTreeSet::new(), BTreeMap::new(), false);
+    let (mut found, mut failed, mut has_invalid_name) = (BTreeSet::new(), BTreeMap::new(), false);
     for topic in topics {
-        let right = if ctx.version < BROKERS { check_topic(ctx, &topic.name) } else { Ok(()) };
+        let authorized =
+            if ctx.version < FIRST_BROKER_VERSION { check_topic(ctx, &topic.name) } else { Ok(()) };
         for index in &topic.partitions {
-            let Some(partition) = named(&topic.name, *index) else {
-                nameless = true;
+            let Some(partition) = parse_partition(&topic.name, *index) else {
+                has_invalid_name = true;
                 continue;
             };
             let topic = image.topic(&partition.topic);
             let exists =
                 topic.is_some_and(|topic| topic.partitions.contains_key(&partition.partition));
             let missing = ErrorCode::UnknownTopicOrPartition;
-            match right.and(if exists { Ok(()) } else { Err(missing) }) {
+            match authorized.and(if exists { Ok(()) } else { Err(missing) }) {
                 Ok(()) => {
                     found.insert(partition);
                 }
@@ -145,7 +152,7 @@ fn existing(
             }
         }
     }
-    if failed.is_empty() && !nameless { Ok(found) } else { Err(failed) }
+    if failed.is_empty() && !has_invalid_name { Ok(found) } else { Err(failed) }
 }
 
 /// Checks that a client may write to this topic. Internal topics are denied regardless of ACLs, because coordinators
@@ -157,40 +164,45 @@ fn check_topic(ctx: &RequestContext, name: &str) -> Result<(), ErrorCode> {
     }
 }
 
-fn named(topic: &str, index: i32) -> Option<TopicPartition> {
+fn parse_partition(topic: &str, index: i32) -> Option<TopicPartition> {
     let name = TopicName::parse(topic).ok()?;
     Some(TopicPartition::new(name, PartitionIndex::from_wire(index)?))
 }
 
-fn ask(
+fn send_to_coordinator(
     coordinators: &Coordinators,
     version: i16,
     transaction: &AddPartitionsToTxnTransaction,
     partitions: BTreeSet<TopicPartition>,
-) -> CoordinatorAnswer<Response> {
+) -> CoordinatorResponse<Response> {
     let producer = ProducerId::from_wire(transaction.producer_id);
     let Some(producer) = producer.zip(ProducerEpoch::from_wire(transaction.producer_epoch)) else {
-        return CoordinatorAnswer::Now(Response::AddPartitions(Err(
+        return CoordinatorResponse::Ready(Response::AddPartitions(Err(
             ottla_txn::TxnError::InvalidProducerIdMapping,
         )));
     };
-    let version = if version < BROKERS { TransactionVersion::V0 } else { TransactionVersion::V2 };
+    let version = if version < FIRST_BROKER_VERSION {
+        TransactionVersion::V0
+    } else {
+        TransactionVersion::V2
+    };
     let id = (&*transaction.transactional_id).into();
     let partitions = Partitions { id, producer, partitions, version };
-    coordinators.transactions.ask(match transaction.verify_only {
+    coordinators.transactions.submit(match transaction.verify_only {
         true => Request::VerifyPartitions(partitions),
         false => Request::AddPartitions(partitions),
     })
 }
 
-fn wire(
+fn transaction_result(
     version: i16,
     transaction: &AddPartitionsToTxnTransaction,
     outcome: impl Fn(Option<TopicPartition>) -> Option<ErrorCode>,
 ) -> AddPartitionsToTxnResult {
     let result = |topic: &AddPartitionsToTxnTopic, index: i32| {
-        let code = outcome(named(&topic.name, index)).unwrap_or(ErrorCode::UnknownServerError);
-        let code = known_to(ApiKey::AddPartitionsToTxn, version, code);
+        let code =
+            outcome(parse_partition(&topic.name, index)).unwrap_or(ErrorCode::UnknownServerError);
+        let code = downgrade_error(ApiKey::AddPartitionsToTxn, version, code);
         AddPartitionsToTxnPartitionResult {
             partition_index: index,
             partition_error_code: code.code(),
@@ -211,16 +223,16 @@ mod tests {
     use ottla_auth::{Operation, ResourceType};
 
     use super::*;
-    use crate::authorization::testing::{May, request_of};
+    use crate::authorization::testing::{GrantedAcls, request_context};
 
     #[test]
-    fn clients_need_a_right_to_each_topic_and_brokers_to_the_cluster() {
-        let codes = |version, may: May<'_>| {
+    fn clients_need_topic_acls_and_brokers_need_a_cluster_acl() {
+        let codes = |version, acls: GrantedAcls<'_>| {
             let topic =
                 |name| AddPartitionsToTxnTopic { name: Str::from(name), partitions: vec![0] };
-            let ctx = request_of(ApiKey::AddPartitionsToTxn, version, Some(may));
+            let ctx = request_context(ApiKey::AddPartitionsToTxn, version, Some(acls));
             let topics = [topic("a"), topic("b"), topic("__consumer_offsets")];
-            let failed = existing(&ClusterImage::new(), &ctx, &topics).unwrap_err();
+            let failed = resolve_partitions(&ClusterImage::new(), &ctx, &topics).unwrap_err();
             let failed =
                 failed.into_iter().map(|(it, code)| format!("{}:{}", it.topic, code.code()));
             failed.collect::<Vec<_>>().join(" ")
@@ -232,7 +244,11 @@ mod tests {
         let (client, broker) = (3, 4);
         let transactions = [AddPartitionsToTxnTransaction::default()];
         let code = |version| {
-            check(&request_of(ApiKey::AddPartitionsToTxn, version, Some(&[])), &transactions).err()
+            authorize(
+                &request_context(ApiKey::AddPartitionsToTxn, version, Some(&[])),
+                &transactions,
+            )
+            .err()
         };
         assert_eq!(code(client), Some(ErrorCode::TransactionalIdAuthorizationFailed));
         assert_eq!(code(broker), Some(ErrorCode::ClusterAuthorizationFailed));

@@ -6,27 +6,27 @@
 use std::sync::Arc;
 
 use ottla_codec::{Message, Reader, Str, Writer};
-use ottla_controller::quorum::QuorumHandle;
-use ottla_links::{Forwarder, NodeContext};
+use ottla_metadata_service::quorum::QuorumHandle;
 use ottla_net::{Answer, Handled};
+use ottla_node_context::{Forwarder, NodeContext};
 use ottla_protocol::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use ottla_protocol::{ApiKey, ResponseHeader};
-use ottla_telemetry::Sender;
+use ottla_telemetry::RequestSender;
 use ottla_types::ErrorCode;
 
 use crate::api;
-use crate::api::envelope::is_passed_on;
+use crate::api::envelope::is_forwardable;
 use crate::dispatch::{self, ClientSession};
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::request::{ListenerKind, RequestContext};
 use crate::request_timer::RequestTimer;
 
 /// Handles a frame whose header is already decoded. Unlike other handlers, it updates the session.
 pub(crate) fn handle_frame(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     session: &mut ClientSession,
     ctx: RequestContext,
     mut body: Reader,
@@ -39,33 +39,37 @@ pub(crate) fn handle_frame(
             ));
         }
     };
-    let timer = RequestTimer::start(parts, &ctx, Sender::Client);
-    let response = match check(&parts.node, ctx.version, &request) {
+    let timer = RequestTimer::start(parts, &ctx, RequestSender::Client);
+    let response = match validate_request(&parts.node, ctx.version, &request) {
         Ok(()) => {
             if ctx.version >= 3 {
                 let software = (
                     request.client_software_name.detached(),
                     request.client_software_version.detached(),
                 );
-                session.client.is(software);
+                session.client.set_software(software);
             }
-            offered(&parts.node, &parts.quorum, &parts.forwarder, ctx.kind, ctx.version)
+            versions_response(&parts.node, &parts.quorum, &parts.forwarder, ctx.kind, ctx.version)
         }
         Err(code) => ApiVersionsResponse { error_code: code.code(), ..Default::default() },
     };
-    Handled::Now(dispatch::answer(&ctx, response, timer))
+    Handled::Now(dispatch::encode_response(&ctx, response, timer))
 }
 
-fn check(node: &NodeContext, version: i16, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
-    let valid = |text: &str| {
-        let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
+fn validate_request(
+    node: &NodeContext,
+    version: i16,
+    request: &ApiVersionsRequest,
+) -> Result<(), ErrorCode> {
+    let is_valid = |text: &str| {
+        let is_allowed_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
         !text.is_empty()
-            && text.chars().all(inner)
+            && text.chars().all(is_allowed_char)
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())
             && text.ends_with(|c: char| c.is_ascii_alphanumeric())
     };
     if version >= 3
-        && !(valid(&request.client_software_name) && valid(&request.client_software_version))
+        && !(is_valid(&request.client_software_name) && is_valid(&request.client_software_version))
     {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -79,20 +83,23 @@ fn check(node: &NodeContext, version: i16, request: &ApiVersionsRequest) -> Resu
     Ok(())
 }
 
-fn offered(
+fn versions_response(
     node: &NodeContext,
     quorum: &QuorumHandle,
     forwarder: &Forwarder,
     kind: ListenerKind,
     version: i16,
 ) -> ApiVersionsResponse {
-    let own = api::advertised(kind).into_iter().map(|(api, min_version, max_version)| {
-        (api, ApiVersion { api_key: api.key(), min_version, max_version })
-    });
+    let local =
+        api::advertised_versions(kind).into_iter().map(|(api, min_version, max_version)| {
+            (api, ApiVersion { api_key: api.key(), min_version, max_version })
+        });
     let controller = (kind == ListenerKind::Broker).then_some(forwarder);
-    let api_keys = match controller.and_then(Forwarder::offered) {
-        Some(controller) => own.filter_map(|(api, own)| spoken(api, own, &controller)).collect(),
-        None => own.map(|(_, own)| own).collect(),
+    let api_keys = match controller.and_then(Forwarder::api_versions) {
+        Some(controller) => {
+            local.filter_map(|(api, local)| common_versions(api, local, &controller)).collect()
+        }
+        None => local.map(|(_, local)| local).collect(),
     };
     let image = node.image.load();
     let levels = image.features().iter().map(|(name, level)| (name.clone(), *level));
@@ -123,21 +130,25 @@ fn offered(
 }
 
 /// The versions to advertise for an API. For a forwarded API, these are the versions that the controller also supports.
-fn spoken(api: ApiKey, own: ApiVersion, controller: &[ApiVersion]) -> Option<ApiVersion> {
-    if !is_passed_on(api) {
-        return Some(own);
+fn common_versions(
+    api: ApiKey,
+    local: ApiVersion,
+    controller: &[ApiVersion],
+) -> Option<ApiVersion> {
+    if !is_forwardable(api) {
+        return Some(local);
     }
-    let theirs = controller.iter().find(|theirs| theirs.api_key == own.api_key)?;
+    let remote = controller.iter().find(|remote| remote.api_key == local.api_key)?;
     let common = ApiVersion {
-        api_key: own.api_key,
-        min_version: own.min_version.max(theirs.min_version),
-        max_version: own.max_version.min(theirs.max_version),
+        api_key: local.api_key,
+        min_version: local.min_version.max(remote.min_version),
+        max_version: local.max_version.min(remote.max_version),
     };
     (common.min_version <= common.max_version).then_some(common)
 }
 
 /// The response to an ApiVersions request with an unsupported version, in the version 0 format.
-pub(crate) fn unsupported(correlation_id: i32) -> Answer {
+pub(crate) fn unsupported_version_response(correlation_id: i32) -> Answer {
     let versions = ApiKey::ApiVersions.versions();
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
@@ -164,7 +175,7 @@ mod tests {
 
     /// Uses the version ranges of an Apache Kafka 4.0 controller, and one API that it lacks.
     #[test]
-    fn what_is_passed_on_is_offered_as_the_controller_speaks_it() {
+    fn forwarded_apis_advertise_only_versions_the_controller_supports() {
         let range = |api: ApiKey, min_version, max_version| ApiVersion {
             api_key: api.key(),
             min_version,
@@ -176,15 +187,27 @@ mod tests {
             range(ApiKey::AddRaftVoter, 0, 0),
             range(ApiKey::DescribeQuorum, 5, 6),
         ];
-        let left = |api, min, max| {
-            let left = spoken(api, range(api, min, max), &controller)?;
-            Some((left.min_version, left.max_version))
+        let advertised = |api, min, max| {
+            let advertised = common_versions(api, range(api, min, max), &controller)?;
+            Some((advertised.min_version, advertised.max_version))
         };
-        assert_eq!(left(ApiKey::AddRaftVoter, 0, 1), Some((0, 0)));
-        assert_eq!(left(ApiKey::CreateTopics, 3, 8), Some((3, 7)));
-        assert_eq!(left(ApiKey::DescribeQuorum, 0, 2), None, "no version in common");
-        assert_eq!(left(ApiKey::RemoveRaftVoter, 0, 0), None, "the controller does not support it");
-        assert_eq!(left(ApiKey::Fetch, 4, 18), Some((4, 18)), "the broker handles it locally");
-        assert_eq!(left(ApiKey::Metadata, 0, 13), Some((0, 13)), "the broker handles it locally");
+        assert_eq!(advertised(ApiKey::AddRaftVoter, 0, 1), Some((0, 0)));
+        assert_eq!(advertised(ApiKey::CreateTopics, 3, 8), Some((3, 7)));
+        assert_eq!(advertised(ApiKey::DescribeQuorum, 0, 2), None, "no version in common");
+        assert_eq!(
+            advertised(ApiKey::RemoveRaftVoter, 0, 0),
+            None,
+            "the controller does not support it"
+        );
+        assert_eq!(
+            advertised(ApiKey::Fetch, 4, 18),
+            Some((4, 18)),
+            "the broker handles it locally"
+        );
+        assert_eq!(
+            advertised(ApiKey::Metadata, 0, 13),
+            Some((0, 13)),
+            "the broker handles it locally"
+        );
     }
 }

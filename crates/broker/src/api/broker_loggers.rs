@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_links::NodeContext;
-use ottla_partitions::Refusal;
+use ottla_node_context::NodeContext;
+use ottla_partitions::Rejection;
 use ottla_protocol::describe_configs_response::DescribeConfigsResourceResult;
 use ottla_types::ErrorCode;
 
-use super::alter_configs::Change;
+use super::alter_configs::ConfigChange;
 use crate::log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::request::RequestContext;
 
 /// The config source code reported for log levels.
@@ -22,40 +22,41 @@ pub(super) fn describe(
     node: &NodeContext,
     log_levels: Option<&Arc<dyn LogLevels>>,
     name: &str,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     if name.is_empty() {
         return Err(invalid("Broker id must not be empty".to_owned()));
     }
-    check_id(name, node, "Broker")?;
+    check_node_id(name, node, "Broker")?;
     let Some(levels) = log_levels else { return Ok(Vec::new()) };
-    let one = |(name, level): (String, LogLevel)| DescribeConfigsResourceResult {
+    let to_result = |(name, level): (String, LogLevel)| DescribeConfigsResourceResult {
         name: Str::from(name),
         value: Some(Str::from_static(level.name())),
         config_source: DYNAMIC_BROKER_LOGGER,
         ..Default::default()
     };
-    Ok(levels.levels().into_iter().map(one).collect())
+    Ok(levels.levels().into_iter().map(to_result).collect())
 }
 
 /// Validates all changes, then applies them unless `validate_only` is set.
 pub(crate) fn alter(
-    parts: &Parts,
+    parts: &NodeParts,
     ctx: &RequestContext,
     name: &str,
-    changes: &[Change<'_>],
+    changes: &[ConfigChange<'_>],
     validate_only: bool,
-) -> Result<(), Refusal> {
-    check_id(name, &parts.node, "Node")?;
+) -> Result<(), Rejection> {
+    check_node_id(name, &parts.node, "Node")?;
     let Some(levels) = &parts.log_levels else {
         let text = "log levels cannot be changed in this process".to_owned();
-        return Err(Refusal::with_string(ErrorCode::InvalidConfig, text));
+        return Err(Rejection::with_message(ErrorCode::InvalidConfig, text));
     };
-    let changes = checked(&**levels, changes)?;
+    let changes = validate_changes(&**levels, changes)?;
     if !validate_only {
         for (logger, level) in changes {
             // Write the audit entry first, because the change may turn the audit log off.
             let name = level.map_or("its default", LogLevel::name);
-            ctx.rights.log_change(format_args!("set the level of logger {logger:?} to {name}"));
+            ctx.permissions
+                .log_change(format_args!("set the level of logger {logger:?} to {name}"));
             levels.set(logger, level);
             let level = level.map(LogLevel::name);
             tracing::warn!(logger, level, "changed log level");
@@ -64,15 +65,18 @@ pub(crate) fn alter(
     Ok(())
 }
 
-type Wanted<'a> = (&'a str, Option<LogLevel>);
+type LevelChange<'a> = (&'a str, Option<LogLevel>);
 
-fn checked<'a>(levels: &dyn LogLevels, changes: &[Change<'a>]) -> Result<Vec<Wanted<'a>>, Refusal> {
-    let known = levels.levels();
-    let exists = |logger: &str| match known.contains_key(logger) {
+fn validate_changes<'a>(
+    levels: &dyn LogLevels,
+    changes: &[ConfigChange<'a>],
+) -> Result<Vec<LevelChange<'a>>, Rejection> {
+    let current = levels.levels();
+    let exists = |logger: &str| match current.contains_key(logger) {
         true => Ok(()),
         false => {
             let text = format!("Logger {logger} does not exist!");
-            Err(Refusal::with_string(ErrorCode::InvalidConfig, text))
+            Err(Rejection::with_message(ErrorCode::InvalidConfig, text))
         }
     };
     changes
@@ -83,7 +87,8 @@ fn checked<'a>(levels: &dyn LogLevels, changes: &[Change<'a>]) -> Result<Vec<Wan
                 0 => {
                     exists(logger)?;
                     let name = change.value.unwrap_or_default();
-                    let level = LogLevel::parse(name).ok_or_else(|| unsupported(logger, name))?;
+                    let level =
+                        LogLevel::parse(name).ok_or_else(|| unsupported_level(logger, name))?;
                     Ok((logger, Some(level)))
                 }
                 1 => {
@@ -98,7 +103,7 @@ fn checked<'a>(levels: &dyn LogLevels, changes: &[Change<'a>]) -> Result<Vec<Wan
                 2 => Err(invalid(format!("APPEND {NOT_ALLOWED}"))),
                 3 => Err(invalid(format!("SUBTRACT {NOT_ALLOWED}"))),
                 // Kafka 4.3 fails on an unknown operation, with this error.
-                _ => Err(Refusal::new(ErrorCode::UnknownServerError)),
+                _ => Err(Rejection::new(ErrorCode::UnknownServerError)),
             }
         })
         .collect()
@@ -106,7 +111,7 @@ fn checked<'a>(levels: &dyn LogLevels, changes: &[Change<'a>]) -> Result<Vec<Wan
 
 const NOT_ALLOWED: &str = "operation is not allowed for the BROKER_LOGGER resource";
 
-fn unsupported(logger: &str, level: &str) -> Refusal {
+fn unsupported_level(logger: &str, level: &str) -> Rejection {
     let mut valid: Vec<&str> = LogLevel::ALL.into_iter().map(LogLevel::name).collect();
     valid.sort_unstable();
     let text = format!(
@@ -114,24 +119,24 @@ fn unsupported(logger: &str, level: &str) -> Refusal {
          Valid log levels are {}",
         valid.join(", ")
     );
-    Refusal::with_string(ErrorCode::InvalidConfig, text)
+    Rejection::with_message(ErrorCode::InvalidConfig, text)
 }
 
 /// Checks that the resource name is this node's id.
-pub(super) fn check_id(name: &str, node: &NodeContext, what: &str) -> Result<(), Refusal> {
-    let own = node.id().to_wire();
+pub(super) fn check_node_id(name: &str, node: &NodeContext, label: &str) -> Result<(), Rejection> {
+    let node_id = node.id().to_wire();
     match name.parse::<i32>() {
-        Ok(id) if id == own => Ok(()),
+        Ok(id) if id == node_id => Ok(()),
         Ok(_) => {
-            let text = format!("Unexpected broker id, expected {own}, but received {name}");
+            let text = format!("Unexpected broker id, expected {node_id}, but received {name}");
             Err(invalid(text))
         }
-        Err(_) => Err(invalid(format!("{what} id must be an integer, but it is: {name}"))),
+        Err(_) => Err(invalid(format!("{label} id must be an integer, but it is: {name}"))),
     }
 }
 
-fn invalid(text: String) -> Refusal {
-    Refusal::with_string(ErrorCode::InvalidRequest, text)
+fn invalid(text: String) -> Rejection {
+    Rejection::with_message(ErrorCode::InvalidRequest, text)
 }
 
 #[cfg(test)]
@@ -141,11 +146,11 @@ mod tests {
     use super::*;
 
     /// Logger, operation and level of each change.
-    type Script<'a> = &'a [(&'a str, i8, &'a str)];
+    type TestChanges<'a> = &'a [(&'a str, i8, &'a str)];
 
-    struct Two;
+    struct TwoLoggers;
 
-    impl LogLevels for Two {
+    impl LogLevels for TwoLoggers {
         fn levels(&self) -> BTreeMap<String, LogLevel> {
             [(ROOT_LOGGER, LogLevel::Info), ("ottla_log", LogLevel::Warn)]
                 .map(|(name, level)| (name.to_owned(), level))
@@ -155,18 +160,20 @@ mod tests {
         fn set(&self, _logger: &str, _level: Option<LogLevel>) {}
     }
 
-    fn check(script: Script<'_>) -> String {
-        let change = |&(name, op, value)| Change { name, op, value: Some(value) };
-        let changes: Vec<Change<'_>> = script.iter().map(change).collect();
-        match checked(&Two, &changes) {
+    fn check(input: TestChanges<'_>) -> String {
+        let change = |&(name, op, value)| ConfigChange { name, op, value: Some(value) };
+        let changes: Vec<ConfigChange<'_>> = input.iter().map(change).collect();
+        match validate_changes(&TwoLoggers, &changes) {
             Ok(changes) => format!("{changes:?}"),
-            Err(refusal) => format!("{:?} {}", refusal.code, refusal.text().unwrap_or("-")),
+            Err(rejection) => {
+                format!("{:?} {}", rejection.code, rejection.message().unwrap_or("-"))
+            }
         }
     }
 
     #[test]
     fn changes_are_checked_in_kafkas_order() {
-        let table: &[(Script<'_>, &str)] = &[
+        let table: &[(TestChanges<'_>, &str)] = &[
             (
                 &[("ottla_log", 0, "DEBUG"), ("root", 0, "WARN")],
                 "[(\"ottla_log\", Some(Debug)), (\"root\", Some(Warn))]",
@@ -193,8 +200,8 @@ mod tests {
             ),
             (&[("root", 9, "")], "UnknownServerError -"),
         ];
-        for (script, expected) in table {
-            assert_eq!(check(script), *expected);
+        for (input, expected) in table {
+            assert_eq!(check(input), *expected);
         }
     }
 }

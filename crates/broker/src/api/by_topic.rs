@@ -7,22 +7,22 @@ use std::hash::Hash;
 #[derive(Debug)]
 pub(crate) struct ByTopic<K, T> {
     topics: Vec<T>,
-    places: HashMap<K, usize>,
+    indexes: HashMap<K, usize>,
 }
 
 impl<K: Hash + Eq, T> ByTopic<K, T> {
     /// Creates an empty collection.
     pub(crate) fn new() -> Self {
-        Self { topics: Vec::new(), places: HashMap::new() }
+        Self { topics: Vec::new(), indexes: HashMap::new() }
     }
 
     /// Returns the topic with this key, creating it with `make` if needed.
     pub(crate) fn topic(&mut self, key: K, make: impl FnOnce() -> T) -> Option<&mut T> {
-        let place = *self.places.entry(key).or_insert_with(|| {
+        let index = *self.indexes.entry(key).or_insert_with(|| {
             self.topics.push(make());
             self.topics.len() - 1
         });
-        self.topics.get_mut(place)
+        self.topics.get_mut(index)
     }
 
     /// The topics, in order of first appearance.

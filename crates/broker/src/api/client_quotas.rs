@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_links::NodeContext;
+use ottla_node_context::NodeContext;
 use ottla_protocol::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
 use ottla_protocol::describe_client_quotas_response::{
     DescribeClientQuotasResponse, EntityData, EntryData, ValueData,
@@ -23,8 +23,8 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: DescribeClientQuotasRequest,
 ) -> Reply<DescribeClientQuotasResponse> {
-    let right = ctx.check_cluster().map_err(|code| (code, code.message().to_owned()));
-    if let Err((code, text)) = right.and_then(|()| check(&request.components)) {
+    let authorized = ctx.check_cluster().map_err(|code| (code, code.message().to_owned()));
+    if let Err((code, text)) = authorized.and_then(|()| validate_filter(&request.components)) {
         return Reply::Now(DescribeClientQuotasResponse {
             error_code: code.code(),
             error_message: Some(Str::from(text)),
@@ -59,15 +59,15 @@ pub(crate) fn handle(
     })
 }
 
-fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
+fn validate_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
     for (at, component) in components.iter().enumerate() {
         let kind = component.entity_type.as_str();
-        let wrong = |text: String| Err((ErrorCode::InvalidRequest, text));
+        let invalid = |text: String| Err((ErrorCode::InvalidRequest, text));
         if kind.is_empty() {
-            return wrong("Unexpected empty filter component entity type.".to_owned());
+            return invalid("Unexpected empty filter component entity type.".to_owned());
         }
         if components.iter().take(at).any(|other| other.entity_type == component.entity_type) {
-            return wrong(format!(
+            return invalid(format!(
                 "Entity type {kind} cannot appear more than once in the filter."
             ));
         }
@@ -79,19 +79,19 @@ fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
         }
         match (component.match_type, &component.match_) {
             (EXACT, None) => {
-                return wrong("Request specified EXACT, but set match to null.".to_owned());
+                return invalid("Request specified EXACT, but set match to null.".to_owned());
             }
             (DEFAULT, Some(_)) | (ANY, Some(_)) => {
-                return wrong(
+                return invalid(
                     "Request specified DEFAULT or ANY, but also set a match string.".to_owned(),
                 );
             }
             (EXACT | DEFAULT | ANY, _) => {}
-            (other, _) => return wrong(format!("Unknown match type {other}")),
+            (other, _) => return invalid(format!("Unknown match type {other}")),
         }
     }
-    let names = |kind: &str| components.iter().any(|c| c.entity_type.as_str() == kind);
-    if names("ip") && (names("user") || names("client-id")) {
+    let has_type = |kind: &str| components.iter().any(|c| c.entity_type.as_str() == kind);
+    if has_type("ip") && (has_type("user") || has_type("client-id")) {
         return Err((
             ErrorCode::InvalidRequest,
             "IP filters cannot be combined with user or client-id filters.".to_owned(),

@@ -5,18 +5,18 @@
 use std::sync::Arc;
 
 use ottla_codec::{Reader, Str};
-use ottla_links::NodeContext;
 use ottla_net::Handled;
+use ottla_node_context::NodeContext;
 use ottla_protocol::{
     ApiKey, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
     PushTelemetryRequest, PushTelemetryResponse,
 };
 use ottla_record::{BatchError, Compression, DecompressLimits, decompress};
-use ottla_telemetry::{About, Telemetry};
+use ottla_telemetry::{ClientAttributes, Telemetry};
 use ottla_types::{ErrorCode, Uuid};
 
 use crate::dispatch::{ClientSession, serve};
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 use crate::storage::random_uuid;
 
@@ -26,14 +26,14 @@ const CODECS: [Compression; 4] =
 
 /// Handles a frame whose header is already decoded. The session provides the client software name and version.
 pub(crate) fn handle_frame(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     session: &ClientSession,
     ctx: RequestContext,
     body: Reader,
 ) -> Handled {
     let software = session.client.software().cloned();
     match ctx.api {
-        ApiKey::PushTelemetry => serve(parts, ctx, body, |parts: &Arc<Parts>, ctx, request| {
+        ApiKey::PushTelemetry => serve(parts, ctx, body, |parts: &Arc<NodeParts>, ctx, request| {
             let error_code = match push(&parts.node, &parts.telemetry, ctx, software, request) {
                 Ok(()) => ErrorCode::None,
                 Err(error) => error,
@@ -41,13 +41,13 @@ pub(crate) fn handle_frame(
             let error_code = error_code.code();
             Reply::Now(PushTelemetryResponse { error_code, ..Default::default() })
         }),
-        _ => serve(parts, ctx, body, |parts: &Arc<Parts>, ctx, request| {
-            Reply::Now(subscriptions(&parts.node, &parts.telemetry, ctx, software, &request))
+        _ => serve(parts, ctx, body, |parts: &Arc<NodeParts>, ctx, request| {
+            Reply::Now(get_subscriptions(&parts.node, &parts.telemetry, ctx, software, &request))
         }),
     }
 }
 
-fn subscriptions(
+fn get_subscriptions(
     node: &NodeContext,
     telemetry: &Telemetry,
     ctx: &RequestContext,
@@ -56,21 +56,21 @@ fn subscriptions(
 ) -> GetTelemetrySubscriptionsResponse {
     let id = Some(request.client_instance_id).filter(|id| !id.is_zero());
     let id = id.unwrap_or_else(random_uuid);
-    let about = about(ctx, id, software);
+    let properties = client_properties(ctx, id, software);
     let image = node.image.load();
-    match telemetry.client_metrics.ask(&image, id, about, node.clock.now()) {
-        Ok(wanted) => GetTelemetrySubscriptionsResponse {
+    match telemetry.client_metrics.get_subscription(&image, id, properties, node.clock.now()) {
+        Ok(subscription) => GetTelemetrySubscriptionsResponse {
             client_instance_id: id,
-            subscription_id: wanted.subscription,
+            subscription_id: subscription.subscription,
             accepted_compression_types: CODECS
                 .map(|codec| codec.id().try_into().unwrap_or(0))
                 .into(),
-            push_interval_ms: i32::try_from(wanted.interval.as_millis()).unwrap_or(i32::MAX),
+            push_interval_ms: i32::try_from(subscription.interval.as_millis()).unwrap_or(i32::MAX),
             telemetry_max_bytes: i32::try_from(node.config.load().telemetry_max_bytes)
                 .unwrap_or(i32::MAX),
             // Prometheus expects cumulative sums.
             delta_temporality: false,
-            requested_metrics: wanted.metrics.into_iter().map(Str::from).collect(),
+            requested_metrics: subscription.metrics.into_iter().map(Str::from).collect(),
             ..Default::default()
         },
         Err(error) => {
@@ -90,31 +90,41 @@ fn push(
     if id == Uuid::ZERO || id == Uuid::ONE {
         return Err(ErrorCode::InvalidRequest);
     }
-    let who = (id, about(ctx, id, software));
+    let client = (id, client_properties(ctx, id, software));
     let (image, clients) = (node.image.load(), &telemetry.client_metrics);
-    clients.admit(&image, who, request.subscription_id, request.terminating, node.clock.now())?;
+    clients.validate_push(
+        &image,
+        client,
+        request.subscription_id,
+        request.terminating,
+        node.clock.now(),
+    )?;
     let codec = u16::try_from(request.compression_type).ok().and_then(Compression::from_id);
-    let codec = codec.ok_or_else(|| clients.refuse_codec(id))?;
-    let most = node.config.load().telemetry_max_bytes;
-    let most = usize::try_from(most).unwrap_or(usize::MAX);
-    if most < request.metrics.len() {
+    let codec = codec.ok_or_else(|| clients.reject_codec(id))?;
+    let max_bytes = node.config.load().telemetry_max_bytes;
+    let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
+    if max_bytes < request.metrics.len() {
         return Err(ErrorCode::TelemetryTooLarge);
     }
     // As in Kafka, the size limit also applies to the decompressed payload.
-    let limits = DecompressLimits { output_max: most, ..DecompressLimits::default() };
+    let limits = DecompressLimits { output_max: max_bytes, ..DecompressLimits::default() };
     let metrics = decompress(codec, &request.metrics, &limits).map_err(|error| match error {
         BatchError::TooLarge { .. } => ErrorCode::TelemetryTooLarge,
         _ => ErrorCode::InvalidRecord,
     })?;
-    clients.keep(id, &metrics)
+    clients.store(id, &metrics)
 }
 
 /// The client properties that subscriptions match on. They also become metric labels.
-fn about(ctx: &RequestContext, id: Uuid, software: Option<(Str, Str)>) -> About {
+fn client_properties(
+    ctx: &RequestContext,
+    id: Uuid,
+    software: Option<(Str, Str)>,
+) -> ClientAttributes {
     let (name, version) = software.unwrap_or_default();
     vec![
         ("client_instance_id", id.to_string()),
-        ("client_id", ctx.client().to_owned()),
+        ("client_id", ctx.client_id_or_empty().to_owned()),
         ("client_software_name", name.to_string()),
         ("client_software_version", version.to_string()),
         ("client_source_address", ottla_net::java_text(ctx.peer)),

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{
     ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, GroupId, Refused, Request, Response,
 };
-use ottla_links::NodeContext;
+use ottla_node_context::NodeContext;
 use ottla_protocol::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use ottla_protocol::consumer_group_describe_response::{
     Assignment, ConsumerGroupDescribeResponse, DescribedGroup, Member, TopicPartitions,
@@ -16,7 +16,7 @@ use ottla_protocol::consumer_group_describe_response::{
 use ottla_types::{ErrorCode, PartitionIndex};
 
 use super::consumer_group_heartbeat::is_enabled;
-use crate::coordinated::reply_all;
+use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
 /// Member types, included in responses since version 1.
@@ -31,40 +31,42 @@ pub(crate) fn handle(
 ) -> Reply<ConsumerGroupDescribeResponse> {
     if !is_enabled(node) {
         let code = ErrorCode::UnsupportedVersion.code();
-        let groups = request.group_ids.iter().map(|id| failed(id, code, None)).collect();
+        let groups = request.group_ids.iter().map(|id| group_error(id, code, None)).collect();
         return Reply::Now(ConsumerGroupDescribeResponse { groups, ..Default::default() });
     }
-    let operations = request.include_authorized_operations;
-    let (mut groups, mut asked) = (Vec::new(), Vec::new());
+    let include_operations = request.include_authorized_operations;
+    let (mut groups, mut pending) = (Vec::new(), Vec::new());
     for id in &request.group_ids {
         if let Err(code) = ctx.check_group(id) {
-            groups.push(failed(id, code.code(), None));
+            groups.push(group_error(id, code.code(), None));
             continue;
         }
         let group = GroupId::from(&**id);
         let request = Request::ConsumerGroupDescribe(vec![group.clone()]);
-        asked.push(coordinators.groups.ask(&group, request));
+        pending.push(coordinators.groups.submit(&group, request));
     }
     let ctx = ctx.clone();
-    reply_all(asked, move |responses| {
-        let described = responses.into_iter().flat_map(described);
+    reply_all(pending, move |responses| {
+        let described = responses.into_iter().flat_map(into_groups);
         groups.extend(described.map(|(id, group)| match group {
             Ok(group) => match check_topics(&ctx, &group) {
-                Ok(()) => wire(group, operations.then_some(&ctx)),
-                Err(code) => failed(&id, code.code(), Some(HIDDEN_TOPICS.to_owned())),
+                Ok(()) => described_group(group, include_operations.then_some(&ctx)),
+                Err(code) => {
+                    group_error(&id, code.code(), Some(UNAUTHORIZED_TOPICS_MESSAGE.to_owned()))
+                }
             },
-            Err(Refused { error, message }) => failed(&id, group_code(Some(error)), message),
+            Err(Refused { error, message }) => group_error(&id, group_code(Some(error)), message),
         }));
         ConsumerGroupDescribeResponse { groups, ..Default::default() }
     })
 }
 
-const HIDDEN_TOPICS: &str =
+const UNAUTHORIZED_TOPICS_MESSAGE: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
 /// Checks that the client may describe every topic assigned in the group.
 fn check_topics(ctx: &RequestContext, group: &DescribedConsumerGroup) -> Result<(), ErrorCode> {
-    if !ctx.rights.are_limited() {
+    if !ctx.permissions.has_authorizer() {
         return Ok(());
     }
     let assigned =
@@ -73,14 +75,14 @@ fn check_topics(ctx: &RequestContext, group: &DescribedConsumerGroup) -> Result<
     names.into_iter().try_for_each(|name| ctx.check_topic(name))
 }
 
-fn described(response: Response) -> Vec<(GroupId, Result<DescribedConsumerGroup, Refused>)> {
+fn into_groups(response: Response) -> Vec<(GroupId, Result<DescribedConsumerGroup, Refused>)> {
     let Response::ConsumerGroupDescribe(groups) = response else {
         unreachable!("expected a ConsumerGroupDescribe response")
     };
     groups
 }
 
-fn failed(id: &str, error_code: i16, message: Option<String>) -> DescribedGroup {
+fn group_error(id: &str, error_code: i16, message: Option<String>) -> DescribedGroup {
     DescribedGroup {
         error_code,
         error_message: message.map(Str::from),
@@ -90,8 +92,11 @@ fn failed(id: &str, error_code: i16, message: Option<String>) -> DescribedGroup 
 }
 
 /// `requester` is set if the client requested its authorized operations.
-fn wire(group: DescribedConsumerGroup, asker: Option<&RequestContext>) -> DescribedGroup {
-    let mut wire = DescribedGroup {
+fn described_group(
+    group: DescribedConsumerGroup,
+    requester: Option<&RequestContext>,
+) -> DescribedGroup {
+    let mut described_group = DescribedGroup {
         group_id: Str::from(group.group.as_str()),
         group_state: Str::from_static(group.state),
         group_epoch: group.epoch.0,
@@ -100,10 +105,10 @@ fn wire(group: DescribedConsumerGroup, asker: Option<&RequestContext>) -> Descri
         members: group.members.into_iter().map(member).collect(),
         ..Default::default()
     };
-    if let Some(ctx) = asker {
-        wire.authorized_operations = ctx.group_operations(&wire.group_id);
+    if let Some(ctx) = requester {
+        described_group.authorized_operations = ctx.group_operations(&described_group.group_id);
     }
-    wire
+    described_group
 }
 
 fn member(member: ConsumerMember) -> Member {
@@ -116,13 +121,13 @@ fn member(member: ConsumerMember) -> Member {
         client_host: Str::from(member.client_host),
         subscribed_topic_names: member.topics.iter().map(|topic| Str::from(&**topic)).collect(),
         subscribed_topic_regex: member.regex.map(Str::from),
-        assignment: assignment(member.assignment),
-        target_assignment: assignment(member.target),
+        assignment: assignment_to_wire(member.assignment),
+        target_assignment: assignment_to_wire(member.target),
         member_type: if member.is_classic { CLASSIC } else { CONSUMER },
     }
 }
 
-fn assignment(topics: Vec<ConsumerAssignment>) -> Assignment {
+fn assignment_to_wire(topics: Vec<ConsumerAssignment>) -> Assignment {
     let topic = |topic: ConsumerAssignment| TopicPartitions {
         topic_id: topic.topic_id.0,
         topic_name: Str::from(&*topic.topic),

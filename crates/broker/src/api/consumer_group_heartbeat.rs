@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use ottla_auth::{Operation, ResourceType};
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{
     Assignor, Beat, ConsumerGroupHeartbeat, Epoch, GroupId, Refused, Request, Response, TopicView,
 };
-use ottla_links::NodeContext;
-use ottla_partitions::Refusal;
+use ottla_node_context::NodeContext;
+use ottla_partitions::Rejection;
 use ottla_protocol::consumer_group_heartbeat_request::{self, ConsumerGroupHeartbeatRequest};
 use ottla_protocol::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions,
@@ -18,11 +18,11 @@ use ottla_protocol::consumer_group_heartbeat_response::{
 use ottla_types::{ErrorCode, PartitionIndex, TopicId};
 
 use super::join_group::random_uuid;
-use crate::coordinated::IntoReply;
+use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
 /// First version in which members generate their own ids.
-const OWN_MEMBER_ID: i16 = 1;
+const CLIENT_MEMBER_ID_VERSION: i16 = 1;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -31,28 +31,33 @@ pub(crate) fn handle(
     request: ConsumerGroupHeartbeatRequest,
 ) -> Reply<ConsumerGroupHeartbeatResponse> {
     if !is_enabled(node) {
-        return Reply::Now(refused(ErrorCode::UnsupportedVersion.code(), None));
+        return Reply::Now(error_response(ErrorCode::UnsupportedVersion.code(), None));
     }
     let mut topics = request.subscribed_topic_names.iter().flatten();
-    let right = ctx.check_group(&request.group_id);
-    if let Err(code) = right.and_then(|()| topics.try_for_each(|topic| ctx.check_topic(topic))) {
-        return Reply::Now(refused(code.code(), None));
+    let authorized = ctx.check_group(&request.group_id);
+    if let Err(code) = authorized.and_then(|()| topics.try_for_each(|topic| ctx.check_topic(topic)))
+    {
+        return Reply::Now(error_response(code.code(), None));
     }
     let config = node.config.load();
-    if let Err(refusal) = check(&request, ctx.version, &config.groups.consumer.assignors) {
-        let text = refusal.text().map(str::to_owned);
-        return Reply::Now(refused(refusal.code.code(), text));
+    if let Err(rejection) =
+        validate_request(&request, ctx.version, &config.groups.consumer.assignors)
+    {
+        let text = rejection.message().map(str::to_owned);
+        return Reply::Now(error_response(rejection.code.code(), text));
     }
     let group = GroupId::from(&*request.group_id);
-    let beat = Box::new(beat(ctx, &group, request));
-    let beat = if ctx.rights.are_limited() {
-        let rights = ctx.rights.clone();
-        let sees = move |topic: &str| rights.shows(Operation::Describe, ResourceType::Topic, topic);
-        Request::LimitedConsumerGroupHeartbeat(beat, TopicView::new(sees))
+    let heartbeat = Box::new(to_heartbeat(ctx, &group, request));
+    let heartbeat = if ctx.permissions.has_authorizer() {
+        let permissions = ctx.permissions.clone();
+        let may_describe = move |topic: &str| {
+            permissions.allows_silently(Operation::Describe, ResourceType::Topic, topic)
+        };
+        Request::LimitedConsumerGroupHeartbeat(heartbeat, TopicView::new(may_describe))
     } else {
-        Request::ConsumerGroupHeartbeat(beat)
+        Request::ConsumerGroupHeartbeat(heartbeat)
     };
-    coordinators.groups.ask(&group, beat).reply(answer)
+    coordinators.groups.submit(&group, heartbeat).reply(to_response)
 }
 
 /// Whether the `group.version` feature enables the consumer group protocol.
@@ -61,16 +66,16 @@ pub(crate) fn is_enabled(node: &NodeContext) -> bool {
 }
 
 /// Runs the validations that need no group state, in the same order as Kafka.
-fn check(
+fn validate_request(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,
     assignors: &[String],
-) -> Result<(), Refusal> {
-    let invalid = |text| Err(Refusal::with_text(ErrorCode::InvalidRequest, text));
+) -> Result<(), Rejection> {
+    let invalid = |text| Err(Rejection::with_static_message(ErrorCode::InvalidRequest, text));
     let epoch = request.member_epoch;
     let is_blank = |text: &str| text.trim().is_empty();
     let blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| is_blank(text));
-    let needs_id = OWN_MEMBER_ID <= version || 0 < epoch || epoch == -1;
+    let needs_id = CLIENT_MEMBER_ID_VERSION <= version || 0 < epoch || epoch == -1;
     if needs_id && is_blank(&request.member_id) {
         return invalid("MemberId can't be empty.");
     }
@@ -101,21 +106,22 @@ fn check(
     } else if epoch < -2 {
         return invalid("MemberEpoch is invalid.");
     }
-    let known = |name: &str| assignors.iter().any(|known| known == name);
+    let is_supported = |name: &str| assignors.iter().any(|is_supported| is_supported == name);
     match &request.server_assignor {
-        Some(name) if !known(name) => {
+        Some(name) if !is_supported(name) => {
             // Listed in the iteration order of Kafka's hash set.
-            let all: Vec<&str> = ["uniform", "range"].into_iter().filter(|n| known(n)).collect();
+            let all: Vec<&str> =
+                ["uniform", "range"].into_iter().filter(|n| is_supported(n)).collect();
             let (name, all) = (&**name, all.join(", "));
             let text =
                 format!("ServerAssignor {name} is not supported. Supported assignors: {all}.");
-            Err(Refusal::with_string(ErrorCode::UnsupportedAssignor, text))
+            Err(Rejection::with_message(ErrorCode::UnsupportedAssignor, text))
         }
         _ => Ok(()),
     }
 }
 
-fn beat(
+fn to_heartbeat(
     ctx: &RequestContext,
     group: &GroupId,
     request: ConsumerGroupHeartbeatRequest,
@@ -148,36 +154,36 @@ fn beat(
         regex: request.subscribed_topic_regex.map(|regex| regex.to_string()),
         assignor: request.server_assignor.as_deref().and_then(Assignor::named),
         owned: request.topic_partitions.map(|topics| topics.into_iter().map(topic).collect()),
-        client_id: ctx.client().to_owned(),
+        client_id: ctx.client_id_or_empty().to_owned(),
         client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
     }
 }
 
-fn answer(response: Response) -> ConsumerGroupHeartbeatResponse {
+fn to_response(response: Response) -> ConsumerGroupHeartbeatResponse {
     let Response::ConsumerGroupHeartbeat(result) = response else {
         unreachable!("expected a ConsumerGroupHeartbeat response")
     };
-    let beat = match result {
-        Err(Refused { error, message }) => return refused(group_code(Some(error)), message),
-        Ok(beat) => beat,
+    let heartbeat = match result {
+        Err(Refused { error, message }) => return error_response(group_code(Some(error)), message),
+        Ok(heartbeat) => heartbeat,
     };
     let topic = |(topic, partitions): (TopicId, Vec<PartitionIndex>)| TopicPartitions {
         topic_id: topic.0,
         partitions: partitions.into_iter().map(PartitionIndex::to_wire).collect(),
     };
-    let interval = beat.interval.map_or(0, |interval| interval.as_millis());
+    let interval = heartbeat.interval.map_or(0, |interval| interval.as_millis());
     ConsumerGroupHeartbeatResponse {
-        member_id: Some(Str::from(beat.member.as_str())),
-        member_epoch: beat.epoch.0,
+        member_id: Some(Str::from(heartbeat.member.as_str())),
+        member_epoch: heartbeat.epoch.0,
         heartbeat_interval_ms: i32::try_from(interval).unwrap_or(i32::MAX),
-        assignment: beat
+        assignment: heartbeat
             .assignment
             .map(|topics| Assignment { topic_partitions: topics.into_iter().map(topic).collect() }),
         ..Default::default()
     }
 }
 
-fn refused(error_code: i16, message: Option<String>) -> ConsumerGroupHeartbeatResponse {
+fn error_response(error_code: i16, message: Option<String>) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse {
         error_code,
         error_message: message.map(Str::from),

@@ -19,26 +19,26 @@ use ottla_protocol::describe_delegation_token_response::{
 use ottla_protocol::*;
 use ottla_types::ErrorCode;
 
-use super::controller::{ask, mismatched};
+use super::controller::{send_to_controller, unexpected_response};
 use super::forward::forward;
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
 /// The timestamp in error responses.
-const NO_TIME: i64 = -1;
+const NO_TIMESTAMP: i64 = -1;
 
 /// Checks that the client's authentication method permits token requests.
-fn check_login(parts: &Parts, ctx: &RequestContext) -> Result<(), ErrorCode> {
-    let identity = &ctx.rights.identity;
+fn check_token_requests_allowed(parts: &NodeParts, ctx: &RequestContext) -> Result<(), ErrorCode> {
+    let identity = &ctx.permissions.identity;
     let protocol = parts.node.config.load().security.protocol(&ctx.listener);
-    let is_known = match protocol {
+    let is_authenticated = match protocol {
         // This is the controller listener; the forwarding broker has already checked the client's listener.
         _ if ctx.forwarded => true,
         SecurityProtocol::Plaintext => false,
         SecurityProtocol::Ssl => identity.principal != Principal::anonymous(),
         SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => true,
     };
-    match is_known && !identity.by_token {
+    match is_authenticated && !identity.by_token {
         true => Ok(()),
         false => Err(ErrorCode::DelegationTokenRequestNotAllowed),
     }
@@ -46,21 +46,23 @@ fn check_login(parts: &Parts, ctx: &RequestContext) -> Result<(), ErrorCode> {
 
 /// Handles CreateDelegationToken.
 pub(crate) fn create(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: CreateDelegationTokenRequest,
 ) -> Reply<CreateDelegationTokenResponse> {
-    let requester = ctx.rights.identity.principal.clone();
+    let requester = ctx.permissions.identity.principal.clone();
     let version = ctx.version;
     let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
     let owner = name.map_or_else(
         || requester.to_string(),
         |name| format!("{}:{name}", request.owner_principal_type.as_deref().unwrap_or_default()),
     );
-    let is_own = owner == requester.as_str();
-    let may_create =
-        || is_own || ctx.rights.allow(Operation::CreateTokens, ResourceType::User, &owner);
-    let checked = check_login(parts, ctx).and_then(|()| match may_create() {
+    let is_for_requester = owner == requester.as_str();
+    let may_create = || {
+        is_for_requester
+            || ctx.permissions.allows(Operation::CreateTokens, ResourceType::User, &owner)
+    };
+    let checked = check_token_requests_allowed(parts, ctx).and_then(|()| match may_create() {
         true => Ok(()),
         false => Err(ErrorCode::DelegationTokenAuthorizationFailed),
     });
@@ -68,35 +70,37 @@ pub(crate) fn create(
         return forward(&parts.forwarder, ctx, &request);
     }
     let renewers = request.renewers.iter();
-    let decision = Request::CreateToken(CreateToken {
+    let controller_request = Request::CreateToken(CreateToken {
         requester: requester.to_string(),
-        owner: (!is_own).then(|| owner.clone()),
+        owner: (!is_for_requester).then(|| owner.clone()),
         renewers: renewers.map(|r| format!("{}:{}", r.principal_type, r.principal_name)).collect(),
         max_lifetime_ms: request.max_lifetime_ms,
     });
-    let right = checked.map_err(ApiError::from);
-    ask(right, parts.controller.as_ref(), decision, move |answer| match answer {
-        Ok(Response::TokenCreated(created)) => created_response(&created, version),
-        other => {
-            let error = other.err().unwrap_or_else(mismatched);
-            let (principal_type, principal_name) = written(&owner);
-            let response = CreateDelegationTokenResponse {
-                error_code: error.code.code(),
-                principal_type,
-                principal_name,
-                issue_timestamp_ms: NO_TIME,
-                expiry_timestamp_ms: NO_TIME,
-                max_timestamp_ms: NO_TIME,
-                ..Default::default()
-            };
-            with_requester(response, requester.as_str(), version)
+    let authorized = checked.map_err(ApiError::from);
+    send_to_controller(authorized, parts.controller.as_ref(), controller_request, move |result| {
+        match result {
+            Ok(Response::TokenCreated(created)) => created_response(&created, version),
+            other => {
+                let error = other.err().unwrap_or_else(unexpected_response);
+                let (principal_type, principal_name) = split_principal(&owner);
+                let response = CreateDelegationTokenResponse {
+                    error_code: error.code.code(),
+                    principal_type,
+                    principal_name,
+                    issue_timestamp_ms: NO_TIMESTAMP,
+                    expiry_timestamp_ms: NO_TIMESTAMP,
+                    max_timestamp_ms: NO_TIMESTAMP,
+                    ..Default::default()
+                };
+                with_requester(response, requester.as_str(), version)
+            }
         }
     })
 }
 
 fn created_response(created: &CreatedToken, version: i16) -> CreateDelegationTokenResponse {
     let CreatedToken { id, hmac, token } = created;
-    let (principal_type, principal_name) = written(&token.owner);
+    let (principal_type, principal_name) = split_principal(&token.owner);
     let response = CreateDelegationTokenResponse {
         principal_type,
         principal_name,
@@ -117,7 +121,7 @@ fn with_requester(
     version: i16,
 ) -> CreateDelegationTokenResponse {
     if version >= 3 {
-        let (kind, name) = written(requester);
+        let (kind, name) = split_principal(requester);
         response.token_requester_principal_type = kind;
         response.token_requester_principal_name = name;
     }
@@ -125,75 +129,77 @@ fn with_requester(
 }
 
 /// Splits a principal into its type and name.
-fn written(principal: &str) -> (Str, Str) {
+fn split_principal(principal: &str) -> (Str, Str) {
     let (kind, name) = principal.split_once(':').unwrap_or(("", principal));
     (Str::from(kind), Str::from(name))
 }
 
 /// Handles RenewDelegationToken.
 pub(crate) fn renew(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: RenewDelegationTokenRequest,
 ) -> Reply<RenewDelegationTokenResponse> {
-    let checked = check_login(parts, ctx);
+    let checked = check_token_requests_allowed(parts, ctx);
     if checked.is_ok() && ctx.kind == ListenerKind::Broker {
         return forward(&parts.forwarder, ctx, &request);
     }
-    let change = change(ctx, request.hmac, request.renew_period_ms);
-    let (right, decision) = (checked.map_err(ApiError::from), Request::RenewToken(change));
-    ask(right, parts.controller.as_ref(), decision, |answer| {
-        let (error_code, expiry_timestamp_ms) = end(answer);
+    let change = token_change(ctx, request.hmac, request.renew_period_ms);
+    let (authorized, controller_request) =
+        (checked.map_err(ApiError::from), Request::RenewToken(change));
+    send_to_controller(authorized, parts.controller.as_ref(), controller_request, |response| {
+        let (error_code, expiry_timestamp_ms) = expiry_fields(response);
         RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() }
     })
 }
 
 /// Handles ExpireDelegationToken.
 pub(crate) fn expire(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: ExpireDelegationTokenRequest,
 ) -> Reply<ExpireDelegationTokenResponse> {
-    let checked = check_login(parts, ctx);
+    let checked = check_token_requests_allowed(parts, ctx);
     if checked.is_ok() && ctx.kind == ListenerKind::Broker {
         return forward(&parts.forwarder, ctx, &request);
     }
-    let change = change(ctx, request.hmac, request.expiry_time_period_ms);
-    let (right, decision) = (checked.map_err(ApiError::from), Request::ExpireToken(change));
-    ask(right, parts.controller.as_ref(), decision, |answer| {
-        let (error_code, expiry_timestamp_ms) = end(answer);
+    let change = token_change(ctx, request.hmac, request.expiry_time_period_ms);
+    let (authorized, controller_request) =
+        (checked.map_err(ApiError::from), Request::ExpireToken(change));
+    send_to_controller(authorized, parts.controller.as_ref(), controller_request, |response| {
+        let (error_code, expiry_timestamp_ms) = expiry_fields(response);
         ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() }
     })
 }
 
-fn change(ctx: &RequestContext, hmac: Bytes, period_ms: i64) -> ChangeToken {
-    ChangeToken { principal: ctx.rights.identity.principal.to_string(), hmac, period_ms }
+fn token_change(ctx: &RequestContext, hmac: Bytes, period_ms: i64) -> ChangeToken {
+    ChangeToken { principal: ctx.permissions.identity.principal.to_string(), hmac, period_ms }
 }
 
 /// The error code and the token's expiry timestamp.
-fn end(answer: Result<Response, ApiError>) -> (i16, i64) {
-    match answer {
+fn expiry_fields(response: Result<Response, ApiError>) -> (i16, i64) {
+    match response {
         Ok(Response::TokenExpires(at)) => (ErrorCode::None.code(), at.as_millis()),
-        other => (other.err().unwrap_or_else(mismatched).code.code(), NO_TIME),
+        other => (other.err().unwrap_or_else(unexpected_response).code.code(), NO_TIMESTAMP),
     }
 }
 
 /// Handles DescribeDelegationToken, which brokers serve from the metadata.
 pub(crate) fn describe(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: DescribeDelegationTokenRequest,
 ) -> Reply<DescribeDelegationTokenResponse> {
-    let refused = |code: ErrorCode| {
+    let error_reply = |code: ErrorCode| {
         let error_code = code.code();
         Reply::Now(DescribeDelegationTokenResponse { error_code, ..Default::default() })
     };
-    if let Err(code) = check_login(parts, ctx) {
-        return refused(code);
+    if let Err(code) = check_token_requests_allowed(parts, ctx) {
+        return error_reply(code);
     }
     let config = parts.node.config.load();
     let Some(rules) = &config.security.tokens else {
-        return refused(ErrorCode::DelegationTokenAuthDisabled);
+        return error_reply(ErrorCode::DelegationTokenAuthDisabled);
     };
     let key = TokenKey::new(&rules.secret);
     let owners: Option<Vec<String>> = request.owners.map(|owners| {
@@ -201,39 +207,40 @@ pub(crate) fn describe(
     });
     let image = parts.node.image.load();
     let tokens = image.delegation_tokens().iter().filter(|(id, token)| {
-        let is_asked_for =
-            owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| concerns(token, owner)));
-        is_asked_for && is_seen(ctx, id, token)
+        let is_requested = owners
+            .as_ref()
+            .is_none_or(|owners| owners.iter().any(|owner| involves_principal(token, owner)));
+        is_requested && may_describe(ctx, id, token)
     });
-    let tokens = tokens.map(|(id, token)| described(id, token, &key, ctx.version)).collect();
+    let tokens = tokens.map(|(id, token)| described_token(id, token, &key, ctx.version)).collect();
     Reply::Now(DescribeDelegationTokenResponse { tokens, ..Default::default() })
 }
 
 /// Whether the principal is the token's owner, its requester or one of its renewers.
-fn concerns(token: &DelegationToken, principal: &str) -> bool {
+fn involves_principal(token: &DelegationToken, principal: &str) -> bool {
     token.requester == principal || token.may_renew(principal)
 }
 
 /// Whether the client may describe a token, which also reveals its HMAC.
-fn is_seen(ctx: &RequestContext, id: &str, token: &DelegationToken) -> bool {
-    let rights = &ctx.rights;
-    concerns(token, rights.identity.principal.as_str())
-        || rights.allow(Operation::Describe, ResourceType::DelegationToken, id)
-        || rights.allow(Operation::DescribeTokens, ResourceType::User, &token.owner)
+fn may_describe(ctx: &RequestContext, id: &str, token: &DelegationToken) -> bool {
+    let permissions = &ctx.permissions;
+    involves_principal(token, permissions.identity.principal.as_str())
+        || permissions.allows(Operation::Describe, ResourceType::DelegationToken, id)
+        || permissions.allows(Operation::DescribeTokens, ResourceType::User, &token.owner)
 }
 
-fn described(
+fn described_token(
     id: &str,
     token: &DelegationToken,
     key: &TokenKey,
     version: i16,
 ) -> DescribedDelegationToken {
-    let (principal_type, principal_name) = written(&token.owner);
+    let (principal_type, principal_name) = split_principal(&token.owner);
     let renewer = |renewer: &String| {
-        let (principal_type, principal_name) = written(renewer);
+        let (principal_type, principal_name) = split_principal(renewer);
         DescribedDelegationTokenRenewer { principal_type, principal_name }
     };
-    let mut described = DescribedDelegationToken {
+    let mut described_token = DescribedDelegationToken {
         principal_type,
         principal_name,
         issue_timestamp: token.issued.as_millis(),
@@ -245,9 +252,9 @@ fn described(
         ..Default::default()
     };
     if version >= 3 {
-        let (kind, name) = written(&token.requester);
-        described.token_requester_principal_type = kind;
-        described.token_requester_principal_name = name;
+        let (kind, name) = split_principal(&token.requester);
+        described_token.token_requester_principal_type = kind;
+        described_token.token_requester_principal_name = name;
     }
-    described
+    described_token
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_links::NodeContext;
-use ottla_partitions::{Partition, PendingCommits, ReplicaManager, Wait};
+use ottla_node_context::NodeContext;
+use ottla_partitions::{Partition, PendingCommits, ReplicaManager, RequestWaiter};
 use ottla_protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest};
 use ottla_protocol::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
@@ -23,18 +23,18 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: DeleteRecordsRequest,
 ) -> Reply<DeleteRecordsResponse> {
-    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let deadline = node.clock.now().after(patience);
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let deadline = node.clock.now().after(timeout);
     let mut targets = Vec::new();
     for topic in &request.topics {
         let hosted = replicas.partitions.find(None, &topic.name);
-        targets.extend(topic.partitions.iter().map(|asked| {
-            let partition = hosted.as_ref()?.at(asked.partition_index)?;
-            partition.end_of_deletion(asked.offset).map(|end| (partition, end))
+        targets.extend(topic.partitions.iter().map(|requested| {
+            let partition = hosted.as_ref()?.partition_from_wire(requested.partition_index)?;
+            partition.deletion_end_offset(requested.offset).map(|end| (partition, end))
         }));
     }
     let ends: Vec<_> = targets.iter().map(|it| it.as_ref().map(|(_, end)| *end)).collect();
-    let pending = PendingCommits::of(targets.into_iter().flatten());
+    let pending = PendingCommits::for_offsets(targets.into_iter().flatten());
     let (node, replicas, ctx) = (node.clone(), replicas.clone(), ctx.clone());
     let Some(pending) = pending else {
         let deletion = Deletion::start(&node, &replicas, &ctx, (&request, &ends), false);
@@ -72,12 +72,12 @@ impl Deletion {
         let (mut replicating, mut ends) = (Vec::new(), ends.iter().copied());
         let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
         for topic in &request.topics {
-            let right = ctx.check_topic(&topic.name);
+            let authorized = ctx.check_topic(&topic.name);
             let mut partitions = Vec::new();
-            for asked in &topic.partitions {
+            for requested in &topic.partitions {
                 let end = ends.next().flatten();
-                let (low_watermark, error_code) = match right
-                    .and_then(|()| delete(replicas, &topic.name, asked, end, timed_out))
+                let (low_watermark, error_code) = match authorized
+                    .and_then(|()| delete(replicas, &topic.name, requested, end, timed_out))
                 {
                     Ok((partition, start)) => {
                         if low_watermark(node, &partition) != Ok(start) {
@@ -87,7 +87,7 @@ impl Deletion {
                     }
                     Err(code) => (-1, code.code()),
                 };
-                let partition_index = asked.partition_index;
+                let partition_index = requested.partition_index;
                 partitions.push(DeleteRecordsPartitionResult {
                     partition_index,
                     low_watermark,
@@ -101,11 +101,11 @@ impl Deletion {
 
     async fn finish(self, node: Arc<NodeContext>, deadline: MonoTime) -> DeleteRecordsResponse {
         let Self { mut response, replicating } = self;
-        for ((topic, place), partition, start) in replicating {
-            let found = until_deleted(&node, &partition, start, deadline).await;
-            let answer = response.topics.get_mut(topic).and_then(|t| t.partitions.get_mut(place));
-            if let (Some(answer), Err(code)) = (answer, found) {
-                (answer.low_watermark, answer.error_code) = (-1, code.code());
+        for ((topic, index), partition, start) in replicating {
+            let result = wait_for_low_watermark(&node, &partition, start, deadline).await;
+            let entry = response.topics.get_mut(topic).and_then(|t| t.partitions.get_mut(index));
+            if let (Some(entry), Err(code)) = (entry, result) {
+                (entry.low_watermark, entry.error_code) = (-1, code.code());
             }
         }
         response
@@ -113,20 +113,20 @@ impl Deletion {
 }
 
 /// Completes when every live replica has deleted the records too.
-async fn until_deleted(
+async fn wait_for_low_watermark(
     node: &NodeContext,
     partition: &Partition,
     start: Offset,
     deadline: MonoTime,
 ) -> Result<(), ErrorCode> {
     loop {
-        let wait = Wait::new(1);
+        let wait = RequestWaiter::new(1);
         partition.wake_at_change(&wait);
         if start <= low_watermark(node, partition)? {
             return Ok(());
         }
-        let left = node.clock.until(deadline);
-        if tokio::time::timeout(left, wait.done()).await.is_err() {
+        let remaining = node.clock.until(deadline);
+        if tokio::time::timeout(remaining, wait.done()).await.is_err() {
             return Err(ErrorCode::RequestTimedOut);
         }
     }
@@ -140,23 +140,23 @@ fn low_watermark(node: &NodeContext, partition: &Partition) -> Result<Offset, Er
 fn delete(
     replicas: &ReplicaManager,
     topic: &Str,
-    asked: &DeleteRecordsPartition,
+    requested: &DeleteRecordsPartition,
     end: Option<Offset>,
     timed_out: bool,
 ) -> Result<(Arc<Partition>, Offset), ErrorCode> {
     let hosted = replicas.partitions.find(None, topic);
     let leader = replicas
-        .leader(hosted.as_ref(), None, topic, asked.partition_index)
-        .map_err(|refusal| refusal.code)?;
+        .partition_or_error(hosted.as_ref(), None, topic, requested.partition_index)
+        .map_err(|rejection| rejection.code)?;
     // With offset -1 the request would succeed but leave records that Kafka would delete.
-    let beyond = end > Some(leader.high_watermark());
-    if timed_out && beyond && leader.unsynced_end().is_some() {
+    let is_uncommitted = end > Some(leader.high_watermark());
+    if timed_out && is_uncommitted && leader.unsynced_end().is_some() {
         return Err(ErrorCode::RequestTimedOut);
     }
     // Keep the records that were produced during the wait.
     let offset = match end {
-        Some(end) if asked.offset == -1 => end.min(leader.high_watermark()).to_wire(),
-        _ => asked.offset,
+        Some(end) if requested.offset == -1 => end.min(leader.high_watermark()).to_wire(),
+        _ => requested.offset,
     };
     let start = leader.delete_records(offset)?;
     replicas.directories.write_checkpoints_soon();

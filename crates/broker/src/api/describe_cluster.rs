@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_controller::quorum::QuorumHandle;
-use ottla_links::{Controllers, NodeContext};
+use ottla_metadata_service::quorum::QuorumHandle;
+use ottla_node_context::{ControllerView, NodeContext};
 use ottla_protocol::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use ottla_types::{ErrorCode, NodeId};
 
-use super::metadata::some_alive_broker;
+use super::metadata::any_alive_broker;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
 /// Handles one request.
 pub(crate) fn handle(
-    (node, quorum, controllers): (&Arc<NodeContext>, &QuorumHandle, &Arc<Controllers>),
+    (node, quorum, controllers): (&Arc<NodeContext>, &QuorumHandle, &Arc<ControllerView>),
     ctx: &RequestContext,
     request: DescribeClusterRequest,
 ) -> Reply<DescribeClusterResponse> {
@@ -24,13 +24,13 @@ pub(crate) fn handle(
         ListenerKind::Controller => (CONTROLLERS, "CONTROLLER"),
     };
     if request.endpoint_type != kind {
-        let wrong_kind = |wanted: &str| {
+        let mismatch_message = |requested: &str| {
             let text = "The request was sent to an endpoint of type";
-            format!("{text} {name}, but we wanted an endpoint of type {wanted}")
+            format!("{text} {name}, but we wanted an endpoint of type {requested}")
         };
         let (code, text) = match request.endpoint_type {
-            BROKERS => (ErrorCode::MismatchedEndpointType, wrong_kind("BROKER")),
-            CONTROLLERS => (ErrorCode::MismatchedEndpointType, wrong_kind("CONTROLLER")),
+            BROKERS => (ErrorCode::MismatchedEndpointType, mismatch_message("BROKER")),
+            CONTROLLERS => (ErrorCode::MismatchedEndpointType, mismatch_message("CONTROLLER")),
             other => {
                 (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}"))
             }
@@ -50,7 +50,7 @@ pub(crate) fn handle(
         let controllers = controllers.clone();
         return Reply::later(async move {
             // If there is still no leader after the timeout, the response reports none.
-            let _ = tokio::time::timeout(ELECTION, controllers.wait_for_leader()).await;
+            let _ = tokio::time::timeout(ELECTION_WAIT, controllers.wait_for_leader()).await;
             describe(&node, &quorum, &ctx, &request)
         });
     }
@@ -58,7 +58,7 @@ pub(crate) fn handle(
 }
 
 /// How long a request waits for a leader. Kafka's admin client sends it only once and then waits for a minute.
-const ELECTION: Duration = Duration::from_secs(5);
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
 
 fn describe(
     node: &NodeContext,
@@ -106,7 +106,7 @@ fn brokers(node: &NodeContext, ctx: &RequestContext, with_fenced: bool) -> Nodes
             })
         })
         .collect();
-    (some_alive_broker(node, &image), brokers)
+    (any_alive_broker(node, &image), brokers)
 }
 
 fn controllers(node: &NodeContext, quorum: &QuorumHandle, ctx: &RequestContext) -> Nodes {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use ottla_codec::Str;
 use ottla_config::{Described, describe_client_metrics};
-use ottla_links::NodeContext;
 use ottla_metadata::{ConfigKind, ConfigResource};
-use ottla_partitions::Refusal;
+use ottla_node_context::NodeContext;
+use ottla_partitions::Rejection;
 use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
@@ -25,38 +25,41 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> Reply<DescribeConfigsResponse> {
-    let shown =
-        Shown { synonyms: request.include_synonyms, documentation: request.include_documentation };
+    let options = DescribeOptions {
+        synonyms: request.include_synonyms,
+        documentation: request.include_documentation,
+    };
     // As in Kafka, a single unknown resource type fails the whole request.
-    let strange = |resource: &&DescribeConfigsResource| {
+    let unknown_type = |resource: &&DescribeConfigsResource| {
         ConfigKind::from_code(resource.resource_type).is_none()
     };
-    let strange = request.resources.iter().find(strange).map(|resource| {
+    let unknown_type = request.resources.iter().find(unknown_type).map(|resource| {
         let text = format!("Unexpected resource type for resource {}", resource.resource_name);
-        Refusal::with_string(ErrorCode::InvalidRequest, text)
+        Rejection::with_message(ErrorCode::InvalidRequest, text)
     });
     // As in Kafka, unauthorized resources come last.
-    let rights = request.resources.iter().map(|resource| (resource, check(ctx, resource)));
-    let (allowed, barred): (Vec<_>, Vec<_>) = rights.partition(|(_, right)| right.is_ok());
+    let checked = request.resources.iter().map(|resource| (resource, authorize(ctx, resource)));
+    let (allowed, denied): (Vec<_>, Vec<_>) =
+        checked.partition(|(_, authorized)| authorized.is_ok());
     let results = allowed
         .into_iter()
-        .chain(barred)
-        .map(|(resource, right)| {
+        .chain(denied)
+        .map(|(resource, authorized)| {
             let mut result = DescribeConfigsResult {
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.detached(),
                 error_message: None,
                 ..Default::default()
             };
-            let described = match &strange {
-                Some(refusal) => Err(refusal.clone()),
-                None => right.and_then(|()| describe(node, log_levels, resource, shown)),
+            let described = match &unknown_type {
+                Some(rejection) => Err(rejection.clone()),
+                None => authorized.and_then(|()| describe(node, log_levels, resource, options)),
             };
             match described {
-                Ok(configs) => result.configs = only_wanted(configs, resource),
-                Err(refusal) => {
-                    result.error_code = refusal.code.code();
-                    result.error_message = refusal.text().map(Str::from);
+                Ok(configs) => result.configs = retain_requested(configs, resource),
+                Err(rejection) => {
+                    result.error_code = rejection.code.code();
+                    result.error_message = rejection.message().map(Str::from);
                 }
             }
             result
@@ -66,8 +69,8 @@ pub(crate) fn handle(
 }
 
 /// Checks that the client may describe a resource's configs. Unknown resource types are rejected elsewhere.
-fn check(ctx: &RequestContext, resource: &DescribeConfigsResource) -> Result<(), Refusal> {
-    let right = match ConfigKind::from_code(resource.resource_type) {
+fn authorize(ctx: &RequestContext, resource: &DescribeConfigsResource) -> Result<(), Rejection> {
+    let authorized = match ConfigKind::from_code(resource.resource_type) {
         Some(ConfigKind::Topic) => ctx.check_topic(&resource.resource_name),
         Some(ConfigKind::Group) => ctx.check_group(&resource.resource_name),
         Some(ConfigKind::Broker | ConfigKind::BrokerLogger | ConfigKind::ClientMetrics) => {
@@ -75,24 +78,24 @@ fn check(ctx: &RequestContext, resource: &DescribeConfigsResource) -> Result<(),
         }
         None => Ok(()),
     };
-    right.map_err(|code| Refusal::with_text(code, code.message()))
+    authorized.map_err(|code| Rejection::with_static_message(code, code.message()))
 }
 
 /// The optional fields to include in the response.
 #[derive(Clone, Copy)]
-struct Shown {
+struct DescribeOptions {
     synonyms: bool,
     documentation: bool,
 }
 
-fn only_wanted(
+fn retain_requested(
     mut configs: Vec<DescribeConfigsResourceResult>,
     resource: &DescribeConfigsResource,
 ) -> Vec<DescribeConfigsResourceResult> {
     if let Some(keys) = resource.configuration_keys.as_deref().filter(|keys| !keys.is_empty()) {
         if resource.resource_type == ConfigKind::Broker.code() && !resource.resource_name.is_empty()
         {
-            configs.push(release());
+            configs.push(version_config());
         }
         configs.retain(|config| keys.contains(&config.name));
     }
@@ -101,7 +104,7 @@ fn only_wanted(
 
 /// The `ottla.version` pseudo-config, used by `ottla cluster upgrade status`. It cannot be set, so it is returned only
 /// if requested by name.
-fn release() -> DescribeConfigsResourceResult {
+fn version_config() -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult {
         name: Str::from_static("ottla.version"),
         value: Some(Str::from_static(env!("CARGO_PKG_VERSION"))),
@@ -115,21 +118,22 @@ fn describe(
     node: &NodeContext,
     log_levels: Option<&Arc<dyn LogLevels>>,
     resource: &DescribeConfigsResource,
-    shown: Shown,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+    options: DescribeOptions,
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     let name = resource.resource_name.as_str();
     let image = node.image.load();
     let layers = node.layers.load();
     let kind = ConfigKind::from_code(resource.resource_type);
-    let own = |kind| image.config(&ConfigResource::new(kind, name)).cloned().unwrap_or_default();
-    let invalid = |text: String| Err(Refusal::with_string(ErrorCode::InvalidRequest, text));
+    let overrides =
+        |kind| image.config(&ConfigResource::new(kind, name)).cloned().unwrap_or_default();
+    let invalid = |text: String| Err(Rejection::with_message(ErrorCode::InvalidRequest, text));
     let described = match kind {
         Some(ConfigKind::Topic) => {
-            TopicName::parse(name).map_err(|why| Refusal::invalid_topic(name, &why))?;
+            TopicName::parse(name).map_err(|error| Rejection::invalid_topic(name, &error))?;
             if image.topic(name).is_none() {
                 return Err(ErrorCode::UnknownTopicOrPartition.into());
             }
-            layers.describe_topic(&own(ConfigKind::Topic))
+            layers.describe_topic(&overrides(ConfigKind::Topic))
         }
         Some(ConfigKind::Broker) if name.is_empty() => layers.describe_cluster_default(),
         Some(ConfigKind::Broker) => match name.parse::<i32>() {
@@ -148,18 +152,20 @@ fn describe(
         Some(ConfigKind::Group) if name.is_empty() => {
             return invalid("Group name must not be empty".to_owned());
         }
-        Some(ConfigKind::Group) => layers.describe_group(&own(ConfigKind::Group)),
+        Some(ConfigKind::Group) => layers.describe_group(&overrides(ConfigKind::Group)),
         Some(ConfigKind::ClientMetrics) if name.is_empty() => {
             return invalid("Client metrics subscription name must not be empty".to_owned());
         }
-        Some(ConfigKind::ClientMetrics) => describe_client_metrics(&own(ConfigKind::ClientMetrics)),
+        Some(ConfigKind::ClientMetrics) => {
+            describe_client_metrics(&overrides(ConfigKind::ClientMetrics))
+        }
         None => return invalid(format!("Unsupported resource type: {}", resource.resource_type)),
     };
-    Ok(described.into_iter().map(|config| one(config, shown)).collect())
+    Ok(described.into_iter().map(|config| config_to_wire(config, options)).collect())
 }
 
-fn one(config: Described, shown: Shown) -> DescribeConfigsResourceResult {
-    let synonyms = if shown.synonyms { config.synonyms } else { Vec::new() };
+fn config_to_wire(config: Described, options: DescribeOptions) -> DescribeConfigsResourceResult {
+    let synonyms = if options.synonyms { config.synonyms } else { Vec::new() };
     DescribeConfigsResourceResult {
         name: Str::from(config.name),
         value: config.value.map(Str::from),
@@ -175,6 +181,6 @@ fn one(config: Described, shown: Shown) -> DescribeConfigsResourceResult {
             })
             .collect(),
         config_type: config.kind,
-        documentation: config.doc.filter(|_| shown.documentation).map(Str::from_static),
+        documentation: config.doc.filter(|_| options.documentation).map(Str::from_static),
     }
 }

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{DescribedGroup as Described, GroupError, GroupId, Request, Response};
 use ottla_protocol::describe_groups_request::DescribeGroupsRequest;
 use ottla_protocol::describe_groups_response::{
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
 
-use crate::coordinated::reply_all;
+use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
 /// First version that includes the authorized operations.
-const OPERATIONS: i16 = 3;
+const OPERATIONS_VERSION: i16 = 3;
 /// First version that returns an error for an unknown group (KIP-1043).
-const NOT_FOUND: i16 = 6;
+const NOT_FOUND_VERSION: i16 = 6;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -25,8 +25,8 @@ pub(crate) fn handle(
     request: DescribeGroupsRequest,
 ) -> Reply<DescribeGroupsResponse> {
     let version = ctx.version;
-    let operations = version >= OPERATIONS && request.include_authorized_operations;
-    let (mut groups, mut asked) = (Vec::new(), Vec::new());
+    let include_operations = version >= OPERATIONS_VERSION && request.include_authorized_operations;
+    let (mut groups, mut pending) = (Vec::new(), Vec::new());
     for id in &request.groups {
         if let Err(code) = ctx.check_group(id) {
             let (error_code, group_id) = (code.code(), id.detached());
@@ -35,18 +35,18 @@ pub(crate) fn handle(
         }
         let group = GroupId::from(&**id);
         let request = Request::DescribeGroups(vec![group.clone()]);
-        asked.push(coordinators.groups.ask(&group, request));
+        pending.push(coordinators.groups.submit(&group, request));
     }
     let ctx = ctx.clone();
-    reply_all(asked, move |responses| {
-        let described = responses.into_iter().flat_map(described);
-        let asker = operations.then_some(&ctx);
-        groups.extend(described.map(|group| wire(group, version, asker)));
+    reply_all(pending, move |responses| {
+        let described = responses.into_iter().flat_map(into_groups);
+        let requester = include_operations.then_some(&ctx);
+        groups.extend(described.map(|group| described_group(group, version, requester)));
         DescribeGroupsResponse { groups, ..Default::default() }
     })
 }
 
-fn described(response: Response) -> Vec<Described> {
+fn into_groups(response: Response) -> Vec<Described> {
     let Response::DescribeGroups(groups) = response else {
         unreachable!("expected a DescribeGroups response")
     };
@@ -54,11 +54,16 @@ fn described(response: Response) -> Vec<Described> {
 }
 
 /// `requester` is set if the client requested its authorized operations.
-fn wire(group: Described, version: i16, asker: Option<&RequestContext>) -> DescribedGroup {
+fn described_group(
+    group: Described,
+    version: i16,
+    requester: Option<&RequestContext>,
+) -> DescribedGroup {
     // Before version 6, an unknown group is reported as Dead.
-    let hidden = version < NOT_FOUND && group.error == Some(GroupError::GroupIdNotFound);
-    let error = group.error.filter(|_| !hidden);
-    let message = group.error_message.filter(|_| version >= NOT_FOUND);
+    let hides_error =
+        version < NOT_FOUND_VERSION && group.error == Some(GroupError::GroupIdNotFound);
+    let error = group.error.filter(|_| !hides_error);
+    let message = group.error_message.filter(|_| version >= NOT_FOUND_VERSION);
     let members = group.members.into_iter().map(|member| DescribedGroupMember {
         member_id: Str::from(member.member.as_str()),
         group_instance_id: member.instance.as_deref().map(Str::from),
@@ -67,7 +72,7 @@ fn wire(group: Described, version: i16, asker: Option<&RequestContext>) -> Descr
         member_metadata: member.metadata,
         member_assignment: member.assignment,
     });
-    let mut wire = DescribedGroup {
+    let mut described_group = DescribedGroup {
         error_code: group_code(error),
         error_message: message.map(Str::from),
         group_id: Str::from(group.group.as_str()),
@@ -77,10 +82,10 @@ fn wire(group: Described, version: i16, asker: Option<&RequestContext>) -> Descr
         members: members.collect(),
         ..Default::default()
     };
-    if let Some(ctx) = asker.filter(|_| error.is_none()) {
-        wire.authorized_operations = ctx.group_operations(&wire.group_id);
+    if let Some(ctx) = requester.filter(|_| error.is_none()) {
+        described_group.authorized_operations = ctx.group_operations(&described_group.group_id);
     }
-    wire
+    described_group
 }
 
 #[cfg(test)]
@@ -89,9 +94,9 @@ mod tests {
     use ottla_protocol::ApiKey;
 
     use super::*;
-    use crate::authorization::testing::request_of;
+    use crate::authorization::testing::request_context;
 
-    fn missing() -> Described {
+    fn missing_group() -> Described {
         Described {
             group: "g".into(),
             error: Some(GroupError::GroupIdNotFound),
@@ -105,16 +110,20 @@ mod tests {
 
     #[test]
     fn a_missing_group_is_dead_before_version_6() {
-        let ctx = request_of(ApiKey::DescribeGroups, 5, None);
-        let old = wire(missing(), 5, Some(&ctx));
+        let ctx = request_context(ApiKey::DescribeGroups, 5, None);
+        let old = described_group(missing_group(), 5, Some(&ctx));
         assert_eq!((old.error_code, &*old.group_state), (0, "Dead"));
         assert_eq!((old.error_message, old.authorized_operations), (None, 3400));
-        let new = wire(missing(), 6, Some(&ctx));
+        let new = described_group(missing_group(), 6, Some(&ctx));
         assert_eq!((new.error_code, &*new.group_state), (69, "Dead"));
         assert_eq!(new.error_message.as_deref(), Some("Group g not found."));
         assert_eq!(new.authorized_operations, i32::MIN);
         for version in 0..=6 {
-            let groups = vec![wire(missing(), version, (version >= OPERATIONS).then_some(&ctx))];
+            let groups = vec![described_group(
+                missing_group(),
+                version,
+                (version >= OPERATIONS_VERSION).then_some(&ctx),
+            )];
             let response = DescribeGroupsResponse { groups, ..Default::default() };
             encode_to_bytes(&response, version).unwrap();
         }

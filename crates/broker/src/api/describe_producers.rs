@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_codec::Str;
 use ottla_log::ProducerView;
-use ottla_partitions::{Refusal, ReplicaManager};
+use ottla_partitions::{Rejection, ReplicaManager};
 use ottla_protocol::describe_producers_request::DescribeProducersRequest;
 use ottla_protocol::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
@@ -24,26 +24,27 @@ pub(crate) fn handle(
         .iter()
         .map(|topic| {
             let hosted = replicas.partitions.find(None, &topic.name);
-            let right = TopicName::parse(&topic.name)
-                .map_err(|why| Refusal::invalid_topic(&topic.name, &why))
-                .and_then(|_| ctx.check_topic(&topic.name).map_err(Refusal::from));
+            let authorized = TopicName::parse(&topic.name)
+                .map_err(|error| Rejection::invalid_topic(&topic.name, &error))
+                .and_then(|_| ctx.check_topic(&topic.name).map_err(Rejection::from));
             let partitions = topic.partition_indexes.iter().map(|&partition_index| {
-                let mut answer = PartitionResponse { partition_index, ..Default::default() };
-                let found = right.clone().and_then(|()| {
-                    replicas.leader(hosted.as_ref(), None, &topic.name, partition_index)
+                let mut response = PartitionResponse { partition_index, ..Default::default() };
+                let found = authorized.clone().and_then(|()| {
+                    replicas.partition_or_error(hosted.as_ref(), None, &topic.name, partition_index)
                 });
                 match found {
                     Ok(leader) => {
-                        answer.active_producers = leader.producers().iter().map(state).collect();
+                        response.active_producers =
+                            leader.producers().iter().map(producer_state).collect();
                     }
-                    Err(refusal) => {
-                        answer.error_code = refusal.code.code();
-                        answer.error_message = Some(Str::from(
-                            refusal.text().unwrap_or_else(|| refusal.code.message()),
+                    Err(rejection) => {
+                        response.error_code = rejection.code.code();
+                        response.error_message = Some(Str::from(
+                            rejection.message().unwrap_or_else(|| rejection.code.message()),
                         ));
                     }
                 }
-                answer
+                response
             });
             TopicResponse { name: topic.name.detached(), partitions: partitions.collect() }
         })
@@ -51,7 +52,7 @@ pub(crate) fn handle(
     Reply::Now(DescribeProducersResponse { topics, ..Default::default() })
 }
 
-fn state(view: &ProducerView) -> ProducerState {
+fn producer_state(view: &ProducerView) -> ProducerState {
     ProducerState {
         producer_id: view.producer_id.to_wire(),
         producer_epoch: view.epoch.map_or(-1, |epoch| epoch.to_wire().into()),

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_links::NodeContext;
 use ottla_metadata::{ClusterImage, TopicImage};
+use ottla_node_context::NodeContext;
 use ottla_partitions::is_internal;
 use ottla_protocol::describe_topic_partitions_request::{
     DescribeTopicPartitionsRequest, TopicRequest,
@@ -16,7 +16,7 @@ use ottla_protocol::describe_topic_partitions_response::{
 };
 use ottla_types::{ErrorCode, NodeId, PartitionIndex, TopicName};
 
-use super::metadata::ids;
+use super::metadata::node_ids_to_wire;
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -27,50 +27,50 @@ pub(crate) fn handle(
 ) -> Reply<DescribeTopicPartitionsResponse> {
     let image = node.image.load_full();
     let names: BTreeSet<String> = if request.topics.is_empty() {
-        let shown = image.topic_ids().keys().filter(|name| ctx.shows_topic(name));
-        shown.map(|name| name.to_string()).collect()
+        let visible = image.topic_ids().keys().filter(|name| ctx.may_describe_topic(name));
+        visible.map(|name| name.to_string()).collect()
     } else {
         request.topics.iter().map(|topic| topic.name.to_string()).collect()
     };
-    let from = request.cursor.as_ref().map(|c| (c.topic_name.to_string(), c.partition_index));
+    let start = request.cursor.as_ref().map(|c| (c.topic_name.to_string(), c.partition_index));
     // A cursor must point at one of the requested topics.
-    let unasked = |topic: &String| !request.topics.is_empty() && !names.contains(topic);
-    if from.as_ref().is_some_and(|(topic, partition)| *partition < 0 || unasked(topic)) {
-        return Reply::Now(refused(&request.topics));
+    let is_unrequested = |topic: &String| !request.topics.is_empty() && !names.contains(topic);
+    if start.as_ref().is_some_and(|(topic, partition)| *partition < 0 || is_unrequested(topic)) {
+        return Reply::Now(invalid_cursor(&request.topics));
     }
-    let most = node.config.load().fetch.describe_partitions_max;
-    let mut left = usize::try_from(request.response_partition_limit.max(1))
+    let limit = node.config.load().fetch.describe_partitions_max;
+    let mut remaining = usize::try_from(request.response_partition_limit.max(1))
         .unwrap_or(1)
-        .min(usize::try_from(most).unwrap_or(usize::MAX));
+        .min(usize::try_from(limit).unwrap_or(usize::MAX));
     let mut response = DescribeTopicPartitionsResponse::default();
-    let mut barred = Vec::new();
+    let mut denied = Vec::new();
     for name in names {
-        let first = match &from {
+        let first = match &start {
             Some((topic, _)) if name < *topic => continue,
             Some((topic, partition)) if name == *topic => *partition,
             _ => 0,
         };
         if let Err(code) = ctx.check_topic(&name) {
-            barred.push(failed(&name, code));
+            denied.push(topic_error(&name, code));
             continue;
         }
-        if left == 0 {
+        if remaining == 0 {
             response.next_cursor = Some(cursor(&name, 0));
             break;
         }
         let Some(topic) = image.topic(&name) else {
-            response.topics.push(unknown(&name, ctx));
+            response.topics.push(unknown_topic(&name, ctx));
             continue;
         };
-        let (answer, next) = describe(&image, topic, ctx, first, left);
-        left -= answer.partitions.len();
-        response.topics.push(answer);
+        let (entry, next) = describe(&image, topic, ctx, first, remaining);
+        remaining -= entry.partitions.len();
+        response.topics.push(entry);
         if let Some(next) = next {
             response.next_cursor = Some(cursor(&name, next));
             break;
         }
     }
-    response.topics.extend(barred);
+    response.topics.extend(denied);
     Reply::Now(response)
 }
 
@@ -79,15 +79,15 @@ fn cursor(topic: &str, partition_index: i32) -> Cursor {
 }
 
 /// The response to an invalid cursor: every requested topic gets the error.
-fn refused(topics: &[TopicRequest]) -> DescribeTopicPartitionsResponse {
-    let refused = |topic: &TopicRequest| failed(&topic.name, ErrorCode::InvalidRequest);
+fn invalid_cursor(topics: &[TopicRequest]) -> DescribeTopicPartitionsResponse {
+    let invalid_cursor = |topic: &TopicRequest| topic_error(&topic.name, ErrorCode::InvalidRequest);
     DescribeTopicPartitionsResponse {
-        topics: topics.iter().map(refused).collect(),
+        topics: topics.iter().map(invalid_cursor).collect(),
         ..Default::default()
     }
 }
 
-fn failed(name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+fn topic_error(name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: code.code(),
         name: Some(Str::from(name)),
@@ -95,14 +95,14 @@ fn failed(name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     }
 }
 
-fn unknown(name: &str, ctx: &RequestContext) -> DescribeTopicPartitionsResponseTopic {
+fn unknown_topic(name: &str, ctx: &RequestContext) -> DescribeTopicPartitionsResponseTopic {
     let code = match TopicName::parse(name) {
         Ok(_) => ErrorCode::UnknownTopicOrPartition,
         Err(_) => ErrorCode::InvalidTopicException,
     };
     DescribeTopicPartitionsResponseTopic {
         topic_authorized_operations: ctx.topic_operations(name),
-        ..failed(name, code)
+        ..topic_error(name, code)
     }
 }
 
@@ -112,13 +112,13 @@ fn describe(
     topic: &TopicImage,
     ctx: &RequestContext,
     first: i32,
-    most: usize,
+    limit: usize,
 ) -> (DescribeTopicPartitionsResponseTopic, Option<i32>) {
     let first = PartitionIndex::from_wire(first).unwrap_or_default();
     let mut rest = topic.partitions.range(first..);
     let partitions = rest
         .by_ref()
-        .take(most)
+        .take(limit)
         .map(|(index, state)| {
             let view = image.partition_view(*index, state, &ctx.listener);
             let error_code = match view.leader {
@@ -130,15 +130,15 @@ fn describe(
                 partition_index: index.to_wire(),
                 leader_id: NodeId::option_to_wire(view.leader.ok()),
                 leader_epoch: view.leader_epoch.to_wire(),
-                replica_nodes: ids(&view.replicas),
-                isr_nodes: ids(&view.isr),
-                eligible_leader_replicas: Some(ids(&view.elr)),
-                last_known_elr: Some(ids(&view.last_known_elr)),
-                offline_replicas: ids(&view.offline),
+                replica_nodes: node_ids_to_wire(&view.replicas),
+                isr_nodes: node_ids_to_wire(&view.isr),
+                eligible_leader_replicas: Some(node_ids_to_wire(&view.elr)),
+                last_known_elr: Some(node_ids_to_wire(&view.last_known_elr)),
+                offline_replicas: node_ids_to_wire(&view.offline),
             }
         })
         .collect();
-    let answer = DescribeTopicPartitionsResponseTopic {
+    let entry = DescribeTopicPartitionsResponseTopic {
         name: Some(Str::from(topic.name.as_str())),
         topic_id: topic.id.0,
         is_internal: is_internal(&topic.name),
@@ -146,5 +146,5 @@ fn describe(
         topic_authorized_operations: ctx.topic_operations(&topic.name),
         ..Default::default()
     };
-    (answer, rest.next().map(|(index, _)| index.to_wire()))
+    (entry, rest.next().map(|(index, _)| index.to_wire()))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, txn_error};
+use ottla_coordinator_service::{Coordinators, txn_error};
 use ottla_protocol::DescribeTransactionsRequest;
 use ottla_protocol::describe_transactions_response::{
     DescribeTransactionsResponse, TopicData, TransactionState,
@@ -12,7 +12,7 @@ use ottla_protocol::describe_transactions_response::{
 use ottla_txn::{Described, Request, Response, TxnError};
 use ottla_types::{TopicName, WallTime};
 
-use crate::coordinated::reply_all;
+use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -23,27 +23,27 @@ pub(crate) fn handle(
 ) -> Reply<DescribeTransactionsResponse> {
     let ids = request.transactional_ids.iter();
     let ids: Vec<_> = ids.map(|id| (id.detached(), ctx.check_transactional_id(id))).collect();
-    let allowed = ids.iter().filter(|(_, right)| right.is_ok());
-    let asked =
-        allowed.map(|(id, _)| coordinators.transactions.ask(Request::Describe((&**id).into())));
+    let allowed = ids.iter().filter(|(_, authorized)| authorized.is_ok());
+    let pending =
+        allowed.map(|(id, _)| coordinators.transactions.submit(Request::Describe((&**id).into())));
     let ctx = ctx.clone();
-    reply_all(asked.collect(), move |answers| {
-        let mut answers = answers.into_iter();
-        let states = ids.into_iter().map(|(transactional_id, right)| {
-            let answer = right.map(|()| answers.next());
-            let mut state = match answer {
-                Ok(Some(Response::Describe(result))) => state(result),
+    reply_all(pending.collect(), move |responses| {
+        let mut responses = responses.into_iter();
+        let states = ids.into_iter().map(|(transactional_id, authorized)| {
+            let response = authorized.map(|()| responses.next());
+            let mut state = match response {
+                Ok(Some(Response::Describe(result))) => transaction_state(result),
                 Ok(_) => unreachable!("expected a Describe response"),
                 Err(code) => TransactionState { error_code: code.code(), ..Default::default() },
             };
-            state.topics.retain(|topic| ctx.shows_topic(&topic.topic));
+            state.topics.retain(|topic| ctx.may_describe_topic(&topic.topic));
             TransactionState { transactional_id, ..state }
         });
         DescribeTransactionsResponse { transaction_states: states.collect(), ..Default::default() }
     })
 }
 
-fn state(result: Result<Box<Described>, TxnError>) -> TransactionState {
+fn transaction_state(result: Result<Box<Described>, TxnError>) -> TransactionState {
     let described = match result {
         Ok(described) => described,
         Err(error) => {

@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_links::NodeContext;
 use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::ApiError;
+use ottla_node_context::NodeContext;
 use ottla_protocol::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use ottla_protocol::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
 };
 use ottla_types::ErrorCode;
 
-use super::controller::{right, told};
+use super::controller::{authorize_cluster, error_fields};
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -24,29 +24,29 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: DescribeUserScramCredentialsRequest,
 ) -> Reply<DescribeUserScramCredentialsResponse> {
-    Reply::Now(match right(ctx) {
+    Reply::Now(match authorize_cluster(ctx) {
         Ok(()) => describe(&node.image.load(), &request),
-        Err(error) => barred(&error, &request),
+        Err(error) => unauthorized_response(&error, &request),
     })
 }
 
 /// The response to an unauthorized client. As in Kafka, it repeats the error for each requested user, without the
 /// names.
-fn barred(
+fn unauthorized_response(
     error: &ApiError,
     request: &DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let (error_code, error_message) = told(error);
-    let each = DescribeUserScramCredentialsResult {
+    let (error_code, error_message) = error_fields(error);
+    let result = DescribeUserScramCredentialsResult {
         error_code,
         error_message: error_message.clone(),
         ..Default::default()
     };
-    let asked = request.users.as_ref().map_or(0, Vec::len);
+    let user_count = request.users.as_ref().map_or(0, Vec::len);
     DescribeUserScramCredentialsResponse {
         error_code,
         error_message,
-        results: vec![each; asked],
+        results: vec![result; user_count],
         ..Default::default()
     }
 }
@@ -55,30 +55,30 @@ fn describe(
     image: &ClusterImage,
     request: &DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let mut known = credentials(image);
-    let asked = request.users.as_deref().unwrap_or_default();
-    let results = if asked.is_empty() {
-        known.into_iter().map(|(user, infos)| found(user.into(), infos)).collect()
+    let mut by_user = credentials(image);
+    let requested = request.users.as_deref().unwrap_or_default();
+    let results = if requested.is_empty() {
+        by_user.into_iter().map(|(user, infos)| user_result(user.into(), infos)).collect()
     } else {
         // Each user gets one result, even if the request lists it more than once.
-        let mut times: BTreeMap<&str, usize> = BTreeMap::new();
-        for user in asked {
-            *times.entry(user.name.as_str()).or_default() += 1;
+        let mut occurrences: BTreeMap<&str, usize> = BTreeMap::new();
+        for user in requested {
+            *occurrences.entry(user.name.as_str()).or_default() += 1;
         }
-        let one = |(user, times)| match known.remove(user) {
-            _ if times > 1 => refused(
+        let describe_user = |(user, occurrences)| match by_user.remove(user) {
+            _ if occurrences > 1 => user_error(
                 user,
                 ErrorCode::DuplicateResource,
                 "Cannot describe SCRAM credentials for the same user twice in a single request: ",
             ),
-            Some(infos) => found(user.into(), infos),
-            None => refused(
+            Some(infos) => user_result(user.into(), infos),
+            None => user_error(
                 user,
                 ErrorCode::ResourceNotFound,
                 "Attempt to describe a user credential that does not exist: ",
             ),
         };
-        times.into_iter().map(one).collect()
+        occurrences.into_iter().map(describe_user).collect()
     };
     DescribeUserScramCredentialsResponse { error_message: None, results, ..Default::default() }
 }
@@ -94,7 +94,10 @@ fn credentials(image: &ClusterImage) -> BTreeMap<&str, Vec<CredentialInfo>> {
     users
 }
 
-fn found(user: Str, credential_infos: Vec<CredentialInfo>) -> DescribeUserScramCredentialsResult {
+fn user_result(
+    user: Str,
+    credential_infos: Vec<CredentialInfo>,
+) -> DescribeUserScramCredentialsResult {
     let error_message = None;
     DescribeUserScramCredentialsResult {
         user,
@@ -104,7 +107,7 @@ fn found(user: Str, credential_infos: Vec<CredentialInfo>) -> DescribeUserScramC
     }
 }
 
-fn refused(user: &str, code: ErrorCode, text: &str) -> DescribeUserScramCredentialsResult {
+fn user_error(user: &str, code: ErrorCode, text: &str) -> DescribeUserScramCredentialsResult {
     DescribeUserScramCredentialsResult {
         user: user.into(),
         error_code: code.code(),
@@ -122,7 +125,7 @@ mod tests {
     use super::*;
 
     /// Describes the `requested` users and compares each result with a line of `expected`.
-    fn check(asked: Option<&[&str]>, expected: &[&str]) {
+    fn check(requested: Option<&[&str]>, expected: &[&str]) {
         let mut image = ClusterImage::new();
         for (name, mechanism, iterations) in
             [("ada", 1, 4096), ("bob", 2, 8192), ("ada", 2, 5000), ("gone", 1, 4096)]
@@ -135,12 +138,12 @@ mod tests {
             };
             image.apply(&record.into(), Offset(1)).unwrap();
         }
-        let gone = RemoveUserScramCredentialRecord { name: "gone".into(), mechanism: 1 };
-        image.apply(&gone.into(), Offset(2)).unwrap();
+        let removal = RemoveUserScramCredentialRecord { name: "gone".into(), mechanism: 1 };
+        image.apply(&removal.into(), Offset(2)).unwrap();
         let names =
             |users: &[&str]| users.iter().map(|&name| UserName { name: name.into() }).collect();
-        let request = DescribeUserScramCredentialsRequest { users: asked.map(names) };
-        let said: Vec<String> = describe(&image, &request)
+        let request = DescribeUserScramCredentialsRequest { users: requested.map(names) };
+        let actual: Vec<String> = describe(&image, &request)
             .results
             .iter()
             .map(|result| {
@@ -149,20 +152,22 @@ mod tests {
                 format!("{} {} {infos:?}", result.user, result.error_code)
             })
             .collect();
-        assert_eq!(said, expected);
+        assert_eq!(actual, expected);
     }
 
     #[test]
-    fn a_refusal_counts_the_users_and_names_none() {
-        let asked = vec![UserName { name: "ada".into() }; 2];
-        let request = DescribeUserScramCredentialsRequest { users: Some(asked) };
-        let answer = barred(&ErrorCode::ClusterAuthorizationFailed.into(), &request);
-        let each: Vec<_> = answer.results.iter().map(|r| (r.error_code, r.user.as_str())).collect();
-        assert_eq!((answer.error_code, each), (31, vec![(31, ""); 2]));
+    fn unauthorized_response_has_one_nameless_result_per_user() {
+        let requested = vec![UserName { name: "ada".into() }; 2];
+        let request = DescribeUserScramCredentialsRequest { users: Some(requested) };
+        let response =
+            unauthorized_response(&ErrorCode::ClusterAuthorizationFailed.into(), &request);
+        let results: Vec<_> =
+            response.results.iter().map(|r| (r.error_code, r.user.as_str())).collect();
+        assert_eq!((response.error_code, results), (31, vec![(31, ""); 2]));
     }
 
     #[test]
-    fn everybody_or_who_is_asked_for() {
+    fn describes_all_users_or_only_the_requested_ones() {
         let all = ["ada 0 [(1, 4096), (2, 5000)]", "bob 0 [(2, 8192)]"];
         check(None, &all);
         check(Some(&[]), &all);

@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::{CoordinatorAnswer, Coordinators, txn_error};
+use ottla_coordinator_service::{CoordinatorResponse, Coordinators, txn_error};
 use ottla_protocol::{ApiKey, EndTxnRequest, EndTxnResponse};
 use ottla_txn::{EndTxn, Outcome, Request, Response, TransactionVersion, TxnError};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
-use crate::coordinated::IntoReply;
-use crate::error_code::known_to;
+use crate::coordinator_reply::IntoReply;
+use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 
 /// First version that bumps the producer epoch for each transaction (KIP-890).
-const BUMPS_EPOCHS: i16 = 5;
+const EPOCH_BUMP_VERSION: i16 = 5;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -23,38 +23,44 @@ pub(crate) fn handle(
 ) -> Reply<EndTxnResponse> {
     let version = ctx.version;
     if let Err(code) = ctx.check_transactional_id(&request.transactional_id) {
-        return Reply::Now(refused(code));
+        return Reply::Now(error_response(code));
     }
     let producer = ProducerId::from_wire(request.producer_id);
-    let asked = match producer.zip(ProducerEpoch::from_wire(request.producer_epoch)) {
-        Some(producer) => coordinators.transactions.ask(Request::EndTxn(EndTxn {
+    let pending = match producer.zip(ProducerEpoch::from_wire(request.producer_epoch)) {
+        Some(producer) => coordinators.transactions.submit(Request::EndTxn(EndTxn {
             id: (&*request.transactional_id).into(),
             producer,
             outcome: if request.committed { Outcome::Commit } else { Outcome::Abort },
-            version: match version < BUMPS_EPOCHS {
+            version: match version < EPOCH_BUMP_VERSION {
                 true => TransactionVersion::V0,
                 false => TransactionVersion::V2,
             },
         })),
-        None => CoordinatorAnswer::Now(Response::EndTxn(Err(TxnError::InvalidProducerIdMapping))),
+        None => {
+            CoordinatorResponse::Ready(Response::EndTxn(Err(TxnError::InvalidProducerIdMapping)))
+        }
     };
-    asked.reply(move |answer| {
-        let Response::EndTxn(result) = answer else { unreachable!("expected an EndTxn response") };
+    pending.reply(move |response| {
+        let Response::EndTxn(result) = response else {
+            unreachable!("expected an EndTxn response")
+        };
         match result {
             Ok((id, epoch)) => {
-                let knows = BUMPS_EPOCHS <= version;
+                let bumps_epoch = EPOCH_BUMP_VERSION <= version;
                 EndTxnResponse {
-                    producer_id: if knows { id.to_wire() } else { -1 },
-                    producer_epoch: if knows { epoch.to_wire() } else { -1 },
+                    producer_id: if bumps_epoch { id.to_wire() } else { -1 },
+                    producer_epoch: if bumps_epoch { epoch.to_wire() } else { -1 },
                     ..Default::default()
                 }
             }
-            Err(error) => refused(known_to(ApiKey::EndTxn, version, txn_error(error))),
+            Err(error) => {
+                error_response(downgrade_error(ApiKey::EndTxn, version, txn_error(error)))
+            }
         }
     })
 }
 
-fn refused(code: ErrorCode) -> EndTxnResponse {
+fn error_response(code: ErrorCode) -> EndTxnResponse {
     EndTxnResponse {
         error_code: code.code(),
         producer_id: -1,

@@ -15,10 +15,10 @@ use ottla_protocol::{
 };
 use ottla_types::ErrorCode;
 
-use super::forward::join;
+use super::forward::concat_parts;
 use crate::api;
-use crate::authentication::Identity;
-use crate::parts::Parts;
+use crate::authentication::ClientIdentity;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 /// APIs that brokers forward to the controller.
@@ -47,61 +47,61 @@ const FORWARDABLE: &[ApiKey] = &[
 ];
 
 /// Whether brokers forward this API to the controller instead of handling it.
-pub(crate) fn is_passed_on(api: ApiKey) -> bool {
+pub(crate) fn is_forwardable(api: ApiKey) -> bool {
     FORWARDABLE.contains(&api)
 }
 
 /// Handles one request.
 pub(crate) fn handle(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: EnvelopeRequest,
 ) -> Reply<EnvelopeResponse> {
     // The sender retries NOT_CONTROLLER, but would not retry an authorization failure.
-    if ctx.rights.awaits_acls() {
-        return Reply::Now(refused(ErrorCode::NotController));
+    if ctx.permissions.awaits_acls() {
+        return Reply::Now(error_response(ErrorCode::NotController));
     }
     // The principal in the envelope is trusted, so only brokers may send one.
-    if !ctx.rights.allow_cluster(Operation::ClusterAction) {
-        return Reply::Now(refused(ErrorCode::ClusterAuthorizationFailed));
+    if !ctx.permissions.allows_on_cluster(Operation::ClusterAction) {
+        return Reply::Now(error_response(ErrorCode::ClusterAuthorizationFailed));
     }
     // A controller that has just become active may not have loaded its ACLs yet.
     if !parts.quorum.status().active || !parts.authorization.is_loaded() {
-        return Reply::Now(refused(ErrorCode::NotController));
+        return Reply::Now(error_response(ErrorCode::NotController));
     }
-    let (inner, body) = match inner(parts, ctx, &request) {
+    let (inner, body) = match inner_request(parts, ctx, &request) {
         Ok(inner) => inner,
-        Err(code) => return Reply::Now(refused(code)),
+        Err(code) => return Reply::Now(error_response(code)),
     };
     match api::route(parts, inner, body) {
-        Handled::Now(answer) => Reply::Now(wrap(answer)),
-        Handled::Later(wait) => Reply::later(async move { wrap(wait.await) }),
+        Handled::Now(response) => Reply::Now(wrap_response(response)),
+        Handled::Later(wait) => Reply::later(async move { wrap_response(wait.await) }),
     }
 }
 
-fn inner(
-    parts: &Parts,
+fn inner_request(
+    parts: &NodeParts,
     ctx: &RequestContext,
     request: &EnvelopeRequest,
 ) -> Result<(RequestContext, Reader), ErrorCode> {
-    let address = ip(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
-    let identity = identity(request.request_principal.as_ref(), address)?;
+    let address = decode_ip(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
+    let identity = decode_identity(request.request_principal.as_ref(), address)?;
     // Errors in the inner request use a different code than errors in the envelope.
-    let unreadable = |_| ErrorCode::UnsupportedVersion;
+    let decode_failed = |_| ErrorCode::UnsupportedVersion;
     let mut peek = Reader::new(request.request_data.clone());
-    let key = peek.i16("request_api_key").map_err(unreadable)?;
-    let version = peek.i16("request_api_version").map_err(unreadable)?;
+    let key = peek.i16("request_api_key").map_err(decode_failed)?;
+    let version = peek.i16("request_api_version").map_err(decode_failed)?;
     let api = ApiKey::from_key(key).ok_or(ErrorCode::UnsupportedVersion)?;
-    if !is_passed_on(api) {
+    if !is_forwardable(api) {
         return Err(ErrorCode::InvalidRequest);
     }
-    if !api::offers(ctx.kind, api, version) {
+    if !api::is_supported(ctx.kind, api, version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     let mut body = Reader::new(request.request_data.clone());
     let header = RequestHeader::decode(&mut body, api.request_header_version(version))
-        .map_err(unreadable)?;
-    let inner = RequestContext {
+        .map_err(decode_failed)?;
+    let inner_request = RequestContext {
         api,
         version,
         correlation_id: header.correlation_id,
@@ -112,47 +112,50 @@ fn inner(
         connection: ctx.connection.clone(),
         bytes: u64::try_from(request.request_data.len()).unwrap_or(u64::MAX),
         received: ctx.received,
-        begun: ctx.begun,
+        started: ctx.started,
         forwarded: true,
-        rights: parts.authorization.rights(identity.into(), api.name(), ctx.received),
+        permissions: parts.authorization.permissions(identity.into(), api.name(), ctx.received),
     };
-    Ok((inner, body))
+    Ok((inner_request, body))
 }
 
 /// Decodes the client identity sent by the forwarding broker.
-fn identity(principal: Option<&Bytes>, address: IpAddr) -> Result<Identity, ErrorCode> {
+fn decode_identity(
+    principal: Option<&Bytes>,
+    address: IpAddr,
+) -> Result<ClientIdentity, ErrorCode> {
     let read = |bytes: &Bytes| {
         let mut reader = Reader::new(bytes.clone());
         let version = reader.i16("version").ok()?;
         let data = DefaultPrincipalData::decode(&mut reader, version).ok()?;
         let principal = format!("{}:{}", data.type_, data.name).parse().ok()?;
         let (by_token, host) = (data.token_authenticated, ottla_auth::host_name(address));
-        Some(Identity { principal, by_token, host })
+        Some(ClientIdentity { principal, by_token, host })
     };
     principal.and_then(read).ok_or(ErrorCode::PrincipalDeserializationFailure)
 }
 
-fn ip(bytes: &Bytes) -> Option<IpAddr> {
+fn decode_ip(bytes: &Bytes) -> Option<IpAddr> {
     if let Ok(v4) = <[u8; 4]>::try_from(bytes.as_ref()) {
         return Some(IpAddr::from(v4));
     }
     <[u8; 16]>::try_from(bytes.as_ref()).ok().map(|v6| IpAddr::from(v6).to_canonical())
 }
 
-fn wrap(answer: Answer) -> EnvelopeResponse {
-    match answer {
-        Answer::Send(parts) | Answer::SendAndClose(parts, _) => match join(&parts) {
+fn wrap_response(response: Answer) -> EnvelopeResponse {
+    match response {
+        Answer::Send(parts) | Answer::SendAndClose(parts, _) => match concat_parts(&parts) {
             Some(data) => EnvelopeResponse { response_data: Some(data), error_code: 0 },
-            None => refused(ErrorCode::UnknownServerError),
+            None => error_response(ErrorCode::UnknownServerError),
         },
         Answer::Nothing => EnvelopeResponse { response_data: None, error_code: 0 },
         Answer::Close(reason) => {
             tracing::warn!(%reason, "failed to handle forwarded request");
-            refused(ErrorCode::UnsupportedVersion)
+            error_response(ErrorCode::UnsupportedVersion)
         }
     }
 }
 
-fn refused(code: ErrorCode) -> EnvelopeResponse {
+fn error_response(code: ErrorCode) -> EnvelopeResponse {
     EnvelopeResponse { response_data: None, error_code: code.code() }
 }

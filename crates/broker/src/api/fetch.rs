@@ -14,115 +14,121 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_codec::{Few, FileRange, RecordData, Str};
-use ottla_links::NodeContext;
+use ottla_node_context::NodeContext;
 use ottla_partitions::{
-    ChangedPartitions, End, Partition, PartitionKey, PendingCommits, Reach, ReadOutcome, ReadSpec,
-    Reader, TopicKey, Wait,
+    ChangedPartitions, FetchIsolation, Partition, PartitionKey, PendingCommits, QuotaSide,
+    ReadOutcome, ReadSpec, Reader, RequestWaiter, TopicKey,
 };
 use ottla_protocol::fetch_request::FetchRequest;
 use ottla_protocol::fetch_response::FetchResponse;
 use ottla_replica::Fetched;
-use ottla_telemetry::{Expired, Sender};
+use ottla_telemetry::{ExpiredOperation, RequestSender};
 use ottla_types::{BrokerEpoch, ErrorCode, MonoTime, NodeId, Offset, TopicId};
 
 use crate::fetch_session::{FetchContext, FetchParams, FetchTarget};
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::quotas::Quotas;
 use crate::request::{Reply, RequestContext};
-use barred::Barred;
+use denied_topics::DeniedTopics;
 
-mod barred;
+mod denied_topics;
 mod response;
 
 /// First version in which consumers may fetch from a follower (KIP-392).
-const FROM_FOLLOWERS: i16 = 11;
+const FETCH_FROM_FOLLOWER_VERSION: i16 = 11;
 /// How long a follower's fetch waits when the follower may soon add new partitions to its session.
-const NEWS_WAIT: Duration = Duration::from_millis(10);
+const NEW_PARTITION_WAIT: Duration = Duration::from_millis(10);
 
 /// Handles one request.
 pub(crate) fn handle(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: FetchRequest,
 ) -> Reply<FetchResponse> {
     let uses_ids = ctx.version >= 13;
-    let (targets, forget) = read_targets(&request, uses_ids);
+    let (targets, forgotten) = read_targets(&request, uses_ids);
     let session = (request.session_id, request.session_epoch);
     let now = parts.node.clock.now();
-    let context = match parts.sessions.lock().context(now, session, uses_ids, targets, &forget) {
+    let context = match parts.sessions.lock().context(now, session, uses_ids, targets, &forgotten) {
         Ok(context) => context,
-        Err(code) => return Reply::Now(refused(code)),
+        Err(code) => return Reply::Now(error_response(code)),
     };
-    let replica = Replica::of(&parts.node, &request, ctx.version);
-    let barred = Barred::of(&parts.node, ctx, replica.is_some(), context.targets());
-    let max_bytes = limit(request.max_bytes, most_bytes(&parts.node, &parts.quotas, ctx, replica));
-    let mut plan = Plan {
+    let replica = FetchingReplica::from_request(&parts.node, &request, ctx.version);
+    let denied = DeniedTopics::authorize(&parts.node, ctx, replica.is_some(), context.targets());
+    let max_bytes =
+        clamp_size(request.max_bytes, max_response_bytes(&parts.node, &parts.quotas, ctx, replica));
+    let mut fetch = PendingFetch {
         changed: replica
             .map(|it| context.changed().unwrap_or_else(|| ChangedPartitions::new(it.node, now))),
         parts: parts.clone(),
         ctx: ctx.clone(),
         context,
         replica,
-        barred,
-        rack: rack_of(&parts.node, &request),
-        reach: Reach::of_consumer(request.isolation_level),
+        denied,
+        rack: consumer_rack(&parts.node, &request),
+        reach: FetchIsolation::for_consumer(request.isolation_level),
         max_bytes,
         // Capped at the maximum response size, or at one byte if that is zero.
-        min_bytes: limit(request.min_bytes, max_bytes.max(1)),
+        min_bytes: clamp_size(request.min_bytes, max_bytes.max(1)),
     };
-    let read = plan.read(true);
+    let read = fetch.read(true);
     let deadline =
         now.after(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
-    let at_once = request.max_wait_ms <= 0;
-    if read.on_disk.is_empty() && (at_once || plan.is_enough(&read)) {
-        return match plan.pending_commits(&read, true) {
-            None => Reply::Now(plan.answer(read)),
-            Some(pending) => Reply::later(plan.answer_after(pending)),
+    let no_wait = request.max_wait_ms <= 0;
+    if read.on_disk.is_empty() && (no_wait || fetch.is_enough(&read)) {
+        return match fetch.pending_commits(&read, true) {
+            None => Reply::Now(fetch.build_response(read)),
+            Some(pending) => Reply::later(fetch.respond_after(pending)),
         };
     }
     let on_disk = read.on_disk;
     Reply::later(async move {
         if !on_disk.is_empty() {
-            plan.parts.disk_reads.load(on_disk).await;
-            let read = plan.read(false);
-            if at_once || plan.is_enough(&read) {
-                return plan.answer_when_committed(read, true).await;
+            fetch.parts.disk_reads.load(on_disk).await;
+            let read = fetch.read(false);
+            if no_wait || fetch.is_enough(&read) {
+                return fetch.respond_when_committed(read, true).await;
             }
         }
-        let mut read = match plan.changed.clone() {
-            Some(changed) => plan.wait_as_replica(&changed, deadline).await,
-            None => plan.wait(deadline).await,
+        let mut read = match fetch.changed.clone() {
+            Some(changed) => fetch.wait_as_replica(&changed, deadline).await,
+            None => fetch.wait(deadline).await,
         };
         // The client controls the wait time, and its permissions may have been revoked meanwhile.
-        let targets = plan.context.targets();
-        let barred = Barred::of(&plan.parts.node, &plan.ctx, plan.replica.is_some(), targets);
-        if barred != plan.barred {
-            plan.barred = barred;
-            read = plan.read(false);
+        let targets = fetch.context.targets();
+        let denied = DeniedTopics::authorize(
+            &fetch.parts.node,
+            &fetch.ctx,
+            fetch.replica.is_some(),
+            targets,
+        );
+        if denied != fetch.denied {
+            fetch.denied = denied;
+            read = fetch.read(false);
         }
-        plan.answer_when_committed(read, false).await
+        fetch.respond_when_committed(read, false).await
     })
 }
 
-fn limit(raw: i32, max: usize) -> usize {
+fn clamp_size(raw: i32, max: usize) -> usize {
     usize::try_from(raw).unwrap_or_default().min(max)
 }
 
 /// Maximum number of record bytes in one response. A consumer gets at most what its quota allows over a full window.
-fn most_bytes(
+fn max_response_bytes(
     node: &NodeContext,
     quotas: &Quotas,
     ctx: &RequestContext,
-    replica: Option<Replica>,
+    replica: Option<FetchingReplica>,
 ) -> usize {
     let config = node.config.load();
-    let most = usize::try_from(config.fetch.bytes_max).unwrap_or(usize::MAX);
+    let configured = usize::try_from(config.fetch.bytes_max).unwrap_or(usize::MAX);
     let allowed = if replica.is_none() { quotas.fetch_max(ctx, &config.quotas) } else { None };
-    most.min(allowed.unwrap_or(usize::MAX))
+    configured.min(allowed.unwrap_or(usize::MAX))
 }
 
 /// The id of the fetching replica; `None` for a consumer.
-pub(crate) fn replica(request: &FetchRequest, version: i16) -> Option<NodeId> {
+pub(crate) fn replica_id(request: &FetchRequest, version: i16) -> Option<NodeId> {
     NodeId::from_wire(match version {
         15.. => request.replica_state.replica_id,
         _ => request.replica_id,
@@ -130,24 +136,24 @@ pub(crate) fn replica(request: &FetchRequest, version: i16) -> Option<NodeId> {
 }
 
 /// Whether metrics attribute the request to a client or a follower.
-pub(crate) fn sender(ctx: &RequestContext, request: &FetchRequest) -> Sender {
-    replica(request, ctx.version).map_or(Sender::Client, |_| Sender::Follower)
+pub(crate) fn sender(ctx: &RequestContext, request: &FetchRequest) -> RequestSender {
+    replica_id(request, ctx.version).map_or(RequestSender::Client, |_| RequestSender::Follower)
 }
 
 /// The follower that sent the fetch.
 #[derive(Clone, Copy)]
-struct Replica {
+struct FetchingReplica {
     node: NodeId,
     epoch: Option<BrokerEpoch>,
     eligible: bool,
 }
 
-impl Replica {
-    fn of(own: &NodeContext, request: &FetchRequest, version: i16) -> Option<Self> {
-        let node = replica(request, version)?;
+impl FetchingReplica {
+    fn from_request(context: &NodeContext, request: &FetchRequest, version: i16) -> Option<Self> {
+        let node = replica_id(request, version)?;
         // Requests before version 15 carry no broker epoch, so the field has its default value.
         let epoch = BrokerEpoch::from_wire(request.replica_state.replica_epoch);
-        let image = own.image.load();
+        let image = context.image.load();
         // A follower that sends no epoch is assumed to be the registered broker.
         let eligible = image.broker(node).is_some_and(|broker| {
             broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
@@ -155,7 +161,7 @@ impl Replica {
         Some(Self { node, epoch, eligible })
     }
 
-    fn says(self, params: &FetchParams) -> Option<Fetched> {
+    fn fetch_state(self, params: &FetchParams) -> Option<Fetched> {
         Some(Fetched {
             node: self.node,
             broker_epoch: self.epoch,
@@ -167,12 +173,13 @@ impl Replica {
 }
 
 /// The consumer's rack, if this broker selects replicas by rack.
-fn rack_of(node: &NodeContext, request: &FetchRequest) -> Option<Str> {
-    let counts = !request.rack_id.is_empty() && node.config.load().replication.rack_aware_reads;
-    counts.then(|| request.rack_id.detached())
+fn consumer_rack(node: &NodeContext, request: &FetchRequest) -> Option<Str> {
+    let is_rack_aware =
+        !request.rack_id.is_empty() && node.config.load().replication.rack_aware_reads;
+    is_rack_aware.then(|| request.rack_id.detached())
 }
 
-fn refused(code: ErrorCode) -> FetchResponse {
+fn error_response(code: ErrorCode) -> FetchResponse {
     FetchResponse { error_code: code.code(), ..Default::default() }
 }
 
@@ -197,8 +204,8 @@ fn read_targets(request: &FetchRequest, uses_ids: bool) -> (Few<FetchTarget>, Ve
             })
         })
         .collect();
-    let targets = once(targets);
-    let forget = request
+    let targets = dedup_targets(targets);
+    let forgotten = request
         .forgotten_topics_data
         .iter()
         .flat_map(|topic| {
@@ -206,47 +213,47 @@ fn read_targets(request: &FetchRequest, uses_ids: bool) -> (Few<FetchTarget>, Ve
             topic.partitions.iter().map(move |&partition| (topic_key.clone(), partition))
         })
         .collect();
-    (targets, forget)
+    (targets, forgotten)
 }
 
 /// Deduplicates partitions. A repeated partition keeps its first position and its last parameters.
-fn once(targets: Few<FetchTarget>) -> Few<FetchTarget> {
+fn dedup_targets(targets: Few<FetchTarget>) -> Few<FetchTarget> {
     let mut seen = HashSet::new();
     if targets.len() < 2 || targets.iter().all(|target| seen.insert(&target.key)) {
         return targets;
     }
-    let mut places = HashMap::new();
-    let mut kept: Few<FetchTarget> = Few::with_capacity(targets.len());
+    let mut indexes = HashMap::new();
+    let mut unique: Few<FetchTarget> = Few::with_capacity(targets.len());
     for target in targets {
-        let place = *places.entry(target.key.clone()).or_insert(kept.len());
-        match kept.get_mut(place) {
+        let index = *indexes.entry(target.key.clone()).or_insert(unique.len());
+        match unique.get_mut(index) {
             Some(earlier) => *earlier = target,
-            None => kept.push(target),
+            None => unique.push(target),
         }
     }
-    kept
+    unique
 }
 
 /// A fetch request in progress. While it waits, its partitions are read again after each change.
-struct Plan {
-    parts: Arc<Parts>,
+struct PendingFetch {
+    parts: Arc<NodeParts>,
     ctx: RequestContext,
     context: FetchContext,
-    replica: Option<Replica>,
+    replica: Option<FetchingReplica>,
     /// The topics that the client is not authorized to read.
-    barred: Barred,
+    denied: DeniedTopics,
     /// The changed partitions of a follower's session.
     changed: Option<Arc<ChangedPartitions>>,
     /// The consumer's rack, used to select a preferred read replica.
     rack: Option<Str>,
-    reach: Reach,
+    reach: FetchIsolation,
     max_bytes: usize,
     min_bytes: usize,
 }
 
 /// Result of reading all partitions once.
 #[derive(Default)]
-struct Read {
+struct ReadResult {
     outcomes: Few<(PartitionKey, Result<ReadOutcome, ErrorCode>)>,
     bytes: usize,
     /// Bytes from throttled replicas.
@@ -259,23 +266,25 @@ struct Read {
     urgent: bool,
 }
 
-impl Plan {
+impl PendingFetch {
     /// Reads every partition. Only the `first` read of a request updates the follower's fetch state and skips data that
     /// is not in the page cache.
-    fn read(&self, first: bool) -> Read {
+    fn read(&self, first: bool) -> ReadResult {
         let targets = self.context.targets();
         let outcomes = Few::with_capacity(targets.len());
-        let mut read = Read { outcomes, ..Read::default() };
+        let mut read = ReadResult { outcomes, ..ReadResult::default() };
         for target in targets {
-            let left = self.max_bytes.saturating_sub(read.bytes);
-            let outcome = self.read_one(target, left, read.bytes == 0, first);
+            let remaining = self.max_bytes.saturating_sub(read.bytes);
+            let outcome = self.read_one(target, remaining, read.bytes == 0, first);
             match &outcome {
                 Ok(found) => {
-                    read.bytes += found.on_disk.as_ref().map_or_else(|| found.bytes(), |it| it.len);
-                    read.on_disk.extend(found.on_disk.clone());
+                    read.bytes +=
+                        found.uncached_range.as_ref().map_or_else(|| found.bytes(), |it| it.len);
+                    read.on_disk.extend(found.uncached_range.clone());
                     read.throttled += if found.throttled { found.bytes() } else { 0 };
                     read.full |= found.full;
-                    read.urgent |= found.diverging.is_some() || found.read_from.is_some();
+                    read.urgent |=
+                        found.diverging.is_some() || found.preferred_read_replica.is_some();
                 }
                 Err(_) => read.urgent = true,
             }
@@ -287,30 +296,35 @@ impl Plan {
     fn read_one(
         &self,
         target: &FetchTarget,
-        left: usize,
+        remaining: usize,
         at_least_one: bool,
         first: bool,
     ) -> Result<ReadOutcome, ErrorCode> {
-        let partition = self.find(&target.key)?;
+        let partition = self.find_partition(&target.key)?;
         if let Some(changed) = &self.changed {
             // Register before reading, so that no later change is missed.
-            partition.watch(changed, &target.key);
+            partition.subscribe(changed, &target.key);
         }
         let reader = match self.replica {
-            None => Reader::Consumer { anywhere: FROM_FOLLOWERS <= self.ctx.version },
+            None => Reader::Consumer {
+                may_read_follower: FETCH_FROM_FOLLOWER_VERSION <= self.ctx.version,
+            },
             Some(replica) => {
-                let says = first.then(|| replica.says(&target.params)).flatten();
-                Reader::Replica(replica.node, says.map(|says| (says, self.parts.node.clock.now())))
+                let state = first.then(|| replica.fetch_state(&target.params)).flatten();
+                Reader::Replica(
+                    replica.node,
+                    state.map(|state| (state, self.parts.node.clock.now())),
+                )
             }
         };
-        let throttled =
-            self.replica.is_some() && partition.is_throttled(End::Leader, self.parts.node.id());
-        let held = throttled && self.holds_up(&partition);
+        let throttled = self.replica.is_some()
+            && partition.is_throttled(QuotaSide::Leader, self.parts.node.id());
+        let is_delayed = throttled && self.is_quota_exceeded(&partition);
         let spec = ReadSpec {
             offset: target.params.fetch_offset,
-            max_bytes: if held { 0 } else { limit(target.params.max_bytes, left) },
-            at_least_one: at_least_one && !held,
-            reach: if self.replica.is_some() { Reach::End } else { self.reach },
+            max_bytes: if is_delayed { 0 } else { clamp_size(target.params.max_bytes, remaining) },
+            at_least_one: at_least_one && !is_delayed,
+            isolation: if self.replica.is_some() { FetchIsolation::LogEnd } else { self.reach },
             current_leader_epoch: target.params.current_leader_epoch,
             last_fetched_epoch: target.params.last_fetched_epoch,
             reader,
@@ -318,81 +332,90 @@ impl Plan {
         };
         let mut read = partition.read(&spec, &self.parts.read_buffers)?;
         read.throttled = throttled;
-        read.full &= !held;
-        read.moves = read.bytes() > 0
-            && self
-                .replica
-                .is_some_and(|it| partition.is_joining(&self.parts.node.image.load(), it.node));
+        read.full &= !is_delayed;
+        read.is_reassignment = read.bytes() > 0
+            && self.replica.is_some_and(|it| {
+                partition.is_adding_replica(&self.parts.node.image.load(), it.node)
+            });
         if let (Some(rack), None) = (&self.rack, self.replica) {
-            read.read_from = self.nearer_replica(&partition, spec.offset, rack);
-            if read.read_from.is_some() {
+            read.preferred_read_replica =
+                self.preferred_read_replica(&partition, spec.offset, rack);
+            if read.preferred_read_replica.is_some() {
                 read.records = RecordData::default();
             }
         }
-        if read.isr_changes {
-            self.parts.replicas.isr_changes.ask(&partition);
+        if read.needs_isr_change {
+            self.parts.replicas.isr_changes.enqueue(&partition);
         }
         Ok(read)
     }
 
     /// Whether a throttled replica must wait because the replication quota is exceeded.
-    fn holds_up(&self, partition: &Partition) -> bool {
+    fn is_quota_exceeded(&self, partition: &Partition) -> bool {
         let (parts, now) = (&self.parts, self.parts.node.clock.now());
         let config = &parts.node.config.load().replication;
-        self.replica.is_some_and(|replica| partition.may_hold_up(replica.node))
-            && parts.replicas.throttles.exceeded_until(End::Leader, config, now).is_some()
+        self.replica.is_some_and(|replica| partition.may_throttle(replica.node))
+            && parts.replicas.throttles.exceeded_until(QuotaSide::Leader, config, now).is_some()
     }
 
     /// Selects a follower in the consumer's rack, unless this leader is in that rack itself.
-    fn nearer_replica(&self, partition: &Partition, offset: i64, rack: &str) -> Option<NodeId> {
+    fn preferred_read_replica(
+        &self,
+        partition: &Partition,
+        offset: i64,
+        rack: &str,
+    ) -> Option<NodeId> {
         let image = self.parts.node.image.load();
-        let near = |node: NodeId| {
+        let is_in_rack = |node: NodeId| {
             let broker = image.broker(node).filter(|broker| broker.is_active());
             broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
         };
-        if near(self.parts.node.id()) {
+        if is_in_rack(self.parts.node.id()) {
             return None;
         }
-        partition.preferred_reader(Offset::from_wire(offset)?, near)
+        partition.preferred_read_replica(Offset::from_wire(offset)?, is_in_rack)
     }
 
-    fn find(&self, key: &PartitionKey) -> Result<Arc<Partition>, ErrorCode> {
-        self.barred.check(&key.0)?;
+    fn find_partition(&self, key: &PartitionKey) -> Result<Arc<Partition>, ErrorCode> {
+        self.denied.check(&key.0)?;
         let (id, name) = match &key.0 {
             TopicKey::Id(id) => (Some(*id), ""),
             TopicKey::Name(name) => (None, &**name),
         };
         let hosted = self.parts.replicas.partitions.find(id, name);
-        self.parts.replicas.leader(hosted.as_ref(), id, name, key.1).map_err(|refusal| refusal.code)
+        self.parts
+            .replicas
+            .partition_or_error(hosted.as_ref(), id, name, key.1)
+            .map_err(|rejection| rejection.code)
     }
 
     /// The syncs to wait for before sending a consumer a response that it could interpret as the end of the log. A
     /// response with records waits only on the `first` read of its request, and only for records already acknowledged
     /// to a producer.
-    fn pending_commits(&self, read: &Read, first: bool) -> Option<PendingCommits> {
+    fn pending_commits(&self, read: &ReadResult, first: bool) -> Option<PendingCommits> {
         let may_wait = self.replica.is_none() && !read.urgent && (first || read.bytes == 0);
         let outcomes = may_wait.then_some(&read.outcomes)?;
         let at_end =
             outcomes.iter().filter(|(_, outcome)| outcome.as_ref().is_ok_and(|it| !it.full));
-        let partitions = at_end.filter_map(|(key, _)| self.find(key).ok());
-        PendingCommits::of_unsynced(
+        let partitions = at_end.filter_map(|(key, _)| self.find_partition(key).ok());
+        PendingCommits::for_unsynced(
             partitions.filter(|it| read.bytes == 0 || it.has_uncommitted_acknowledgements()),
         )
     }
 
-    async fn answer_when_committed(self, read: Read, first: bool) -> FetchResponse {
+    async fn respond_when_committed(self, read: ReadResult, first: bool) -> FetchResponse {
         match self.pending_commits(&read, first) {
-            None => self.answer(read),
-            Some(pending) => self.answer_after(pending).await,
+            None => self.build_response(read),
+            Some(pending) => self.respond_after(pending).await,
         }
     }
 
-    async fn answer_after(self, pending: PendingCommits) -> FetchResponse {
+    async fn respond_after(self, pending: PendingCommits) -> FetchResponse {
         pending.wait().await;
-        self.answer(self.read(false))
+        self.build_response(self.read(false))
     }
 
-    fn is_enough(&self, read: &Read) -> bool {
+    fn is_enough(&self, read: &ReadResult) -> bool {
         read.urgent
             || self.context.is_empty()
             || read.bytes >= self.min_bytes
@@ -401,11 +424,11 @@ impl Plan {
     }
 
     /// Reads again after every change until there is enough data or the deadline has passed.
-    async fn wait(&self, deadline: MonoTime) -> Read {
+    async fn wait(&self, deadline: MonoTime) -> ReadResult {
         loop {
-            let wait = Wait::new(1);
+            let wait = RequestWaiter::new(1);
             for target in self.context.targets() {
-                if let Ok(partition) = self.find(&target.key) {
+                if let Ok(partition) = self.find_partition(&target.key) {
                     partition.wake_at_change(&wait);
                 }
             }
@@ -415,41 +438,48 @@ impl Plan {
                 return read;
             }
             drop(read);
-            let left = self.parts.node.clock.until(deadline);
-            if tokio::time::timeout(left, wait.done()).await.is_err() {
-                self.parts.telemetry.requests.expired(Expired::Fetch(Sender::Client));
+            let remaining = self.parts.node.clock.until(deadline);
+            if tokio::time::timeout(remaining, wait.done()).await.is_err() {
+                self.parts
+                    .telemetry
+                    .requests
+                    .record_expired(ExpiredOperation::Fetch(RequestSender::Client));
                 return self.read(false);
             }
         }
     }
 
     /// Like [`Self::wait`], for a follower: reads only the changed partitions.
-    async fn wait_as_replica(&mut self, changed: &ChangedPartitions, deadline: MonoTime) -> Read {
+    async fn wait_as_replica(
+        &mut self,
+        changed: &ChangedPartitions,
+        deadline: MonoTime,
+    ) -> ReadResult {
         loop {
-            let over = self.until(changed, deadline).await;
-            self.context.add_news();
+            let must_respond = self.wait_for_change(changed, deadline).await;
+            self.context.add_changed_partitions();
             let read = self.read(false);
-            if over || self.is_enough(&read) {
+            if must_respond || self.is_enough(&read) {
                 return read;
             }
         }
     }
 
     /// Waits for a change; returns true if the response must be sent now.
-    async fn until(&self, changed: &ChangedPartitions, deadline: MonoTime) -> bool {
+    async fn wait_for_change(&self, changed: &ChangedPartitions, deadline: MonoTime) -> bool {
         let parts = &self.parts;
         // Wait only briefly while new partitions are expected, because the follower adds them in its next fetch.
-        let newcomers = parts.replicas.new_followers.changed.notified();
+        let new_followers = parts.replicas.new_followers.changed.notified();
         let now = parts.node.clock.now();
         let deadline = match parts.replicas.new_followers.are_expected(now) {
-            true => deadline.min(now.after(NEWS_WAIT)),
+            true => deadline.min(now.after(NEW_PARTITION_WAIT)),
             false => deadline,
         };
         tokio::select! {
             () = changed.changed() => false,
-            () = newcomers => true,
+            () = new_followers => true,
             () = tokio::time::sleep(parts.node.clock.until(deadline)) => {
-                parts.telemetry.requests.expired(Expired::Fetch(Sender::Follower));
+                parts.telemetry.requests.record_expired(ExpiredOperation::Fetch(RequestSender::Follower));
                 true
             }
         }

@@ -5,52 +5,52 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
-use ottla_links::NodeContext;
-use ottla_partitions::Refusal;
+use ottla_coordinator_service::{Coordinators, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use ottla_node_context::NodeContext;
+use ottla_partitions::Rejection;
 use ottla_protocol::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use ottla_share::ShareKey;
 use ottla_types::{ErrorCode, PartitionIndex, TopicId, TopicName};
 
-use crate::parts::{Node, endpoints_of};
+use crate::parts::{BrokerEndpoint, broker_endpoints};
 use crate::request::{Reply, RequestContext};
-use crate::topic_creation::TopicCreation;
+use crate::topic_creation::AutoTopicCreator;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 /// First version that supports multiple keys.
-const BATCHED: i16 = 4;
+const BATCHED_VERSION: i16 = 4;
 /// First version that supports share coordinator lookups.
-const SHARE_FROM: i16 = 6;
+const SHARE_VERSION: i16 = 6;
 
 /// Handles one request.
 pub(crate) fn handle(
     (node, coordinators, topic_creation): (
         &Arc<NodeContext>,
         &Arc<Coordinators>,
-        &Arc<TopicCreation>,
+        &Arc<AutoTopicCreator>,
     ),
     ctx: &RequestContext,
     request: FindCoordinatorRequest,
 ) -> Reply<FindCoordinatorResponse> {
     let find = |key: &str| {
-        let place = place_of(coordinators, ctx, request.key_type, key)?;
-        leader_of(node, topic_creation, &ctx.listener, place)
+        let partition = coordinator_partition(coordinators, ctx, request.key_type, key)?;
+        find_leader(node, topic_creation, &ctx.listener, partition)
     };
-    if ctx.version < BATCHED {
-        return Reply::Now(single(find(&request.key)));
+    if ctx.version < BATCHED_VERSION {
+        return Reply::Now(single_key_response(find(&request.key)));
     }
-    let coordinators = request.coordinator_keys.iter().map(|key| batched(key, find(key)));
+    let coordinators = request.coordinator_keys.iter().map(|key| batched_entry(key, find(key)));
     Reply::Now(FindCoordinatorResponse {
         coordinators: coordinators.collect(),
         ..Default::default()
     })
 }
 
-fn single(found: Result<Node, Refusal>) -> FindCoordinatorResponse {
+fn single_key_response(found: Result<BrokerEndpoint, Rejection>) -> FindCoordinatorResponse {
     match found {
         Ok(node) => FindCoordinatorResponse {
             // Kafka sets this field even on success.
@@ -60,10 +60,10 @@ fn single(found: Result<Node, Refusal>) -> FindCoordinatorResponse {
             port: node.port,
             ..Default::default()
         },
-        Err(refusal) => FindCoordinatorResponse {
-            error_code: refusal.code.code(),
+        Err(rejection) => FindCoordinatorResponse {
+            error_code: rejection.code.code(),
             error_message: Some(Str::from(
-                refusal.text().unwrap_or_else(|| refusal.code.message()),
+                rejection.message().unwrap_or_else(|| rejection.code.message()),
             )),
             node_id: -1,
             port: -1,
@@ -72,7 +72,7 @@ fn single(found: Result<Node, Refusal>) -> FindCoordinatorResponse {
     }
 }
 
-fn batched(key: &Str, found: Result<Node, Refusal>) -> Coordinator {
+fn batched_entry(key: &Str, found: Result<BrokerEndpoint, Rejection>) -> Coordinator {
     let key = key.detached();
     match found {
         Ok(node) => Coordinator {
@@ -82,44 +82,44 @@ fn batched(key: &Str, found: Result<Node, Refusal>) -> Coordinator {
             port: node.port,
             ..Default::default()
         },
-        Err(refusal) => Coordinator {
+        Err(rejection) => Coordinator {
             key,
             node_id: -1,
             port: -1,
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.text().map(Str::from).unwrap_or_default()),
+            error_code: rejection.code.code(),
+            error_message: Some(rejection.message().map(Str::from).unwrap_or_default()),
             ..Default::default()
         },
     }
 }
 
 /// The internal topic and partition whose leader coordinates this key.
-fn place_of(
+fn coordinator_partition(
     coordinators: &Coordinators,
     ctx: &RequestContext,
     key_type: i8,
     key: &str,
-) -> Result<(&'static str, PartitionIndex), Refusal> {
+) -> Result<(&'static str, PartitionIndex), Rejection> {
     match key_type {
         GROUP => {
             ctx.check_group(key)?;
-            Ok((OFFSETS_TOPIC, coordinators.groups.partition_of(key)))
+            Ok((OFFSETS_TOPIC, coordinators.groups.partition_for(key)))
         }
         TRANSACTION => {
             ctx.check_transactional_id(key)?;
-            Ok((TRANSACTION_TOPIC, coordinators.transactions.partition_of(key)))
+            Ok((TRANSACTION_TOPIC, coordinators.transactions.partition_for(key)))
         }
-        SHARE if ctx.version >= SHARE_FROM => {
+        SHARE if ctx.version >= SHARE_VERSION => {
             ctx.check_cluster()?;
-            let key = share_key(key).ok_or(ErrorCode::InvalidRequest)?;
-            Ok((SHARE_TOPIC, coordinators.shares.store.partition_of(&key.to_string())))
+            let key = parse_share_key(key).ok_or(ErrorCode::InvalidRequest)?;
+            Ok((SHARE_TOPIC, coordinators.shares.store.partition_for(&key.to_string())))
         }
         _ => Err(ErrorCode::InvalidRequest.into()),
     }
 }
 
 /// Parses `group:topic id:partition`. The group id may itself contain colons.
-fn share_key(text: &str) -> Option<ShareKey> {
+fn parse_share_key(text: &str) -> Option<ShareKey> {
     let (rest, partition) = text.rsplit_once(':')?;
     let (group, topic) = rest.rsplit_once(':').filter(|(group, _)| !group.trim().is_empty())?;
     let partition = PartitionIndex::from_wire(partition.parse().ok()?)?;
@@ -127,12 +127,12 @@ fn share_key(text: &str) -> Option<ShareKey> {
 }
 
 /// The endpoint of the leader of an internal topic partition. Requests the topic's creation if it does not exist.
-fn leader_of(
+fn find_leader(
     node: &NodeContext,
-    topic_creation: &Arc<TopicCreation>,
+    topic_creation: &Arc<AutoTopicCreator>,
     listener: &str,
     (name, partition): (&str, PartitionIndex),
-) -> Result<Node, Refusal> {
+) -> Result<BrokerEndpoint, Rejection> {
     let image = node.image.load();
     let Some(topic) = image.topic(name) else {
         if let Ok(topic) = TopicName::parse(name) {
@@ -143,6 +143,6 @@ fn leader_of(
     let leader = topic.partitions.get(&partition).and_then(|state| state.leader);
     let leader = leader.filter(|leader| image.is_active(*leader));
     leader
-        .and_then(|leader| endpoints_of(&image, &[leader.to_wire()], listener).pop())
+        .and_then(|leader| broker_endpoints(&image, &[leader.to_wire()], listener).pop())
         .ok_or_else(|| ErrorCode::CoordinatorNotAvailable.into())
 }

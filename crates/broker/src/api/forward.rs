@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use ottla_codec::{Message, Part, Sink, Str, Writer, decode_exact, encode_to_bytes};
-use ottla_links::{ForwardError, Forwarder};
+use ottla_node_context::{ForwardError, Forwarder};
 use ottla_protocol::{DefaultPrincipalData, EnvelopeRequest, RequestHeader, ResponseHeader};
 
-use crate::authentication::Identity;
-use crate::request::{Pending, Reply, RequestContext};
+use crate::authentication::ClientIdentity;
+use crate::request::{PendingReply, Reply, RequestContext};
 
 /// Forwards a client's request in an Envelope and returns the controller's response.
 ///
@@ -20,15 +20,15 @@ where
     R: Message + Send + 'static,
 {
     let (forwarder, ctx) = (forwarder.clone(), ctx.clone());
-    let envelope = match envelope(&ctx, request) {
+    let envelope = match build_envelope(&ctx, request) {
         Ok(envelope) => envelope,
         Err(error) => return Reply::Close(error.to_string().into()),
     };
-    let wait: Pending<R> = Box::pin(async move {
-        match forwarder.exchange(&envelope).await {
-            Ok(data) => match unwrap::<R>(&ctx, data) {
+    let wait: PendingReply<R> = Box::pin(async move {
+        match forwarder.forward(&envelope).await {
+            Ok(data) => match decode_response::<R>(&ctx, data) {
                 Ok(response) => {
-                    forwarder.until_effective().await;
+                    forwarder.wait_until_published().await;
                     Reply::Now(response)
                 }
                 Err(error) => Reply::Close(error.to_string().into()),
@@ -49,14 +49,14 @@ pub(crate) async fn send_for_client<Q: Message, R: Message>(
     ctx: &RequestContext,
     request: &Q,
 ) -> Result<R, ForwardError> {
-    unwrap(ctx, forwarder.exchange(&envelope(ctx, request)?).await?)
+    decode_response(ctx, forwarder.forward(&build_envelope(ctx, request)?).await?)
 }
 
-fn envelope<Q: Message>(
+fn build_envelope<Q: Message>(
     ctx: &RequestContext,
     request: &Q,
 ) -> Result<EnvelopeRequest, ForwardError> {
-    let codec = |error: ottla_codec::EncodeError| ForwardError::Codec(error.to_string());
+    let codec_error = |error: ottla_codec::EncodeError| ForwardError::Codec(error.to_string());
     let header = RequestHeader {
         request_api_key: ctx.api.key(),
         request_api_version: ctx.version,
@@ -64,42 +64,42 @@ fn envelope<Q: Message>(
         client_id: ctx.client_id.clone(),
     };
     let mut writer = Writer::default();
-    header.encode(ctx.api.request_header_version(ctx.version), &mut writer).map_err(codec)?;
-    request.encode(ctx.version, &mut writer).map_err(codec)?;
+    header.encode(ctx.api.request_header_version(ctx.version), &mut writer).map_err(codec_error)?;
+    request.encode(ctx.version, &mut writer).map_err(codec_error)?;
     let address = match ctx.peer {
         SocketAddr::V4(v4) => Bytes::copy_from_slice(&v4.ip().octets()),
         SocketAddr::V6(v6) => Bytes::copy_from_slice(&v6.ip().octets()),
     };
     Ok(EnvelopeRequest {
         request_data: writer.into_bytes(),
-        request_principal: Some(principal(&ctx.rights.identity).map_err(codec)?),
+        request_principal: Some(principal_data(&ctx.permissions.identity).map_err(codec_error)?),
         client_host_address: address,
     })
 }
 
 /// Encodes the client's principal in the format of Kafka's default principal builder.
-fn principal(identity: &Identity) -> Result<Bytes, ottla_codec::EncodeError> {
-    let principal = DefaultPrincipalData {
+fn principal_data(identity: &ClientIdentity) -> Result<Bytes, ottla_codec::EncodeError> {
+    let principal_data = DefaultPrincipalData {
         type_: Str::from(identity.principal.kind()),
         name: Str::from(identity.principal.name()),
         token_authenticated: identity.by_token,
     };
     let mut writer = Writer::default();
     writer.put_i16(0);
-    writer.put(&encode_to_bytes(&principal, 0)?);
+    writer.put(&encode_to_bytes(&principal_data, 0)?);
     Ok(writer.into_bytes())
 }
 
-fn unwrap<R: Message>(ctx: &RequestContext, data: Bytes) -> Result<R, ForwardError> {
-    let codec = |error: ottla_codec::DecodeError| ForwardError::Codec(error.to_string());
+fn decode_response<R: Message>(ctx: &RequestContext, data: Bytes) -> Result<R, ForwardError> {
+    let codec_error = |error: ottla_codec::DecodeError| ForwardError::Codec(error.to_string());
     let mut reader = ottla_codec::Reader::new(data);
     ResponseHeader::decode(&mut reader, ctx.api.response_header_version(ctx.version))
-        .map_err(codec)?;
-    decode_exact(reader.rest(), ctx.version).map_err(codec)
+        .map_err(codec_error)?;
+    decode_exact(reader.rest(), ctx.version).map_err(codec_error)
 }
 
 /// Concatenates in-memory parts; returns `None` if any part is a file range.
-pub(crate) fn join(parts: &[Part]) -> Option<Bytes> {
+pub(crate) fn concat_parts(parts: &[Part]) -> Option<Bytes> {
     let mut writer = Writer::default();
     for part in parts {
         match part {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{GroupId, Heartbeat, Request, Response};
 use ottla_protocol::heartbeat_request::HeartbeatRequest;
 use ottla_protocol::heartbeat_response::HeartbeatResponse;
 use ottla_types::Generation;
 
-use crate::coordinated::IntoReply;
+use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -27,10 +27,10 @@ pub(crate) fn handle(
         member: request.member_id.as_str().into(),
         instance: request.group_instance_id.map(|id| id.as_str().into()),
     };
-    coordinators.groups.ask(&group, Request::Heartbeat(request)).reply(answer)
+    coordinators.groups.submit(&group, Request::Heartbeat(request)).reply(to_response)
 }
 
-fn answer(response: Response) -> HeartbeatResponse {
+fn to_response(response: Response) -> HeartbeatResponse {
     let Response::Heartbeat(result) = response else {
         unreachable!("expected a Heartbeat response")
     };

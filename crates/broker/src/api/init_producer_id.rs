@@ -5,15 +5,15 @@
 use std::sync::Arc;
 
 use ottla_auth::{Operation, ResourceType};
-use ottla_coordinators::{Coordinators, txn_error};
+use ottla_coordinator_service::{Coordinators, txn_error};
 use ottla_protocol::ApiKey;
 use ottla_protocol::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::init_producer_id_response::InitProducerIdResponse;
 use ottla_txn::{Credentials, InitProducerId, Request, Response};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
-use crate::coordinated::IntoReply;
-use crate::error_code::known_to;
+use crate::coordinator_reply::IntoReply;
+use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -22,12 +22,12 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: InitProducerIdRequest,
 ) -> Reply<InitProducerIdResponse> {
-    if let Err(code) = check(ctx, &request) {
-        return Reply::Now(answer(Err(code)));
+    if let Err(code) = authorize(ctx, &request) {
+        return Reply::Now(to_response(Err(code)));
     }
-    let expected = match expected(&request) {
+    let expected = match expected_producer(&request) {
         Ok(expected) => expected,
-        Err(code) => return Reply::Now(answer(Err(code))),
+        Err(code) => return Reply::Now(to_response(Err(code))),
     };
     if let Some(id) = &request.transactional_id {
         let version = ctx.version;
@@ -38,40 +38,44 @@ pub(crate) fn handle(
             two_phase_commit: request.enable2_pc,
             keep_prepared: request.keep_prepared_txn,
         });
-        return coordinators.transactions.ask(request).reply(move |response| {
+        return coordinators.transactions.submit(request).reply(move |response| {
             let Response::InitProducerId(result) = response else {
                 unreachable!("expected an InitProducerId response")
             };
-            let told = |error| known_to(ApiKey::InitProducerId, version, txn_error(error));
-            answer(result.map_err(told))
+            let to_code =
+                |error| downgrade_error(ApiKey::InitProducerId, version, txn_error(error));
+            to_response(result.map_err(to_code))
         });
     }
-    let fresh = |id| (id, ProducerEpoch(0));
+    let with_first_epoch = |id| (id, ProducerEpoch(0));
     if let Some(id) = coordinators.producer_ids.take() {
-        return Reply::Now(answer(Ok(fresh(id))));
+        return Reply::Now(to_response(Ok(with_first_epoch(id))));
     }
     let coordinators = coordinators.clone();
-    Reply::later(async move { answer(coordinators.producer_ids.wait().await.map(fresh)) })
+    Reply::later(async move {
+        to_response(coordinators.producer_ids.take_or_fetch().await.map(with_first_epoch))
+    })
 }
 
 /// Checks that the client may write with its transactional id or, without one, to any topic.
-fn check(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
+fn authorize(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
     let Some(id) = &request.transactional_id else {
-        let may_write = || ctx.rights.allow_some(Operation::Write, ResourceType::Topic);
+        let may_write = || ctx.permissions.allows_on_any(Operation::Write, ResourceType::Topic);
         // The last check repeats the first so that the denial is written to the audit log.
-        let is_allowed = || may_write() || ctx.rights.allow_cluster(Operation::IdempotentWrite);
+        let is_allowed =
+            || may_write() || ctx.permissions.allows_on_cluster(Operation::IdempotentWrite);
         return ctx.check_cluster().or_else(|code| if is_allowed() { Ok(()) } else { Err(code) });
     };
     ctx.check_transactional_id(id)?;
-    let (two_phases, kind) = (Operation::TwoPhaseCommit, ResourceType::TransactionalId);
-    match !request.enable2_pc || ctx.rights.allow(two_phases, kind, id) {
+    let (two_phase_commit, kind) = (Operation::TwoPhaseCommit, ResourceType::TransactionalId);
+    match !request.enable2_pc || ctx.permissions.allows(two_phase_commit, kind, id) {
         true => Ok(()),
         false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
     }
 }
 
 /// The client's current producer id and epoch, if it sent them.
-fn expected(request: &InitProducerIdRequest) -> Result<Option<Credentials>, ErrorCode> {
+fn expected_producer(request: &InitProducerIdRequest) -> Result<Option<Credentials>, ErrorCode> {
     match (request.producer_id, request.producer_epoch) {
         (-1, -1) => Ok(None),
         (id, epoch) => ProducerId::from_wire(id)
@@ -81,7 +85,7 @@ fn expected(request: &InitProducerIdRequest) -> Result<Option<Credentials>, Erro
     }
 }
 
-fn answer(outcome: Result<Credentials, ErrorCode>) -> InitProducerIdResponse {
+fn to_response(outcome: Result<Credentials, ErrorCode>) -> InitProducerIdResponse {
     match outcome {
         Ok((id, epoch)) => InitProducerIdResponse {
             producer_id: id.to_wire(),
@@ -103,15 +107,15 @@ mod tests {
     use ottla_codec::Str;
 
     use super::*;
-    use crate::authorization::testing::{May, request_of};
+    use crate::authorization::testing::{GrantedAcls, request_context};
 
     #[test]
-    fn a_client_that_may_write_anywhere_may_be_idempotent() {
-        let code = |may: Option<May<'_>>, id: Option<&str>, enable2_pc| {
+    fn write_access_to_any_topic_allows_idempotence() {
+        let code = |acls: Option<GrantedAcls<'_>>, id: Option<&str>, enable2_pc| {
             let transactional_id = id.map(Str::from);
             let request =
                 InitProducerIdRequest { transactional_id, enable2_pc, ..Default::default() };
-            check(&request_of(ApiKey::InitProducerId, 5, may), &request).err()
+            authorize(&request_context(ApiKey::InitProducerId, 5, acls), &request).err()
         };
         let idempotent = (Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER_NAME);
         let topic = (Operation::Write, ResourceType::Topic, "t");
@@ -119,18 +123,22 @@ mod tests {
         assert_eq!(code(Some(&[]), None, false), Some(ErrorCode::ClusterAuthorizationFailed));
         assert_eq!(code(Some(&[idempotent]), None, false), None);
         assert_eq!(code(Some(&[topic]), None, false), None);
-        let refused = Some(ErrorCode::TransactionalIdAuthorizationFailed);
-        let may = |operation| [(operation, ResourceType::TransactionalId, "x")];
-        assert_eq!(code(Some(&[idempotent, topic]), Some("x"), false), refused);
-        assert_eq!(code(Some(&may(Operation::Write)), Some("x"), false), None);
-        assert_eq!(code(Some(&may(Operation::Write)), Some("x"), true), refused);
-        assert_eq!(code(Some(&may(Operation::All)), Some("x"), true), None);
+        let denied = Some(ErrorCode::TransactionalIdAuthorizationFailed);
+        let acls = |operation| [(operation, ResourceType::TransactionalId, "x")];
+        assert_eq!(code(Some(&[idempotent, topic]), Some("x"), false), denied);
+        assert_eq!(code(Some(&acls(Operation::Write)), Some("x"), false), None);
+        assert_eq!(code(Some(&acls(Operation::Write)), Some("x"), true), denied);
+        assert_eq!(code(Some(&acls(Operation::All)), Some("x"), true), None);
     }
 
     #[test]
-    fn an_id_comes_with_an_epoch() {
+    fn producer_id_and_epoch_must_be_set_together() {
         let expected = |producer_id, producer_epoch| {
-            expected(&InitProducerIdRequest { producer_id, producer_epoch, ..Default::default() })
+            expected_producer(&InitProducerIdRequest {
+                producer_id,
+                producer_epoch,
+                ..Default::default()
+            })
         };
         assert_eq!(expected(-1, -1), Ok(None));
         assert_eq!(expected(5, 0), Ok(Some((ProducerId(5), ProducerEpoch(0)))));

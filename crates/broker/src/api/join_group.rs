@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{GroupId, JoinGroup, JoinGroupResponse as Joined, Request, Response};
 use ottla_protocol::join_group_request::JoinGroupRequest;
 use ottla_protocol::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use ottla_types::{Generation, Uuid};
 
-use crate::coordinated::IntoReply;
+use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
 /// First version in which a new member is assigned an id and must rejoin with it (KIP-394).
-const MEMBER_ID_REQUIRED: i16 = 4;
+const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 /// First version in which a missing protocol is null instead of empty.
-const NULL_PROTOCOL: i16 = 7;
+const NULL_PROTOCOL_VERSION: i16 = 7;
 /// First version that can tell the leader to skip the assignment (KIP-814).
-const SKIP_ASSIGNMENT: i16 = 9;
+const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -29,17 +29,17 @@ pub(crate) fn handle(
     let group = GroupId::from(&*request.group_id);
     let version = ctx.version;
     if let Err(code) = ctx.check_group(&group) {
-        let nothing = answer(Response::JoinGroup(Joined::default()), version);
-        return Reply::Now(JoinGroupResponse { error_code: code.code(), ..nothing });
+        let empty = to_response(Response::JoinGroup(Joined::default()), version);
+        return Reply::Now(JoinGroupResponse { error_code: code.code(), ..empty });
     }
-    let request = join(ctx, &group, request, random_uuid());
+    let request = to_join_request(ctx, &group, request, random_uuid());
     coordinators
         .groups
-        .ask(&group, Request::JoinGroup(request))
-        .reply(move |response| answer(response, version))
+        .submit(&group, Request::JoinGroup(request))
+        .reply(move |response| to_response(response, version))
 }
 
-fn join(
+fn to_join_request(
     ctx: &RequestContext,
     group: &GroupId,
     request: JoinGroupRequest,
@@ -53,11 +53,11 @@ fn join(
         group: group.clone(),
         member: request.member_id.as_str().into(),
         instance: request.group_instance_id.map(|id| id.as_str().into()),
-        client_id: ctx.client().to_owned(),
+        client_id: ctx.client_id_or_empty().to_owned(),
         // This is how Java formats an address without a host name.
         client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
-        session_timeout: millis(request.session_timeout_ms),
-        rebalance_timeout: millis(rebalance_timeout),
+        session_timeout: duration_from_millis(request.session_timeout_ms),
+        rebalance_timeout: duration_from_millis(rebalance_timeout),
         protocol_type: request.protocol_type.as_str().into(),
         protocols: request
             .protocols
@@ -65,8 +65,8 @@ fn join(
             .map(|protocol| (protocol.name.as_str().into(), protocol.metadata))
             .collect(),
         random,
-        member_id_required: ctx.version >= MEMBER_ID_REQUIRED,
-        skip_assignment: ctx.version >= SKIP_ASSIGNMENT,
+        member_id_required: ctx.version >= MEMBER_ID_REQUIRED_VERSION,
+        skip_assignment: ctx.version >= SKIP_ASSIGNMENT_VERSION,
         reason: request.reason.map(|reason| reason.as_str().to_owned()),
     }
 }
@@ -80,17 +80,17 @@ pub(super) fn random_uuid() -> Uuid {
 }
 
 /// Converts a request field to a duration; negative values become zero.
-fn millis(raw: i32) -> Duration {
+fn duration_from_millis(raw: i32) -> Duration {
     Duration::from_millis(u64::try_from(raw).unwrap_or_default())
 }
 
-fn answer(response: Response, version: i16) -> JoinGroupResponse {
+fn to_response(response: Response, version: i16) -> JoinGroupResponse {
     let Response::JoinGroup(joined) = response else {
         unreachable!("expected a JoinGroup response")
     };
     let protocol = joined.protocol_name.as_deref().filter(|name| !name.is_empty());
     let protocol_name = match protocol {
-        None if version < NULL_PROTOCOL => Some(Str::default()),
+        None if version < NULL_PROTOCOL_VERSION => Some(Str::default()),
         name => name.map(Str::from),
     };
     let members = joined.members.into_iter().map(|member| JoinGroupResponseMember {
@@ -119,8 +119,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_version_can_carry_every_answer() {
-        let refused = Joined {
+    fn responses_encode_in_every_version() {
+        let rejected = Joined {
             error: Some(GroupError::MemberIdRequired),
             member: "m".into(),
             ..Joined::default()
@@ -139,14 +139,14 @@ mod tests {
             ..Joined::default()
         };
         for version in JoinGroupResponse::VERSIONS.0..=JoinGroupResponse::VERSIONS.1 {
-            for response in [&refused, &joined] {
-                let answer = answer(Response::JoinGroup(response.clone()), version);
-                encode_to_bytes(&answer, version).unwrap();
+            for response in [&rejected, &joined] {
+                let wire_response = to_response(Response::JoinGroup(response.clone()), version);
+                encode_to_bytes(&wire_response, version).unwrap();
             }
         }
-        let refused = Response::JoinGroup(refused);
-        assert_eq!(answer(refused.clone(), 6).protocol_name, Some(Str::default()));
-        assert_eq!(answer(refused.clone(), 7).protocol_name, None);
-        assert_eq!(answer(refused, 7).generation_id, -1);
+        let rejected = Response::JoinGroup(rejected);
+        assert_eq!(to_response(rejected.clone(), 6).protocol_name, Some(Str::default()));
+        assert_eq!(to_response(rejected.clone(), 7).protocol_name, None);
+        assert_eq!(to_response(rejected, 7).generation_id, -1);
     }
 }

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{GroupId, LeaveGroup, LeavingMember, Request, Response};
 use ottla_protocol::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use ottla_protocol::leave_group_response::{LeaveGroupResponse, MemberResponse};
 
-use crate::coordinated::IntoReply;
+use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
 /// First version that supports multiple members (KIP-345).
-const BATCHED: i16 = 3;
+const BATCHED_VERSION: i16 = 3;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -25,7 +25,7 @@ pub(crate) fn handle(
     }
     let group = GroupId::from(&*request.group_id);
     let version = ctx.version;
-    let members = if version < BATCHED {
+    let members = if version < BATCHED_VERSION {
         vec![MemberIdentity { member_id: request.member_id, ..Default::default() }]
     } else {
         request.members
@@ -38,15 +38,15 @@ pub(crate) fn handle(
     let request = LeaveGroup { group: group.clone(), members: members.collect() };
     coordinators
         .groups
-        .ask(&group, Request::LeaveGroup(request))
-        .reply(move |response| answer(response, version))
+        .submit(&group, Request::LeaveGroup(request))
+        .reply(move |response| to_response(response, version))
 }
 
-fn answer(response: Response, version: i16) -> LeaveGroupResponse {
+fn to_response(response: Response, version: i16) -> LeaveGroupResponse {
     let Response::LeaveGroup(left) = response else {
         unreachable!("expected a LeaveGroup response")
     };
-    if version < BATCHED {
+    if version < BATCHED_VERSION {
         // Older versions have a single member, whose error becomes the top-level error.
         let error = left.error.or_else(|| left.members.first().and_then(|member| member.error));
         return LeaveGroupResponse { error_code: group_code(error), ..Default::default() };
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_versions_carry_the_members_error_at_the_top() {
+    fn old_versions_report_the_member_error_at_top_level() {
         let left = Response::LeaveGroup(Left {
             error: None,
             members: vec![LeftMember {
@@ -79,9 +79,9 @@ mod tests {
                 error: Some(GroupError::UnknownMemberId),
             }],
         });
-        let old = answer(left.clone(), 2);
+        let old = to_response(left.clone(), 2);
         assert_eq!((old.error_code, old.members.len()), (25, 0));
-        let new = answer(left, 3);
+        let new = to_response(left, 3);
         assert_eq!((new.error_code, new.members[0].error_code), (0, 25));
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_links::NodeContext;
 use ottla_metadata::ConfigKind;
+use ottla_node_context::NodeContext;
 use ottla_protocol::list_config_resources_request::ListConfigResourcesRequest;
 use ottla_protocol::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 use ottla_types::ErrorCode;
@@ -13,7 +13,7 @@ use ottla_types::ErrorCode;
 use crate::request::{Reply, RequestContext};
 
 /// The resource types to list if the request specifies none.
-const ALL: [ConfigKind; 5] = [
+const ALL_TYPES: [ConfigKind; 5] = [
     ConfigKind::Topic,
     ConfigKind::Broker,
     ConfigKind::BrokerLogger,
@@ -34,7 +34,7 @@ pub(crate) fn handle(
     let kinds: Option<BTreeSet<i8>> = match (ctx.version, request.resource_types.as_slice()) {
         // Version 0 lists only client metrics subscriptions.
         (0, _) => Some(BTreeSet::from([ConfigKind::ClientMetrics.code()])),
-        (_, []) => Some(ALL.iter().map(|kind| kind.code()).collect()),
+        (_, []) => Some(ALL_TYPES.iter().map(|kind| kind.code()).collect()),
         (_, types) => {
             types.iter().map(|code| ConfigKind::from_code(*code).map(ConfigKind::code)).collect()
         }
@@ -45,7 +45,7 @@ pub(crate) fn handle(
     };
     let image = node.image.load();
     let mut found: BTreeSet<(i8, String)> = BTreeSet::new();
-    for kind in ALL.iter().filter(|kind| kinds.contains(&kind.code())) {
+    for kind in ALL_TYPES.iter().filter(|kind| kinds.contains(&kind.code())) {
         let code = kind.code();
         match kind {
             ConfigKind::Topic => {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{GroupError, ListGroups, ListedGroup as Listed, Request, Response};
 use ottla_protocol::list_groups_request::ListGroupsRequest;
 use ottla_protocol::list_groups_response::{ListGroupsResponse, ListedGroup};
 
-use crate::coordinated::reply_all;
+use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -17,12 +17,14 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: ListGroupsRequest,
 ) -> Reply<ListGroupsResponse> {
-    let texts = |names: &[Str]| names.iter().map(|name| name.as_str().to_owned()).collect();
-    let filter =
-        ListGroups { states: texts(&request.states_filter), kinds: texts(&request.types_filter) };
+    let to_strings = |names: &[Str]| names.iter().map(|name| name.as_str().to_owned()).collect();
+    let filter = ListGroups {
+        states: to_strings(&request.states_filter),
+        kinds: to_strings(&request.types_filter),
+    };
     let ctx = ctx.clone();
-    reply_all(coordinators.groups.ask_all(&Request::ListGroups(filter)), move |responses| {
-        let mut response = answer(responses);
+    reply_all(coordinators.groups.submit_to_all(&Request::ListGroups(filter)), move |responses| {
+        let mut response = merge_responses(responses);
         // A client with Describe permission on the cluster sees all groups.
         if ctx.check_cluster().is_err() {
             response.groups.retain(|group| ctx.check_group(&group.group_id).is_ok());
@@ -32,14 +34,14 @@ pub(crate) fn handle(
 }
 
 /// Merges the lists of all shards, skipping shards that have moved to another broker.
-fn answer(responses: Vec<Response>) -> ListGroupsResponse {
+fn merge_responses(responses: Vec<Response>) -> ListGroupsResponse {
     let mut groups = Vec::new();
     for response in responses {
         let Response::ListGroups(listed) = response else {
             unreachable!("expected a ListGroups response")
         };
         match listed {
-            Ok(listed) => groups.extend(listed.into_iter().map(wire)),
+            Ok(listed) => groups.extend(listed.into_iter().map(group_to_wire)),
             Err(GroupError::NotCoordinator) => {}
             Err(error) => {
                 let error_code = group_code(Some(error));
@@ -50,7 +52,7 @@ fn answer(responses: Vec<Response>) -> ListGroupsResponse {
     ListGroupsResponse { groups, ..Default::default() }
 }
 
-fn wire(group: Listed) -> ListedGroup {
+fn group_to_wire(group: Listed) -> ListedGroup {
     ListedGroup {
         group_id: Str::from(group.group.as_str()),
         protocol_type: Str::from(group.protocol_type.as_str()),
@@ -66,20 +68,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_that_moved_is_left_out_and_one_that_loads_is_waited_for() {
+    fn moved_shard_is_skipped_and_loading_shard_fails_the_request() {
         let listed = Listed {
             group: "g".into(),
             protocol_type: "consumer".into(),
             state: "Stable",
             kind: GroupKind::Classic,
         };
-        let one = Response::ListGroups(Ok(vec![listed]));
+        let loaded = Response::ListGroups(Ok(vec![listed]));
         let moved = Response::ListGroups(Err(GroupError::NotCoordinator));
         let loading = Response::ListGroups(Err(GroupError::CoordinatorLoadInProgress));
-        let answered = answer(vec![one.clone(), moved]);
-        assert_eq!((answered.error_code, answered.groups.len()), (0, 1));
-        assert_eq!(&*answered.groups[0].group_type, "classic");
-        let answered = answer(vec![one, loading]);
-        assert_eq!((answered.error_code, answered.groups.len()), (14, 0));
+        let response = merge_responses(vec![loaded.clone(), moved]);
+        assert_eq!((response.error_code, response.groups.len()), (0, 1));
+        assert_eq!(&*response.groups[0].group_type, "classic");
+        let response = merge_responses(vec![loaded, loading]);
+        assert_eq!((response.error_code, response.groups.len()), (14, 0));
     }
 }

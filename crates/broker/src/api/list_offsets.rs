@@ -7,7 +7,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_partitions::{PendingCommits, Position, Reach, ReplicaManager, Seek};
+use ottla_partitions::{
+    FetchIsolation, OffsetSpec, PendingCommits, ReplicaManager, TimestampAndOffset,
+};
 use ottla_protocol::ApiKey;
 use ottla_protocol::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -17,7 +19,7 @@ use ottla_protocol::list_offsets_response::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
-use crate::error_code::known_to;
+use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -26,34 +28,44 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     mut request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
-    let mut barred = Vec::new();
+    let mut denied = Vec::new();
     request.topics.retain_mut(|topic| {
-        let right = ctx.check_topic(&topic.name);
-        if let Err(code) = right {
-            barred.push((std::mem::take(topic), code));
+        let authorized = ctx.check_topic(&topic.name);
+        if let Err(code) = authorized {
+            denied.push((std::mem::take(topic), code));
         }
-        right.is_ok()
+        authorized.is_ok()
     });
-    let barred = barred.iter().map(|(topic, code)| refused(ctx.version, topic, *code)).collect();
+    let denied =
+        denied.iter().map(|(topic, code)| topic_error(ctx.version, topic, *code)).collect();
     let hosted = request.topics.iter().filter_map(|topic| {
         let hosted = replicas.partitions.find(None, &topic.name)?;
-        Some(topic.partitions.iter().filter_map(move |asked| hosted.at(asked.partition_index)))
+        Some(
+            topic
+                .partitions
+                .iter()
+                .filter_map(move |requested| hosted.partition_from_wire(requested.partition_index)),
+        )
     });
-    let Some(pending) = PendingCommits::of_unsynced(hosted.flatten()) else {
-        return Reply::Now(look_up(replicas, ctx, &request, barred));
+    let Some(pending) = PendingCommits::for_unsynced(hosted.flatten()) else {
+        return Reply::Now(look_up(replicas, ctx, &request, denied));
     };
     let (replicas, ctx) = (replicas.clone(), ctx.clone());
     Reply::later(async move {
         pending.wait().await;
-        look_up(&replicas, &ctx, &request, barred)
+        look_up(&replicas, &ctx, &request, denied)
     })
 }
 
 /// The response for a topic that the client may not describe.
-fn refused(version: i16, topic: &ListOffsetsTopic, code: ErrorCode) -> ListOffsetsTopicResponse {
+fn topic_error(
+    version: i16,
+    topic: &ListOffsetsTopic,
+    code: ErrorCode,
+) -> ListOffsetsTopicResponse {
     let partitions = topic.partitions.iter();
-    let partitions =
-        partitions.map(|partition| answer(version, partition.partition_index, Err(code)));
+    let partitions = partitions
+        .map(|partition| partition_response(version, partition.partition_index, Err(code)));
     ListOffsetsTopicResponse { name: topic.name.detached(), partitions: partitions.collect() }
 }
 
@@ -61,23 +73,27 @@ fn look_up(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,
     request: &ListOffsetsRequest,
-    barred: Vec<ListOffsetsTopicResponse>,
+    denied: Vec<ListOffsetsTopicResponse>,
 ) -> ListOffsetsResponse {
     // -1 is a consumer; -2 is a debugging consumer, which also sees uncommitted records.
     let is_consumer = request.replica_id == -1;
-    let reach = if is_consumer { Reach::of_consumer(request.isolation_level) } else { Reach::End };
+    let reach = if is_consumer {
+        FetchIsolation::for_consumer(request.isolation_level)
+    } else {
+        FetchIsolation::LogEnd
+    };
     let mut seen = HashSet::new();
-    let mut twice = HashSet::new();
+    let mut duplicates = HashSet::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let key = (topic.name.clone(), partition.partition_index);
             if !seen.insert(key.clone()) {
-                twice.insert(key);
+                duplicates.insert(key);
             }
         }
     }
     // A partition that is listed twice gets a single result, which is an error.
-    let mut refused = HashSet::new();
+    let mut reported = HashSet::new();
     let topics = request
         .topics
         .iter()
@@ -85,60 +101,60 @@ fn look_up(
         .map(|topic| {
             let partitions = topic.partitions.iter().filter_map(|partition| {
                 let key = (topic.name.clone(), partition.partition_index);
-                let found = if !twice.contains(&key) {
-                    find(replicas, ctx, reach, &topic.name, partition)
-                } else if refused.insert(key) {
+                let found = if !duplicates.contains(&key) {
+                    find_offset(replicas, ctx, reach, &topic.name, partition)
+                } else if reported.insert(key) {
                     Err(ErrorCode::InvalidRequest)
                 } else {
                     return None;
                 };
-                Some(answer(ctx.version, partition.partition_index, found))
+                Some(partition_response(ctx.version, partition.partition_index, found))
             });
             ListOffsetsTopicResponse {
                 name: topic.name.detached(),
                 partitions: partitions.collect(),
             }
         })
-        .chain(barred)
+        .chain(denied)
         .collect();
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
-fn find(
+fn find_offset(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,
-    reach: Reach,
+    reach: FetchIsolation,
     topic: &Str,
     partition: &ListOffsetsPartition,
-) -> Result<Option<Position>, ErrorCode> {
-    let seek = seek(partition.timestamp, ctx.version)?;
+) -> Result<Option<TimestampAndOffset>, ErrorCode> {
+    let seek = seek_target(partition.timestamp, ctx.version)?;
     let hosted = replicas.partitions.find(None, topic);
     let leader = replicas
-        .leader(hosted.as_ref(), None, topic, partition.partition_index)
-        .map_err(|refusal| refusal.code)?;
-    leader.seek(seek, reach, partition.current_leader_epoch)
+        .partition_or_error(hosted.as_ref(), None, topic, partition.partition_index)
+        .map_err(|rejection| rejection.code)?;
+    leader.list_offset(seek, reach, partition.current_leader_epoch)
 }
 
 /// Decodes the special timestamps, each of which requires a minimum version.
-fn seek(timestamp: i64, version: i16) -> Result<Seek, ErrorCode> {
-    let (seek, since) = match timestamp {
-        0.. => (Seek::Timestamp(timestamp), 0),
-        -1 => (Seek::Latest, 0),
-        -2 => (Seek::Earliest, 0),
-        -3 => (Seek::MaxTimestamp, 7),
-        -4 => (Seek::Earliest, 8),
+fn seek_target(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
+    let (seek_target, min_version) = match timestamp {
+        0.. => (OffsetSpec::Timestamp(timestamp), 0),
+        -1 => (OffsetSpec::Latest, 0),
+        -2 => (OffsetSpec::Earliest, 0),
+        -3 => (OffsetSpec::MaxTimestamp, 7),
+        -4 => (OffsetSpec::Earliest, 8),
         // Tiered storage is not supported, so these offsets never exist.
-        -5 => (Seek::Nowhere, 9),
-        -6 => (Seek::Nowhere, 11),
+        -5 => (OffsetSpec::TieredOnly, 9),
+        -6 => (OffsetSpec::TieredOnly, 11),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
-    if version < since { Err(ErrorCode::UnsupportedVersion) } else { Ok(seek) }
+    if version < min_version { Err(ErrorCode::UnsupportedVersion) } else { Ok(seek_target) }
 }
 
-fn answer(
+fn partition_response(
     version: i16,
     partition_index: i32,
-    found: Result<Option<Position>, ErrorCode>,
+    found: Result<Option<TimestampAndOffset>, ErrorCode>,
 ) -> ListOffsetsPartitionResponse {
     let mut response = ListOffsetsPartitionResponse { partition_index, ..Default::default() };
     match found {
@@ -151,7 +167,7 @@ fn answer(
         }
         Ok(None) => {}
         Err(code) => {
-            response.error_code = known_to(ApiKey::ListOffsets, version, code).code();
+            response.error_code = downgrade_error(ApiKey::ListOffsets, version, code).code();
         }
     }
     response

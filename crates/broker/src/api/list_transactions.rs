@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, txn_error};
+use ottla_coordinator_service::{Coordinators, txn_error};
 use ottla_group::compile_regex;
 use ottla_protocol::ListTransactionsRequest;
 use ottla_protocol::list_transactions_response::{ListTransactionsResponse, TransactionState};
 use ottla_txn::{ListFilter, Request, Response, Status, TxnError};
 use ottla_types::{ErrorCode, ProducerId};
 
-use crate::coordinated::reply_all;
+use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -20,16 +20,19 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: ListTransactionsRequest,
 ) -> Reply<ListTransactionsResponse> {
-    let failed = |error: ErrorCode| {
+    let error_reply = |error: ErrorCode| {
         Reply::Now(ListTransactionsResponse { error_code: error.code(), ..Default::default() })
     };
     let pattern = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
     let Ok(pattern) = pattern.map(compile_regex).transpose() else {
-        return failed(ErrorCode::InvalidRegularExpression);
+        return error_reply(ErrorCode::InvalidRegularExpression);
     };
-    let named = |name: &Str| Status::ALL.into_iter().find(|status| status.name() == &**name);
-    let (known, unknown): (Vec<_>, Vec<_>) =
-        request.state_filters.iter().map(|name| (name, named(name))).partition(|it| it.1.is_some());
+    let parse_status = |name: &Str| Status::ALL.into_iter().find(|status| status.name() == &**name);
+    let (known, unknown): (Vec<_>, Vec<_>) = request
+        .state_filters
+        .iter()
+        .map(|name| (name, parse_status(name)))
+        .partition(|it| it.1.is_some());
     let filter = ListFilter {
         producers: request
             .producer_id_filters
@@ -43,12 +46,12 @@ pub(crate) fn handle(
     };
     let unknown_state_filters = unknown.into_iter().map(|(name, _)| name.detached()).collect();
     let ctx = ctx.clone();
-    reply_all(coordinators.transactions.ask_all(&Request::List(filter)), move |answers| {
-        let mut all = Vec::new();
-        for answer in answers {
-            let Response::List(listed) = answer else { unreachable!("expected a List response") };
+    reply_all(coordinators.transactions.submit_to_all(&Request::List(filter)), move |responses| {
+        let mut transactions = Vec::new();
+        for response in responses {
+            let Response::List(listed) = response else { unreachable!("expected a List response") };
             match listed {
-                Ok(listed) => all.extend(listed),
+                Ok(listed) => transactions.extend(listed),
                 // The shard has moved to another broker since the request arrived.
                 Err(TxnError::NotCoordinator) => {}
                 Err(error) => {
@@ -57,9 +60,10 @@ pub(crate) fn handle(
                 }
             }
         }
-        all.retain(|listed| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&listed.id)));
-        all.retain(|listed| ctx.check_transactional_id(&listed.id).is_ok());
-        let states = all.into_iter().map(|listed| TransactionState {
+        transactions
+            .retain(|listed| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&listed.id)));
+        transactions.retain(|listed| ctx.check_transactional_id(&listed.id).is_ok());
+        let states = transactions.into_iter().map(|listed| TransactionState {
             transactional_id: Str::from(listed.id.as_str()),
             producer_id: listed.producer.to_wire(),
             transaction_state: Str::from_static(listed.status.name()),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_links::NodeContext;
+use ottla_node_context::NodeContext;
 use ottla_partitions::{DirectoryView, MoveError, MoveView, ReplicaManager};
 use ottla_protocol::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use ottla_protocol::alter_replica_log_dirs_response::{
@@ -28,17 +28,17 @@ pub(crate) fn describe(
         let error_code = code.code();
         return Reply::Now(DescribeLogDirsResponse { error_code, ..Default::default() });
     }
-    let wanted = |topic: &str, partition: i32| match &request.topics {
+    let is_requested = |topic: &str, partition: i32| match &request.topics {
         None => true,
-        Some(topics) => {
-            topics.iter().any(|asked| asked.topic == topic && asked.partitions.contains(&partition))
-        }
+        Some(topics) => topics
+            .iter()
+            .any(|requested| requested.topic == topic && requested.partitions.contains(&partition)),
     };
     let views = replicas.directories.views();
     // Before metadata.version 4.3-IV0, the controller does not support cordoned directories.
     let version = node.image.load().metadata_version();
-    let tells_cordoned = version.is_some_and(|version| version.cordoned_directories());
-    let is_offline = |(place, view): (usize, &DirectoryView)| view.offline.then_some(place);
+    let reports_cordoned = version.is_some_and(|version| version.cordoned_directories());
+    let is_offline = |(dir_index, view): (usize, &DirectoryView)| view.offline.then_some(dir_index);
     let offline: Vec<usize> = views.iter().enumerate().filter_map(is_offline).collect();
     let mut results: Vec<_> = views
         .into_iter()
@@ -48,31 +48,31 @@ pub(crate) fn describe(
             topics: Vec::new(),
             total_bytes: view.total_bytes,
             usable_bytes: view.usable_bytes,
-            is_cordoned: view.cordoned && tells_cordoned,
+            is_cordoned: view.cordoned && reports_cordoned,
         })
         .collect();
     let mut topics: BTreeMap<(usize, String), Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    let mut add = |place: usize, topic: &str, described: DescribeLogDirsPartition| {
-        if !offline.contains(&place) && wanted(topic, described.partition_index) {
-            topics.entry((place, topic.to_owned())).or_default().push(described);
+    let mut add = |dir_index: usize, topic: &str, described: DescribeLogDirsPartition| {
+        if !offline.contains(&dir_index) && is_requested(topic, described.partition_index) {
+            topics.entry((dir_index, topic.to_owned())).or_default().push(described);
         }
     };
     let size = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     for partition in replicas.partitions.all() {
-        let (name, figures) = (partition.topic_partition(), partition.figures());
+        let (name, stats) = (partition.topic_partition(), partition.stats());
         let described = DescribeLogDirsPartition {
             partition_index: name.partition.to_wire(),
-            partition_size: size(figures.bytes),
+            partition_size: size(stats.bytes),
             ..Default::default()
         };
         add(partition.directory(), &name.topic, described);
     }
     for MoveView { partition, target, end, bytes } in replicas.directories.move_views() {
-        let (name, figures) = (partition.topic_partition(), partition.figures());
+        let (name, stats) = (partition.topic_partition(), partition.stats());
         let described = DescribeLogDirsPartition {
             partition_index: name.partition.to_wire(),
             partition_size: size(bytes),
-            offset_lag: figures.log_end.to_wire() - end.to_wire(),
+            offset_lag: stats.log_end.to_wire() - end.to_wire(),
             is_future_key: true,
         };
         add(target, &name.topic, described);
@@ -93,14 +93,15 @@ pub(crate) fn alter(
     ctx: &RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> Reply<AlterReplicaLogDirsResponse> {
-    let right = ctx.check_cluster();
+    let authorized = ctx.check_cluster();
     let mut topics: BTreeMap<String, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             let results = topics.entry(topic.name.to_string()).or_default();
             for &partition_index in &topic.partitions {
-                let place = |()| place(replicas, &dir.path, &topic.name, partition_index);
-                let outcome = right.and_then(place);
+                let alter_replica_dir =
+                    |()| alter_replica_dir(replicas, &dir.path, &topic.name, partition_index);
+                let outcome = authorized.and_then(alter_replica_dir);
                 let error_code = outcome.map_or_else(ErrorCode::code, |()| 0);
                 results.push(AlterReplicaLogDirPartitionResult { partition_index, error_code });
             }
@@ -117,7 +118,7 @@ pub(crate) fn alter(
 }
 
 // The checks run in the same order as in Kafka (ReplicaManager.alterReplicaLogDirs).
-fn place(
+fn alter_replica_dir(
     replicas: &ReplicaManager,
     path: &str,
     topic: &str,
@@ -129,13 +130,13 @@ fn place(
     let name = TopicPartition::new(name, index);
     let target = replicas.directories.check_target(path, &name).map_err(MoveError::code)?;
     let hosted = replicas.partitions.find(None, topic);
-    match replicas.leader(hosted.as_ref(), None, topic, partition) {
-        Ok(found) if found.figures().failed => Err(ErrorCode::KafkaStorageError),
-        Ok(found) => replicas.directories.begin_move(&found, target).map_err(MoveError::code),
-        Err(refusal) if refusal.code == ErrorCode::KafkaStorageError => Err(refusal.code),
-        Err(refusal) => {
-            replicas.directories.prefer(name, target);
-            Err(match refusal.code {
+    match replicas.partition_or_error(hosted.as_ref(), None, topic, partition) {
+        Ok(replica) if replica.stats().failed => Err(ErrorCode::KafkaStorageError),
+        Ok(replica) => replicas.directories.begin_move(&replica, target).map_err(MoveError::code),
+        Err(rejection) if rejection.code == ErrorCode::KafkaStorageError => Err(rejection.code),
+        Err(rejection) => {
+            replicas.directories.set_preferred_dir(name, target);
+            Err(match rejection.code {
                 ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,
                 other => other,
             })

@@ -7,8 +7,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_links::NodeContext;
 use ottla_metadata::{ClusterImage, PartitionView, ReplicaProblem, TopicImage};
+use ottla_node_context::NodeContext;
 use ottla_partitions::is_internal;
 use ottla_protocol::ApiKey;
 use ottla_protocol::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -17,49 +17,49 @@ use ottla_protocol::metadata_response::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicName};
 
-use crate::error_code::known_to;
+use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
-use crate::topic_creation::TopicCreation;
+use crate::topic_creation::AutoTopicCreator;
 
 /// Handles one request.
 pub(crate) fn handle(
-    (node, topic_creation): (&Arc<NodeContext>, &Arc<TopicCreation>),
+    (node, topic_creation): (&Arc<NodeContext>, &Arc<AutoTopicCreator>),
     ctx: &RequestContext,
     request: MetadataRequest,
 ) -> Reply<MetadataResponse> {
     let image = node.image.load_full();
-    let all = match &request.topics {
+    let all_topics = match &request.topics {
         None => true,
         Some(topics) => ctx.version == 0 && topics.is_empty(),
     };
-    let topics = if all {
+    let topics = if all_topics {
         let topics = image.topic_ids().values().filter_map(|id| image.topic_by_id(*id));
-        let shown = topics.filter(|topic| ctx.shows_topic(&topic.name));
-        shown.map(|topic| found(&image, topic, ctx)).collect()
+        let visible = topics.filter(|topic| ctx.may_describe_topic(&topic.name));
+        visible.map(|topic| describe_topic(&image, topic, ctx)).collect()
     } else {
-        let mut asked = request.topics.unwrap_or_default();
+        let mut requested = request.topics.unwrap_or_default();
         let named_by_id =
-            asked.iter().any(|topic| !topic.topic_id.is_zero() || topic.name.is_none());
+            requested.iter().any(|topic| !topic.topic_id.is_zero() || topic.name.is_none());
         if named_by_id && ctx.version < 12 {
-            return Reply::Now(ids_too_early(&asked));
+            return Reply::Now(topic_ids_unsupported_response(&requested));
         }
-        ask_once(&mut asked);
+        dedup_topics(&mut requested);
         let auto_create = node.config.load().topics.auto_create
             && (ctx.version < 4 || request.allow_auto_topic_creation);
-        let (answers, missing) = answers(&image, &asked, ctx, auto_create);
+        let (results, missing) = topic_results(&image, &requested, ctx, auto_create);
         if auto_create {
             topic_creation.create_missing(missing, Some(ctx));
         }
-        answers
+        results
     };
     let mut topics: Vec<MetadataResponseTopic> = topics;
     if request.include_topic_authorized_operations {
-        topics.iter_mut().for_each(|topic| tell_operations(topic, ctx));
+        topics.iter_mut().for_each(|topic| set_authorized_operations(topic, ctx));
     }
     let mut response = MetadataResponse {
         brokers: brokers(&image, &ctx.listener),
         cluster_id: Some(Str::from(node.cluster_id())),
-        controller_id: NodeId::option_to_wire(some_alive_broker(node, &image)),
+        controller_id: NodeId::option_to_wire(any_alive_broker(node, &image)),
         topics,
         ..Default::default()
     };
@@ -70,18 +70,18 @@ pub(crate) fn handle(
 }
 
 /// Sets the authorized operations of a topic that the client may describe, even if the topic does not exist.
-fn tell_operations(topic: &mut MetadataResponseTopic, ctx: &RequestContext) {
-    let is_hidden = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
-    if let Some(name) = topic.name.as_deref().filter(|_| !is_hidden) {
+fn set_authorized_operations(topic: &mut MetadataResponseTopic, ctx: &RequestContext) {
+    let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
+    if let Some(name) = topic.name.as_deref().filter(|_| !is_denied) {
         topic.topic_authorized_operations = ctx.topic_operations(name);
     }
 }
 
 /// Removes duplicate topics; if any topic is requested by id, names are ignored.
-fn ask_once(asked: &mut Vec<MetadataRequestTopic>) {
-    let by_id = asked.iter().any(|topic| !topic.topic_id.is_zero());
+fn dedup_topics(requested: &mut Vec<MetadataRequestTopic>) {
+    let by_id = requested.iter().any(|topic| !topic.topic_id.is_zero());
     let mut seen = HashSet::new();
-    asked.retain_mut(|topic| {
+    requested.retain_mut(|topic| {
         if by_id {
             topic.name = None;
         }
@@ -91,20 +91,20 @@ fn ask_once(asked: &mut Vec<MetadataRequestTopic>) {
 
 /// Rejects a request by topic id in versions 10 and 11, which have the field but do not support it. Every topic gets
 /// the error.
-fn ids_too_early(asked: &[MetadataRequestTopic]) -> MetadataResponse {
-    let refused = |topic: &MetadataRequestTopic| MetadataResponseTopic {
+fn topic_ids_unsupported_response(requested: &[MetadataRequestTopic]) -> MetadataResponse {
+    let invalid = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
         name: Some(topic.name.as_ref().map(Str::detached).unwrap_or_default()),
         topic_id: topic.topic_id,
         ..Default::default()
     };
-    MetadataResponse { topics: asked.iter().map(refused).collect(), ..Default::default() }
+    MetadataResponse { topics: requested.iter().map(invalid).collect(), ..Default::default() }
 }
 
 /// The broker to report as the controller: this one if it is unfenced, otherwise any unfenced broker.
-pub(crate) fn some_alive_broker(node: &NodeContext, image: &ClusterImage) -> Option<NodeId> {
-    let alive = |id: &NodeId| image.broker(*id).is_some_and(|broker| !broker.fenced);
-    Some(node.id()).filter(alive).or_else(|| image.brokers().keys().copied().find(alive))
+pub(crate) fn any_alive_broker(node: &NodeContext, image: &ClusterImage) -> Option<NodeId> {
+    let is_alive = |id: &NodeId| image.broker(*id).is_some_and(|broker| !broker.fenced);
+    Some(node.id()).filter(is_alive).or_else(|| image.brokers().keys().copied().find(is_alive))
 }
 
 fn brokers(image: &ClusterImage, listener: &str) -> Vec<MetadataResponseBroker> {
@@ -121,54 +121,56 @@ fn brokers(image: &ClusterImage, listener: &str) -> Vec<MetadataResponseBroker> 
 
 /// Returns the results for the requested topics, and the missing topics that may be auto-created. As in Kafka,
 /// unauthorized topics come last.
-fn answers(
+fn topic_results(
     image: &ClusterImage,
-    asked: &[MetadataRequestTopic],
+    requested: &[MetadataRequestTopic],
     ctx: &RequestContext,
     auto_create: bool,
 ) -> (Vec<MetadataResponseTopic>, Vec<TopicName>) {
-    let (mut answers, mut uncreated, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut topic_results, mut create_denied, mut describe_denied) =
+        (Vec::new(), Vec::new(), Vec::new());
     let mut missing = Vec::new();
-    for topic in asked {
+    for topic in requested {
         let Some(name) = &topic.name else {
             let id = TopicId(topic.topic_id);
-            let right = image.topic_by_id(id).map_or(Ok(()), |found| ctx.check_topic(&found.name));
-            match right {
-                Ok(()) => answers.push(by_id(image, id, ctx)),
+            let authorized =
+                image.topic_by_id(id).map_or(Ok(()), |found| ctx.check_topic(&found.name));
+            match authorized {
+                Ok(()) => topic_results.push(describe_by_id(image, id, ctx)),
                 // The topic id is not secret, but the name is.
-                Err(code) => hidden.push(barred(code, None, id)),
+                Err(code) => describe_denied.push(topic_error(code, None, id)),
             }
             continue;
         };
         if let Err(code) = ctx.check_topic(name) {
-            hidden.push(barred(code, Some(name.detached()), TopicId::default()));
+            describe_denied.push(topic_error(code, Some(name.detached()), TopicId::default()));
             continue;
         }
         if auto_create && image.topic(name).is_none() && !ctx.may_create(name) {
             let is_internal = TopicName::parse(name).is_ok_and(|name| is_internal(&name));
             let code = ErrorCode::TopicAuthorizationFailed;
-            let refused = barred(code, Some(name.detached()), TopicId::default());
-            uncreated.push(MetadataResponseTopic { is_internal, ..refused });
+            let entry = topic_error(code, Some(name.detached()), TopicId::default());
+            create_denied.push(MetadataResponseTopic { is_internal, ..entry });
             continue;
         }
-        answers.push(by_name(image, name, ctx, &mut missing));
+        topic_results.push(describe_by_name(image, name, ctx, &mut missing));
     }
-    answers.extend(uncreated.into_iter().chain(hidden));
-    (answers, missing)
+    topic_results.extend(create_denied.into_iter().chain(describe_denied));
+    (topic_results, missing)
 }
 
-fn barred(code: ErrorCode, name: Option<Str>, id: TopicId) -> MetadataResponseTopic {
+fn topic_error(code: ErrorCode, name: Option<Str>, id: TopicId) -> MetadataResponseTopic {
     MetadataResponseTopic { error_code: code.code(), name, topic_id: id.0, ..Default::default() }
 }
 
-fn by_name(
+fn describe_by_name(
     image: &ClusterImage,
     name: &Str,
     ctx: &RequestContext,
     missing: &mut Vec<TopicName>,
 ) -> MetadataResponseTopic {
     if let Some(topic) = image.topic(name) {
-        return found(image, topic, ctx);
+        return describe_topic(image, topic, ctx);
     }
     let (code, internal) = match TopicName::parse(name) {
         Ok(valid) => {
@@ -186,9 +188,13 @@ fn by_name(
     }
 }
 
-fn by_id(image: &ClusterImage, id: TopicId, ctx: &RequestContext) -> MetadataResponseTopic {
+fn describe_by_id(
+    image: &ClusterImage,
+    id: TopicId,
+    ctx: &RequestContext,
+) -> MetadataResponseTopic {
     match image.topic_by_id(id) {
-        Some(topic) => found(image, topic, ctx),
+        Some(topic) => describe_topic(image, topic, ctx),
         None => MetadataResponseTopic {
             error_code: ErrorCode::UnknownTopicId.code(),
             name: None,
@@ -198,12 +204,16 @@ fn by_id(image: &ClusterImage, id: TopicId, ctx: &RequestContext) -> MetadataRes
     }
 }
 
-fn found(image: &ClusterImage, topic: &TopicImage, ctx: &RequestContext) -> MetadataResponseTopic {
+fn describe_topic(
+    image: &ClusterImage,
+    topic: &TopicImage,
+    ctx: &RequestContext,
+) -> MetadataResponseTopic {
     let partitions = topic
         .partitions
         .iter()
         .map(|(index, state)| {
-            partition(image.partition_view(*index, state, &ctx.listener), ctx.version)
+            partition_to_wire(image.partition_view(*index, state, &ctx.listener), ctx.version)
         })
         .collect();
     MetadataResponseTopic {
@@ -215,29 +225,29 @@ fn found(image: &ClusterImage, topic: &TopicImage, ctx: &RequestContext) -> Meta
     }
 }
 
-fn partition(view: PartitionView, version: i16) -> MetadataResponsePartition {
+fn partition_to_wire(view: PartitionView, version: i16) -> MetadataResponsePartition {
     MetadataResponsePartition {
         error_code: view.leader.err().map_or(0, |problem| problem_code(problem, version).code()),
         partition_index: PartitionIndex::to_wire(view.partition),
         leader_id: NodeId::option_to_wire(view.leader.ok()),
         leader_epoch: LeaderEpoch::to_wire(view.leader_epoch),
-        replica_nodes: ids(&view.replicas),
-        isr_nodes: ids(&view.isr),
-        offline_replicas: ids(&view.offline),
+        replica_nodes: node_ids_to_wire(&view.replicas),
+        isr_nodes: node_ids_to_wire(&view.isr),
+        offline_replicas: node_ids_to_wire(&view.offline),
     }
 }
 
 fn problem_code(problem: ReplicaProblem, version: i16) -> ErrorCode {
     match problem {
         ReplicaProblem::NoListener => {
-            known_to(ApiKey::Metadata, version, ErrorCode::ListenerNotFound)
+            downgrade_error(ApiKey::Metadata, version, ErrorCode::ListenerNotFound)
         }
         ReplicaProblem::NoLeader => ErrorCode::LeaderNotAvailable,
     }
 }
 
 /// Converts node ids to their wire form.
-pub(crate) fn ids(nodes: &[NodeId]) -> Vec<i32> {
+pub(crate) fn node_ids_to_wire(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.to_wire()).collect()
 }
 
@@ -246,48 +256,63 @@ mod tests {
     use ottla_auth::{CLUSTER_NAME, Operation, ResourceType};
 
     use super::*;
-    use crate::authorization::testing::{May, request_of};
+    use crate::authorization::testing::{GrantedAcls, request_context};
 
-    fn named(name: &str) -> MetadataRequestTopic {
+    fn requested_topic(name: &str) -> MetadataRequestTopic {
         MetadataRequestTopic { name: Some(Str::from(name)), ..Default::default() }
     }
 
     /// Requests the missing topics `a` and `b`. Returns their names and error codes, and the topics that may be
     /// auto-created.
-    fn ask(may: Option<May<'_>>, auto_create: bool) -> String {
-        let ctx = request_of(ApiKey::Metadata, 12, may);
-        let (answers, missing) =
-            answers(&ClusterImage::new(), &[named("a"), named("b")], &ctx, auto_create);
+    fn request_missing_topics(acls: Option<GrantedAcls<'_>>, auto_create: bool) -> String {
+        let ctx = request_context(ApiKey::Metadata, 12, acls);
+        let (results, missing) = topic_results(
+            &ClusterImage::new(),
+            &[requested_topic("a"), requested_topic("b")],
+            &ctx,
+            auto_create,
+        );
         let text = |topic: &MetadataResponseTopic| {
             format!("{}:{}", topic.name.as_deref().unwrap_or_default(), topic.error_code)
         };
-        let answers: Vec<_> = answers.iter().map(text).collect();
+        let results: Vec<_> = results.iter().map(text).collect();
         let missing: Vec<_> = missing.iter().map(|name| name.as_str()).collect();
-        format!("{} missing {}", answers.join(" "), missing.join(" "))
+        format!("{} missing {}", results.join(" "), missing.join(" "))
     }
 
     #[test]
-    fn rights_to_a_missing_topic_are_told_to_a_client_that_may_see_it() {
+    fn missing_topic_reports_authorized_operations_only_if_describable() {
         let describe = (Operation::Describe, ResourceType::Topic, "a");
-        let ctx = request_of(ApiKey::Metadata, 12, Some(&[describe]));
-        let (mut answers, _) =
-            answers(&ClusterImage::new(), &[named("a"), named("b")], &ctx, false);
-        answers.iter_mut().for_each(|topic| tell_operations(topic, &ctx));
-        let told: Vec<_> = answers.iter().map(|topic| topic.topic_authorized_operations).collect();
-        assert_eq!(told, [1 << Operation::Describe.code(), i32::MIN]);
+        let ctx = request_context(ApiKey::Metadata, 12, Some(&[describe]));
+        let (mut results, _) = topic_results(
+            &ClusterImage::new(),
+            &[requested_topic("a"), requested_topic("b")],
+            &ctx,
+            false,
+        );
+        results.iter_mut().for_each(|topic| set_authorized_operations(topic, &ctx));
+        let operations: Vec<_> =
+            results.iter().map(|topic| topic.topic_authorized_operations).collect();
+        assert_eq!(operations, [1 << Operation::Describe.code(), i32::MIN]);
     }
 
     #[test]
-    fn a_topic_is_created_only_for_a_client_that_may_see_and_create_it() {
+    fn auto_creation_requires_describe_and_create_acls() {
         let (topic, cluster) = (ResourceType::Topic, ResourceType::Cluster);
-        let see = |name| (Operation::Describe, topic, name);
-        assert_eq!(ask(None, true), "a:3 b:3 missing a b");
-        assert_eq!(ask(Some(&[]), true), "a:29 b:29 missing ");
-        assert_eq!(ask(Some(&[see("b")]), false), "b:3 a:29 missing b");
-        assert_eq!(ask(Some(&[see("b")]), true), "b:29 a:29 missing ");
+        let describe_acl = |name| (Operation::Describe, topic, name);
+        assert_eq!(request_missing_topics(None, true), "a:3 b:3 missing a b");
+        assert_eq!(request_missing_topics(Some(&[]), true), "a:29 b:29 missing ");
+        assert_eq!(request_missing_topics(Some(&[describe_acl("b")]), false), "b:3 a:29 missing b");
+        assert_eq!(request_missing_topics(Some(&[describe_acl("b")]), true), "b:29 a:29 missing ");
         let create = (Operation::Create, topic, "b");
-        assert_eq!(ask(Some(&[see("a"), see("b"), create]), true), "b:3 a:29 missing b");
+        assert_eq!(
+            request_missing_topics(Some(&[describe_acl("a"), describe_acl("b"), create]), true),
+            "b:3 a:29 missing b"
+        );
         let create = (Operation::Create, cluster, CLUSTER_NAME);
-        assert_eq!(ask(Some(&[see("b"), create]), true), "b:3 a:29 missing b");
+        assert_eq!(
+            request_missing_topics(Some(&[describe_acl("b"), create]), true),
+            "b:3 a:29 missing b"
+        );
     }
 }

@@ -62,7 +62,7 @@ use crate::request::ListenerKind;
 pub(crate) use route::route;
 
 /// APIs supported on a broker listener.
-const BROKER: &[ApiKey] = &[
+const BROKER_APIS: &[ApiKey] = &[
     ApiKey::Produce,
     ApiKey::Fetch,
     ApiKey::ListOffsets,
@@ -143,7 +143,7 @@ const BROKER: &[ApiKey] = &[
 ];
 
 /// APIs supported on a controller listener.
-const CONTROLLER: &[ApiKey] = &[
+const CONTROLLER_APIS: &[ApiKey] = &[
     ApiKey::Fetch,
     ApiKey::SaslHandshake,
     ApiKey::ApiVersions,
@@ -183,15 +183,15 @@ const CONTROLLER: &[ApiKey] = &[
 ];
 
 /// The APIs and version ranges that a listener advertises, sorted by API key.
-pub(crate) fn advertised(kind: ListenerKind) -> Vec<(ApiKey, i16, i16)> {
+pub(crate) fn advertised_versions(kind: ListenerKind) -> Vec<(ApiKey, i16, i16)> {
     let list = match kind {
-        ListenerKind::Broker => BROKER,
-        ListenerKind::Controller => CONTROLLER,
+        ListenerKind::Broker => BROKER_APIS,
+        ListenerKind::Controller => CONTROLLER_APIS,
     };
     let mut apis: Vec<_> = list
         .iter()
         .map(|&api| {
-            let (low, high) = (*api.versions().start(), newest(api));
+            let (low, high) = (*api.versions().start(), max_version(api));
             // KAFKA-18659: librdkafka needs Produce 0 to be advertised, although versions 0 to 2 are rejected.
             (api, if api == ApiKey::Produce { 0 } else { low }, high)
         })
@@ -201,15 +201,15 @@ pub(crate) fn advertised(kind: ListenerKind) -> Vec<(ApiKey, i16, i16)> {
 }
 
 /// Whether a listener serves this version of an API.
-pub(crate) fn offers(kind: ListenerKind, api: ApiKey, version: i16) -> bool {
+pub(crate) fn is_supported(kind: ListenerKind, api: ApiKey, version: i16) -> bool {
     let list = match kind {
-        ListenerKind::Broker => BROKER,
-        ListenerKind::Controller => CONTROLLER,
+        ListenerKind::Broker => BROKER_APIS,
+        ListenerKind::Controller => CONTROLLER_APIS,
     };
-    list.contains(&api) && *api.versions().start() <= version && version <= newest(api)
+    list.contains(&api) && *api.versions().start() <= version && version <= max_version(api)
 }
 
-fn newest(api: ApiKey) -> i16 {
+fn max_version(api: ApiKey) -> i16 {
     match api {
         // Version 1 adds the topology descriptions of Kafka 4.4, which are not supported.
         ApiKey::StreamsGroupDescribe => 0,

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{
     CommittedOffset, GroupId, OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, Request,
     Response,
 };
-use ottla_links::NodeContext;
 use ottla_metadata::{ClusterImage, TopicImage};
+use ottla_node_context::NodeContext;
 use ottla_protocol::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -23,15 +23,15 @@ use ottla_protocol::offset_commit_response::{
 use ottla_types::{ErrorCode, Generation, LeaderEpoch, PartitionIndex, TopicId};
 
 use crate::api::by_topic::ByTopic;
-use crate::coordinated::IntoReply;
+use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
 /// First version that identifies topics by id (KIP-848).
-const TOPIC_IDS: i16 = 10;
+const TOPIC_IDS_VERSION: i16 = 10;
 /// First version that returns an error for an unknown group.
-const GROUP_ID_NOT_FOUND: i16 = 9;
+const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
 /// Last version with a retention time.
-const RETENTION_TO: i16 = 4;
+const LAST_RETENTION_VERSION: i16 = 4;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -40,17 +40,17 @@ pub(crate) fn handle(
     request: OffsetCommitRequest,
 ) -> Reply<OffsetCommitResponse> {
     let image = node.image.load_full();
-    let by_id = ctx.version >= TOPIC_IDS;
+    let by_id = ctx.version >= TOPIC_IDS_VERSION;
     if let Err(code) = ctx.check_group(&request.group_id) {
-        return Reply::Now(refused(request.topics, by_id, code));
+        return Reply::Now(error_response(request.topics, by_id, code));
     }
-    let mut answers = Answers::new(by_id);
+    let mut builder = CommitResponseBuilder::new(by_id);
     let mut topics = Vec::new();
     for topic in request.topics {
-        topics.extend(resolve(&image, ctx, by_id, topic, &mut answers));
+        topics.extend(resolve_topic(&image, ctx, by_id, topic, &mut builder));
     }
     if topics.is_empty() {
-        return Reply::Now(answers.done());
+        return Reply::Now(builder.build());
     }
     let group = GroupId::from(&*request.group_id);
     let retention = request.retention_time_ms;
@@ -59,36 +59,36 @@ pub(crate) fn handle(
         generation: Generation::from_wire(request.generation_id_or_member_epoch),
         member: request.member_id.as_str().into(),
         instance: request.group_instance_id.map(|id| id.as_str().into()),
-        retention: (ctx.version <= RETENTION_TO && retention != -1)
+        retention: (ctx.version <= LAST_RETENTION_VERSION && retention != -1)
             .then(|| Duration::from_millis(u64::try_from(retention).unwrap_or_default())),
-        knows_group_id_not_found: ctx.version >= GROUP_ID_NOT_FOUND,
+        knows_group_id_not_found: ctx.version >= GROUP_ID_NOT_FOUND_VERSION,
         topics,
     };
     coordinators
         .groups
-        .ask(&group, Request::OffsetCommit(request))
-        .reply(move |response| answer(response, answers))
+        .submit(&group, Request::OffsetCommit(request))
+        .reply(move |response| to_response(response, builder))
 }
 
 /// The response to a client that is not authorized for the group or transactional id. Every partition gets the error.
-pub(super) fn refused(
+pub(super) fn error_response(
     topics: impl IntoIterator<Item = OffsetCommitRequestTopic>,
     by_id: bool,
     code: ErrorCode,
 ) -> OffsetCommitResponse {
-    let mut answers = Answers::new(by_id);
-    topics.into_iter().for_each(|topic| answers.refuse(&topic, code));
-    answers.done()
+    let mut builder = CommitResponseBuilder::new(by_id);
+    topics.into_iter().for_each(|topic| builder.reject_topic(&topic, code));
+    builder.build()
 }
 
 /// Resolves a topic and returns its existing partitions. Adds an error to `builder` for each unknown or unauthorized
 /// partition.
-pub(super) fn resolve(
+pub(super) fn resolve_topic(
     image: &ClusterImage,
     ctx: &RequestContext,
     by_id: bool,
     topic: OffsetCommitRequestTopic,
-    answers: &mut Answers,
+    builder: &mut CommitResponseBuilder,
 ) -> Option<OffsetCommitTopic> {
     let id = TopicId(topic.topic_id);
     let found: Option<&Arc<TopicImage>> =
@@ -97,11 +97,11 @@ pub(super) fn resolve(
         if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
     // An unknown topic id has no name to authorize.
     let name = if by_id { found.map(|found| found.name.as_str()) } else { Some(&*topic.name) };
-    let right = name.map_or(Ok(()), |name| ctx.check_topic(name));
-    let found = match right.and_then(|()| found.ok_or(unknown)) {
+    let authorized = name.map_or(Ok(()), |name| ctx.check_topic(name));
+    let found = match authorized.and_then(|()| found.ok_or(unknown)) {
         Ok(found) => found,
         Err(code) => {
-            answers.refuse(&topic, code);
+            builder.reject_topic(&topic, code);
             return None;
         }
     };
@@ -110,10 +110,10 @@ pub(super) fn resolve(
         let index = PartitionIndex::from_wire(partition.partition_index)
             .filter(|index| found.partitions.contains_key(index));
         match index {
-            Some(index) => partitions.push(wanted(index, partition)),
+            Some(index) => partitions.push(to_commit_partition(index, partition)),
             None => {
                 let code = ErrorCode::UnknownTopicOrPartition.code();
-                answers.add(&topic.name, id, partition.partition_index, code);
+                builder.add(&topic.name, id, partition.partition_index, code);
             }
         }
     }
@@ -121,7 +121,10 @@ pub(super) fn resolve(
     (!partitions.is_empty()).then_some(OffsetCommitTopic { topic, topic_id: found.id, partitions })
 }
 
-fn wanted(index: PartitionIndex, partition: OffsetCommitRequestPartition) -> OffsetCommitPartition {
+fn to_commit_partition(
+    index: PartitionIndex,
+    partition: OffsetCommitRequestPartition,
+) -> OffsetCommitPartition {
     OffsetCommitPartition {
         partition: index,
         offset: CommittedOffset(partition.committed_offset),
@@ -133,26 +136,29 @@ fn wanted(index: PartitionIndex, partition: OffsetCommitRequestPartition) -> Off
     }
 }
 
-pub(super) fn answer(response: Response, mut answers: Answers) -> OffsetCommitResponse {
+pub(super) fn to_response(
+    response: Response,
+    mut builder: CommitResponseBuilder,
+) -> OffsetCommitResponse {
     let Response::OffsetCommit(topics) = response else {
         unreachable!("expected an OffsetCommit response")
     };
     for topic in topics {
         for (index, result) in topic.partitions {
             let code = group_code(result.err());
-            answers.add(&topic.topic, topic.topic_id, index.to_wire(), code);
+            builder.add(&topic.topic, topic.topic_id, index.to_wire(), code);
         }
     }
-    answers.done()
+    builder.build()
 }
 
 /// Builds the response: first the partitions rejected here, then the coordinator's results.
-pub(super) struct Answers {
+pub(super) struct CommitResponseBuilder {
     by_id: bool,
     topics: ByTopic<(TopicId, String), OffsetCommitResponseTopic>,
 }
 
-impl Answers {
+impl CommitResponseBuilder {
     /// Creates an empty builder. `by_id` is set if the request identifies topics by id.
     pub(super) fn new(by_id: bool) -> Self {
         Self { by_id, topics: ByTopic::new() }
@@ -173,7 +179,7 @@ impl Answers {
     }
 
     /// Adds an error for every partition of a topic.
-    fn refuse(&mut self, topic: &OffsetCommitRequestTopic, code: ErrorCode) {
+    fn reject_topic(&mut self, topic: &OffsetCommitRequestTopic, code: ErrorCode) {
         for partition in &topic.partitions {
             let index = partition.partition_index;
             self.add(&topic.name, TopicId(topic.topic_id), index, code.code());
@@ -181,7 +187,7 @@ impl Answers {
     }
 
     /// Returns the finished response.
-    pub(super) fn done(self) -> OffsetCommitResponse {
+    pub(super) fn build(self) -> OffsetCommitResponse {
         OffsetCommitResponse { topics: self.topics.into_topics(), ..Default::default() }
     }
 }
@@ -192,18 +198,20 @@ mod tests {
     use ottla_protocol::ApiKey;
 
     use super::*;
-    use crate::authorization::testing::{May, request_of};
+    use crate::authorization::testing::{GrantedAcls, request_context};
 
     #[test]
-    fn a_client_without_the_right_does_not_learn_whether_a_topic_exists() {
-        let code = |may: Option<May<'_>>| {
+    fn unauthorized_client_does_not_learn_whether_a_topic_exists() {
+        let code = |acls: Option<GrantedAcls<'_>>| {
             let partitions = vec![OffsetCommitRequestPartition::default()];
             let name = Str::from("t");
             let topic = OffsetCommitRequestTopic { name, partitions, ..Default::default() };
-            let ctx = request_of(ApiKey::OffsetCommit, 9, may);
-            let mut answers = Answers::new(false);
-            assert!(resolve(&ClusterImage::new(), &ctx, false, topic, &mut answers).is_none());
-            answers.done().topics[0].partitions[0].error_code
+            let ctx = request_context(ApiKey::OffsetCommit, 9, acls);
+            let mut builder = CommitResponseBuilder::new(false);
+            assert!(
+                resolve_topic(&ClusterImage::new(), &ctx, false, topic, &mut builder).is_none()
+            );
+            builder.build().topics[0].partitions[0].error_code
         };
         assert_eq!(code(None), ErrorCode::UnknownTopicOrPartition.code());
         let read = (Operation::Read, ResourceType::Topic, "t");

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{GroupId, OffsetDelete, Request, Response, Topic};
-use ottla_links::NodeContext;
+use ottla_node_context::NodeContext;
 use ottla_protocol::offset_delete_request::OffsetDeleteRequest;
 use ottla_protocol::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -13,10 +13,10 @@ use ottla_protocol::offset_delete_response::{
 use ottla_types::{ErrorCode, PartitionIndex};
 
 use crate::api::by_topic::ByTopic;
-use crate::coordinated::IntoReply;
+use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
-type Answers = ByTopic<String, OffsetDeleteResponseTopic>;
+type TopicResults = ByTopic<String, OffsetDeleteResponseTopic>;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -30,34 +30,34 @@ pub(crate) fn handle(
     }
     let group = GroupId::from(&*request.group_id);
     let image = node.image.load_full();
-    let (mut topics, mut refused) = (Vec::new(), Answers::new());
+    let (mut topics, mut rejected) = (Vec::new(), TopicResults::new());
     for topic in request.topics {
-        let known = ctx
+        let resolved = ctx
             .check_topic(&topic.name)
             .and_then(|()| image.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition));
-        let code = known.err().unwrap_or(ErrorCode::UnknownTopicOrPartition).code();
-        let mut wanted = Vec::new();
+        let code = resolved.err().unwrap_or(ErrorCode::UnknownTopicOrPartition).code();
+        let mut to_delete = Vec::new();
         for partition in topic.partitions {
             let raw = partition.partition_index;
             let index = PartitionIndex::from_wire(raw)
-                .filter(|index| known.is_ok_and(|topic| topic.partitions.contains_key(index)));
+                .filter(|index| resolved.is_ok_and(|topic| topic.partitions.contains_key(index)));
             match index {
-                Some(index) => wanted.push(index),
-                None => add(&mut refused, &topic.name, raw, code),
+                Some(index) => to_delete.push(index),
+                None => add_result(&mut rejected, &topic.name, raw, code),
             }
         }
-        if !wanted.is_empty() {
-            topics.push((Topic::from(&*topic.name), wanted));
+        if !to_delete.is_empty() {
+            topics.push((Topic::from(&*topic.name), to_delete));
         }
     }
     let request = OffsetDelete { group: group.clone(), topics };
     coordinators
         .groups
-        .ask(&group, Request::OffsetDelete(request))
-        .reply(move |response| answer(response, refused))
+        .submit(&group, Request::OffsetDelete(request))
+        .reply(move |response| to_response(response, rejected))
 }
 
-fn answer(response: Response, refused: Answers) -> OffsetDeleteResponse {
+fn to_response(response: Response, rejected: TopicResults) -> OffsetDeleteResponse {
     let Response::OffsetDelete(result) = response else {
         unreachable!("expected an OffsetDelete response")
     };
@@ -68,17 +68,17 @@ fn answer(response: Response, refused: Answers) -> OffsetDeleteResponse {
             return OffsetDeleteResponse { error_code, ..Default::default() };
         }
     };
-    let mut topics = refused;
+    let mut topics = rejected;
     for topic in deleted {
         for (index, result) in topic.partitions {
-            add(&mut topics, &topic.topic, index.to_wire(), group_code(result.err()));
+            add_result(&mut topics, &topic.topic, index.to_wire(), group_code(result.err()));
         }
     }
     OffsetDeleteResponse { topics: topics.into_topics(), ..Default::default() }
 }
 
 /// Adds a partition result to its topic.
-fn add(topics: &mut Answers, name: &str, partition_index: i32, error_code: i16) {
+fn add_result(topics: &mut TopicResults, name: &str, partition_index: i32, error_code: i16) {
     let make = || OffsetDeleteResponseTopic { name: Str::from(name), ..Default::default() };
     if let Some(topic) = topics.topic(name.to_owned(), make) {
         topic.partitions.push(OffsetDeleteResponsePartition { partition_index, error_code });

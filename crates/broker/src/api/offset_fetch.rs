@@ -7,13 +7,13 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{CoordinatorAnswer, Coordinators, group_code};
+use ottla_coordinator_service::{CoordinatorResponse, Coordinators, group_code};
 use ottla_group::{
     Epoch, GroupError, GroupId, MemberId, OffsetFetch, OffsetFetchTopic, OffsetFetchTopicResult,
     OffsetValue, Request, Response,
 };
-use ottla_links::NodeContext;
 use ottla_metadata::ClusterImage;
+use ottla_node_context::NodeContext;
 use ottla_protocol::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
@@ -23,15 +23,15 @@ use ottla_protocol::offset_fetch_response::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, Uuid};
 
-use crate::coordinated::reply_all;
+use crate::coordinator_reply::reply_all;
 use crate::request::{Reply, RequestContext};
 
 /// First version with a group-level error field.
-const GROUP_ERROR: i16 = 2;
+const GROUP_ERROR_VERSION: i16 = 2;
 /// First version that supports multiple groups (KIP-709).
-const BATCHED: i16 = 8;
+const BATCHED_VERSION: i16 = 8;
 /// First version that identifies topics by id (KIP-848).
-const TOPIC_IDS: i16 = 10;
+const TOPIC_IDS_VERSION: i16 = 10;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -42,38 +42,38 @@ pub(crate) fn handle(
     let version = ctx.version;
     let image = node.image.load_full();
     let require_stable = request.require_stable;
-    let asked = groups(request, version).into_iter();
-    let plans: Vec<Plan> = asked.map(|group| plan(&image, group, ctx)).collect();
+    let pending = request_groups(request, version).into_iter();
+    let plans: Vec<GroupPlan> = pending.map(|group| plan(&image, group, ctx)).collect();
     // A broker that has lost contact with the controller may have been replaced as coordinator, so its offsets may be
     // stale. An exactly-once application that read them would process records twice. Commits fail in this state because
     // they are not replicated, but reads need this check. Kafka has no such check.
-    let replaced = require_stable && node.is_out_of_touch();
-    let asked = plans.iter().map(|plan| {
+    let may_be_stale = require_stable && node.is_isolated();
+    let pending = plans.iter().map(|plan| {
         let group = plan.group.clone();
-        let topics = plan.asked.clone();
+        let topics = plan.to_fetch.clone();
         let (member, member_epoch) = (plan.member.clone(), plan.member_epoch);
         let request =
             OffsetFetch { group: group.clone(), member, member_epoch, topics, require_stable };
         let request = Request::OffsetFetch(request);
-        if plan.refused.is_some() {
-            return CoordinatorAnswer::Now(Response::OffsetFetch(Ok(Vec::new())));
+        if plan.denied.is_some() {
+            return CoordinatorResponse::Ready(Response::OffsetFetch(Ok(Vec::new())));
         }
-        if replaced {
-            return CoordinatorAnswer::Now(request.refuse(GroupError::NotCoordinator));
+        if may_be_stale {
+            return CoordinatorResponse::Ready(request.refuse(GroupError::NotCoordinator));
         }
-        coordinators.groups.ask(&group, request)
+        coordinators.groups.submit(&group, request)
     });
     let ctx = ctx.clone();
-    reply_all(asked.collect(), move |responses| {
+    reply_all(pending.collect(), move |responses| {
         let groups = plans.into_iter().zip(responses);
-        let groups = groups.map(|(plan, response)| group(&image, plan, response, &ctx));
-        wire(groups.collect(), version)
+        let groups = groups.map(|(plan, response)| group_response(&image, plan, response, &ctx));
+        build_response(groups.collect(), version)
     })
 }
 
 /// Extracts the groups from a request of any version.
-fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
-    if version >= BATCHED {
+fn request_groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
+    if version >= BATCHED_VERSION {
         return request.groups;
     }
     let topics = request.topics.map(|topics| {
@@ -90,46 +90,46 @@ fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGr
 }
 
 /// The request for one group, split into the part sent to the coordinator and the part resolved here.
-struct Plan {
+struct GroupPlan {
     /// Set if the client may not describe the group, in which case the coordinator is skipped.
-    refused: Option<ErrorCode>,
+    denied: Option<ErrorCode>,
     group: GroupId,
     member: Option<MemberId>,
     member_epoch: Option<Epoch>,
     /// The partitions to request from the coordinator; `None` requests all.
-    asked: Option<Vec<OffsetFetchTopic>>,
+    to_fetch: Option<Vec<OffsetFetchTopic>>,
     /// The topics and partitions sent to the coordinator, in the order of the client's request.
-    wanted: Vec<(Str, Uuid, Vec<i32>)>,
+    requested: Vec<(Str, Uuid, Vec<i32>)>,
     /// Topics with an unknown id, or that the client may not describe.
     failed: Vec<OffsetFetchResponseTopics>,
 }
 
-fn plan(image: &ClusterImage, group: OffsetFetchRequestGroup, ctx: &RequestContext) -> Plan {
-    let mut plan = Plan {
-        refused: ctx.check_group(&group.group_id).err(),
+fn plan(image: &ClusterImage, group: OffsetFetchRequestGroup, ctx: &RequestContext) -> GroupPlan {
+    let mut plan = GroupPlan {
+        denied: ctx.check_group(&group.group_id).err(),
         group: group.group_id.as_str().into(),
         member: group.member_id.as_ref().map(|id| id.as_str().into()),
         member_epoch: Some(Epoch(group.member_epoch)).filter(|epoch| Epoch(0) <= *epoch),
-        asked: None,
-        wanted: Vec::new(),
+        to_fetch: None,
+        requested: Vec::new(),
         failed: Vec::new(),
     };
     let Some(topics) = group.topics else { return plan };
-    let mut asked = Vec::with_capacity(topics.len());
+    let mut to_fetch = Vec::with_capacity(topics.len());
     for topic in topics {
         let id = TopicId(topic.topic_id);
-        let named = if ctx.version >= TOPIC_IDS {
+        let resolved = if ctx.version >= TOPIC_IDS_VERSION {
             let found = image.topic_by_id(id).map(|topic| Str::from(topic.name.as_str()));
             found.ok_or(ErrorCode::UnknownTopicId)
         } else {
             Ok(topic.name.detached())
         };
         // If the group is denied, its error covers all of its topics.
-        let check = |name: Str| match plan.refused {
+        let check = |name: Str| match plan.denied {
             Some(_) => Ok(name),
             None => ctx.check_topic(&name).map(|()| name),
         };
-        let name = match named.and_then(check) {
+        let name = match resolved.and_then(check) {
             Ok(name) => name,
             Err(code) => {
                 let indexes = topic.partition_indexes.iter();
@@ -142,21 +142,21 @@ fn plan(image: &ClusterImage, group: OffsetFetchRequestGroup, ctx: &RequestConte
             }
         };
         let indexes = topic.partition_indexes.iter();
-        asked.push(OffsetFetchTopic {
+        to_fetch.push(OffsetFetchTopic {
             topic: (&*name).into(),
             topic_id: id,
             // A negative partition index has no offset and is not sent to the coordinator.
             partitions: indexes.filter_map(|index| PartitionIndex::from_wire(*index)).collect(),
         });
-        plan.wanted.push((name, topic.topic_id, topic.partition_indexes));
+        plan.requested.push((name, topic.topic_id, topic.partition_indexes));
     }
-    plan.asked = Some(asked);
+    plan.to_fetch = Some(to_fetch);
     plan
 }
 
-fn group(
+fn group_response(
     image: &ClusterImage,
-    plan: Plan,
+    plan: GroupPlan,
     response: Response,
     ctx: &RequestContext,
 ) -> OffsetFetchResponseGroup {
@@ -164,71 +164,79 @@ fn group(
     let Response::OffsetFetch(result) = response else {
         unreachable!("expected an OffsetFetch response")
     };
-    let result = match plan.refused {
+    let result = match plan.denied {
         Some(code) => Err(code.code()),
         None => result.map_err(|error| group_code(Some(error))),
     };
     let group_id = Str::from(plan.group.as_str());
-    let topics = match (result, plan.asked) {
-        (Err(error_code), _) if version >= GROUP_ERROR => {
+    let topics = match (result, plan.to_fetch) {
+        (Err(error_code), _) if version >= GROUP_ERROR_VERSION => {
             return OffsetFetchResponseGroup { group_id, error_code, ..Default::default() };
         }
-        (Err(code), _) => refused(plan.wanted, code),
+        (Err(code), _) => repeat_group_error(plan.requested, code),
         (Ok(found), None) => {
-            let shown = found.into_iter().filter(|topic| ctx.shows_topic(&topic.topic));
-            shown.filter_map(|topic| any(image, topic, version)).collect()
+            let visible = found.into_iter().filter(|topic| ctx.may_describe_topic(&topic.topic));
+            visible.filter_map(|topic| topic_to_wire(image, topic, version)).collect()
         }
         (Ok(found), Some(_)) => {
-            let answered = plan.wanted.into_iter().zip(found);
-            let answered = answered.map(|((name, topic_id, indexes), found)| {
-                let partitions = partitions(&indexes, found);
+            let results = plan.requested.into_iter().zip(found);
+            let results = results.map(|((name, topic_id, indexes), found)| {
+                let partitions = partition_results(&indexes, found);
                 OffsetFetchResponseTopics { name, topic_id, partitions }
             });
-            answered.chain(plan.failed).collect()
+            results.chain(plan.failed).collect()
         }
     };
     OffsetFetchResponseGroup { group_id, topics, error_code: 0 }
 }
 
 /// Repeats a group-level error for every partition, as versions before 2 require.
-fn refused(wanted: Vec<(Str, Uuid, Vec<i32>)>, code: i16) -> Vec<OffsetFetchResponseTopics> {
+fn repeat_group_error(
+    requested: Vec<(Str, Uuid, Vec<i32>)>,
+    code: i16,
+) -> Vec<OffsetFetchResponseTopics> {
     let topic = |(name, topic_id, indexes): (Str, Uuid, Vec<i32>)| OffsetFetchResponseTopics {
         name,
         topic_id,
         partitions: indexes.into_iter().map(|index| no_offset(index, code)).collect(),
     };
-    wanted.into_iter().map(topic).collect()
+    requested.into_iter().map(topic).collect()
 }
 
 /// Converts one topic of an all-topics response. Versions with topic ids omit deleted topics.
-fn any(
+fn topic_to_wire(
     image: &ClusterImage,
     found: OffsetFetchTopicResult,
     version: i16,
 ) -> Option<OffsetFetchResponseTopics> {
     let mut topic_id = found.topic_id;
-    if version >= TOPIC_IDS && topic_id.0.is_zero() {
+    if version >= TOPIC_IDS_VERSION && topic_id.0.is_zero() {
         topic_id = image.topic(&found.topic)?.id;
     }
     let partitions = found.partitions.into_iter();
     Some(OffsetFetchResponseTopics {
         name: Str::from(found.topic.as_str()),
         topic_id: topic_id.0,
-        partitions: partitions.map(|(index, result)| partition(index.to_wire(), result)).collect(),
+        partitions: partitions
+            .map(|(index, result)| partition_to_wire(index.to_wire(), result))
+            .collect(),
     })
 }
 
 /// The partition results in request order. The coordinator's results are in the same order.
-fn partitions(wanted: &[i32], found: OffsetFetchTopicResult) -> Vec<OffsetFetchResponsePartitions> {
+fn partition_results(
+    requested: &[i32],
+    found: OffsetFetchTopicResult,
+) -> Vec<OffsetFetchResponsePartitions> {
     let mut found = found.partitions.into_iter();
-    let answer = |index: &i32| match PartitionIndex::from_wire(*index) {
+    let result_for = |index: &i32| match PartitionIndex::from_wire(*index) {
         None => no_offset(*index, 0),
-        Some(_) => partition(*index, found.next().map_or(Ok(None), |(_, result)| result)),
+        Some(_) => partition_to_wire(*index, found.next().map_or(Ok(None), |(_, result)| result)),
     };
-    wanted.iter().map(answer).collect()
+    requested.iter().map(result_for).collect()
 }
 
-fn partition(
+fn partition_to_wire(
     index: i32,
     result: Result<Option<OffsetValue>, GroupError>,
 ) -> OffsetFetchResponsePartitions {
@@ -256,8 +264,8 @@ fn no_offset(partition_index: i32, error_code: i16) -> OffsetFetchResponsePartit
 }
 
 /// Builds the response in the format of the given version.
-fn wire(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFetchResponse {
-    if version >= BATCHED {
+fn build_response(mut groups: Vec<OffsetFetchResponseGroup>, version: i16) -> OffsetFetchResponse {
+    if version >= BATCHED_VERSION {
         return OffsetFetchResponse { groups, ..Default::default() };
     }
     let Some(group) = groups.pop() else { return OffsetFetchResponse::default() };
@@ -292,12 +300,12 @@ mod tests {
     use ottla_types::Timestamp;
 
     use super::*;
-    use crate::authorization::testing::{May, request_of};
+    use crate::authorization::testing::{GrantedAcls, request_context};
 
     fn request(version: i16) -> OffsetFetchRequest {
         let partition_indexes = vec![-1, 2];
         let name = Str::from("t");
-        if version >= BATCHED {
+        if version >= BATCHED_VERSION {
             let topic = OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() };
             let group = OffsetFetchRequestGroup {
                 group_id: Str::from("g"),
@@ -317,12 +325,16 @@ mod tests {
         run_as(None, version, result)
     }
 
-    fn run_as(may: Option<May<'_>>, version: i16, result: Result<(), GroupError>) -> String {
-        let ctx = request_of(ApiKey::OffsetFetch, version, may);
+    fn run_as(
+        acls: Option<GrantedAcls<'_>>,
+        version: i16,
+        result: Result<(), GroupError>,
+    ) -> String {
+        let ctx = request_context(ApiKey::OffsetFetch, version, acls);
         let image = ClusterImage::new();
-        let group_request = groups(request(version), version).remove(0);
+        let group_request = request_groups(request(version), version).remove(0);
         let plan = plan(&image, group_request, &ctx);
-        let asked = plan.asked.clone().unwrap();
+        let to_fetch = plan.to_fetch.clone().unwrap();
         let value = OffsetValue {
             offset: CommittedOffset(7),
             leader_epoch: None,
@@ -331,7 +343,7 @@ mod tests {
             expires_at: None,
             topic_id: TopicId::default(),
         };
-        let found = asked.into_iter().map(|topic| OffsetFetchTopicResult {
+        let found = to_fetch.into_iter().map(|topic| OffsetFetchTopicResult {
             topic: topic.topic,
             topic_id: topic.topic_id,
             partitions: topic
@@ -341,8 +353,8 @@ mod tests {
                 .collect(),
         });
         let result = result.map(|()| found.collect());
-        let group = group(&image, plan, Response::OffsetFetch(result), &ctx);
-        let response = wire(vec![group], version);
+        let group = group_response(&image, plan, Response::OffsetFetch(result), &ctx);
+        let response = build_response(vec![group], version);
         let bytes = encode_to_bytes(&response, version).unwrap();
         let response: OffsetFetchResponse = ottla_codec::decode_exact(bytes, version).unwrap();
         let mut out = format!("top {}", response.error_code);
@@ -365,13 +377,13 @@ mod tests {
     }
 
     #[test]
-    fn each_version_has_its_form() {
+    fn response_format_follows_the_version() {
         let (low, high) = OffsetFetchResponse::VERSIONS;
         assert_eq!((low, high), (1, 10));
-        for version in low..BATCHED {
+        for version in low..BATCHED_VERSION {
             assert_eq!(run(version, Ok(())), "top 0 t--1:-1/0 t-2:7/0");
         }
-        for version in BATCHED..TOPIC_IDS {
+        for version in BATCHED_VERSION..TOPIC_IDS_VERSION {
             assert_eq!(run(version, Ok(())), "top 0 group g 0 t--1:-1/0 t-2:7/0");
         }
         // Version 10 requests topics by id, and the id is unknown.
@@ -379,17 +391,20 @@ mod tests {
     }
 
     #[test]
-    fn without_a_right_the_group_or_the_topic_is_refused() {
+    fn unauthorized_group_or_topic_is_denied() {
         assert_eq!(run_as(Some(&[]), 1, Ok(())), "top 0 t--1:-1/30 t-2:-1/30");
         assert_eq!(run_as(Some(&[]), 7, Ok(())), "top 30");
         assert_eq!(run_as(Some(&[]), 9, Ok(())), "top 0 group g 30");
-        let see = [(Operation::Describe, ResourceType::Group, "g")];
-        assert_eq!(run_as(Some(&see), 7, Ok(())), "top 0 t--1:-1/29 t-2:-1/29");
-        assert_eq!(run_as(Some(&see), 9, Ok(())), "top 0 group g 0 t--1:-1/29 t-2:-1/29");
+        let describe_group = [(Operation::Describe, ResourceType::Group, "g")];
+        assert_eq!(run_as(Some(&describe_group), 7, Ok(())), "top 0 t--1:-1/29 t-2:-1/29");
+        assert_eq!(
+            run_as(Some(&describe_group), 9, Ok(())),
+            "top 0 group g 0 t--1:-1/29 t-2:-1/29"
+        );
     }
 
     #[test]
-    fn a_groups_error_stands_where_the_version_has_a_place_for_it() {
+    fn group_error_location_depends_on_the_version() {
         let error = Err(GroupError::NotCoordinator);
         assert_eq!(run(1, error), "top 0 t--1:-1/16 t-2:-1/16");
         assert_eq!(run(2, error), "top 16");

@@ -21,32 +21,32 @@ pub(crate) fn handle(
 ) -> Reply<OffsetForLeaderEpochResponse> {
     // Followers may query any topic; consumers only the topics they may describe.
     let is_follower = ctx.check_cluster().is_ok();
-    let mut barred = Vec::new();
+    let mut denied = Vec::new();
     let allowed = request.topics.iter().filter(|topic| {
-        let right = if is_follower { Ok(()) } else { ctx.check_topic(&topic.topic) };
-        right.map_err(|code| barred.push(refused(topic, code))).is_ok()
+        let authorized = if is_follower { Ok(()) } else { ctx.check_topic(&topic.topic) };
+        authorized.map_err(|code| denied.push(error_results(topic, code))).is_ok()
     });
     let mut topics: Vec<_> = allowed
         .map(|topic| {
             let hosted = replicas.partitions.find(None, &topic.topic);
-            let partitions = topic.partitions.iter().map(|asked| {
+            let partitions = topic.partitions.iter().map(|requested| {
                 let found = replicas
-                    .leader(hosted.as_ref(), None, &topic.topic, asked.partition)
-                    .map_err(|refusal| refusal.code)
+                    .partition_or_error(hosted.as_ref(), None, &topic.topic, requested.partition)
+                    .map_err(|rejection| rejection.code)
                     .and_then(|leader| {
-                        leader.end_of_epoch(asked.leader_epoch, asked.current_leader_epoch)
+                        leader.end_of_epoch(requested.leader_epoch, requested.current_leader_epoch)
                     });
-                let mut answer =
-                    EpochEndOffset { partition: asked.partition, ..Default::default() };
+                let mut response =
+                    EpochEndOffset { partition: requested.partition, ..Default::default() };
                 match found {
                     Ok(found) => {
                         let (epoch, end) = found.unzip();
-                        answer.leader_epoch = LeaderEpoch::option_to_wire(epoch);
-                        answer.end_offset = Offset::option_to_wire(end);
+                        response.leader_epoch = LeaderEpoch::option_to_wire(epoch);
+                        response.end_offset = Offset::option_to_wire(end);
                     }
-                    Err(code) => answer.error_code = code.code(),
+                    Err(code) => response.error_code = code.code(),
                 }
-                answer
+                response
             });
             OffsetForLeaderTopicResult {
                 topic: topic.topic.detached(),
@@ -54,15 +54,18 @@ pub(crate) fn handle(
             }
         })
         .collect();
-    topics.append(&mut barred);
+    topics.append(&mut denied);
     Reply::Now(OffsetForLeaderEpochResponse { topics, ..Default::default() })
 }
 
-fn refused(topic: &OffsetForLeaderTopic, code: ErrorCode) -> OffsetForLeaderTopicResult {
-    let refused = topic.partitions.iter().map(|asked| EpochEndOffset {
-        partition: asked.partition,
+fn error_results(topic: &OffsetForLeaderTopic, code: ErrorCode) -> OffsetForLeaderTopicResult {
+    let error_results = topic.partitions.iter().map(|requested| EpochEndOffset {
+        partition: requested.partition,
         error_code: code.code(),
         ..Default::default()
     });
-    OffsetForLeaderTopicResult { topic: topic.topic.detached(), partitions: refused.collect() }
+    OffsetForLeaderTopicResult {
+        topic: topic.topic.detached(),
+        partitions: error_results.collect(),
+    }
 }

@@ -3,27 +3,27 @@
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_partitions::Refusal;
+use ottla_partitions::Rejection;
 
 /// Converts a result to the error code and message fields of a response.
-pub(super) fn told<T>(result: &Result<T, Refusal>) -> (i16, Option<Str>) {
+pub(super) fn error_fields<T>(result: &Result<T, Rejection>) -> (i16, Option<Str>) {
     match result {
         Ok(_) => (0, None),
         Err(it) => {
-            (it.code.code(), Some(Str::from(it.text().unwrap_or_else(|| it.code.message()))))
+            (it.code.code(), Some(Str::from(it.message().unwrap_or_else(|| it.code.message()))))
         }
     }
 }
 
-pub(super) fn millis(time: Duration) -> i32 {
+pub(super) fn to_wire_millis(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }
 
 /// Builds a response that contains only an error.
-macro_rules! refused {
+macro_rules! error_response {
     ($response:ident, $refusal:expr) => {{
-        let (error_code, error_message) = $crate::api::outcome::told::<()>(&Err($refusal));
+        let (error_code, error_message) = $crate::api::outcome::error_fields::<()>(&Err($refusal));
         $response { error_code, error_message, ..Default::default() }
     }};
 }
-pub(super) use refused;
+pub(super) use error_response;

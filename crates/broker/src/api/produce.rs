@@ -9,31 +9,33 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_codec::{Few, Str};
-use ottla_links::NodeContext;
 use ottla_log::Admission;
+use ottla_node_context::NodeContext;
 use ottla_partitions::is_internal;
-use ottla_partitions::{Acks, Appended, FromClient, Partition, Refusal, ReplicaManager, Wait};
+use ottla_partitions::{
+    Acks, AppendResult, ClientBatch, Partition, Rejection, ReplicaManager, RequestWaiter,
+};
 use ottla_protocol::produce_request::{ProduceRequest, TopicProduceData};
 use ottla_protocol::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceResponse, TopicProduceResponse,
 };
-use ottla_telemetry::{Expired, Telemetry};
+use ottla_telemetry::{ExpiredOperation, Telemetry};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicName};
 
 mod transaction;
 
-use crate::parts::{Parts, endpoints_of};
+use crate::parts::{NodeParts, broker_endpoints};
 use crate::request::{Reply, RequestContext};
 
 /// Client id that Kafka's own tools use to write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 /// First version whose responses include the current leader (KIP-951).
-const LEADER_HINTS: i16 = 10;
+const LEADER_HINTS_VERSION: i16 = 10;
 
 /// Handles one request.
 pub(crate) fn handle(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: ProduceRequest,
 ) -> Reply<ProduceResponse> {
@@ -44,17 +46,19 @@ pub(crate) fn handle(
 /// Handles requests that arrived together on one connection and returns one reply each. Batches for the same partition
 /// are written together.
 pub(crate) fn handle_run(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     requests: Few<(&RequestContext, ProduceRequest)>,
 ) -> Few<Reply<ProduceResponse>> {
     let mut appends = Few::new();
-    let mut works: Few<Work> = requests
+    let mut states: Few<ProduceState> = requests
         .into_iter()
         .enumerate()
-        .map(|(number, (ctx, request))| Work::begin(parts, ctx, number, request, &mut appends))
+        .map(|(request_index, (ctx, request))| {
+            ProduceState::begin(parts, ctx, request_index, request, &mut appends)
+        })
         .collect();
     // The sort is stable, so a partition's batches keep their order.
-    appends.sort_by_key(|append: &Append| Arc::as_ptr(&append.partition));
+    appends.sort_by_key(|append: &PendingAppend| Arc::as_ptr(&append.partition));
     let mut appends = appends.into_iter().peekable();
     while let Some(first) = appends.next() {
         let partition = first.partition.clone();
@@ -62,194 +66,219 @@ pub(crate) fn handle_run(
         while let Some(next) = appends.next_if(|next| Arc::ptr_eq(&next.partition, &partition)) {
             run.push(next);
         }
-        append_run(&parts.node, &parts.replicas, &partition, run, &mut works);
+        append_run(&parts.node, &parts.replicas, &partition, run, &mut states);
     }
-    works.into_iter().map(|work| work.reply(parts)).collect()
+    states.into_iter().map(|state| state.reply(parts)).collect()
 }
 
 /// A batch waiting to be appended to a partition.
-struct Append {
+struct PendingAppend {
     partition: Arc<Partition>,
-    batch: FromClient,
+    batch: ClientBatch,
     /// Index of the request, and position of the result in its response.
     request: usize,
-    at: (usize, usize),
+    position: (usize, usize),
 }
 
 /// A partition whose result waits for the high watermark.
-struct Waiter {
+struct PendingAck {
     partition: Arc<Partition>,
     /// Position of the result in the response.
-    at: (usize, usize),
-    appended: Appended,
+    position: (usize, usize),
+    appended: AppendResult,
 }
 
 /// A Produce request in progress.
-struct Work {
+struct ProduceState {
     /// Index among the requests that are handled together.
-    number: usize,
+    request_index: usize,
     version: i16,
     listener: Arc<str>,
     acks: Option<Acks>,
     timeout: Duration,
     response: ProduceResponse,
-    waits: Vec<Waiter>,
+    pending_acks: Vec<PendingAck>,
     failed: Option<ErrorCode>,
     malformed: bool,
     /// Set if the transaction coordinator must verify the partitions first.
-    entering: Option<Box<transaction::Entering>>,
+    verification: Option<Box<transaction::PendingVerification>>,
 }
 
-impl Work {
+impl ProduceState {
     /// Runs the checks that precede the append, and adds the batches that pass to `appends`.
     fn begin(
-        parts: &Arc<Parts>,
+        parts: &Arc<NodeParts>,
         ctx: &RequestContext,
-        number: usize,
+        request_index: usize,
         request: ProduceRequest,
-        appends: &mut Few<Append>,
+        appends: &mut Few<PendingAppend>,
     ) -> Self {
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or_default());
         let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-        let mut work = Self {
-            number,
+        let mut state = Self {
+            request_index,
             version: ctx.version,
             listener: ctx.listener.clone(),
             acks: Acks::from_wire(request.acks),
             timeout,
             response: ProduceResponse::default(),
-            waits: Vec::new(),
+            pending_acks: Vec::new(),
             failed: None,
             malformed: partitions.any(|partition| partition.records.is_none()),
-            entering: None,
+            verification: None,
         };
-        if work.malformed {
-            return work;
+        if state.malformed {
+            return state;
         }
         let id = request.transactional_id;
         // Transactional records require a transactional id that the client is authorized to use.
-        let may_use = id.as_ref().is_some_and(|id| ctx.check_transactional_id(id).is_ok());
-        let barred = !may_use && transaction::is_any_of_one(&request.topic_data);
+        let txn_authorized = id.as_ref().is_some_and(|id| ctx.check_transactional_id(id).is_ok());
+        let txn_denied =
+            !txn_authorized && transaction::has_transactional_batch(&request.topic_data);
         let topics = request.topic_data.into_iter();
-        let mut own = Few::new();
-        let target = if id.is_some() { &mut own } else { &mut *appends };
+        let mut txn_appends = Few::new();
+        let target = if id.is_some() { &mut txn_appends } else { &mut *appends };
         for topic in topics.filter(|topic| !topic.partition_data.is_empty()) {
-            work.begin_topic(parts, ctx, barred, topic, target);
+            state.begin_topic(parts, ctx, txn_denied, topic, target);
         }
         if let Some(id) = id {
-            match transaction::enter(&parts.node, &parts.coordinators, ctx.version, &id, own) {
-                Ok(own) => appends.extend(own),
-                Err(entering) => work.entering = Some(entering),
+            match transaction::begin_verification(
+                &parts.node,
+                &parts.coordinators,
+                ctx.version,
+                &id,
+                txn_appends,
+            ) {
+                Ok(txn_appends) => appends.extend(txn_appends),
+                Err(verification) => state.verification = Some(verification),
             }
         }
-        work
+        state
     }
 
     fn begin_topic(
         &mut self,
-        parts: &Parts,
+        parts: &NodeParts,
         ctx: &RequestContext,
-        barred: bool,
+        txn_denied: bool,
         topic: TopicProduceData,
-        appends: &mut Few<Append>,
+        appends: &mut Few<PendingAppend>,
     ) {
         let (acks, replicas) = (self.acks, &parts.replicas);
-        let topic_at = self.response.responses.len();
+        let topic_index = self.response.responses.len();
         let id = (ctx.version >= 13).then_some(TopicId(topic.topic_id));
         let found = replicas.partitions.find(id, &topic.name);
-        let right = match barred {
+        let authorized = match txn_denied {
             true => Err(ErrorCode::TransactionalIdAuthorizationFailed),
-            false => ctx.check_topic_at(&parts.node, id, &topic.name),
+            false => ctx.check_topic_by_id_or_name(&parts.node, id, &topic.name),
         };
-        let mut answers = Few::with_capacity(topic.partition_data.len());
+        let mut entries = Few::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let size = data.records.as_ref().map_or(0, ottla_codec::RecordData::len);
             let records = data.records.and_then(|records| records.as_bytes().cloned());
-            let target =
-                acks.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequiredAcks)).and_then(|acks| {
-                    right?;
-                    let partition = replicas.leader(found.as_ref(), id, &topic.name, data.index)?;
+            let target = acks
+                .ok_or_else(|| Rejection::new(ErrorCode::InvalidRequiredAcks))
+                .and_then(|acks| {
+                    authorized?;
+                    let partition =
+                        replicas.partition_or_error(found.as_ref(), id, &topic.name, data.index)?;
                     // Only coordinators may write to internal topics.
-                    if is_internal(partition.topic()) && ctx.client() != ADMIN_CLIENT {
+                    if is_internal(partition.topic()) && ctx.client_id_or_empty() != ADMIN_CLIENT {
                         return Err(ErrorCode::InvalidTopicException.into());
                     }
-                    Ok((partition, batch(ctx, acks, records)?))
+                    Ok((partition, client_batch(ctx, acks, records)?))
                 });
-            let mut answer = PartitionProduceResponse { index: data.index, ..Default::default() };
+            let mut entry = PartitionProduceResponse { index: data.index, ..Default::default() };
             match target {
                 Ok((partition, batch)) => {
-                    let at = (topic_at, answers.len());
-                    appends.push(Append { partition, batch, request: self.number, at });
+                    let position = (topic_index, entries.len());
+                    appends.push(PendingAppend {
+                        partition,
+                        batch,
+                        request: self.request_index,
+                        position,
+                    });
                 }
-                Err(refusal) => {
-                    let here = found.as_ref().and_then(|topic| topic.at(data.index));
-                    let name = here.as_ref().map(|partition| partition.topic());
-                    self.refuse(replicas, name, &mut answer, refusal, size);
+                Err(rejection) => {
+                    let local =
+                        found.as_ref().and_then(|topic| topic.partition_from_wire(data.index));
+                    let name = local.as_ref().map(|partition| partition.topic());
+                    self.reject_partition(replicas, name, &mut entry, rejection, size);
                 }
             }
-            answers.push(answer);
+            entries.push(entry);
         }
         self.response.responses.push(TopicProduceResponse {
             name: if id.is_none() { topic.name.detached() } else { Str::default() },
             topic_id: topic.topic_id,
-            partition_responses: answers,
+            partition_responses: entries,
         });
     }
 
-    fn refuse(
+    fn reject_partition(
         &mut self,
         replicas: &ReplicaManager,
         topic: Option<&TopicName>,
-        answer: &mut PartitionProduceResponse,
-        refusal: Refusal,
+        entry: &mut PartitionProduceResponse,
+        rejection: Rejection,
         size: usize,
     ) {
-        replicas.stats.produce_failed(topic, &refusal, size);
-        self.failed = Some(refusal.code);
-        refuse(answer, refusal);
+        replicas.stats.record_failed_produce(topic, &rejection, size);
+        self.failed = Some(rejection.code);
+        set_error(entry, rejection);
     }
 
     /// Writes the result of one partition into the response.
-    fn settle(
+    fn record_result(
         &mut self,
         replicas: &ReplicaManager,
         partition: &Arc<Partition>,
-        at: (usize, usize),
+        position: (usize, usize),
         size: usize,
-        outcome: Result<Appended, Refusal>,
+        outcome: Result<AppendResult, Rejection>,
     ) {
-        let Some(place) = answer_at(&mut self.response, at) else { return };
-        let mut answer = std::mem::take(place);
+        let Some(slot) = result_at(&mut self.response, position) else { return };
+        let mut entry = std::mem::take(slot);
         match outcome {
             Ok(appended) => {
-                replicas.stats.produced(partition.topic(), &appended, size);
-                fill(&mut answer, &appended);
+                replicas.stats.record_produce(partition.topic(), &appended, size);
+                set_offsets(&mut entry, &appended);
                 let is_committed = || {
                     appended.last_offset < partition.high_watermark()
                         && partition.check_committed(&appended).is_ok()
                 };
                 if self.acks == Some(Acks::All) && !is_committed() {
-                    self.waits.push(Waiter { partition: partition.clone(), at, appended });
+                    self.pending_acks.push(PendingAck {
+                        partition: partition.clone(),
+                        position,
+                        appended,
+                    });
                 }
             }
-            Err(refusal) => {
-                self.refuse(replicas, Some(partition.topic()), &mut answer, refusal, size);
+            Err(rejection) => {
+                self.reject_partition(
+                    replicas,
+                    Some(partition.topic()),
+                    &mut entry,
+                    rejection,
+                    size,
+                );
             }
         }
-        if let Some(place) = answer_at(&mut self.response, at) {
-            *place = answer;
+        if let Some(slot) = result_at(&mut self.response, position) {
+            *slot = entry;
         }
     }
 
-    fn reply(mut self, parts: &Arc<Parts>) -> Reply<ProduceResponse> {
+    fn reply(mut self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
         if self.malformed {
             return Reply::Close("Produce request has null records".into());
         }
-        let Some(entering) = self.entering.take() else { return self.answer(parts) };
+        let Some(verification) = self.verification.take() else { return self.respond(parts) };
         let parts = parts.clone();
         Reply::Later(Box::pin(async move {
-            entering.append(&parts, &mut self).await;
-            match self.answer(&parts) {
+            verification.append(&parts, &mut self).await;
+            match self.respond(&parts) {
                 Reply::Later(wait) => wait.await,
                 ready => ready,
             }
@@ -257,8 +286,9 @@ impl Work {
     }
 
     /// Builds the reply after all appends.
-    fn answer(self, parts: &Arc<Parts>) -> Reply<ProduceResponse> {
-        let Self { version, listener, acks, timeout, mut response, waits, failed, .. } = self;
+    fn respond(self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
+        let Self { version, listener, acks, timeout, mut response, pending_acks, failed, .. } =
+            self;
         if acks == Some(Acks::None) {
             // The producer reads no response, so as in Kafka it learns of the error when the connection closes
             // (KAFKA-1113).
@@ -267,17 +297,22 @@ impl Work {
                 Some(error) => Reply::Close(format!("produce with acks=0 failed: {error}").into()),
             };
         }
-        if waits.is_empty() {
-            fill_hints(&parts.node, &parts.replicas, version, &listener, &mut response);
+        if pending_acks.is_empty() {
+            add_leader_hints(&parts.node, &parts.replicas, version, &listener, &mut response);
             return Reply::Now(response);
         }
         let parts = parts.clone();
         Reply::later(async move {
-            let mut response =
-                wait_for_high_watermark(&parts.node, &parts.telemetry, response, waits, timeout)
-                    .await;
+            let mut response = wait_for_high_watermark(
+                &parts.node,
+                &parts.telemetry,
+                response,
+                pending_acks,
+                timeout,
+            )
+            .await;
             // This broker may have lost leadership while the request waited.
-            fill_hints(&parts.node, &parts.replicas, version, &listener, &mut response);
+            add_leader_hints(&parts.node, &parts.replicas, version, &listener, &mut response);
             response
         })
     }
@@ -288,53 +323,58 @@ fn append_run(
     node: &NodeContext,
     replicas: &ReplicaManager,
     partition: &Arc<Partition>,
-    run: Few<Append>,
-    works: &mut [Work],
+    run: Few<PendingAppend>,
+    states: &mut [ProduceState],
 ) {
-    let places = run.iter().map(|one| (one.request, one.at, one.batch.records.len()));
-    let places: Few<_> = places.collect();
-    let batches = run.into_iter().map(|one| one.batch);
+    let positions =
+        run.iter().map(|append| (append.request, append.position, append.batch.records.len()));
+    let positions: Few<_> = positions.collect();
+    let batches = run.into_iter().map(|append| append.batch);
     let outcomes = partition.append_from_client(batches, node.clock.wall());
-    for ((request, at, size), outcome) in places.into_iter().zip(outcomes) {
-        if let Some(work) = works.get_mut(request) {
-            work.settle(replicas, partition, at, size, outcome);
+    for ((request, position, size), outcome) in positions.into_iter().zip(outcomes) {
+        if let Some(state) = states.get_mut(request) {
+            state.record_result(replicas, partition, position, size, outcome);
         }
     }
 }
 
-fn answer_at(
+fn result_at(
     response: &mut ProduceResponse,
-    (topic, place): (usize, usize),
+    (topic, index): (usize, usize),
 ) -> Option<&mut PartitionProduceResponse> {
-    response.responses.get_mut(topic)?.partition_responses.get_mut(place)
+    response.responses.get_mut(topic)?.partition_responses.get_mut(index)
 }
 
 /// Wraps one partition's records for the append; fails if there are none.
-fn batch(ctx: &RequestContext, acks: Acks, records: Option<Bytes>) -> Result<FromClient, Refusal> {
+fn client_batch(
+    ctx: &RequestContext,
+    acks: Acks,
+    records: Option<Bytes>,
+) -> Result<ClientBatch, Rejection> {
     let records = records.unwrap_or_default();
     if records.is_empty() {
         let text = format!(
             "Produce requests with version {} must have at least one record batch per partition",
             ctx.version
         );
-        return Err(Refusal::with_string(ErrorCode::InvalidRecord, text));
+        return Err(Rejection::with_message(ErrorCode::InvalidRecord, text));
     }
     let admission = Admission::default();
-    Ok(FromClient { records, version: ctx.version, acks, admission })
+    Ok(ClientBatch { records, version: ctx.version, acks, admission })
 }
 
-fn fill(answer: &mut PartitionProduceResponse, appended: &Appended) {
-    answer.base_offset = appended.base_offset.to_wire();
-    answer.log_append_time_ms = appended.log_append_time.0;
-    answer.log_start_offset = appended.log_start_offset.to_wire();
+fn set_offsets(entry: &mut PartitionProduceResponse, appended: &AppendResult) {
+    entry.base_offset = appended.base_offset.to_wire();
+    entry.log_append_time_ms = appended.log_append_time.0;
+    entry.log_start_offset = appended.log_start_offset.to_wire();
 }
 
-fn refuse(answer: &mut PartitionProduceResponse, refusal: Refusal) {
-    answer.error_code = refusal.code.code();
-    answer.base_offset = -1;
-    answer.log_start_offset = refusal.log_start_offset.map_or(-1, Offset::to_wire);
-    answer.error_message = refusal.text().map(Str::from);
-    answer.record_errors = refusal
+fn set_error(entry: &mut PartitionProduceResponse, rejection: Rejection) {
+    entry.error_code = rejection.code.code();
+    entry.base_offset = -1;
+    entry.log_start_offset = rejection.log_start_offset.map_or(-1, Offset::to_wire);
+    entry.error_message = rejection.message().map(Str::from);
+    entry.record_errors = rejection
         .record_errors
         .into_iter()
         .map(|(batch_index, text)| BatchIndexAndErrorMessage {
@@ -349,53 +389,53 @@ async fn wait_for_high_watermark(
     node: &NodeContext,
     telemetry: &Telemetry,
     mut response: ProduceResponse,
-    waits: Vec<Waiter>,
+    pending_acks: Vec<PendingAck>,
     timeout: Duration,
 ) -> ProduceResponse {
-    let wait = Wait::new(waits.len());
-    for waiter in &waits {
+    let wait = RequestWaiter::new(pending_acks.len());
+    for waiter in &pending_acks {
         waiter.partition.wake_at_high_watermark(waiter.appended.last_offset.next(), &wait);
     }
     // A timeout is a normal outcome: the result of each partition is checked below.
     if tokio::time::timeout(timeout, wait.done()).await.is_err() {
-        telemetry.requests.expired(Expired::Produce);
+        telemetry.requests.record_expired(ExpiredOperation::Produce);
     }
-    for Waiter { partition, at, appended } in waits {
-        let Some(answer) = answer_at(&mut response, at) else { continue };
+    for PendingAck { partition, position, appended } in pending_acks {
+        let Some(entry) = result_at(&mut response, position) else { continue };
         if let Err(code) = partition.check_committed(&appended) {
             // Kafka clients do not look for a new leader after a timeout. If this broker has lost contact with the
             // controller, another broker may be the leader, so return an error that triggers a metadata refresh.
-            let replaced = code == ErrorCode::RequestTimedOut && node.is_out_of_touch();
-            let code = if replaced { ErrorCode::NotLeaderOrFollower } else { code };
-            answer.error_code = code.code();
+            let may_be_stale_leader = code == ErrorCode::RequestTimedOut && node.is_isolated();
+            let code = if may_be_stale_leader { ErrorCode::NotLeaderOrFollower } else { code };
+            entry.error_code = code.code();
         }
     }
     response
 }
 
 /// Adds the current leader to NOT_LEADER_OR_FOLLOWER errors (KIP-951).
-fn fill_hints(
+fn add_leader_hints(
     node: &NodeContext,
     replicas: &ReplicaManager,
     version: i16,
     listener: &str,
     response: &mut ProduceResponse,
 ) {
-    if version < LEADER_HINTS {
+    if version < LEADER_HINTS_VERSION {
         return;
     }
-    let moved = ErrorCode::NotLeaderOrFollower.code();
+    let not_leader = ErrorCode::NotLeaderOrFollower.code();
     let mut leaders = Vec::new();
     for topic in &mut response.responses {
-        for answer in topic.partition_responses.iter_mut().filter(|a| a.error_code == moved) {
+        for entry in topic.partition_responses.iter_mut().filter(|a| a.error_code == not_leader) {
             let id = (version >= 13).then_some(TopicId(topic.topic_id));
-            if let Some((leader, epoch)) = replicas.current_leader(id, &topic.name, answer.index) {
-                answer.current_leader = LeaderIdAndEpoch { leader_id: leader, leader_epoch: epoch };
+            if let Some((leader, epoch)) = replicas.current_leader(id, &topic.name, entry.index) {
+                entry.current_leader = LeaderIdAndEpoch { leader_id: leader, leader_epoch: epoch };
                 leaders.push(leader);
             }
         }
     }
-    response.node_endpoints = endpoints_of(&node.image.load(), &leaders, listener)
+    response.node_endpoints = broker_endpoints(&node.image.load(), &leaders, listener)
         .into_iter()
         .map(|node| NodeEndpoint {
             node_id: node.id,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ottla_codec::{Message, Reader};
-use ottla_links::Forwarder;
 use ottla_net::{Answer, Handled};
+use ottla_node_context::Forwarder;
 use ottla_protocol::*;
 
 use crate::api;
@@ -12,22 +12,24 @@ use crate::api::controller::{
     cluster, configs, fetch, partitions, quorum, reassign, registration, scram, topics, voters,
 };
 use crate::api::forward::forward as pass_on;
-use crate::dispatch::{serve, serve_from};
-use crate::parts::Parts;
+use crate::dispatch::{serve, serve_with_sender};
+use crate::parts::NodeParts;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
 /// Calls the handler for the request's API. The dispatcher handles ApiVersions itself.
-pub(crate) fn route(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
+pub(crate) fn route(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.kind {
-        ListenerKind::Broker => broker(parts, ctx, body),
-        ListenerKind::Controller => controller(parts, ctx, body),
+        ListenerKind::Broker => route_broker(parts, ctx, body),
+        ListenerKind::Controller => route_controller(parts, ctx, body),
     }
 }
 
-fn broker(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
+fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.api {
         ApiKey::Produce => serve(parts, ctx, body, api::produce::handle),
-        ApiKey::Fetch => serve_from(parts, ctx, body, api::fetch::sender, api::fetch::handle),
+        ApiKey::Fetch => {
+            serve_with_sender(parts, ctx, body, api::fetch::sender, api::fetch::handle)
+        }
         ApiKey::ListOffsets => serve(parts, ctx, body, api::list_offsets::handle),
         ApiKey::Metadata => serve(parts, ctx, body, api::metadata::handle),
         ApiKey::OffsetForLeaderEpoch => {
@@ -76,19 +78,21 @@ fn broker(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
         ApiKey::DescribeUserScramCredentials => {
             serve(parts, ctx, body, api::describe_user_scram_credentials::handle)
         }
-        ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => acls(parts, ctx, body),
+        ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => {
+            route_acls(parts, ctx, body)
+        }
         ApiKey::CreateDelegationToken
         | ApiKey::RenewDelegationToken
         | ApiKey::ExpireDelegationToken
-        | ApiKey::DescribeDelegationToken => tokens(parts, ctx, body),
+        | ApiKey::DescribeDelegationToken => route_tokens(parts, ctx, body),
         ApiKey::DescribeClientQuotas => serve(parts, ctx, body, api::client_quotas::handle),
         ApiKey::ListConfigResources => serve(parts, ctx, body, api::list_config_resources::handle),
-        _ => shares(parts, ctx, body),
+        _ => route_share_and_streams(parts, ctx, body),
     }
 }
 
 /// Routes share group and streams group requests; all others are forwarded.
-fn shares(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
+fn route_share_and_streams(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
     use api::share::{acknowledge, fetch, members, offsets, state};
     match ctx.api {
         ApiKey::ShareGroupHeartbeat => serve(parts, ctx, body, members::heartbeat),
@@ -109,34 +113,34 @@ fn shares(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
         ApiKey::StreamsGroupDescribe => {
             serve(parts, ctx, body, api::streams_group_describe::handle)
         }
-        _ => forwarded(parts, ctx, body),
+        _ => route_forwarded(parts, ctx, body),
     }
 }
 
 /// Routes ACL requests, on both brokers and controllers.
-fn acls(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
+fn route_acls(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.api {
         ApiKey::DescribeAcls => serve(parts, ctx, body, api::acls::describe),
         ApiKey::CreateAcls => serve(parts, ctx, body, api::acls::create),
         ApiKey::DeleteAcls => serve(parts, ctx, body, api::acls::delete),
-        other => unserved(other),
+        other => no_handler(other),
     }
 }
 
 /// Routes delegation token requests, on both brokers and controllers.
-fn tokens(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
+fn route_tokens(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
     use api::delegation_tokens as tokens;
     match ctx.api {
         ApiKey::CreateDelegationToken => serve(parts, ctx, body, tokens::create),
         ApiKey::RenewDelegationToken => serve(parts, ctx, body, tokens::renew),
         ApiKey::ExpireDelegationToken => serve(parts, ctx, body, tokens::expire),
         ApiKey::DescribeDelegationToken => serve(parts, ctx, body, tokens::describe),
-        other => unserved(other),
+        other => no_handler(other),
     }
 }
 
 /// Routes requests that are forwarded unchanged to the active controller.
-fn forwarded(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
+fn route_forwarded(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.api {
         ApiKey::CreateTopics => {
             forward::<CreateTopicsRequest, CreateTopicsResponse>(parts, ctx, body)
@@ -180,13 +184,13 @@ fn forwarded(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
         ApiKey::RemoveRaftVoter => {
             forward::<RemoveRaftVoterRequest, RemoveRaftVoterResponse>(parts, ctx, body)
         }
-        other => unserved(other),
+        other => no_handler(other),
     }
 }
 
 /// Forwards a request to the active controller.
 fn forward<Q: Message, R: Message + Send + 'static>(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: RequestContext,
     body: Reader,
 ) -> Handled {
@@ -195,11 +199,11 @@ fn forward<Q: Message, R: Message + Send + 'static>(
     })
 }
 
-fn controller(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled {
+fn route_controller(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.api {
         ApiKey::DescribeCluster => serve(parts, ctx, body, cluster::describe),
         ApiKey::Envelope => serve(parts, ctx, body, api::envelope::handle),
-        ApiKey::Fetch => serve_from(parts, ctx, body, api::fetch::sender, fetch::fetch),
+        ApiKey::Fetch => serve_with_sender(parts, ctx, body, api::fetch::sender, fetch::fetch),
         ApiKey::FetchSnapshot => serve(parts, ctx, body, fetch::fetch_snapshot),
         ApiKey::BrokerRegistration => serve(parts, ctx, body, registration::register_broker),
         ApiKey::BrokerHeartbeat => serve(parts, ctx, body, registration::heartbeat),
@@ -216,25 +220,27 @@ fn controller(parts: &Arc<Parts>, ctx: RequestContext, body: Reader) -> Handled 
         ApiKey::ElectLeaders => serve(parts, ctx, body, partitions::elect),
         ApiKey::AlterPartitionReassignments => serve(parts, ctx, body, reassign::alter),
         ApiKey::ListPartitionReassignments => serve(parts, ctx, body, reassign::list),
-        ApiKey::IncrementalAlterConfigs => serve(parts, ctx, body, configs::incremental),
+        ApiKey::IncrementalAlterConfigs => serve(parts, ctx, body, configs::incremental_alter),
         ApiKey::AlterConfigs => serve(parts, ctx, body, configs::replace),
-        ApiKey::AlterClientQuotas => serve(parts, ctx, body, configs::quotas),
+        ApiKey::AlterClientQuotas => serve(parts, ctx, body, configs::alter_quotas),
         ApiKey::UpdateFeatures => serve(parts, ctx, body, cluster::update_features),
         ApiKey::DescribeQuorum => serve(parts, ctx, body, quorum::describe),
         ApiKey::AddRaftVoter => serve(parts, ctx, body, voters::add),
         ApiKey::RemoveRaftVoter => serve(parts, ctx, body, voters::remove),
         ApiKey::UpdateRaftVoter => serve(parts, ctx, body, voters::update),
         ApiKey::AlterUserScramCredentials => serve(parts, ctx, body, scram::alter),
-        ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => acls(parts, ctx, body),
+        ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => {
+            route_acls(parts, ctx, body)
+        }
         ApiKey::CreateDelegationToken
         | ApiKey::RenewDelegationToken
-        | ApiKey::ExpireDelegationToken => tokens(parts, ctx, body),
+        | ApiKey::ExpireDelegationToken => route_tokens(parts, ctx, body),
         ApiKey::DescribeConfigs => serve(parts, ctx, body, api::describe_configs::handle),
-        other => unserved(other),
+        other => no_handler(other),
     }
 }
 
-fn unserved(api: ApiKey) -> Handled {
+fn no_handler(api: ApiKey) -> Handled {
     // Unreachable: a test checks that every advertised API has a handler above.
     Handled::Now(Answer::Close(format!("no handler for {api} on this listener").into()))
 }

@@ -15,84 +15,93 @@ use ottla_protocol::sasl_authenticate_request::SaslAuthenticateRequest;
 use ottla_protocol::sasl_authenticate_response::SaslAuthenticateResponse;
 use ottla_protocol::sasl_handshake_request::SaslHandshakeRequest;
 use ottla_protocol::sasl_handshake_response::SaslHandshakeResponse;
-use ottla_telemetry::Sender;
+use ottla_telemetry::RequestSender;
 use ottla_types::ErrorCode;
 
-use crate::authentication::{Access, Exchange, Identity, Mechanism, Outcome, Proved, Step};
+use crate::authentication::{
+    AuthOutcome, AuthState, AuthenticatedUser, ClientIdentity, ExchangeStep, Mechanism,
+    SaslExchange,
+};
 use crate::dispatch::{self, ClientSession};
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::request::RequestContext;
 use crate::request_timer::RequestTimer;
 
 /// Handles SaslHandshake.
 pub(crate) fn handshake(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     session: &mut ClientSession,
     ctx: RequestContext,
     mut body: Reader,
 ) -> Handled {
     let request = match SaslHandshakeRequest::decode(&mut body, ctx.version) {
         Ok(request) => request,
-        Err(error) => return unreadable(&ctx, &error),
+        Err(error) => return decode_failure(&ctx, &error),
     };
-    let timer = RequestTimer::start(parts, &ctx, Sender::Client);
+    let timer = RequestTimer::start(parts, &ctx, RequestSender::Client);
     let now = parts.node.clock.now();
-    let takes_login = session.access.lock().takes_login(session.renewed, now);
-    let Some(login) = parts.authentication.sasl(&ctx.listener).filter(|_| takes_login) else {
+    let accepts_handshake = session.auth_state.lock().accepts_handshake(session.last_reauth, now);
+    let Some(listener_auth) =
+        parts.authentication.sasl(&ctx.listener).filter(|_| accepts_handshake)
+    else {
         let response = SaslHandshakeResponse {
             error_code: ErrorCode::IllegalSaslState.code(),
             ..Default::default()
         };
-        return Handled::Now(dispatch::answer(&ctx, response, timer));
+        return Handled::Now(dispatch::encode_response(&ctx, response, timer));
     };
-    let found = login.mechanism(&request.mechanism);
+    let selected = listener_auth.mechanism(&request.mechanism);
     let response = SaslHandshakeResponse {
-        error_code: found.map_or(ErrorCode::UnsupportedSaslMechanism.code(), |_| 0),
-        mechanisms: login.mechanisms().map(Str::from_static).collect(),
+        error_code: selected.map_or(ErrorCode::UnsupportedSaslMechanism.code(), |_| 0),
+        mechanisms: listener_auth.mechanisms().map(Str::from_static).collect(),
     };
-    let answer = dispatch::answer(&ctx, response, timer);
-    let Some(mechanism) = found else {
-        Outcome::Failed.count(&parts.node.metrics, &ctx.listener);
+    let reply = dispatch::encode_response(&ctx, response, timer);
+    let Some(mechanism) = selected else {
+        AuthOutcome::Failed.record(&parts.node.metrics, &ctx.listener);
         let reason =
             format!("failed authentication: unsupported SASL mechanism {:?}", &*request.mechanism);
-        return Handled::Now(with_end(answer, reason));
+        return Handled::Now(close_after(reply, reason));
     };
-    let mut access = session.access.lock();
-    let before = match &*access {
-        Access::Granted { identity, mechanism, .. } => mechanism.map(|it| (identity.clone(), it)),
-        Access::Expected | Access::Exchanging { .. } | Access::Refused(_) => None,
+    let mut access = session.auth_state.lock();
+    let previous = match &*access {
+        AuthState::Authenticated { identity, mechanism, .. } => {
+            mechanism.map(|it| (identity.clone(), it))
+        }
+        AuthState::AwaitingHandshake | AuthState::Exchanging { .. } | AuthState::Failed(_) => None,
     };
-    session.renewed = before.is_some().then_some(now);
-    let exchange = Exchange::First(mechanism);
-    *access = Access::Exchanging { exchange, mechanism, framed: 1 <= ctx.version, before };
-    Handled::Now(answer)
+    session.last_reauth = previous.is_some().then_some(now);
+    let exchange = SaslExchange::First(mechanism);
+    *access = AuthState::Exchanging { exchange, mechanism, framed: 1 <= ctx.version, previous };
+    Handled::Now(reply)
 }
 
 /// Handles SaslAuthenticate.
 pub(crate) fn authenticate(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     session: &ClientSession,
     ctx: RequestContext,
     mut body: Reader,
 ) -> Handled {
     let request = match SaslAuthenticateRequest::decode(&mut body, ctx.version) {
         Ok(request) => request,
-        Err(error) => return unreadable(&ctx, &error),
+        Err(error) => return decode_failure(&ctx, &error),
     };
-    let mut timer = RequestTimer::start(parts, &ctx, Sender::Client);
-    let Some(new_keys) = new_keys(parts, session, &ctx.connection, &request.auth_bytes) else {
-        return answer(parts, session, &ctx, &request, timer);
+    let mut timer = RequestTimer::start(parts, &ctx, RequestSender::Client);
+    let Some(key_refresh) =
+        wait_for_key_refresh(parts, session, &ctx.connection, &request.auth_bytes)
+    else {
+        return auth_response(parts, session, &ctx, &request, timer);
     };
-    timer.waits();
+    timer.end_local_time();
     let (parts, session) = (parts.clone(), session.clone());
     Handled::later(async move {
-        new_keys.await;
-        answer(&parts, &session, &ctx, &request, timer).answer().await
+        key_refresh.await;
+        auth_response(&parts, &session, &ctx, &request, timer).answer().await
     })
 }
 
-fn answer(
-    parts: &Parts,
+fn auth_response(
+    parts: &NodeParts,
     session: &ClientSession,
     ctx: &RequestContext,
     request: &SaslAuthenticateRequest,
@@ -106,194 +115,209 @@ fn answer(
                 session_lifetime_ms: i64::try_from(lifetime).unwrap_or(i64::MAX),
                 ..Default::default()
             };
-            Handled::Now(dispatch::answer(ctx, response, timer))
+            Handled::Now(dispatch::encode_response(ctx, response, timer))
         }
-        Err(refusal) => {
+        Err(failure) => {
             let response = SaslAuthenticateResponse {
-                error_code: refusal.code.code(),
-                error_message: Some(Str::from(refusal.told)),
+                error_code: failure.code.code(),
+                error_message: Some(Str::from(failure.client_message)),
                 ..Default::default()
             };
-            let answer = with_end(dispatch::answer(ctx, response, timer), refusal.cause);
-            later(parts.authentication.refusal_delay, answer)
+            let auth_response =
+                close_after(dispatch::encode_response(ctx, response, timer), failure.cause);
+            send_delayed(parts.authentication.failure_delay, auth_response)
         }
     }
 }
 
 /// Handles a raw SASL message, which has no request header. Returns `None` if the connection expects regular requests.
-pub(crate) fn bare(
-    parts: &Arc<Parts>,
+pub(crate) fn handle_raw_frame(
+    parts: &Arc<NodeParts>,
     session: &ClientSession,
     connection: &Arc<ConnectionContext>,
     frame: &Bytes,
 ) -> Option<Handled> {
-    if !matches!(&*session.access.lock(), Access::Exchanging { framed: false, .. }) {
+    if !matches!(&*session.auth_state.lock(), AuthState::Exchanging { framed: false, .. }) {
         return None;
     }
-    let Some(new_keys) = new_keys(parts, session, connection, frame) else {
-        return Some(bare_answer(parts, session, connection, frame));
+    let Some(key_refresh) = wait_for_key_refresh(parts, session, connection, frame) else {
+        return Some(handle_raw_message(parts, session, connection, frame));
     };
     let (parts, session, connection) = (parts.clone(), session.clone(), connection.clone());
     let frame = frame.clone();
     Some(Handled::later(async move {
-        new_keys.await;
-        bare_answer(&parts, &session, &connection, &frame).answer().await
+        key_refresh.await;
+        handle_raw_message(&parts, &session, &connection, &frame).answer().await
     }))
 }
 
-fn bare_answer(
-    parts: &Parts,
+fn handle_raw_message(
+    parts: &NodeParts,
     session: &ClientSession,
     connection: &ConnectionContext,
     frame: &Bytes,
 ) -> Handled {
     match advance(parts, session, connection, frame) {
         Ok((message, _)) => {
-            let mut answer = Frame::default();
-            answer.push(Part::Bytes(message.into()));
-            Handled::Now(Answer::Send(answer))
+            let mut response = Frame::default();
+            response.push(Part::Bytes(message.into()));
+            Handled::Now(Answer::Send(response))
         }
-        Err(refusal) => {
-            later(parts.authentication.refusal_delay, Answer::Close(refusal.cause.into()))
+        Err(failure) => {
+            send_delayed(parts.authentication.failure_delay, Answer::Close(failure.cause.into()))
         }
     }
 }
 
 /// Returns a future that waits for a JWKS refresh, if the client's token is signed with an unknown key.
-fn new_keys(
-    parts: &Parts,
+fn wait_for_key_refresh(
+    parts: &NodeParts,
     session: &ClientSession,
     connection: &ConnectionContext,
     message: &[u8],
 ) -> Option<impl Future<Output = ()> + Send + use<>> {
-    let begins = matches!(
-        &*session.access.lock(),
-        Access::Exchanging { exchange: Exchange::First(Mechanism::OAuth), .. }
+    let is_first_oauth_message = matches!(
+        &*session.auth_state.lock(),
+        AuthState::Exchanging { exchange: SaslExchange::First(Mechanism::OAuth), .. }
     );
-    let login = parts.authentication.sasl(&connection.listener).filter(|_| begins)?;
+    let listener_auth =
+        parts.authentication.sasl(&connection.listener).filter(|_| is_first_oauth_message)?;
     let message = OAuthMessage::parse(message).ok()?;
-    login.issuer()?.new_keys(message.token.expose(), parts.node.clock.both())
+    listener_auth.issuer()?.wait_for_new_keys(message.token.expose(), parts.node.clock.both())
 }
 
 /// Maximum number of user name characters logged for a failed authentication.
-const USER_SHOWN_MAX: usize = 256;
+const MAX_LOGGED_USER_CHARS: usize = 256;
 
 /// Why an authentication failed.
-struct Refusal {
+struct AuthFailure {
     code: ErrorCode,
     /// The error message for the client.
-    told: String,
+    client_message: String,
     /// The reason for the broker's log.
     cause: String,
 }
 
-impl Refusal {
-    fn new(told: impl Into<String>, cause: &str) -> Self {
+impl AuthFailure {
+    fn new(client_message: impl Into<String>, cause: &str) -> Self {
         let code = ErrorCode::SaslAuthenticationFailed;
-        Self { code, told: told.into(), cause: format!("failed authentication: {cause}") }
+        Self {
+            code,
+            client_message: client_message.into(),
+            cause: format!("failed authentication: {cause}"),
+        }
     }
 }
 
 /// Processes the client's next SASL message. Returns the broker's reply and, once the client is authenticated, the
 /// session lifetime if it is limited.
 fn advance(
-    parts: &Parts,
+    parts: &NodeParts,
     session: &ClientSession,
     connection: &ConnectionContext,
     message: &[u8],
-) -> Result<(Vec<u8>, Option<Duration>), Refusal> {
-    let mut access = session.access.lock();
-    let is_again = matches!(*access, Access::Exchanging { before: Some(_), .. });
-    let stepped = step(parts, &mut access, connection, message);
-    let outcome = match (&*access, is_again) {
-        (Access::Exchanging { .. }, _) => return stepped,
-        (Access::Granted { .. }, false) => Outcome::Succeeded,
-        (Access::Granted { .. }, true) => Outcome::Reauthenticated,
-        (_, false) => Outcome::Failed,
-        (_, true) => Outcome::ReauthenticationFailed,
+) -> Result<(Vec<u8>, Option<Duration>), AuthFailure> {
+    let mut access = session.auth_state.lock();
+    let is_reauth = matches!(*access, AuthState::Exchanging { previous: Some(_), .. });
+    let result = step(parts, &mut access, connection, message);
+    let outcome = match (&*access, is_reauth) {
+        (AuthState::Exchanging { .. }, _) => return result,
+        (AuthState::Authenticated { .. }, false) => AuthOutcome::Succeeded,
+        (AuthState::Authenticated { .. }, true) => AuthOutcome::Reauthenticated,
+        (_, false) => AuthOutcome::Failed,
+        (_, true) => AuthOutcome::ReauthenticationFailed,
     };
-    outcome.count(&parts.node.metrics, &connection.listener);
-    stepped
+    outcome.record(&parts.node.metrics, &connection.listener);
+    result
 }
 
 fn step(
-    parts: &Parts,
-    access: &mut Access,
+    parts: &NodeParts,
+    access: &mut AuthState,
     connection: &ConnectionContext,
     message: &[u8],
-) -> Result<(Vec<u8>, Option<Duration>), Refusal> {
+) -> Result<(Vec<u8>, Option<Duration>), AuthFailure> {
     // This state remains if the step fails, so a client gets one attempt per connection even if it has pipelined more.
-    let refused =
-        Access::Refused("authentication has already failed on this connection".to_owned());
-    let Access::Exchanging { exchange, mechanism, framed, before } =
-        std::mem::replace(access, refused)
+    let failure =
+        AuthState::Failed("authentication has already failed on this connection".to_owned());
+    let AuthState::Exchanging { exchange, mechanism, framed, previous } =
+        std::mem::replace(access, failure)
     else {
         let text = "SaslAuthenticate request received without a preceding SaslHandshake request";
-        return Err(Refusal { code: ErrorCode::IllegalSaslState, ..Refusal::new(text, text) });
+        return Err(AuthFailure {
+            code: ErrorCode::IllegalSaslState,
+            ..AuthFailure::new(text, text)
+        });
     };
-    if let Some((_, earlier)) = before.as_ref().filter(|(_, earlier)| *earlier != mechanism) {
-        let (name, earlier) = (mechanism.name(), earlier.name());
+    if let Some((_, previous_mechanism)) =
+        previous.as_ref().filter(|(_, previous_mechanism)| *previous_mechanism != mechanism)
+    {
+        let (name, previous_mechanism) = (mechanism.name(), previous_mechanism.name());
         let text = format!(
-            "SASL mechanism '{name}' requested by client is not supported for re-authentication of mechanism '{earlier}'"
+            "SASL mechanism '{name}' requested by client is not supported for re-authentication of mechanism '{previous_mechanism}'"
         );
-        return Err(Refusal::new(text.clone(), &text));
+        return Err(AuthFailure::new(text.clone(), &text));
     }
     let authentication = &parts.authentication;
-    let login = authentication.sasl(&connection.listener);
-    let Some(login) = login.filter(|login| login.mechanism(mechanism.name()).is_some()) else {
+    let listener_auth = authentication.sasl(&connection.listener);
+    let Some(listener_auth) =
+        listener_auth.filter(|listener_auth| listener_auth.mechanism(mechanism.name()).is_some())
+    else {
         let text = format!("SASL mechanism {} is no longer enabled", mechanism.name());
-        return Err(Refusal::new(text.clone(), &text));
+        return Err(AuthFailure::new(text.clone(), &text));
     };
     let (image, nonce) = (parts.node.image.load(), ottla_sys::random_bytes());
     let now = parts.node.clock.both();
-    let known = authentication.known((&login, mechanism), &image, nonce, now.wall);
+    let context =
+        authentication.exchange_context((&listener_auth, mechanism), &image, nonce, now.wall);
     let user = exchange.claimed_user(message);
-    let step = exchange.step(message, &known);
-    let (proved, answer) = match step {
-        Ok(Step::Next(exchange, answer)) => {
-            *access = Access::Exchanging { exchange, mechanism, framed, before };
-            return Ok((answer, None));
+    let step = exchange.step(message, &context);
+    let (authenticated, response) = match step {
+        Ok(ExchangeStep::Next(exchange, response)) => {
+            *access = AuthState::Exchanging { exchange, mechanism, framed, previous };
+            return Ok((response, None));
         }
-        Ok(Step::Done(proved, answer)) => (proved, answer),
-        Err(refused) => {
-            let user =
-                user.map(|user| format!(", user {user:.USER_SHOWN_MAX$}")).unwrap_or_default();
-            let cause = format!("{} ({}{user})", refused.cause(), mechanism.name());
-            return Err(Refusal::new(refused.to_string(), &cause));
+        Ok(ExchangeStep::Done(authenticated, response)) => (authenticated, response),
+        Err(failure) => {
+            let user = user
+                .map(|user| format!(", user {user:.MAX_LOGGED_USER_CHARS$}"))
+                .unwrap_or_default();
+            let cause = format!("{} ({}{user})", failure.cause(), mechanism.name());
+            return Err(AuthFailure::new(failure.to_string(), &cause));
         }
     };
-    let Proved { principal, by_token, expires } = proved;
-    if let Some((before, _)) = before.filter(|(before, _)| before.principal != principal) {
+    let AuthenticatedUser { principal, by_token, expires } = authenticated;
+    if let Some((previous, _)) = previous.filter(|(previous, _)| previous.principal != principal) {
         let text = format!(
             "Cannot change principals during re-authentication from {} to {principal}",
-            before.principal
+            previous.principal
         );
-        return Err(Refusal::new(text.clone(), &text));
+        return Err(AuthFailure::new(text.clone(), &text));
     }
-    let lifetime = login.lifetime(mechanism, expires, now.wall);
+    let lifetime = listener_auth.session_lifetime(mechanism, expires, now.wall);
     let host = ottla_auth::host_name(connection.peer.ip());
-    let identity = Arc::new(Identity { principal, by_token, host });
+    let identity = Arc::new(ClientIdentity { principal, by_token, host });
     let until = lifetime.map(|time| now.mono.after(time));
-    *access = Access::Granted { identity, until, mechanism: Some(mechanism) };
-    Ok((answer, lifetime))
+    *access = AuthState::Authenticated { identity, expires_at: until, mechanism: Some(mechanism) };
+    Ok((response, lifetime))
 }
 
 /// Closes the connection after sending the response.
-fn with_end(answer: Answer, reason: String) -> Answer {
-    match answer {
+fn close_after(response: Answer, reason: String) -> Answer {
+    match response {
         Answer::Send(parts) => Answer::SendAndClose(parts, reason.into()),
         other => other,
     }
 }
 
-fn later(pause: Duration, answer: Answer) -> Handled {
+fn send_delayed(delay: Duration, response: Answer) -> Handled {
     Handled::later(async move {
-        tokio::time::sleep(pause).await;
-        answer
+        tokio::time::sleep(delay).await;
+        response
     })
 }
 
-fn unreadable(ctx: &RequestContext, error: &ottla_codec::DecodeError) -> Handled {
+fn decode_failure(ctx: &RequestContext, error: &ottla_codec::DecodeError) -> Handled {
     Handled::Now(Answer::Close(
         format!("failed to decode {} request: {error}", ctx.api.name()).into(),
     ))

@@ -14,7 +14,7 @@ use ottla_group::{
     EndpointPartitions, Epoch, StreamsAssignment, StreamsHeartbeat, StreamsRequest,
     StreamsResponse, StreamsStatus, Task, TaskOffsets, TaskRole, Tasks,
 };
-use ottla_partitions::Refusal;
+use ottla_partitions::Rejection;
 use ottla_partitions::is_internal;
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::{
@@ -23,55 +23,60 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, TopicName};
 
-use super::outcome::{millis, refused};
-use crate::parts::Parts;
+use super::outcome::{error_response, to_wire_millis};
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 /// First version in which members report their task offsets.
-const WITH_OFFSETS: i16 = 1;
+const TASK_OFFSETS_VERSION: i16 = 1;
 /// The heartbeat interval while internal topics are being created.
-const SOON: Duration = Duration::from_millis(500);
+const TOPIC_CREATION_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) fn handle(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: StreamsGroupHeartbeatRequest,
 ) -> Reply<StreamsGroupHeartbeatResponse> {
-    let beat = beat(ctx, &request);
+    let heartbeat = to_heartbeat(ctx, &request);
     let checked = check_group(parts, ctx, &request.group_id)
-        .and_then(|()| beat.topology.iter().try_for_each(|it| check_topics(ctx, it)))
-        .and_then(|()| check(&request, ctx.version));
-    if let Err(refusal) = checked {
-        return Reply::Now(refused!(StreamsGroupHeartbeatResponse, refusal));
+        .and_then(|()| heartbeat.topology.iter().try_for_each(|it| check_topics(ctx, it)))
+        .and_then(|()| validate_request(&request, ctx.version));
+    if let Err(rejection) = checked {
+        return Reply::Now(error_response!(StreamsGroupHeartbeatResponse, rejection));
     }
-    let beat = StreamsRequest::Heartbeat(Box::new(beat));
-    let answer = parts.coordinators.groups.ask_streams(&request.group_id.as_str().into(), beat);
+    let heartbeat = StreamsRequest::Heartbeat(Box::new(heartbeat));
+    let pending =
+        parts.coordinators.groups.submit_streams(&request.group_id.as_str().into(), heartbeat);
     let (parts, ctx) = (parts.clone(), ctx.clone());
     Reply::later(async move {
-        match answer.await {
+        match pending.await {
             Ok(StreamsResponse::Heartbeat(mut assignment)) => {
                 if !assignment.missing_topics.is_empty() {
                     create_topics(&parts, &ctx, &mut assignment).await;
                 }
-                response(request.member_id, *assignment, ctx.version)
+                to_response(request.member_id, *assignment, ctx.version)
             }
             Ok(_) => unreachable!("expected a Heartbeat response"),
-            Err(refusal) => refused!(StreamsGroupHeartbeatResponse, refusal),
+            Err(rejection) => error_response!(StreamsGroupHeartbeatResponse, rejection),
         }
     })
 }
 
 /// Checks that streams groups are enabled and that the client is authorized for the group.
-pub(super) fn check_group(parts: &Parts, ctx: &RequestContext, id: &str) -> Result<(), Refusal> {
+pub(super) fn check_group(
+    parts: &NodeParts,
+    ctx: &RequestContext,
+    id: &str,
+) -> Result<(), Rejection> {
     if parts.node.image.load().feature("streams.version") < 1 {
         let text = "streams groups are disabled; enable them with the feature streams.version=1";
-        return Err(Refusal::with_text(ErrorCode::UnsupportedVersion, text));
+        return Err(Rejection::with_static_message(ErrorCode::UnsupportedVersion, text));
     }
     Ok(ctx.check_group(id)?)
 }
 
 /// All topics that a topology references.
-pub(super) fn topics_of(topology: &Topology) -> impl Iterator<Item = &Str> {
+pub(super) fn topology_topics(topology: &Topology) -> impl Iterator<Item = &Str> {
     topology.subtopologies.iter().flat_map(|it| {
         let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
         it.source_topics
@@ -81,32 +86,32 @@ pub(super) fn topics_of(topology: &Topology) -> impl Iterator<Item = &Str> {
     })
 }
 
-fn check_topics(ctx: &RequestContext, topology: &Topology) -> Result<(), Refusal> {
-    for name in topics_of(topology) {
+fn check_topics(ctx: &RequestContext, topology: &Topology) -> Result<(), Rejection> {
+    for name in topology_topics(topology) {
         let text = match TopicName::parse(name) {
             Ok(topic) if !is_internal(&topic) => continue,
             Ok(_) => format!("A topology must not use the internal topic {name}."),
             Err(error) => format!("The topology contains an invalid topic name: {error}"),
         };
-        return Err(Refusal::with_string(ErrorCode::StreamsInvalidTopology, text));
+        return Err(Rejection::with_message(ErrorCode::StreamsInvalidTopology, text));
     }
-    Ok(topics_of(topology).try_for_each(|name| ctx.check_topic(name))?)
+    Ok(topology_topics(topology).try_for_each(|name| ctx.check_topic(name))?)
 }
 
 /// Runs the validations that need no group state.
-fn check(it: &StreamsGroupHeartbeatRequest, version: i16) -> Result<(), Refusal> {
+fn validate_request(it: &StreamsGroupHeartbeatRequest, version: i16) -> Result<(), Rejection> {
     let lists = [&it.active_tasks, &it.standby_tasks, &it.warmup_tasks];
-    let mut parts = it.topology.iter().flat_map(|it| &it.subtopologies);
-    let mistake = match it.member_epoch {
+    let mut subtopologies = it.topology.iter().flat_map(|it| &it.subtopologies);
+    let message = match it.member_epoch {
         _ if it.instance_id.is_some() => {
             "Streams groups do not support static membership; unset group.instance.id."
         }
-        _ if version < WITH_OFFSETS
+        _ if version < TASK_OFFSETS_VERSION
             && (it.task_offsets.is_some() || it.task_end_offsets.is_some()) =>
         {
             "Task offsets require request version 1 or later."
         }
-        _ if parts.any(|it| !it.source_topic_regex.is_empty()) => {
+        _ if subtopologies.any(|it| !it.source_topic_regex.is_empty()) => {
             "Source topic patterns require group.protocol=classic."
         }
         _ if it.member_id.trim().is_empty() => "MemberId can't be empty.",
@@ -127,80 +132,86 @@ fn check(it: &StreamsGroupHeartbeatRequest, version: i16) -> Result<(), Refusal>
         }
         _ => return Ok(()),
     };
-    Err(Refusal::with_text(ErrorCode::InvalidRequest, mistake))
+    Err(Rejection::with_static_message(ErrorCode::InvalidRequest, message))
 }
 
 /// Copies the string, so that the group does not retain the request buffer.
-fn own(text: &Str) -> Str {
+fn copy_str(text: &Str) -> Str {
     Str::from(text.as_str())
 }
 
-fn beat(ctx: &RequestContext, it: &StreamsGroupHeartbeatRequest) -> StreamsHeartbeat {
+fn to_heartbeat(ctx: &RequestContext, it: &StreamsGroupHeartbeatRequest) -> StreamsHeartbeat {
     let lists =
         TaskRole::ALL.into_iter().zip([&it.active_tasks, &it.standby_tasks, &it.warmup_tasks]);
     let owned = lists.flat_map(|(role, list)| {
         list.iter().flatten().flat_map(move |ids| role.of(&ids.subtopology_id, &ids.partitions))
     });
-    let sum = |it: &asked::TaskOffset| {
+    let task_offset = |it: &asked::TaskOffset| {
         (Task { subtopology: it.subtopology_id.clone(), partition: it.partition }, it.offset)
     };
     let [reached, ends] = [&it.task_offsets, &it.task_end_offsets]
-        .map(|all| all.as_ref().map(|all| all.iter().map(sum).collect()));
-    let tag = |tag: &asked::KeyValue| KeyValue { key: own(&tag.key), value: own(&tag.value) };
+        .map(|all| all.as_ref().map(|all| all.iter().map(task_offset).collect()));
+    let tag =
+        |tag: &asked::KeyValue| KeyValue { key: copy_str(&tag.key), value: copy_str(&tag.value) };
     StreamsHeartbeat {
         member: it.member_id.as_str().into(),
         epoch: Epoch(it.member_epoch),
-        rack: it.rack_id.as_ref().map(own),
+        rack: it.rack_id.as_ref().map(copy_str),
         rebalance_timeout_ms: Some(it.rebalance_timeout_ms).filter(|millis| *millis != -1),
         topology: it.topology.as_ref().map(|it| Topology {
             epoch: it.epoch,
-            subtopologies: it.subtopologies.iter().map(subtopology).collect(),
+            subtopologies: it.subtopologies.iter().map(copy_subtopology).collect(),
         }),
         owned: it.active_tasks.is_some().then(|| owned.collect()),
-        offsets: (WITH_OFFSETS <= ctx.version).then_some(TaskOffsets { reached, ends }),
-        process: it.process_id.as_ref().map(own),
+        offsets: (TASK_OFFSETS_VERSION <= ctx.version).then_some(TaskOffsets { reached, ends }),
+        process: it.process_id.as_ref().map(copy_str),
         endpoint: it
             .user_endpoint
             .as_ref()
-            .map(|it| Endpoint { host: own(&it.host), port: it.port }),
+            .map(|it| Endpoint { host: copy_str(&it.host), port: it.port }),
         tags: it.client_tags.as_ref().map(|tags| tags.iter().map(tag).collect()),
         endpoints_epoch: it.endpoint_information_epoch,
         shuts_down: it.shutdown_application,
-        client_id: ctx.client().to_owned(),
+        client_id: ctx.client_id_or_empty().to_owned(),
         client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
     }
 }
 
-fn subtopology(it: &asked::Subtopology) -> Subtopology {
-    let config = |it: &asked::KeyValue| TopicConfig { key: own(&it.key), value: own(&it.value) };
+fn copy_subtopology(it: &asked::Subtopology) -> Subtopology {
+    let config =
+        |it: &asked::KeyValue| TopicConfig { key: copy_str(&it.key), value: copy_str(&it.value) };
     let topic = |it: &asked::TopicInfo| TopicInfo {
-        name: own(&it.name),
+        name: copy_str(&it.name),
         partitions: it.partitions,
         replication_factor: it.replication_factor,
         topic_configs: it.topic_configs.iter().map(config).collect(),
     };
-    let joined = |it: &asked::CopartitionGroup| CopartitionGroup {
+    let copartition_group = |it: &asked::CopartitionGroup| CopartitionGroup {
         source_topics: it.source_topics.clone(),
         source_topic_regex: it.source_topic_regex.clone(),
         repartition_source_topics: it.repartition_source_topics.clone(),
     };
     Subtopology {
-        subtopology_id: own(&it.subtopology_id),
-        source_topics: it.source_topics.iter().map(own).collect(),
+        subtopology_id: copy_str(&it.subtopology_id),
+        source_topics: it.source_topics.iter().map(copy_str).collect(),
         source_topic_regex: Vec::new(),
         state_changelog_topics: it.state_changelog_topics.iter().map(topic).collect(),
-        repartition_sink_topics: it.repartition_sink_topics.iter().map(own).collect(),
+        repartition_sink_topics: it.repartition_sink_topics.iter().map(copy_str).collect(),
         repartition_source_topics: it.repartition_source_topics.iter().map(topic).collect(),
-        copartition_groups: it.copartition_groups.iter().map(joined).collect(),
+        copartition_groups: it.copartition_groups.iter().map(copartition_group).collect(),
     }
 }
 
 /// Creates the missing internal topics. Any failure is added to the status; the member's next heartbeat retries.
-async fn create_topics(parts: &Parts, ctx: &RequestContext, assignment: &mut StreamsAssignment) {
+async fn create_topics(
+    parts: &NodeParts,
+    ctx: &RequestContext,
+    assignment: &mut StreamsAssignment,
+) {
     let missing = std::mem::take(&mut assignment.missing_topics);
-    let forbidden =
+    let unauthorized =
         Vec::from_iter(missing.iter().map(|it| it.name.as_str()).filter(|it| !ctx.may_create(it)));
-    let why = if forbidden.is_empty() {
+    let reason = if unauthorized.is_empty() {
         let config = |it: TopicConfig| CreatableTopicConfig { name: it.key, value: Some(it.value) };
         let topics = missing.into_iter().map(|it| CreatableTopic {
             name: it.name,
@@ -213,22 +224,27 @@ async fn create_topics(parts: &Parts, ctx: &RequestContext, assignment: &mut Str
             assignment.interval,
             parts.topic_creation.create(topics.collect(), Some(ctx)),
         );
-        let Some((name, why)) = failures.await.ok().and_then(|all| all.into_iter().next()) else {
-            assignment.interval = assignment.interval.min(SOON);
+        let Some((name, reason)) = failures.await.ok().and_then(|all| all.into_iter().next())
+        else {
+            assignment.interval = assignment.interval.min(TOPIC_CREATION_INTERVAL);
             return;
         };
-        format!("Creation failed: {name} ({why:.1000})")
+        format!("Creation failed: {name} ({reason:.1000})")
     } else {
-        format!("Unauthorized to CREATE on topics {:.1000}", forbidden.join(", "))
+        format!("Unauthorized to CREATE on topics {:.1000}", unauthorized.join(", "))
     };
     for (_, detail) in
         assignment.status.iter_mut().filter(|it| it.0 == StreamsStatus::MissingInternalTopics)
     {
-        *detail = format!("{detail}; {why}.");
+        *detail = format!("{detail}; {reason}.");
     }
 }
 
-fn response(member_id: Str, it: StreamsAssignment, version: i16) -> StreamsGroupHeartbeatResponse {
+fn to_response(
+    member_id: Str,
+    it: StreamsAssignment,
+    version: i16,
+) -> StreamsGroupHeartbeatResponse {
     let ids = |(subtopology_id, partitions)| answered::TaskIds { subtopology_id, partitions };
     let list = |role: TaskRole| {
         it.tasks.as_ref().map(|tasks: &Tasks| role.among(tasks).into_iter().map(ids).collect())
@@ -239,29 +255,31 @@ fn response(member_id: Str, it: StreamsAssignment, version: i16) -> StreamsGroup
         status_code: code as i8,
         status_detail: Str::from(format!("{detail:.4000}")),
     };
-    let warming = match version < WITH_OFFSETS {
+    let warmup_fields = match version < TASK_OFFSETS_VERSION {
         true => StreamsGroupHeartbeatResponse::default(),
         false => StreamsGroupHeartbeatResponse {
             acceptable_recovery_lag: it.recovery_lag,
-            task_offset_interval_ms: millis(it.offsets_interval),
+            task_offset_interval_ms: to_wire_millis(it.offsets_interval),
             ..Default::default()
         },
     };
     StreamsGroupHeartbeatResponse {
         member_id,
         member_epoch: it.epoch.0,
-        heartbeat_interval_ms: millis(it.interval),
+        heartbeat_interval_ms: to_wire_millis(it.interval),
         status: Some(it.status.into_iter().map(status).collect()),
         active_tasks,
         standby_tasks,
         warmup_tasks,
         endpoint_information_epoch: it.endpoints_epoch,
-        partitions_by_user_endpoint: it.endpoints.map(|all| all.iter().map(endpoint).collect()),
-        ..warming
+        partitions_by_user_endpoint: it
+            .endpoints
+            .map(|all| all.iter().map(endpoint_to_wire).collect()),
+        ..warmup_fields
     }
 }
 
-fn endpoint(it: &EndpointPartitions) -> answered::EndpointToPartitions {
+fn endpoint_to_wire(it: &EndpointPartitions) -> answered::EndpointToPartitions {
     let topic = |(topic, partitions)| answered::TopicPartition { topic, partitions };
     answered::EndpointToPartitions {
         user_endpoint: answered::Endpoint { host: it.host.clone(), port: it.port },

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Coordinators, group_code};
+use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{GroupId, Request, Response, SyncGroup};
 use ottla_protocol::sync_group_request::SyncGroupRequest;
 use ottla_protocol::sync_group_response::SyncGroupResponse;
 use ottla_types::{ErrorCode, Generation};
 
-use crate::coordinated::IntoReply;
+use crate::coordinator_reply::IntoReply;
 use crate::request::{Reply, RequestContext};
 
 /// First version that requires the protocol type and name (KIP-559).
-const PROTOCOL_MANDATORY: i16 = 5;
+const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -21,8 +21,8 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: SyncGroupRequest,
 ) -> Reply<SyncGroupResponse> {
-    let complete = request.protocol_type.is_some() && request.protocol_name.is_some();
-    if ctx.version >= PROTOCOL_MANDATORY && !complete {
+    let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+    if ctx.version >= PROTOCOL_REQUIRED_VERSION && !has_protocol {
         let error_code = ErrorCode::InconsistentGroupProtocol.code();
         return Reply::Now(SyncGroupResponse { error_code, ..Default::default() });
     }
@@ -43,10 +43,10 @@ pub(crate) fn handle(
             .map(|assignment| (assignment.member_id.as_str().into(), assignment.assignment))
             .collect(),
     };
-    coordinators.groups.ask(&group, Request::SyncGroup(request)).reply(answer)
+    coordinators.groups.submit(&group, Request::SyncGroup(request)).reply(to_response)
 }
 
-fn answer(response: Response) -> SyncGroupResponse {
+fn to_response(response: Response) -> SyncGroupResponse {
     let Response::SyncGroup(synced) = response else {
         unreachable!("expected a SyncGroup response")
     };

@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::{Coordinators, Entry, OFFSETS_TOPIC};
+use ottla_coordinator_service::{Coordinators, OFFSETS_TOPIC, PartitionVerification};
 use ottla_group::{GroupId, OffsetCommit, Request, TransactionProducer, TxnOffsetCommit};
-use ottla_links::NodeContext;
 use ottla_log::{Admission, TransactionalWrite};
+use ottla_node_context::NodeContext;
 use ottla_partitions::ReplicaManager;
 use ottla_protocol::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -24,16 +24,16 @@ use ottla_protocol::{ApiKey, OffsetCommitResponse};
 use ottla_txn::TransactionalId;
 use ottla_types::{ErrorCode, Generation, ProducerEpoch, ProducerId, Sequence};
 
-use super::offset_commit::{Answers, answer, refused, resolve};
-use crate::error_code::known_to;
+use super::offset_commit::{CommitResponseBuilder, error_response, resolve_topic, to_response};
+use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 
 /// First version whose clients support `TRANSACTION_ABORTABLE`.
-const KNOWS_ABORTABLE: i16 = 4;
+const ABORTABLE_VERSION: i16 = 4;
 /// First version in which the group coordinator adds its partition to the transaction for the client (KIP-890).
-const ADDS: i16 = 5;
+const IMPLICIT_ADD_VERSION: i16 = 5;
 /// First version that identifies topics by id.
-const TOPIC_IDS: i16 = 6;
+const TOPIC_IDS_VERSION: i16 = 6;
 
 /// Handles one request.
 pub(crate) fn handle(
@@ -43,19 +43,19 @@ pub(crate) fn handle(
 ) -> Reply<TxnOffsetCommitResponse> {
     let version = ctx.version;
     let image = node.image.load_full();
-    let by_id = TOPIC_IDS <= version;
-    let asked = request.topics.into_iter().map(plain);
-    let right = ctx.check_transactional_id(&request.transactional_id);
-    if let Err(code) = right.and_then(|()| ctx.check_group(&request.group_id)) {
-        return Reply::Now(wire(refused(asked, by_id, code), version));
+    let by_id = TOPIC_IDS_VERSION <= version;
+    let requested = request.topics.into_iter().map(to_offset_commit_topic);
+    let authorized = ctx.check_transactional_id(&request.transactional_id);
+    if let Err(code) = authorized.and_then(|()| ctx.check_group(&request.group_id)) {
+        return Reply::Now(to_txn_response(error_response(requested, by_id, code), version));
     }
-    let mut answers = Answers::new(by_id);
+    let mut builder = CommitResponseBuilder::new(by_id);
     let mut topics = Vec::new();
-    for topic in asked {
-        topics.extend(resolve(&image, ctx, by_id, topic, &mut answers));
+    for topic in requested {
+        topics.extend(resolve_topic(&image, ctx, by_id, topic, &mut builder));
     }
     if topics.is_empty() {
-        return Reply::Now(wire(answers.done(), version));
+        return Reply::Now(to_txn_response(builder.build(), version));
     }
     let group = GroupId::from(&*request.group_id);
     let commit = OffsetCommit {
@@ -69,43 +69,45 @@ pub(crate) fn handle(
     };
     // Only OffsetCommit allows an empty group id.
     if group.is_empty() {
-        refuse(&commit, ErrorCode::InvalidGroupId, &mut answers);
-        return Reply::Now(wire(answers.done(), version));
+        reject_all(&commit, ErrorCode::InvalidGroupId, &mut builder);
+        return Reply::Now(to_txn_response(builder.build(), version));
     }
     let id = TransactionalId::from(&*request.transactional_id);
     let producer = ProducerId::from_wire(request.producer_id);
     let producer = producer.zip(ProducerEpoch::from_wire(request.producer_epoch));
     let Some((producer_id, epoch)) = producer else {
-        refuse(&commit, ErrorCode::InvalidProducerIdMapping, &mut answers);
-        return Reply::Now(wire(answers.done(), version));
+        reject_all(&commit, ErrorCode::InvalidProducerIdMapping, &mut builder);
+        return Reply::Now(to_txn_response(builder.build(), version));
     };
     let producer = TransactionProducer { id: producer_id, epoch };
     let (node, replicas) = (node.clone(), replicas.clone());
     let coordinators = coordinators.clone();
     Reply::later(async move {
         let admission =
-            match admit(&node, &replicas, &coordinators, version, id, &group, producer).await {
+            match verify_partition(&node, &replicas, &coordinators, version, id, &group, producer)
+                .await
+            {
                 Ok(admission) => admission,
                 Err(code) => {
-                    refuse(&commit, code, &mut answers);
-                    return wire(answers.done(), version);
+                    reject_all(&commit, code, &mut builder);
+                    return to_txn_response(builder.build(), version);
                 }
             };
-        let unanswered = commit.clone();
+        let commit_copy = commit.clone();
         let request = Request::TxnOffsetCommit(TxnOffsetCommit { commit, producer });
         let groups = &coordinators.groups;
         let response =
-            groups.ask_admitted(groups.partition_of(&group), request, admission).wait().await;
+            groups.submit_admitted(groups.partition_for(&group), request, admission).wait().await;
         let Some(response) = response else {
-            refuse(&unanswered, ErrorCode::NotCoordinator, &mut answers);
-            return wire(answers.done(), version);
+            reject_all(&commit_copy, ErrorCode::NotCoordinator, &mut builder);
+            return to_txn_response(builder.build(), version);
         };
-        wire(answer(response, answers), version)
+        to_txn_response(to_response(response, builder), version)
     })
 }
 
 /// Checks that the group's offsets topic partition is part of the transaction.
-async fn admit(
+async fn verify_partition(
     node: &NodeContext,
     replicas: &ReplicaManager,
     coordinators: &Coordinators,
@@ -114,35 +116,35 @@ async fn admit(
     group: &GroupId,
     producer: TransactionProducer,
 ) -> Result<Admission, ErrorCode> {
-    let adds = ADDS <= version;
+    let adds = IMPLICIT_ADD_VERSION <= version;
     if !adds && !node.config.load().transactions.verification {
         return Ok(Admission::Free);
     }
     let hosted = replicas.partitions.find(None, OFFSETS_TOPIC);
     let partition =
-        hosted.and_then(|topic| topic.partition(coordinators.groups.partition_of(group)));
+        hosted.and_then(|topic| topic.partition(coordinators.groups.partition_for(group)));
     let partition = partition.ok_or(ErrorCode::NotCoordinator)?;
     let TransactionProducer { id: producer, epoch } = producer;
     let write = TransactionalWrite { producer, epoch, first: Sequence::ZERO };
-    let asked = partition.ask_transaction(write, adds, node.clock.wall());
-    let Some(guard) = asked.map_err(|refusal| of_group(refusal.code))? else {
+    let checked = partition.start_transaction_verification(write, adds, node.clock.wall());
+    let Some(guard) = checked.map_err(|rejection| to_coordinator_error(rejection.code))? else {
         return Ok(Admission::default());
     };
-    let entry = Entry {
+    let entry = PartitionVerification {
         id,
         producer: (producer, epoch),
         partitions: [partition.topic_partition().clone()].into(),
-        adds,
-        knows_abortable: KNOWS_ABORTABLE <= version,
+        adds_partitions: adds,
+        supports_abortable: ABORTABLE_VERSION <= version,
     };
-    match entry.ask(&coordinators.verifier).await.into_values().next() {
+    match entry.verify(&coordinators.verifier).await.into_values().next() {
         Some(ErrorCode::None) => Ok(Admission::Guarded(Some(guard))),
-        other => Err(of_group(other.unwrap_or(ErrorCode::UnknownServerError))),
+        other => Err(to_coordinator_error(other.unwrap_or(ErrorCode::UnknownServerError))),
     }
 }
 
 /// Maps a partition leader error to the corresponding group coordinator error.
-const fn of_group(code: ErrorCode) -> ErrorCode {
+const fn to_coordinator_error(code: ErrorCode) -> ErrorCode {
     match code {
         // Clients retry this error without rediscovering the coordinator, which would be unnecessary here.
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
@@ -154,17 +156,17 @@ const fn of_group(code: ErrorCode) -> ErrorCode {
     }
 }
 
-fn refuse(commit: &OffsetCommit, code: ErrorCode, answers: &mut Answers) {
+fn reject_all(commit: &OffsetCommit, code: ErrorCode, builder: &mut CommitResponseBuilder) {
     for topic in &commit.topics {
         for partition in &topic.partitions {
             let index = partition.partition.to_wire();
-            answers.add(&topic.topic, topic.topic_id, index, code.code());
+            builder.add(&topic.topic, topic.topic_id, index, code.code());
         }
     }
 }
 
 /// Converts a topic to its OffsetCommit form.
-fn plain(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
+fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     let partitions = topic.partitions.into_iter().map(|partition| OffsetCommitRequestPartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,
@@ -175,10 +177,10 @@ fn plain(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     OffsetCommitRequestTopic { name: topic.name, topic_id: topic.topic_id, partitions }
 }
 
-fn wire(response: OffsetCommitResponse, version: i16) -> TxnOffsetCommitResponse {
-    let told = |code: i16| {
-        let known = |code| known_to(ApiKey::TxnOffsetCommit, version, code).code();
-        ErrorCode::from_code(code).map_or(code, known)
+fn to_txn_response(response: OffsetCommitResponse, version: i16) -> TxnOffsetCommitResponse {
+    let code_for_version = |code: i16| {
+        let downgrade = |code| downgrade_error(ApiKey::TxnOffsetCommit, version, code).code();
+        ErrorCode::from_code(code).map_or(code, downgrade)
     };
     let topics = response.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
         name: topic.name,
@@ -188,7 +190,7 @@ fn wire(response: OffsetCommitResponse, version: i16) -> TxnOffsetCommitResponse
             .into_iter()
             .map(|partition| TxnOffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
-                error_code: told(partition.error_code),
+                error_code: code_for_version(partition.error_code),
             })
             .collect(),
     });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::{Coordinators, write_markers};
+use ottla_coordinator_service::{Coordinators, write_markers};
 use ottla_partitions::ReplicaManager;
 use ottla_protocol::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
 use ottla_protocol::write_txn_markers_response::{
@@ -20,7 +20,7 @@ pub(crate) fn handle(
     request: WriteTxnMarkersRequest,
 ) -> Reply<WriteTxnMarkersResponse> {
     if let Err(code) = ctx.check_cluster() {
-        let markers = request.markers.iter().map(|marker| refused(marker, code)).collect();
+        let markers = request.markers.iter().map(|marker| marker_error(marker, code)).collect();
         return Reply::Now(WriteTxnMarkersResponse { markers });
     }
     let (replicas, groups) = (replicas.clone(), coordinators.groups.clone());
@@ -30,7 +30,7 @@ pub(crate) fn handle(
     })
 }
 
-fn refused(marker: &WritableTxnMarker, code: ErrorCode) -> WritableTxnMarkerResult {
+fn marker_error(marker: &WritableTxnMarker, code: ErrorCode) -> WritableTxnMarkerResult {
     let error_code = code.code();
     let partition =
         |&partition_index: &i32| WritableTxnMarkerPartitionResult { partition_index, error_code };

@@ -11,7 +11,7 @@ use ottla_metadata::{ClusterImage, TokenKey};
 use ottla_types::WallTime;
 
 use super::Issuer;
-use super::kerberos::{Conversation, Kerberos, Said};
+use super::kerberos::{GssapiState, GssapiStep, KerberosAcceptor};
 
 /// A SASL mechanism that a listener can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,11 +49,11 @@ impl Mechanism {
 }
 
 /// The broker state needed to authenticate a client.
-pub(crate) struct Known<'a> {
+pub(crate) struct ExchangeContext<'a> {
     /// The listener's login modules for this mechanism.
     pub(crate) modules: &'a [JaasModule],
     /// This broker's Kerberos credentials, if the listener enables GSSAPI.
-    pub(crate) kerberos: Option<&'a Kerberos>,
+    pub(crate) kerberos: Option<&'a KerberosAcceptor>,
     /// The listener's identity provider. Without one, unsecured tokens are accepted.
     pub(crate) issuer: Option<&'a Issuer>,
     /// The cluster's SCRAM credentials and delegation tokens.
@@ -70,7 +70,7 @@ pub(crate) struct Known<'a> {
 
 /// The result of a successful authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Proved {
+pub(crate) struct AuthenticatedUser {
     pub(crate) principal: Principal,
     /// Whether the client used a delegation token, which cannot be used to create further tokens.
     pub(crate) by_token: bool,
@@ -78,7 +78,7 @@ pub(crate) struct Proved {
     pub(crate) expires: Option<WallTime>,
 }
 
-impl Proved {
+impl AuthenticatedUser {
     fn user(name: &str) -> Self {
         Self { principal: Principal::user(name), by_token: false, expires: None }
     }
@@ -86,7 +86,7 @@ impl Proved {
 
 /// Why an authentication failed.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum Refused {
+pub(crate) enum SaslError {
     #[error("Authentication failed: {}", match .0 {
         PlainError::NoUser => "username not specified",
         PlainError::NoPassword => "password not specified",
@@ -105,15 +105,15 @@ pub(crate) enum Refused {
         "Authentication failed during authentication due to invalid credentials with SASL mechanism GSSAPI"
     )]
     Kerberos(String),
-    #[error("{told}")]
+    #[error("{client_message}")]
     OAuth {
         /// The error message that was already sent to the client.
-        told: String,
+        client_message: String,
         error: OAuthError,
     },
 }
 
-impl Refused {
+impl SaslError {
     /// The cause for the broker's log, which may be more detailed than the client's error message.
     pub(crate) fn cause(&self) -> String {
         match self {
@@ -127,27 +127,27 @@ impl Refused {
 
 /// The state of a SASL exchange between two messages.
 #[derive(Debug)]
-pub(crate) enum Exchange {
+pub(crate) enum SaslExchange {
     /// Waiting for the client's first message.
     First(Mechanism),
     /// The client must prove that it knows the password.
-    Proof(ScramMechanism, ScramChallenge, Proved),
+    Proof(ScramMechanism, ScramChallenge, AuthenticatedUser),
     /// The client was sent the reason why its token was rejected, and must acknowledge it with an empty message.
-    OAuthRefused(OAuthError),
+    OAuthRejected(OAuthError),
     /// A GSSAPI exchange is in progress.
-    Ticket(Conversation),
+    Ticket(GssapiState),
 }
 
 /// The result of processing one message.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum ExchangeStep {
     /// Send these bytes and wait for the next message.
-    Next(Exchange, Vec<u8>),
+    Next(SaslExchange, Vec<u8>),
     /// Send these bytes; the client is authenticated.
-    Done(Proved, Vec<u8>),
+    Done(AuthenticatedUser, Vec<u8>),
 }
 
-impl Exchange {
+impl SaslExchange {
     /// The user name that the client claims, for logging a failure. Tokens and tickets have no name until they are
     /// verified.
     pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
@@ -156,104 +156,135 @@ impl Exchange {
             Self::First(Mechanism::Scram(mechanism)) => {
                 Some(ScramServer::start(*mechanism, message).ok()?.user().to_owned())
             }
-            Self::Proof(_, _, proved) => Some(proved.principal.name().to_owned()),
-            Self::First(_) | Self::OAuthRefused(_) | Self::Ticket(_) => None,
+            Self::Proof(_, _, authenticated) => Some(authenticated.principal.name().to_owned()),
+            Self::First(_) | Self::OAuthRejected(_) | Self::Ticket(_) => None,
         }
     }
 
     /// Processes one client message.
-    pub(crate) fn step(self, message: &[u8], known: &Known<'_>) -> Result<Step, Refused> {
+    pub(crate) fn step(
+        self,
+        message: &[u8],
+        context: &ExchangeContext<'_>,
+    ) -> Result<ExchangeStep, SaslError> {
         match self {
             Self::First(Mechanism::Plain) => {
-                let message = PlainMessage::parse(message).map_err(Refused::Plain)?;
+                let message = PlainMessage::parse(message).map_err(SaslError::Plain)?;
                 let password = format!("user_{}", message.user);
-                let password = known.modules.iter().find_map(|module| module.option(&password));
-                message.check(password).map_err(Refused::Plain)?;
-                Ok(Step::Done(Proved::user(&message.user), Vec::new()))
+                let password = context.modules.iter().find_map(|module| module.option(&password));
+                message.check(password).map_err(SaslError::Plain)?;
+                Ok(ExchangeStep::Done(AuthenticatedUser::user(&message.user), Vec::new()))
             }
             Self::First(Mechanism::Scram(mechanism)) => {
-                scram(mechanism, message, known).map_err(|error| Refused::Scram(mechanism, error))
+                scram_first_step(mechanism, message, context)
+                    .map_err(|error| SaslError::Scram(mechanism, error))
             }
-            Self::Proof(mechanism, challenge, proved) => {
-                let answer = challenge.finish(message);
-                let answer = answer.map_err(|error| Refused::Scram(mechanism, error))?;
-                Ok(Step::Done(proved, answer))
+            Self::Proof(mechanism, challenge, authenticated) => {
+                let response = challenge.finish(message);
+                let response = response.map_err(|error| SaslError::Scram(mechanism, error))?;
+                Ok(ExchangeStep::Done(authenticated, response))
             }
-            Self::First(Mechanism::OAuth) => match oauth(message, known) {
-                Ok(proved) => Ok(Step::Done(proved, Vec::new())),
+            Self::First(Mechanism::OAuth) => match verify_oauth_token(message, context) {
+                Ok(authenticated) => Ok(ExchangeStep::Done(authenticated, Vec::new())),
                 Err(error) => match error.answer() {
-                    Some(answer) => Ok(Step::Next(Self::OAuthRefused(error), answer)),
-                    None => Err(Refused::OAuth { told: error.to_string(), error }),
+                    Some(response) => Ok(ExchangeStep::Next(Self::OAuthRejected(error), response)),
+                    None => Err(SaslError::OAuth { client_message: error.to_string(), error }),
                 },
             },
-            Self::First(Mechanism::Kerberos) => ticket(Conversation::new(), message, known),
-            Self::Ticket(conversation) => ticket(conversation, message, known),
-            Self::OAuthRefused(error) => {
-                let told = error.answer().and_then(|answer| String::from_utf8(answer).ok());
-                Err(Refused::OAuth { told: told.unwrap_or_else(|| error.to_string()), error })
+            Self::First(Mechanism::Kerberos) => kerberos_step(GssapiState::new(), message, context),
+            Self::Ticket(conversation) => kerberos_step(conversation, message, context),
+            Self::OAuthRejected(error) => {
+                let client_message =
+                    error.answer().and_then(|response| String::from_utf8(response).ok());
+                Err(SaslError::OAuth {
+                    client_message: client_message.unwrap_or_else(|| error.to_string()),
+                    error,
+                })
             }
         }
     }
 }
 
-fn ticket(conversation: Conversation, message: &[u8], known: &Known<'_>) -> Result<Step, Refused> {
-    let kerberos = known.kerberos;
+fn kerberos_step(
+    conversation: GssapiState,
+    message: &[u8],
+    context: &ExchangeContext<'_>,
+) -> Result<ExchangeStep, SaslError> {
+    let kerberos = context.kerberos;
     let kerberos = kerberos
-        .ok_or_else(|| Refused::Kerberos("this broker has no Kerberos credentials".into()))?;
-    Ok(match conversation.step(message, kerberos).map_err(Refused::Kerberos)? {
-        Said::Next(next, answer) => Step::Next(Exchange::Ticket(next), answer),
-        Said::User(name) => Step::Done(Proved::user(&name), Vec::new()),
+        .ok_or_else(|| SaslError::Kerberos("this broker has no Kerberos credentials".into()))?;
+    Ok(match conversation.step(message, kerberos).map_err(SaslError::Kerberos)? {
+        GssapiStep::Next(next, response) => {
+            ExchangeStep::Next(SaslExchange::Ticket(next), response)
+        }
+        GssapiStep::Authenticated(name) => {
+            ExchangeStep::Done(AuthenticatedUser::user(&name), Vec::new())
+        }
     })
 }
 
-fn scram(mechanism: ScramMechanism, message: &[u8], known: &Known<'_>) -> Result<Step, ScramError> {
+fn scram_first_step(
+    mechanism: ScramMechanism,
+    message: &[u8],
+    context: &ExchangeContext<'_>,
+) -> Result<ExchangeStep, ScramError> {
     let server = ScramServer::start(mechanism, message)?;
-    let (credential, proved) = match server.is_by_token() {
-        true => by_token(mechanism, server.user(), known),
+    let (credential, authenticated) = match server.is_by_token() {
+        true => token_credential(mechanism, server.user(), context),
         false => {
-            let credential = stored(mechanism, server.user(), known.image);
-            (credential, Proved::user(server.user()))
+            let credential = stored_credential(mechanism, server.user(), context.image);
+            (credential, AuthenticatedUser::user(server.user()))
         }
     };
-    let (answer, challenge) = server.challenge(credential, known.decoy, &known.nonce)?;
-    Ok(Step::Next(Exchange::Proof(mechanism, challenge, proved), answer))
+    let (response, challenge) = server.challenge(credential, context.decoy, &context.nonce)?;
+    Ok(ExchangeStep::Next(SaslExchange::Proof(mechanism, challenge, authenticated), response))
 }
 
 /// Looks up a user's credential in the metadata.
-fn stored(mechanism: ScramMechanism, user: &str, image: &ClusterImage) -> Option<ScramCredential> {
+fn stored_credential(
+    mechanism: ScramMechanism,
+    user: &str,
+    image: &ClusterImage,
+) -> Option<ScramCredential> {
     image.scram_credentials().get(&(mechanism.into(), user.to_owned()))?.for_authentication()
 }
 
-fn oauth(message: &[u8], known: &Known<'_>) -> Result<Proved, OAuthError> {
+fn verify_oauth_token(
+    message: &[u8],
+    context: &ExchangeContext<'_>,
+) -> Result<AuthenticatedUser, OAuthError> {
     let message = OAuthMessage::parse(message)?;
-    let token = match (known.issuer, known.modules.first()) {
-        (Some(issuer), _) => issuer.check(message.token.expose(), known.now)?,
+    let token = match (context.issuer, context.modules.first()) {
+        (Some(issuer), _) => issuer.check(message.token.expose(), context.now)?,
         (None, Some(module)) => {
-            UnsecuredTokens::from_module(module)?.check(message.token.expose(), known.now)?
+            UnsecuredTokens::from_module(module)?.check(message.token.expose(), context.now)?
         }
-        (None, None) => UnsecuredTokens::default().check(message.token.expose(), known.now)?,
+        (None, None) => UnsecuredTokens::default().check(message.token.expose(), context.now)?,
     };
     message.check_user(&token)?;
-    Ok(Proved { expires: Some(token.expires), ..Proved::user(&token.user) })
+    Ok(AuthenticatedUser { expires: Some(token.expires), ..AuthenticatedUser::user(&token.user) })
 }
 
 /// The SCRAM credential of a delegation token, whose password is its base64-encoded HMAC. The client authenticates as
 /// the token's owner.
-fn by_token(
+fn token_credential(
     mechanism: ScramMechanism,
     id: &str,
-    known: &Known<'_>,
-) -> (Option<ScramCredential>, Proved) {
+    context: &ExchangeContext<'_>,
+) -> (Option<ScramCredential>, AuthenticatedUser) {
     let found =
-        known.image.delegation_tokens().get(id).filter(|token| !token.is_expired(known.now));
+        context.image.delegation_tokens().get(id).filter(|token| !token.is_expired(context.now));
     let owner = found.and_then(|token| token.owner.parse().ok());
-    let (Some(token), Some(key), Some(principal)) = (found, known.tokens, owner) else {
-        return (None, Proved { by_token: true, ..Proved::user(id) });
+    let (Some(token), Some(key), Some(principal)) = (found, context.tokens, owner) else {
+        return (None, AuthenticatedUser { by_token: true, ..AuthenticatedUser::user(id) });
     };
     let password = BASE64.encode(key.hmac(id).0);
     // The salt can be predictable, because the password is already random.
     let iterations = MIN_SCRAM_ITERATIONS;
     let credential =
         ScramCredential::new(mechanism, password.as_bytes(), id.as_bytes(), iterations);
-    (Some(credential), Proved { principal, by_token: true, expires: Some(token.expires) })
+    (
+        Some(credential),
+        AuthenticatedUser { principal, by_token: true, expires: Some(token.expires) },
+    )
 }

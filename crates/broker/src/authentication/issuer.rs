@@ -14,16 +14,16 @@ use ottla_auth::{
 };
 use ottla_client::{certificate_hint, identity_provider_with_crls};
 use ottla_config::IssuerConfig;
-use ottla_links::Clock;
 use ottla_net::Endpoint;
+use ottla_node_context::Clock;
 use ottla_types::{MonoTime, Now, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 /// Maximum time that an authentication waits for a new key; shorter than the clients' request timeout.
-const PATIENCE: Duration = Duration::from_secs(5);
+const KEY_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a JWKS file is reloaded, so that a change does not take an hour to apply.
-const FILE_REFRESH: Duration = Duration::from_secs(10);
+const FILE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The identity provider of one listener.
 #[derive(Debug)]
@@ -35,9 +35,9 @@ pub(crate) struct Issuer {
     keys: ArcSwapOption<JsonWebKeys>,
     refresh: Mutex<KeyRefresh>,
     /// Wakes the refresh task when a fetch may be due earlier.
-    hurried: Notify,
+    wakeup: Notify,
     /// The number of successful fetches.
-    fetched: watch::Sender<u64>,
+    fetch_count: watch::Sender<u64>,
 }
 
 impl Issuer {
@@ -63,8 +63,11 @@ impl Issuer {
         if endpoint.is_exposed() {
             tracing::warn!(%listener, from = %endpoint, "the JWKS is fetched without TLS: an attacker on the network could substitute their own keys");
         }
-        let interval =
-            if endpoint.is_file() { config.refresh.min(FILE_REFRESH) } else { config.refresh };
+        let interval = if endpoint.is_file() {
+            config.refresh.min(FILE_REFRESH_INTERVAL)
+        } else {
+            config.refresh
+        };
         let (retry_first, retry_max) = (config.retry_first, config.retry_max);
         let times = RefreshTimes { interval, retry_first, retry_max };
         Ok(Self {
@@ -79,8 +82,8 @@ impl Issuer {
             },
             keys: ArcSwapOption::empty(),
             refresh: Mutex::new(KeyRefresh::new(times, MonoTime::ZERO)),
-            hurried: Notify::new(),
-            fetched: watch::Sender::new(0),
+            wakeup: Notify::new(),
+            fetch_count: watch::Sender::new(0),
         })
     }
 
@@ -95,7 +98,7 @@ impl Issuer {
 
     /// Returns a future that waits for the next JWKS fetch, if the token is signed with an unknown key and a fetch is
     /// due soon.
-    pub(crate) fn new_keys(
+    pub(crate) fn wait_for_new_keys(
         &self,
         token: &str,
         now: Now,
@@ -104,17 +107,17 @@ impl Issuer {
         if !self.rules.lacks_key(token, &keys, now.wall) {
             return None;
         }
-        let mut fetched = self.fetched.subscribe();
+        let mut fetch_count = self.fetch_count.subscribe();
         let due = self.refresh.lock().hurry(now.mono);
-        self.hurried.notify_one();
-        (due.since(now.mono) < PATIENCE).then_some(async move {
+        self.wakeup.notify_one();
+        (due.since(now.mono) < KEY_WAIT_TIMEOUT).then_some(async move {
             // If nothing is fetched in time, the token is rejected.
-            let _ = tokio::time::timeout(PATIENCE, fetched.changed()).await;
+            let _ = tokio::time::timeout(KEY_WAIT_TIMEOUT, fetch_count.changed()).await;
         })
     }
 
     /// Refreshes the JWKS whenever a fetch is due.
-    pub(crate) async fn keep_keys(self: Arc<Self>, clock: Clock) {
+    pub(crate) async fn refresh_keys(self: Arc<Self>, clock: Clock) {
         loop {
             let wait = clock.until(self.refresh.lock().due());
             if wait.is_zero() {
@@ -123,7 +126,7 @@ impl Issuer {
             }
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
-                () = self.hurried.notified() => {}
+                () = self.wakeup.notified() => {}
             }
         }
     }
@@ -136,16 +139,16 @@ impl Issuer {
             JsonWebKeys::parse(&String::from_utf8_lossy(&document))
                 .map_err(|error| error.to_string())
         });
-        let before = self.keys.load_full();
+        let previous = self.keys.load_full();
         match keys {
             Ok(keys) => {
-                let differ = before.as_deref() != Some(&keys);
-                if differ {
+                let is_changed = previous.as_deref() != Some(&keys);
+                if is_changed {
                     tracing::info!(%listener, %from, keys = keys.len(), "loaded the JWKS");
                     self.keys.store(Some(Arc::new(keys)));
                 }
-                self.refresh.lock().fetched(differ, clock.now());
-                self.fetched.send_modify(|times| *times += 1);
+                self.refresh.lock().fetched(is_changed, clock.now());
+                self.fetch_count.send_modify(|count| *count += 1);
             }
             Err(error) => {
                 let failures = self.refresh.lock().failed(clock.now());
@@ -153,7 +156,7 @@ impl Issuer {
                 if !failures.is_power_of_two() {
                     return;
                 }
-                let effect = match before {
+                let effect = match previous {
                     Some(_) => "keeping the previous keys",
                     None => "no client can authenticate with a token until a fetch succeeds",
                 };

@@ -7,12 +7,12 @@ use ottla_sys::{GssContext, GssCredential};
 
 /// This broker's Kerberos credentials, and the rules that map Kerberos principals to user names.
 #[derive(Debug)]
-pub(crate) struct Kerberos {
+pub(crate) struct KerberosAcceptor {
     credential: GssCredential,
     rules: KerberosRules,
 }
 
-impl Kerberos {
+impl KerberosAcceptor {
     /// Reads the options of Java's `Krb5LoginModule` and loads the keys that they specify.
     ///
     /// # Errors
@@ -32,63 +32,71 @@ impl Kerberos {
 
 /// The state of a GSSAPI exchange with a client.
 #[derive(Debug)]
-pub(crate) enum Conversation {
+pub(crate) enum GssapiState {
     /// Waiting for the client's ticket.
-    Ticket(GssContext),
+    AwaitingTicket(GssContext),
     /// The ticket was accepted; waiting for the client's empty message before offering a security layer.
-    Known(GssContext),
+    AwaitingAck(GssContext),
     /// Waiting for the client to choose a security layer.
-    Layer(GssContext),
+    AwaitingLayerChoice(GssContext),
 }
 
 /// The result of processing one message.
-pub(crate) enum Said {
+pub(crate) enum GssapiStep {
     /// Send these bytes and wait for the next message.
-    Next(Conversation, Vec<u8>),
+    Next(GssapiState, Vec<u8>),
     /// The client is authenticated as this user.
-    User(String),
+    Authenticated(String),
 }
 
 /// Offers no security layer, so the maximum message size is zero.
-const OFFER: [u8; 4] = [1, 0, 0, 0];
+const SECURITY_LAYER_OFFER: [u8; 4] = [1, 0, 0, 0];
 
-impl Conversation {
+impl GssapiState {
     pub(crate) const fn new() -> Self {
-        Self::Ticket(GssContext::new())
+        Self::AwaitingTicket(GssContext::new())
     }
 
     /// Processes one client message. Errors are meant for the broker's log.
-    pub(crate) fn step(self, message: &[u8], kerberos: &Kerberos) -> Result<Said, String> {
+    pub(crate) fn step(
+        self,
+        message: &[u8],
+        kerberos: &KerberosAcceptor,
+    ) -> Result<GssapiStep, String> {
         match self {
-            Self::Ticket(mut context) => {
+            Self::AwaitingTicket(mut context) => {
                 let step = context.accept(&kerberos.credential, message);
                 let step = step.map_err(|error| error.to_string())?;
                 if !step.is_done {
-                    return Ok(Said::Next(Self::Ticket(context), step.message));
+                    return Ok(GssapiStep::Next(Self::AwaitingTicket(context), step.message));
                 }
                 // A client that does not request mutual authentication gets no token back.
                 if step.message.is_empty() {
-                    return offer(context);
+                    return layer_offer(context);
                 }
-                Ok(Said::Next(Self::Known(context), step.message))
+                Ok(GssapiStep::Next(Self::AwaitingAck(context), step.message))
             }
-            Self::Known(context) if message.is_empty() => offer(context),
-            Self::Known(_) => Err("expected an empty message from the client".to_owned()),
-            Self::Layer(mut context) => {
+            Self::AwaitingAck(context) if message.is_empty() => layer_offer(context),
+            Self::AwaitingAck(_) => Err("expected an empty message from the client".to_owned()),
+            Self::AwaitingLayerChoice(mut context) => {
                 let choice = context.unwrap(message).map_err(|error| error.to_string())?;
                 // The authorization id follows the first four bytes. As in Kafka, only the ticket determines the
                 // principal.
-                if choice.len() < 4 || choice.first() != OFFER.first() {
+                if choice.len() < 4 || choice.first() != SECURITY_LAYER_OFFER.first() {
                     return Err("the client chose a security layer that was not offered".to_owned());
                 }
                 let name = context.peer().ok_or("the client's ticket has no principal name")?;
-                kerberos.rules.apply(name).map(Said::User).map_err(|error| error.to_string())
+                kerberos
+                    .rules
+                    .apply(name)
+                    .map(GssapiStep::Authenticated)
+                    .map_err(|error| error.to_string())
             }
         }
     }
 }
 
-fn offer(mut context: GssContext) -> Result<Said, String> {
-    let offer = context.wrap(&OFFER).map_err(|error| error.to_string())?;
-    Ok(Said::Next(Conversation::Layer(context), offer))
+fn layer_offer(mut context: GssContext) -> Result<GssapiStep, String> {
+    let layer_offer = context.wrap(&SECURITY_LAYER_OFFER).map_err(|error| error.to_string())?;
+    Ok(GssapiStep::Next(GssapiState::AwaitingLayerChoice(context), layer_offer))
 }

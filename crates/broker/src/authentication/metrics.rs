@@ -5,7 +5,7 @@ use ottla_metrics::{Definition, Registry, label, table};
 
 /// The outcome of an authentication.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum AuthOutcome {
     /// As in Kafka, this includes every connection to a non-SASL listener.
     Succeeded,
     /// SASL or the TLS handshake failed, or no rule maps the certificate to a principal.
@@ -14,7 +14,7 @@ pub(crate) enum Outcome {
     ReauthenticationFailed,
 }
 
-impl Outcome {
+impl AuthOutcome {
     fn metric(self) -> &'static Definition {
         match self {
             Self::Succeeded => &table::SUCCESSFUL_AUTHENTICATIONS,
@@ -24,7 +24,7 @@ impl Outcome {
         }
     }
 
-    pub(crate) fn count(self, registry: &Registry, listener: &str) {
+    pub(crate) fn record(self, registry: &Registry, listener: &str) {
         self.add(registry, listener, 1);
     }
 

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 /// The ACL state that decisions are based on.
 #[derive(Debug)]
-pub(super) enum Acls {
+pub(super) enum AclState {
     /// The node has not caught up, so only these super users are allowed.
     Loading(Vec<Principal>),
     /// The node has applied all changes committed before it started.
@@ -24,7 +24,7 @@ pub(super) enum Acls {
 pub(super) struct AclStore {
     /// Tracks the metadata from startup on, even while loading.
     collected: Mutex<Authorizer>,
-    current: ArcSwap<Acls>,
+    current: ArcSwap<AclState>,
     loaded: watch::Sender<bool>,
 }
 
@@ -32,16 +32,16 @@ impl AclStore {
     pub(super) fn new(super_users: Vec<Principal>, allows_without_acl: bool) -> Self {
         Self {
             collected: Mutex::new(Authorizer::new(super_users.clone(), allows_without_acl)),
-            current: ArcSwap::from_pointee(Acls::Loading(super_users)),
+            current: ArcSwap::from_pointee(AclState::Loading(super_users)),
             loaded: watch::Sender::new(false),
         }
     }
 
-    pub(super) fn current(&self) -> Guard<Arc<Acls>> {
+    pub(super) fn current(&self) -> Guard<Arc<AclState>> {
         self.current.load()
     }
 
-    pub(super) fn change(
+    pub(super) fn apply_changes(
         &self,
         removed: impl IntoIterator<Item = Uuid>,
         added: impl IntoIterator<Item = (Uuid, Acl)>,
@@ -49,19 +49,19 @@ impl AclStore {
         let mut collected = self.collected.lock();
         collected.change(removed, added);
         if self.is_loaded() {
-            self.current.store(Arc::new(Acls::Loaded(collected.clone())));
+            self.current.store(Arc::new(AclState::Loaded(collected.clone())));
         }
     }
 
     /// Starts using the collected ACLs for decisions.
     pub(super) fn complete_loading(&self) {
         let collected = self.collected.lock();
-        self.current.store(Arc::new(Acls::Loaded(collected.clone())));
+        self.current.store(Arc::new(AclState::Loaded(collected.clone())));
         self.loaded.send_replace(true);
     }
 
     pub(super) fn is_loaded(&self) -> bool {
-        matches!(**self.current(), Acls::Loaded(_))
+        matches!(**self.current(), AclState::Loaded(_))
     }
 
     pub(super) async fn loaded(&self) {

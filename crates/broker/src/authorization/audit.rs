@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_auth::Action;
 use ottla_types::MonoTime;
 
-use super::Rights;
-use crate::authentication::Identity;
+use super::Permissions;
+use crate::authentication::ClientIdentity;
 
 /// Name of the logger.
 pub const AUDIT_LOGGER: &str = "kafka.authorizer.logger";
@@ -25,8 +25,8 @@ pub(super) struct AuditLog {
 }
 
 /// One decision, formatted as in Kafka's audit log.
-pub(super) struct Entry<'a> {
-    pub(super) rights: &'a Rights,
+pub(super) struct AuditEntry<'a> {
+    pub(super) permissions: &'a Permissions,
     pub(super) action: Action<'a>,
     pub(super) is_allowed: bool,
     pub(super) rule: &'a dyn fmt::Display,
@@ -34,24 +34,24 @@ pub(super) struct Entry<'a> {
 
 impl AuditLog {
     /// Logs a decision; `is_requested` is false if it only filters a response.
-    pub(super) fn decided(&self, entry: &Entry<'_>, is_requested: bool) {
+    pub(super) fn log_decision(&self, entry: &AuditEntry<'_>, is_requested: bool) {
         match (is_requested, entry.is_allowed) {
             (false, _) => tracing::trace!(target: AUDIT_LOGGER, "{entry}"),
             (true, true) => tracing::debug!(target: AUDIT_LOGGER, "{entry}"),
-            (true, false) if self.admits_denial(entry.rights.now) => {
+            (true, false) if self.should_log_denial(entry.permissions.now) => {
                 tracing::info!(target: AUDIT_LOGGER, "{entry}");
             }
             (true, false) => {}
         }
     }
 
-    fn admits_denial(&self, now: MonoTime) -> bool {
+    fn should_log_denial(&self, now: MonoTime) -> bool {
         let second = now.as_millis() / 1000;
         // A request that has waited carries an earlier timestamp.
         if self.second.fetch_max(second, Ordering::Relaxed) < second {
-            let before = self.denials.swap(0, Ordering::Relaxed);
-            if DENIALS_PER_SECOND < before {
-                let left_out = before - DENIALS_PER_SECOND;
+            let previous = self.denials.swap(0, Ordering::Relaxed);
+            if DENIALS_PER_SECOND < previous {
+                let left_out = previous - DENIALS_PER_SECOND;
                 tracing::info!(target: AUDIT_LOGGER, left_out, "additional denied requests were not logged");
             }
         }
@@ -59,11 +59,12 @@ impl AuditLog {
     }
 }
 
-impl fmt::Display for Entry<'_> {
+impl fmt::Display for AuditEntry<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { rights, action: Action { operation, resource_type, name }, rule, .. } = self;
-        let Identity { principal, host, .. } = &*rights.identity;
-        let (operation, kind, api) = (operation.title(), resource_type.title(), rights.api);
+        let Self { permissions, action: Action { operation, resource_type, name }, rule, .. } =
+            self;
+        let ClientIdentity { principal, host, .. } = &*permissions.identity;
+        let (operation, kind, api) = (operation.title(), resource_type.title(), permissions.api);
         let result = if self.is_allowed { "Allowed" } else { "Denied" };
         write!(
             f,
@@ -73,11 +74,11 @@ impl fmt::Display for Entry<'_> {
     }
 }
 
-impl Rights {
+impl Permissions {
     /// Logs a change made by the client, if an authorizer is configured. `change` must not contain secrets.
     pub(crate) fn log_change(&self, change: fmt::Arguments<'_>) {
-        if self.are_limited() {
-            let (Identity { principal, host, .. }, api) = (&*self.identity, self.api);
+        if self.has_authorizer() {
+            let (ClientIdentity { principal, host, .. }, api) = (&*self.identity, self.api);
             tracing::info!(target: AUDIT_LOGGER, "Principal = {principal} from host = {host} {change} for request = {api}");
         }
     }
@@ -90,11 +91,9 @@ mod tests {
     #[test]
     fn denials_are_limited_per_second() {
         let log = AuditLog::default();
-        let admitted =
-            |millis| (0..150).filter(|_| log.admits_denial(MonoTime::from_millis(millis))).count();
-        assert_eq!(
-            [admitted(1_000), admitted(1_999), admitted(2_000), admitted(0)],
-            [100, 0, 100, 0]
-        );
+        let logged = |millis| {
+            (0..150).filter(|_| log.should_log_denial(MonoTime::from_millis(millis))).count()
+        };
+        assert_eq!([logged(1_000), logged(1_999), logged(2_000), logged(0)], [100, 0, 100, 0]);
     }
 }

@@ -12,34 +12,34 @@ use ottla_auth::{Operation, ResourceType};
 use ottla_protocol::ApiKey;
 use ottla_types::ErrorCode;
 
-use Refused::{Answer, Item, Nothing, Otherwise};
+use OnDenial::{FailItem, FailRequest, Omit, TryNext};
 
 /// What happens to a request, or part of it, when a permission is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum OnDenial {
     /// The whole request fails.
-    Answer,
+    FailRequest,
     /// Only the topic, group or other item fails; the rest is processed.
-    Item,
+    FailItem,
     /// The item or its details are omitted from the response. This is not logged.
-    Nothing,
+    Omit,
     /// The next permission in the list is accepted instead.
-    Otherwise,
+    TryNext,
 }
 
 /// One permission that an API requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Need {
+pub(crate) struct Requirement {
     /// The required operation.
     pub(crate) operation: Operation,
     /// The resource type.
     pub(crate) kind: ResourceType,
     /// How a denial is reported.
-    pub(crate) refused: Refused,
+    pub(crate) on_denial: OnDenial,
 }
 
-const fn need(operation: Operation, kind: ResourceType, refused: Refused) -> Need {
-    Need { operation, kind, refused }
+const fn need(operation: Operation, kind: ResourceType, on_denial: OnDenial) -> Requirement {
+    Requirement { operation, kind, on_denial }
 }
 
 /// A table row: the required permissions, in the order they are checked.
@@ -63,88 +63,96 @@ pub(crate) const fn error_code(kind: ResourceType) -> ErrorCode {
 /// The permissions that an API requires; `None` if it has no row, in which case everything is denied.
 ///
 /// The rows are split across three functions, so the compiler cannot detect a missing one; the test below does.
-pub(crate) const fn needs(api: ApiKey) -> Option<&'static [Need]> {
-    match data(api) {
+pub(crate) const fn needs(api: ApiKey) -> Option<&'static [Requirement]> {
+    match data_apis(api) {
         Some(needs) => Some(needs),
-        None => match coordination(api) {
+        None => match coordination_apis(api) {
             Some(needs) => Some(needs),
-            None => administration(api),
+            None => admin_apis(api),
         },
     }
 }
 
 /// Records and their metadata.
-const fn data(api: ApiKey) -> Option<&'static [Need]> {
+const fn data_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     Some(match api {
         // The transactional id is checked only for transactional records.
-        ApiKey::Produce => needs![Write TransactionalId Answer, Write Topic Item],
+        ApiKey::Produce => needs![Write TransactionalId FailRequest, Write Topic FailItem],
         // The first is for followers, which get a topic error for each topic; the second is for consumers.
-        ApiKey::Fetch => needs![ClusterAction Cluster Item, Read Topic Item],
-        ApiKey::ListOffsets => needs![Describe Topic Item],
+        ApiKey::Fetch => needs![ClusterAction Cluster FailItem, Read Topic FailItem],
+        ApiKey::ListOffsets => needs![Describe Topic FailItem],
         // A request for all topics omits unauthorized ones. Auto-creation requires the same permissions as
         // CreateTopics.
-        ApiKey::Metadata => needs![Describe Topic Item, Describe Cluster Nothing],
-        ApiKey::DescribeTopicPartitions => needs![Describe Topic Item],
+        ApiKey::Metadata => needs![Describe Topic FailItem, Describe Cluster Omit],
+        ApiKey::DescribeTopicPartitions => needs![Describe Topic FailItem],
         ApiKey::OffsetForLeaderEpoch => {
-            needs![ClusterAction Cluster Otherwise, Describe Topic Item]
+            needs![ClusterAction Cluster TryNext, Describe Topic FailItem]
         }
-        ApiKey::DeleteRecords => needs![Delete Topic Item],
-        ApiKey::DescribeProducers => needs![Read Topic Item],
-        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => needs![Read Group Answer, Read Topic Item],
+        ApiKey::DeleteRecords => needs![Delete Topic FailItem],
+        ApiKey::DescribeProducers => needs![Read Topic FailItem],
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {
+            needs![Read Group FailRequest, Read Topic FailItem]
+        }
         _ => return None,
     })
 }
 
 /// Groups and transactions.
-const fn coordination(api: ApiKey) -> Option<&'static [Need]> {
+const fn coordination_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     Some(match api {
         ApiKey::FindCoordinator => {
-            needs![Describe Group Item, Describe TransactionalId Item, ClusterAction Cluster Answer]
+            needs![Describe Group FailItem, Describe TransactionalId FailItem, ClusterAction Cluster FailRequest]
         }
         ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Heartbeat | ApiKey::LeaveGroup => {
-            needs![Read Group Answer]
+            needs![Read Group FailRequest]
         }
-        ApiKey::OffsetCommit => needs![Read Group Answer, Read Topic Item],
+        ApiKey::OffsetCommit => needs![Read Group FailRequest, Read Topic FailItem],
         // A request for all topics omits unauthorized ones.
-        ApiKey::OffsetFetch => needs![Describe Group Item, Describe Topic Item],
-        ApiKey::OffsetDelete => needs![Delete Group Answer, Read Topic Item],
-        ApiKey::DescribeGroups => needs![Describe Group Item],
-        ApiKey::ListGroups => needs![Describe Cluster Otherwise, Describe Group Nothing],
-        ApiKey::DeleteGroups => needs![Delete Group Item],
+        ApiKey::OffsetFetch => needs![Describe Group FailItem, Describe Topic FailItem],
+        ApiKey::OffsetDelete => needs![Delete Group FailRequest, Read Topic FailItem],
+        ApiKey::DescribeGroups => needs![Describe Group FailItem],
+        ApiKey::ListGroups => needs![Describe Cluster TryNext, Describe Group Omit],
+        ApiKey::DeleteGroups => needs![Delete Group FailItem],
         ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ShareGroupHeartbeat
-        | ApiKey::StreamsGroupHeartbeat => needs![Read Group Answer, Describe Topic Answer],
+        | ApiKey::StreamsGroupHeartbeat => {
+            needs![Read Group FailRequest, Describe Topic FailRequest]
+        }
         // The whole group is denied if the client may not describe one of its topics.
         ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupDescribe
         | ApiKey::StreamsGroupDescribe
-        | ApiKey::DescribeShareGroupOffsets => needs![Describe Group Item, Describe Topic Item],
-        ApiKey::AlterShareGroupOffsets => needs![Read Group Answer, Read Topic Item],
-        ApiKey::DeleteShareGroupOffsets => needs![Delete Group Answer, Read Topic Item],
+        | ApiKey::DescribeShareGroupOffsets => {
+            needs![Describe Group FailItem, Describe Topic FailItem]
+        }
+        ApiKey::AlterShareGroupOffsets => needs![Read Group FailRequest, Read Topic FailItem],
+        ApiKey::DeleteShareGroupOffsets => needs![Delete Group FailRequest, Read Topic FailItem],
         // Without a transactional id, either of the last two is sufficient, and Write on any topic qualifies.
         ApiKey::InitProducerId => {
-            needs![Write TransactionalId Answer, IdempotentWrite Cluster Otherwise, Write Topic Answer]
+            needs![Write TransactionalId FailRequest, IdempotentWrite Cluster TryNext, Write Topic FailRequest]
         }
         // The first is for brokers, the others are for clients.
         ApiKey::AddPartitionsToTxn => {
-            needs![ClusterAction Cluster Answer, Write TransactionalId Answer, Write Topic Item]
+            needs![ClusterAction Cluster FailRequest, Write TransactionalId FailRequest, Write Topic FailItem]
         }
-        ApiKey::AddOffsetsToTxn => needs![Write TransactionalId Answer, Read Group Answer],
-        ApiKey::EndTxn => needs![Write TransactionalId Answer],
+        ApiKey::AddOffsetsToTxn => {
+            needs![Write TransactionalId FailRequest, Read Group FailRequest]
+        }
+        ApiKey::EndTxn => needs![Write TransactionalId FailRequest],
         ApiKey::TxnOffsetCommit => {
-            needs![Write TransactionalId Answer, Read Group Answer, Read Topic Item]
+            needs![Write TransactionalId FailRequest, Read Group FailRequest, Read Topic FailItem]
         }
-        ApiKey::WriteTxnMarkers => needs![Alter Cluster Otherwise, ClusterAction Cluster Answer],
+        ApiKey::WriteTxnMarkers => needs![Alter Cluster TryNext, ClusterAction Cluster FailRequest],
         ApiKey::DescribeTransactions => {
-            needs![Describe TransactionalId Item, Describe Topic Nothing]
+            needs![Describe TransactionalId FailItem, Describe Topic Omit]
         }
-        ApiKey::ListTransactions => needs![Describe TransactionalId Nothing],
+        ApiKey::ListTransactions => needs![Describe TransactionalId Omit],
         _ => return None,
     })
 }
 
 /// The cluster, its nodes and their configs.
-const fn administration(api: ApiKey) -> Option<&'static [Need]> {
+const fn admin_apis(api: ApiKey) -> Option<&'static [Requirement]> {
     Some(match api {
         // APIs needed before authentication, and client telemetry.
         ApiKey::ApiVersions
@@ -152,26 +160,26 @@ const fn administration(api: ApiKey) -> Option<&'static [Need]> {
         | ApiKey::SaslAuthenticate
         | ApiKey::GetTelemetrySubscriptions
         | ApiKey::PushTelemetry => needs![],
-        ApiKey::CreateTopics => needs![Create Cluster Otherwise, Create Topic Item],
-        ApiKey::DeleteTopics => needs![Delete Cluster Otherwise, Delete Topic Item],
-        ApiKey::CreatePartitions => needs![Alter Topic Item],
+        ApiKey::CreateTopics => needs![Create Cluster TryNext, Create Topic FailItem],
+        ApiKey::DeleteTopics => needs![Delete Cluster TryNext, Delete Topic FailItem],
+        ApiKey::CreatePartitions => needs![Alter Topic FailItem],
         ApiKey::DescribeConfigs => {
-            needs![DescribeConfigs Cluster Item, DescribeConfigs Topic Item, DescribeConfigs Group Item]
+            needs![DescribeConfigs Cluster FailItem, DescribeConfigs Topic FailItem, DescribeConfigs Group FailItem]
         }
         ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => {
-            needs![AlterConfigs Cluster Item, AlterConfigs Topic Item, AlterConfigs Group Item]
+            needs![AlterConfigs Cluster FailItem, AlterConfigs Topic FailItem, AlterConfigs Group FailItem]
         }
         ApiKey::ListConfigResources | ApiKey::DescribeClientQuotas => {
-            needs![DescribeConfigs Cluster Answer]
+            needs![DescribeConfigs Cluster FailRequest]
         }
-        ApiKey::AlterClientQuotas => needs![AlterConfigs Cluster Answer],
+        ApiKey::AlterClientQuotas => needs![AlterConfigs Cluster FailRequest],
         // A broker lists the nodes for anyone, but not the authorized operations; a controller requires Alter.
-        ApiKey::DescribeCluster => needs![Describe Cluster Nothing],
+        ApiKey::DescribeCluster => needs![Describe Cluster Omit],
         ApiKey::DescribeAcls
         | ApiKey::DescribeLogDirs
         | ApiKey::DescribeQuorum
         | ApiKey::DescribeUserScramCredentials
-        | ApiKey::ListPartitionReassignments => needs![Describe Cluster Answer],
+        | ApiKey::ListPartitionReassignments => needs![Describe Cluster FailRequest],
         ApiKey::CreateAcls
         | ApiKey::DeleteAcls
         | ApiKey::AlterReplicaLogDirs
@@ -181,11 +189,11 @@ const fn administration(api: ApiKey) -> Option<&'static [Need]> {
         | ApiKey::UpdateFeatures
         | ApiKey::UnregisterBroker
         | ApiKey::AddRaftVoter
-        | ApiKey::RemoveRaftVoter => needs![Alter Cluster Answer],
+        | ApiKey::RemoveRaftVoter => needs![Alter Cluster FailRequest],
         // A token's owner and renewers need no ACL.
-        ApiKey::CreateDelegationToken => needs![CreateTokens User Answer],
+        ApiKey::CreateDelegationToken => needs![CreateTokens User FailRequest],
         ApiKey::DescribeDelegationToken => {
-            needs![DescribeTokens User Otherwise, Describe DelegationToken Nothing]
+            needs![DescribeTokens User TryNext, Describe DelegationToken Omit]
         }
         ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => needs![],
         // Kafka 4.3 has no handlers for these. Checking a permission outside an API's row always denies.
@@ -206,7 +214,7 @@ const fn administration(api: ApiKey) -> Option<&'static [Need]> {
         | ApiKey::ReadShareGroupState
         | ApiKey::WriteShareGroupState
         | ApiKey::DeleteShareGroupState
-        | ApiKey::ReadShareGroupStateSummary => needs![ClusterAction Cluster Answer],
+        | ApiKey::ReadShareGroupStateSummary => needs![ClusterAction Cluster FailRequest],
         _ => return None,
     })
 }
@@ -218,7 +226,7 @@ mod tests {
     #[test]
     fn every_api_has_one_row() {
         for api in ApiKey::all() {
-            let rows = [data(api), coordination(api), administration(api)];
+            let rows = [data_apis(api), coordination_apis(api), admin_apis(api)];
             assert_eq!(
                 rows.into_iter().flatten().count(),
                 1,
@@ -228,10 +236,10 @@ mod tests {
     }
 
     #[test]
-    fn after_an_alternative_comes_another_right() {
+    fn no_row_ends_with_an_alternative() {
         for api in ApiKey::all() {
             let last = needs(api).unwrap().last();
-            assert!(last.is_none_or(|last| last.refused != Otherwise), "{api}");
+            assert!(last.is_none_or(|last| last.on_denial != TryNext), "{api}");
         }
     }
 }

@@ -8,29 +8,34 @@ use ottla_net::ConnectionContext;
 use ottla_protocol::ApiKey;
 use ottla_types::{MonoTime, Uuid};
 
-use super::{AclStore, AuditLog, Rights, Rules};
-use crate::authentication::Identity;
+use super::{AclStore, AuditLog, AuthorizerState, Permissions};
+use crate::authentication::ClientIdentity;
 use crate::request::{ListenerKind, RequestContext};
 
 /// The operation, resource type and resource name of each ACL granted to a client.
-pub(crate) type May<'a> = &'a [(Operation, ResourceType, &'a str)];
+pub(crate) type GrantedAcls<'a> = &'a [(Operation, ResourceType, &'a str)];
 
 /// A request context for a client with exactly these ACLs. `None` means that there is no authorizer.
-pub(crate) fn request_of(api: ApiKey, version: i16, may: Option<May<'_>>) -> RequestContext {
+pub(crate) fn request_context(
+    api: ApiKey,
+    version: i16,
+    granted: Option<GrantedAcls<'_>>,
+) -> RequestContext {
     let principal = Principal::user("ada");
-    let rules = may.map(|may| {
+    let rules = granted.map(|granted| {
         let acl = |(at, &(operation, kind, name)): (usize, _)| {
             let id = Uuid(u128::try_from(at + 1).unwrap().to_be_bytes());
             (id, Acl::allow(principal.clone(), operation, kind, name))
         };
         let acls = AclStore::new(Vec::new(), false);
-        acls.change([], may.iter().enumerate().map(acl));
+        acls.apply_changes([], granted.iter().enumerate().map(acl));
         acls.complete_loading();
-        Arc::new(Rules { acls, audit: AuditLog::default() })
+        Arc::new(AuthorizerState { acls, audit: AuditLog::default() })
     });
     let address = SocketAddr::from(([127, 0, 0, 1], 9));
     let connection = Arc::new(ConnectionContext::detached(1, "PLAINTEXT", address, address));
-    let identity = Arc::new(Identity { principal, by_token: false, host: "127.0.0.1".to_owned() });
+    let identity =
+        Arc::new(ClientIdentity { principal, by_token: false, host: "127.0.0.1".to_owned() });
     RequestContext {
         api,
         version,
@@ -42,8 +47,8 @@ pub(crate) fn request_of(api: ApiKey, version: i16, may: Option<May<'_>>) -> Req
         connection,
         bytes: 0,
         received: MonoTime::ZERO,
-        begun: MonoTime::ZERO,
+        started: MonoTime::ZERO,
         forwarded: false,
-        rights: Rights { identity, rules, api: api.name(), now: MonoTime::ZERO },
+        permissions: Permissions { identity, state: rules, api: api.name(), now: MonoTime::ZERO },
     }
 }

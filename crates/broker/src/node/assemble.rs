@@ -6,34 +6,34 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_config::Lookup;
-use ottla_controller::controller_registration;
-use ottla_controller::lifecycle::{self, Advertised, Lifecycle};
-use ottla_controller::publisher::Publisher;
-use ottla_controller::quorum::{MembershipStart, QuorumThread, keep_membership};
-use ottla_coordinators::Coordinators;
-use ottla_links::{Controllers, Forwarder, NodeContext};
+use ottla_coordinator_service::Coordinators;
 use ottla_log::ReadBuffers;
+use ottla_metadata_service::controller_registration;
+use ottla_metadata_service::lifecycle::{self, AdvertisedListener, Lifecycle};
+use ottla_metadata_service::publisher::Publisher;
+use ottla_metadata_service::quorum::{MembershipArgs, QuorumThread, spawn_membership_task};
 use ottla_net::{BoundListener, LimitsHandle};
-use ottla_partitions::{Found, Machine, ReplicaManager};
+use ottla_node_context::{ControllerView, Forwarder, NodeContext};
+use ottla_partitions::{ConfiguredDirectory, HostInfo, ReplicaManager};
 use ottla_telemetry::{RequestStats, Telemetry};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::listeners::{
-    addresses, connection_limits, own_controller, request_memory, with_real_ports,
+    addresses, connection_limits, local_controller_address, request_memory, with_bound_ports,
 };
 use super::metadata::{OpenedMetadata, start_quorum};
 use super::{Certificates, StartError};
 use crate::authentication::Authentication;
 use crate::authorization::Authorization;
 use crate::fetch_session::FetchSessionCache;
-use crate::figures::Figures;
 use crate::log_levels::LogLevels;
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::quotas::Quotas;
+use crate::server_metrics::ServerMetricsSource;
 use crate::storage::StorageError;
-use crate::topic_creation::TopicCreation;
+use crate::topic_creation::AutoTopicCreator;
 
 // Each buffer is 32 KiB. A response holds its buffer until it is sent; when all are in use, records are sent directly
 // from the segment files.
@@ -43,10 +43,10 @@ const READ_BUFFERS: usize = 64;
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
 
 /// The inputs for assembling a node.
-pub(super) struct Pieces<'a> {
+pub(super) struct AssemblyInputs<'a> {
     pub(super) node: Arc<NodeContext>,
     pub(super) listeners: &'a [BoundListener],
-    pub(super) directories: Vec<Found>,
+    pub(super) directories: Vec<ConfiguredDirectory>,
     pub(super) metadata: OpenedMetadata,
     pub(super) publisher: &'a Publisher,
     pub(super) log_levels: Option<Arc<dyn LogLevels>>,
@@ -57,8 +57,10 @@ pub(super) struct Pieces<'a> {
 }
 
 /// Builds all components and starts the quorum.
-pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread), StartError> {
-    let Pieces {
+pub(super) fn assemble(
+    inputs: AssemblyInputs<'_>,
+) -> Result<(Arc<NodeParts>, QuorumThread), StartError> {
+    let AssemblyInputs {
         node,
         listeners,
         directories,
@@ -69,10 +71,10 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
         authentication,
         authorization,
         certificates,
-    } = pieces;
+    } = inputs;
     let config = node.config.load_full();
-    let controllers = Arc::new(Controllers::new(own_controller(&config, listeners)));
-    let replicas = ReplicaManager::open(node.clone(), directories, &Machine::local());
+    let controllers = Arc::new(ControllerView::new(local_controller_address(&config, listeners)));
+    let replicas = ReplicaManager::open(node.clone(), directories, &HostInfo::local());
     let replicas = Arc::new(replicas.map_err(StorageError::from)?);
     let forwarder = Forwarder::new(node.clone(), controllers.clone());
     let coordinators = Arc::new(Coordinators::start(&replicas, &forwarder));
@@ -83,15 +85,16 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
     let (quorum, controller, thread) = start_quorum(&node, &controllers, metadata, publisher)?;
     let requests = RequestStats::new(&node.metrics, Arc::default(), request_memory(&config));
     let (for_quotas, for_sessions) = (quotas.clone(), sessions.clone());
-    let figures = Figures { node: node.clone(), quotas: for_quotas, sessions: for_sessions };
+    let metrics_source =
+        ServerMetricsSource { node: node.clone(), quotas: for_quotas, sessions: for_sessions };
     let telemetry = Telemetry::new(
         replicas.clone(),
         coordinators.clone(),
         quorum.clone(),
         requests,
-        Arc::new(figures),
+        Arc::new(metrics_source),
     );
-    let parts = Parts {
+    let parts = NodeParts {
         controllers,
         quorum,
         controller,
@@ -99,7 +102,7 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
         authorization,
         certificates: ArcSwap::from_pointee(certificates),
         listeners_changed: tokio::sync::Notify::new(),
-        topic_creation: Arc::new(TopicCreation::new(node.clone(), forwarder.clone())),
+        topic_creation: Arc::new(AutoTopicCreator::new(node.clone(), forwarder.clone())),
         forwarder,
         replicas,
         coordinators,
@@ -122,21 +125,21 @@ pub(super) fn assemble(pieces: Pieces<'_>) -> Result<(Arc<Parts>, QuorumThread),
 }
 
 /// Starts the broker lifecycle and the other tasks that report this node's state to the controller.
-pub(super) fn start_reports(
-    parts: &Parts,
+pub(super) fn start_controller_tasks(
+    parts: &NodeParts,
     bound: &[BoundListener],
-    advertised: watch::Receiver<Vec<Advertised>>,
+    advertised: watch::Receiver<Vec<AdvertisedListener>>,
 ) -> (Option<Lifecycle>, Vec<JoinHandle<()>>) {
     let (node, forwarder) = (&parts.node, &parts.forwarder);
     let config = node.config.load();
-    let mut reports = Vec::new();
+    let mut tasks = Vec::new();
     if config.roles.controller {
-        reports.push(controller_registration::start(controller_registration::Start {
+        tasks.push(controller_registration::start(controller_registration::RegistrationArgs {
             node: node.clone(),
             forwarder: forwarder.clone(),
-            listeners: with_real_ports(&config.listeners.advertised_controller, &addresses(bound)),
+            listeners: with_bound_ports(&config.listeners.advertised_controller, &addresses(bound)),
         }));
-        reports.push(keep_membership(MembershipStart {
+        tasks.push(spawn_membership_task(MembershipArgs {
             node: node.clone(),
             controllers: parts.controllers.clone(),
             forwarder: forwarder.clone(),
@@ -144,13 +147,13 @@ pub(super) fn start_reports(
         }));
     }
     let lifecycle = config.roles.broker.then(|| {
-        reports.push(parts.replicas.isr_changes.start(forwarder));
-        Lifecycle::start(lifecycle::Start {
+        tasks.push(parts.replicas.isr_changes.start(forwarder));
+        Lifecycle::start(lifecycle::LifecycleArgs {
             replicas: parts.replicas.clone(),
             forwarder: forwarder.clone(),
             listeners: advertised,
             previous_epoch: parts.replicas.directories.previous_epoch(),
         })
     });
-    (lifecycle, reports)
+    (lifecycle, tasks)
 }

@@ -5,32 +5,32 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 
 /// The quorum status is polled, because it changes without a notification.
-const STATUS_INTERVAL: Duration = Duration::from_millis(20);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts the task that marks the ACLs as loaded once the node has caught up.
-pub(super) fn complete_acl_loading(parts: &Arc<Parts>) -> Option<JoinHandle<()>> {
-    let parts = parts.authorization.is_on().then(|| parts.clone())?;
+pub(super) fn complete_acl_loading(parts: &Arc<NodeParts>) -> Option<JoinHandle<()>> {
+    let parts = parts.authorization.is_enabled().then(|| parts.clone())?;
     Some(tokio::spawn(async move {
         let mut published = parts.node.published.subscribe();
         while !has_caught_up(&parts) {
-            let _ = tokio::time::timeout(STATUS_INTERVAL, published.changed()).await;
+            let _ = tokio::time::timeout(STATUS_POLL_INTERVAL, published.changed()).await;
         }
         parts.authorization.complete_loading();
     }))
 }
 
 /// Whether the node has applied a record caused by this process, which follows all records committed before it started.
-pub(super) fn has_caught_up(parts: &Parts) -> bool {
+pub(super) fn has_caught_up(parts: &NodeParts) -> bool {
     let (node, status) = (&parts.node, parts.quorum.status());
-    let (image, process) = (node.image.load(), node.identity.incarnation);
+    let (image, incarnation) = (node.image.load(), node.identity.incarnation);
     let Some(version) = image.metadata_version() else { return false };
     let controller = image.controllers().get(&node.id());
     // On metadata versions without controller registration, the leader epoch is a follower's best evidence.
-    let goes_by_epoch = status.active || !node.is_broker() && !version.controller_registration();
-    image.is_registered(node.id(), process)
-        || controller.is_some_and(|own| own.incarnation == process)
-        || goes_by_epoch && status.leader.is_some() && image.epoch() == status.epoch
+    let relies_on_epoch = status.active || !node.is_broker() && !version.controller_registration();
+    image.is_registered(node.id(), incarnation)
+        || controller.is_some_and(|registration| registration.incarnation == incarnation)
+        || relies_on_epoch && status.leader.is_some() && image.epoch() == status.epoch
 }

@@ -5,30 +5,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{BrokerConfig, RevocationConfig, Texts};
-use ottla_links::{ProtectionError, tls_settings};
 use ottla_metrics::{Registry, label, table};
+use ottla_node_context::{ListenerSecurityError, tls_settings};
 use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
 use ottla_types::WallTime;
 use tokio::task::JoinHandle;
 
 use super::catch_up::has_caught_up;
 use super::reconfigure::{apply_security, with_cause};
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 
 /// How often certificate files are checked for changes.
-const RENEWAL: Duration = Duration::from_secs(60);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How often an expiry warning is repeated.
-const REMINDER: Duration = Duration::from_secs(86_400);
+const WARNING_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// The certificates of each TLS listener, by listener name.
 pub(crate) type Certificates = BTreeMap<String, Arc<ServerTls>>;
 
 /// The key of the HTTP listener in `Certificates`. It is a config name, so it cannot collide with a listener name.
-pub(super) const HTTP: &str = "ottla.http.listener";
+pub(super) const HTTP_LISTENER: &str = "ottla.http.listener";
 
 /// The settings of each TLS listener. `texts` are the raw values that `config` was parsed from.
-pub(super) fn settings<'a>(
+pub(super) fn listener_settings<'a>(
     config: &'a BrokerConfig,
     texts: &'a Texts,
 ) -> impl Iterator<Item = (&'a str, Result<TlsSettings, TlsError>)> {
@@ -41,25 +41,30 @@ pub(super) fn settings<'a>(
         ))
     });
     let http = config.http.tls.as_ref().filter(|_| config.http_listener.is_some());
-    secured.chain(http.map(|tls| (HTTP, tls_settings(tls, &RevocationConfig::default()))))
+    secured.chain(http.map(|tls| (HTTP_LISTENER, tls_settings(tls, &RevocationConfig::default()))))
 }
 
 /// Reads the certificates of all listeners.
-pub(super) fn read(config: &BrokerConfig, texts: &Texts) -> Result<Certificates, ProtectionError> {
-    settings(config, texts)
+pub(super) fn load_all(
+    config: &BrokerConfig,
+    texts: &Texts,
+) -> Result<Certificates, ListenerSecurityError> {
+    listener_settings(config, texts)
         .map(|(name, settings)| match settings.and_then(|settings| load(name, settings)) {
             Ok(tls) => Ok((name.to_owned(), tls)),
-            Err(error) => Err(ProtectionError { listener: name.to_owned(), reason: error.into() }),
+            Err(error) => {
+                Err(ListenerSecurityError { listener: name.to_owned(), reason: error.into() })
+            }
         })
         .collect()
 }
 
 fn load(listener: &str, settings: TlsSettings) -> Result<Arc<ServerTls>, TlsError> {
-    warn_of_ignored_suites(listener, &settings);
+    warn_about_ignored_suites(listener, &settings);
     ServerTls::server(settings).map(Arc::new)
 }
 
-fn warn_of_ignored_suites(listener: &str, settings: &TlsSettings) {
+fn warn_about_ignored_suites(listener: &str, settings: &TlsSettings) {
     for suite in settings.ignored_cipher_suites() {
         tracing::warn!(
             listener,
@@ -72,15 +77,15 @@ fn warn_of_ignored_suites(listener: &str, settings: &TlsSettings) {
 
 /// Applies changed settings and loads the certificates of added listeners. Returns the listeners that failed; they keep
 /// their previous certificates.
-pub(super) fn apply(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> BTreeSet<String> {
+pub(super) fn apply(parts: &NodeParts, config: &BrokerConfig, texts: &Texts) -> BTreeSet<String> {
     let (old, now) = (parts.certificates.load_full(), parts.node.clock.wall());
     let (mut new, mut failed) = (Certificates::new(), BTreeSet::new());
-    for (listener, settings) in settings(config, texts) {
+    for (listener, settings) in listener_settings(config, texts) {
         new.extend(old.get(listener).map(|tls| (listener.to_owned(), tls.clone())));
-        let renewed = settings.and_then(|settings| match old.get(listener) {
+        let reloaded = settings.and_then(|settings| match old.get(listener) {
             Some(tls) if tls.has_settings(&settings) => tls.reload(now),
             Some(tls) => {
-                warn_of_ignored_suites(listener, &settings);
+                warn_about_ignored_suites(listener, &settings);
                 // Dynamic settings were validated against the stores in use at the time, which may differ from the
                 // static ones.
                 if !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener) {
@@ -96,21 +101,21 @@ pub(super) fn apply(parts: &Parts, config: &BrokerConfig, texts: &Texts) -> BTre
                 load(listener, settings).map(|tls| new.insert(listener.to_owned(), tls).is_none())
             }
         });
-        failed.extend(renewed.is_err().then(|| listener.to_owned()));
-        log_renewal(listener, renewed);
+        failed.extend(reloaded.is_err().then(|| listener.to_owned()));
+        log_reload(listener, reloaded);
     }
-    show(&new, &parts.node.metrics);
+    register_expiry_metrics(&new, &parts.node.metrics);
     parts.certificates.store(Arc::new(new));
     failed
 }
 
 /// The certificate of the HTTP listener, if it has one.
-pub(super) fn of_http(certificates: &Certificates) -> Option<Arc<ServerTls>> {
-    certificates.get(HTTP).cloned()
+pub(super) fn http_certificate(certificates: &Certificates) -> Option<Arc<ServerTls>> {
+    certificates.get(HTTP_LISTENER).cloned()
 }
 
-fn log_renewal(listener: &str, renewed: Result<bool, TlsError>) {
-    match renewed {
+fn log_reload(listener: &str, reloaded: Result<bool, TlsError>) {
+    match reloaded {
         Ok(true) => tracing::info!(%listener, "reloaded TLS certificates"),
         Ok(false) => {}
         Err(error) => {
@@ -120,14 +125,14 @@ fn log_renewal(listener: &str, renewed: Result<bool, TlsError>) {
 }
 
 /// Exports each listener's certificate expiry time as a metric. A removed listener reports NaN.
-fn show(certificates: &Certificates, registry: &Registry) {
+fn register_expiry_metrics(certificates: &Certificates, registry: &Registry) {
     for (listener, tls) in certificates {
         let (tls, labels) =
             (Arc::downgrade(tls), label::ListenerName { listener: listener.as_str() });
         registry.computed(&table::CERTIFICATE_EXPIRES, &labels.pairs(), move || {
             tls.upgrade()
                 .and_then(|tls| tls.certificate())
-                .map_or(f64::NAN, |own| seconds(own.expires))
+                .map_or(f64::NAN, |certificate| seconds(certificate.expires))
         });
     }
 }
@@ -138,58 +143,61 @@ fn seconds(time: WallTime) -> f64 {
 }
 
 /// Periodically reloads changed certificate files for new connections, and warns about expiring certificates.
-pub(super) fn watch(parts: &Arc<Parts>) -> JoinHandle<()> {
-    show(&parts.certificates.load(), &parts.node.metrics);
+pub(super) fn watch(parts: &Arc<NodeParts>) -> JoinHandle<()> {
+    register_expiry_metrics(&parts.certificates.load(), &parts.node.metrics);
     let parts = parts.clone();
     tokio::spawn(async move {
-        let mut reminders = Reminders::default();
+        let mut warnings = ExpiryWarnings::default();
         loop {
-            remind(&parts, &mut reminders);
-            tokio::time::sleep(RENEWAL).await;
+            warn_about_expiry(&parts, &mut warnings);
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let is_unused = parts.node.config.load().security.listeners.is_empty()
                 && parts.certificates.load().is_empty();
             let parts = parts.clone();
-            if !is_unused && tokio::task::spawn_blocking(move || look(&parts)).await.is_err() {
+            if !is_unused
+                && tokio::task::spawn_blocking(move || reload_changed(&parts)).await.is_err()
+            {
                 tracing::error!("failed to check certificates for changes");
             }
         }
     })
 }
 
-fn look(parts: &Parts) {
+fn reload_changed(parts: &NodeParts) {
     let is_outdated = !parts.outdated_listeners.lock().is_empty();
     if is_outdated {
         apply_security(parts);
     }
-    let _one = parts.outdated_listeners.lock();
+    let _guard = parts.outdated_listeners.lock();
     let now = parts.node.clock.wall();
     for (listener, tls) in parts.certificates.load().iter() {
-        log_renewal(listener, tls.reload(now));
+        log_reload(listener, tls.reload(now));
     }
     let outgoing = parts.node.outgoing.load_full();
     for security in [&outgoing.brokers, &outgoing.controllers] {
-        let renewed = security.tls.as_ref().map_or(Ok(false), |tls| tls.reload(now));
-        log_renewal("(outgoing)", renewed);
+        let reloaded = security.tls.as_ref().map_or(Ok(false), |tls| tls.reload(now));
+        log_reload("(outgoing)", reloaded);
     }
 }
 
-fn remind(parts: &Parts, reminders: &mut Reminders) {
+fn warn_about_expiry(parts: &NodeParts, warnings: &mut ExpiryWarnings) {
     let now = parts.node.clock.wall();
     for (listener, tls) in parts.certificates.load().iter() {
         for crl in tls.crls().iter() {
-            let Some(next_update) = crl.next_update().filter(|it| *it < now.plus(REMINDER)) else {
+            let Some(next_update) = crl.next_update().filter(|it| *it < now.plus(WARNING_INTERVAL))
+            else {
                 continue;
             };
             let issuer = crl.issuer();
-            if reminders.is_due(&format!("{listener} {issuer} {}", next_update < now), now) {
+            if warnings.is_due(&format!("{listener} {issuer} {}", next_update < now), now) {
                 let state = if next_update < now { "has expired" } else { "expires within a day" };
                 tracing::warn!(%listener, issuer, "a CRL in ottla.ssl.crl.location {state}: replace the file, or all certificates from this \
                      CA will be rejected");
             }
         }
-        let Some(own) = tls.certificate() else { continue };
-        let name = &own.name;
-        match reminders.due(listener, own.days_left(now), now) {
+        let Some(certificate) = tls.certificate() else { continue };
+        let name = &certificate.name;
+        match warnings.due(listener, certificate.days_left(now), now) {
             None => {}
             Some(days) if days < 0 => tracing::error!(
                 %listener, %name,
@@ -205,9 +213,9 @@ fn remind(parts: &Parts, reminders: &mut Reminders) {
 
 /// When each expiry warning was last logged.
 #[derive(Default)]
-struct Reminders(BTreeMap<String, WallTime>);
+struct ExpiryWarnings(BTreeMap<String, WallTime>);
 
-impl Reminders {
+impl ExpiryWarnings {
     /// Returns the remaining days if a warning is due.
     fn due(&mut self, listener: &str, days: i64, now: WallTime) -> Option<i64> {
         (days < RENEWAL_DAYS && self.is_due(listener, now)).then_some(days)
@@ -215,7 +223,7 @@ impl Reminders {
 
     /// Whether the warning with this key is due. If so, it is marked as logged.
     fn is_due(&mut self, key: &str, now: WallTime) -> bool {
-        let is_due = self.0.get(key).is_none_or(|logged| logged.plus(REMINDER) <= now);
+        let is_due = self.0.get(key).is_none_or(|logged| logged.plus(WARNING_INTERVAL) <= now);
         if is_due {
             self.0.insert(key.to_owned(), now);
         }
@@ -228,13 +236,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_is_told_once_a_day_from_thirty_days_ahead() {
-        let mut reminders = Reminders::default();
+    fn expiry_warning_is_logged_daily_within_thirty_days() {
+        let mut warnings = ExpiryWarnings::default();
         let mut due = |days: i64, hour: u32| {
-            reminders.due("A", days, WallTime::from_millis(0).plus(REMINDER * hour / 24))
+            warnings.due("A", days, WallTime::from_millis(0).plus(WARNING_INTERVAL * hour / 24))
         };
         assert_eq!([due(30, 0), due(29, 1), due(29, 2), due(28, 24)], [None, Some(29), None, None]);
         assert_eq!([due(28, 25), due(-1, 48), due(-1, 49)], [Some(28), None, Some(-1)]);
-        assert_eq!(reminders.due("B", 3, WallTime::from_millis(0)), Some(3));
+        assert_eq!(warnings.due("B", 3, WallTime::from_millis(0)), Some(3));
     }
 }

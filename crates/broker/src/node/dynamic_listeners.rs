@@ -4,30 +4,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{BrokerConfig, Listener};
-use ottla_controller::lifecycle::Advertised;
+use ottla_metadata_service::lifecycle::AdvertisedListener;
 use ottla_net::{ListenersHandle, run_blocking};
 use ottla_tls::ServerTls;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::listeners::{bind_one, limit_connections, with_real_ports};
+use super::listeners::{apply_connection_limits, bind_one, with_bound_ports};
 use super::reconfigure::{apply_security, with_cause};
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 
 /// How often to retry a listener that failed to open.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Checks that the listeners added by a change can be bound now.
-pub(super) fn check_addresses(parts: &Parts, changed: &BrokerConfig) -> Result<(), String> {
+pub(super) fn check_addresses(parts: &NodeParts, changed: &BrokerConfig) -> Result<(), String> {
     let current = parts.node.config.load();
     let is_added = |it: &&Listener| !current.listeners.all.contains(it);
     // Skip ports of listeners that the same change removes, because they are still in use.
-    let is_taken_over = |it: &Listener| {
+    let reuses_removed_port = |it: &Listener| {
         let mut removed =
             current.listeners.all.iter().filter(|old| !changed.listeners.all.contains(old));
         removed.any(|old| old.port == it.port)
     };
-    let mut added = changed.listeners.all.iter().filter(is_added).filter(|it| !is_taken_over(it));
+    let mut added =
+        changed.listeners.all.iter().filter(is_added).filter(|it| !reuses_removed_port(it));
     added.try_for_each(|listener| {
         bind_one(changed, listener, None).map(drop).map_err(|error| with_cause(&error))
     })
@@ -44,16 +45,16 @@ pub(super) struct StaticListeners {
 
 impl StaticListeners {
     /// Must be called before dynamic configs are applied.
-    pub(super) fn of(parts: &Parts) -> Self {
+    pub(super) fn capture(parts: &NodeParts) -> Self {
         Self {
             advertised: parts.node.config.load().listeners.advertised.clone(),
-            open: configured(parts),
+            open: configured_listeners(parts),
         }
     }
 }
 
 /// The configured listeners with their current certificates.
-fn configured(parts: &Parts) -> OpenListeners {
+fn configured_listeners(parts: &NodeParts) -> OpenListeners {
     let (config, certificates) = (parts.node.config.load(), parts.certificates.load());
     config
         .listeners
@@ -66,53 +67,53 @@ fn configured(parts: &Parts) -> OpenListeners {
 /// Also compares certificates: a listener that was removed and re-added has a new instance, and only that one receives
 /// later changes.
 fn contains(all: &OpenListeners, (listener, tls): &(Listener, Option<Arc<ServerTls>>)) -> bool {
-    all.iter().any(|(it, own)| {
-        it == listener && own.as_ref().map(Arc::as_ptr) == tls.as_ref().map(Arc::as_ptr)
+    all.iter().any(|(it, other_tls)| {
+        it == listener && other_tls.as_ref().map(Arc::as_ptr) == tls.as_ref().map(Arc::as_ptr)
     })
 }
 
 /// Starts the task that keeps the open listeners, initially `open`, in sync with the configuration.
-pub(super) fn follow(
-    parts: &Arc<Parts>,
+pub(super) fn start_reconciler(
+    parts: &Arc<NodeParts>,
     server: ListenersHandle,
     open: OpenListeners,
-    advertised: watch::Sender<Vec<Advertised>>,
+    advertised: watch::Sender<Vec<AdvertisedListener>>,
 ) -> JoinHandle<()> {
-    let mut follower = Follower { parts: parts.clone(), server, open, advertised };
+    let mut reconciler = ListenerReconciler { parts: parts.clone(), server, open, advertised };
     tokio::spawn(async move {
         loop {
-            let is_complete = follower.reconcile().await;
-            let changed = follower.parts.listeners_changed.notified();
+            let is_complete = reconciler.reconcile().await;
+            let changed = reconciler.parts.listeners_changed.notified();
             if is_complete {
                 changed.await;
             } else if tokio::time::timeout(RETRY_INTERVAL, changed).await.is_err() {
-                apply_security(&follower.parts);
+                apply_security(&reconciler.parts);
             }
         }
     })
 }
 
-struct Follower {
-    parts: Arc<Parts>,
+struct ListenerReconciler {
+    parts: Arc<NodeParts>,
     server: ListenersHandle,
     open: OpenListeners,
-    advertised: watch::Sender<Vec<Advertised>>,
+    advertised: watch::Sender<Vec<AdvertisedListener>>,
 }
 
-impl Follower {
+impl ListenerReconciler {
     /// Returns whether all configured listeners are open.
     async fn reconcile(&mut self) -> bool {
         // The config and the certificates are updated separately and may briefly disagree; another notification
         // follows.
-        let (wanted, before) = (configured(&self.parts), self.open.clone());
+        let (desired, previous) = (configured_listeners(&self.parts), self.open.clone());
         let config = self.parts.node.config.load_full();
-        self.open.retain(|it| contains(&wanted, it));
-        let mut is_changed = self.open.len() < before.len();
-        for (removed, _) in before.iter().filter(|it| !contains(&wanted, it)) {
+        self.open.retain(|it| contains(&desired, it));
+        let mut is_changed = self.open.len() < previous.len();
+        for (removed, _) in previous.iter().filter(|it| !contains(&desired, it)) {
             self.server.remove(&removed.name).await;
             tracing::info!(listener = removed.name, "closed the listener and its connections");
         }
-        for (listener, tls) in wanted.iter().filter(|it| !contains(&before, it)) {
+        for (listener, tls) in desired.iter().filter(|it| !contains(&previous, it)) {
             match run_blocking(|| self.add(&config, listener, tls.clone())) {
                 Ok(()) => {
                     self.open.push((listener.clone(), tls.clone()));
@@ -126,13 +127,13 @@ impl Follower {
             }
         }
         if is_changed {
-            limit_connections(&self.parts);
+            apply_connection_limits(&self.parts);
             let mut advertised = self.parts.node.config.load().listeners.advertised.clone();
             advertised.retain(|it| self.open.iter().any(|(open, _)| open.name == it.name));
-            let advertised = with_real_ports(&advertised, &self.server.addresses());
+            let advertised = with_bound_ports(&advertised, &self.server.addresses());
             self.advertised.send_if_modified(|old| std::mem::replace(old, advertised) != *old);
         }
-        self.open.len() == wanted.len()
+        self.open.len() == desired.len()
     }
 
     fn add(

@@ -3,22 +3,22 @@
 use std::path::Path;
 
 use ottla_config::BrokerConfig;
-use ottla_links::Clock;
 use ottla_log::{FsStorage, LogDirectory};
 use ottla_metadata::Bootstrap;
-use ottla_partitions::{Found, OpenedDirectory};
+use ottla_node_context::Clock;
+use ottla_partitions::{ConfiguredDirectory, OpenedDirectory};
 use ottla_types::{Blame, DirectoryId};
 
 use super::StartError;
 use crate::storage::{self, FirstVoters, FormatOptions, StorageError};
 
 /// Returns the directories' cluster id and the id of the metadata log directory.
-pub(super) fn own_directories(
+pub(super) fn identify_directories(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],
     given: Option<&str>,
 ) -> Result<(String, DirectoryId), StorageError> {
-    let cluster_id = storage::check(config, directories)?;
+    let cluster_id = storage::check_directories(config, directories)?;
     if let Some(given) = given.filter(|given| *given != cluster_id) {
         tracing::warn!(
             cluster_id,
@@ -26,7 +26,7 @@ pub(super) fn own_directories(
             "ignoring the given cluster id, because the log directories already have one"
         );
     }
-    let directory = storage::identify(config, directories)?;
+    let directory = storage::ensure_directory_ids(config, directories)?;
     Ok((cluster_id, directory))
 }
 
@@ -35,47 +35,50 @@ pub(super) fn format_if_new(
     config: &BrokerConfig,
     directories: &mut [LogDirectory<FsStorage>],
     cluster_id: Option<&str>,
-    ordered: Option<FormatOptions>,
+    explicit: Option<FormatOptions>,
     clock: Clock,
 ) -> Result<(), StartError> {
     let metadata = Path::new(&config.dirs.metadata_log_dir);
     // Additional empty directories are formatted only if the metadata log directory is already formatted. Otherwise the
     // node would start with empty metadata.
-    let may_follow = ordered.as_ref().is_some_and(|ordered| ordered.ignore_formatted)
+    let may_add_directories = explicit.as_ref().is_some_and(|explicit| explicit.ignore_formatted)
         && directories.iter().any(|dir| dir.path() == metadata && dir.meta().is_some());
-    let mut own = None;
+    let mut existing_id = None;
     for directory in directories.iter() {
         match directory.meta() {
-            Some(meta) if may_follow => own = Some(meta.cluster_id.clone()),
+            Some(meta) if may_add_directories => existing_id = Some(meta.cluster_id.clone()),
             None if directory.is_empty().map_err(StorageError::from)? => {}
             _ => return Ok(()),
         }
     }
-    let options = match ordered {
-        Some(ordered) => Some(ordered),
-        None => suggested(config, cluster_id.is_some())?,
+    let options = match explicit {
+        Some(explicit) => Some(explicit),
+        None => default_format_options(config, cluster_id.is_some())?,
     };
     let Some(mut options) = options else { return Ok(()) };
-    options.cluster_id = match own.as_deref().or(cluster_id) {
+    options.cluster_id = match existing_id.as_deref().or(cluster_id) {
         Some(id) => id.to_owned(),
         None if options.voters == FirstVoters::Standalone || storage::may_format_itself(config) => {
             storage::random_uuid().to_string()
         }
         None => return Ok(()),
     };
-    let done = storage::format(config, directories, &options, clock.wall())?;
-    if !done.is_empty() {
-        tracing::info!(cluster_id = options.cluster_id, directories = ?done, "formatted empty log directories");
+    let formatted = storage::format(config, directories, &options, clock.wall())?;
+    if !formatted.is_empty() {
+        tracing::info!(cluster_id = options.cluster_id, directories = ?formatted, "formatted empty log directories");
     }
     Ok(())
 }
 
 /// The options for formatting automatically, or `None` if the node must not.
-fn suggested(config: &BrokerConfig, is_told: bool) -> Result<Option<FormatOptions>, StartError> {
+fn default_format_options(
+    config: &BrokerConfig,
+    has_cluster_id: bool,
+) -> Result<Option<FormatOptions>, StartError> {
     let dynamic = config.quorum.voters.is_empty();
     let voters = match storage::may_format_itself(config) {
         true if dynamic => FirstVoters::Standalone,
-        false if !is_told => return Ok(None),
+        false if !has_cluster_id => return Ok(None),
         false if dynamic && config.roles.controller => return Ok(None),
         false if dynamic => FirstVoters::None,
         _ => FirstVoters::Static,
@@ -86,27 +89,30 @@ fn suggested(config: &BrokerConfig, is_told: bool) -> Result<Option<FormatOption
 }
 
 /// Removes the clean-shutdown markers, so that a later crash is detected at the next startup.
-pub(super) fn take_marks(
+pub(super) fn take_clean_shutdown_markers(
     directories: Vec<LogDirectory<FsStorage>>,
 ) -> Result<Vec<OpenedDirectory>, StorageError> {
     directories
         .into_iter()
         .map(|log| {
             let mark = log.take_clean_mark()?;
-            Ok(OpenedDirectory { log, mark })
+            Ok(OpenedDirectory { log, clean_marker: mark })
         })
         .collect()
 }
 
 /// Restores the clean-shutdown markers if the files are intact but need a different release. That release would
 /// otherwise assume a crash, and the broker would lose its status as an eligible leader replica.
-pub(super) fn return_marks(directories: &[OpenedDirectory], error: &StartError) {
-    let is_foreign = matches!(error, StartError::Quorum(error) if error.blame() == Blame::Operator);
-    if !is_foreign && !matches!(error, StartError::Level(_)) {
+pub(super) fn restore_clean_shutdown_markers(directories: &[OpenedDirectory], error: &StartError) {
+    let is_other_release =
+        matches!(error, StartError::Quorum(error) if error.blame() == Blame::Operator);
+    if !is_other_release && !matches!(error, StartError::Level(_)) {
         return;
     }
     for directory in directories {
-        if let Some(Err(error)) = directory.mark.map(|mark| directory.log.write_clean_mark(mark)) {
+        if let Some(Err(error)) =
+            directory.clean_marker.map(|mark| directory.log.write_clean_mark(mark))
+        {
             tracing::warn!(%error, "failed to restore the clean-shutdown marker; the next startup will run log recovery");
         }
     }
@@ -118,11 +124,11 @@ pub(super) fn in_configured_order(
     config: &BrokerConfig,
     mut directories: Vec<OpenedDirectory>,
     mut failed: Vec<(String, std::io::Error)>,
-) -> (Vec<Found>, Option<OpenedDirectory>) {
-    let mut data: Vec<Found> = Vec::new();
+) -> (Vec<ConfiguredDirectory>, Option<OpenedDirectory>) {
+    let mut data: Vec<ConfiguredDirectory> = Vec::new();
     for path in &config.dirs.log_dirs {
-        let is_here = |opened: &OpenedDirectory| opened.log.path() == Path::new(path);
-        if let Some(at) = directories.iter().position(is_here) {
+        let has_path = |opened: &OpenedDirectory| opened.log.path() == Path::new(path);
+        if let Some(at) = directories.iter().position(has_path) {
             data.push((path.clone(), Ok(directories.swap_remove(at))));
         } else if let Some(at) = failed.iter().position(|(other, _)| other == path) {
             data.push((path.clone(), Err(failed.swap_remove(at).1)));

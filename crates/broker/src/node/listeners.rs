@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_client::HostPort;
 use ottla_config::{BrokerConfig, Listener};
-use ottla_controller::lifecycle::Advertised;
+use ottla_metadata_service::lifecycle::AdvertisedListener;
 use ottla_net::{
     BindError, BoundListener, ConnectionLimits, ListenerOptions, MemoryBudget, Server,
     ServerOptions,
@@ -15,16 +15,16 @@ use ottla_tls::ServerTls;
 
 use super::Certificates;
 use crate::dispatch::Dispatcher;
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 use crate::quotas::Quotas;
 
 /// The listen backlog if `socket.listen.backlog.size` is not set. After a restart all clients connect at once, and a
 /// client that finds the backlog full retries only after a second.
-const BACKLOG: u32 = 1024;
+const DEFAULT_BACKLOG: u32 = 1024;
 /// Request memory for all connections if `queued.max.request.bytes` sets no limit; capped at a quarter of the available
 /// memory.
-const REQUEST_MEMORY: u64 = 512 << 20;
-const REQUEST_MEMORY_PART: u64 = 4;
+const DEFAULT_REQUEST_MEMORY: u64 = 512 << 20;
+const REQUEST_MEMORY_DIVISOR: u64 = 4;
 
 /// Binds every listener.
 pub(super) fn bind(
@@ -43,9 +43,9 @@ pub(super) fn bind_one(
 ) -> Result<BoundListener, BindError> {
     let host = listener.host.clone().unwrap_or_default();
     let mut options = ListenerOptions::new(listener.name.clone(), host, listener.port);
-    options.backlog = config.network.listen_backlog.unwrap_or(BACKLOG);
-    options.receive_buffer = config.network.receive_buffer_bytes.map(size);
-    options.send_buffer = config.network.send_buffer_bytes.map(size);
+    options.backlog = config.network.listen_backlog.unwrap_or(DEFAULT_BACKLOG);
+    options.receive_buffer = config.network.receive_buffer_bytes.map(to_usize);
+    options.send_buffer = config.network.send_buffer_bytes.map(to_usize);
     // The controller listener has a separate connection limit. If clients use a separate listener, other brokers can
     // still connect after clients have exhausted the limit.
     let listeners = &config.listeners;
@@ -64,33 +64,41 @@ pub(super) fn addresses(bound: &[BoundListener]) -> Vec<(Arc<str>, SocketAddr)> 
 }
 
 /// The addresses to advertise, with port 0 replaced by the port that the OS assigned.
-pub(super) fn with_real_ports(
+pub(super) fn with_bound_ports(
     listeners: &[Listener],
     bound: &[(Arc<str>, SocketAddr)],
-) -> Vec<Advertised> {
+) -> Vec<AdvertisedListener> {
     listeners
         .iter()
         .map(|listener| {
-            let real = bound.iter().find(|(name, _)| **name == listener.name);
-            let port = match (listener.port, real) {
-                (0, Some((_, real))) => real.port(),
+            let actual = bound.iter().find(|(name, _)| **name == listener.name);
+            let port = match (listener.port, actual) {
+                (0, Some((_, actual))) => actual.port(),
                 (port, _) => port,
             };
             let host = listener.host.clone().unwrap_or_else(|| "localhost".to_owned());
-            Advertised { name: listener.name.clone(), host, port, protocol: listener.protocol }
+            AdvertisedListener {
+                name: listener.name.clone(),
+                host,
+                port,
+                protocol: listener.protocol,
+            }
         })
         .collect()
 }
 
 /// Address at which this node's broker reaches its own controller.
-pub(super) fn own_controller(config: &BrokerConfig, bound: &[BoundListener]) -> Option<HostPort> {
+pub(super) fn local_controller_address(
+    config: &BrokerConfig,
+    bound: &[BoundListener],
+) -> Option<HostPort> {
     let name = config.listeners.controller_names.first()?;
     let listener = bound.iter().find(|bound| bound.name() == name)?;
     let address = listener.address();
     // Certificates are usually issued for a host name, not an IP address.
-    let named = config.listeners.advertised_controller.iter().find(|it| it.name == *name);
-    let named = named.filter(|_| config.security.listeners.contains_key(name));
-    if let Some(host) = named.and_then(|listener| listener.host.clone()) {
+    let advertised = config.listeners.advertised_controller.iter().find(|it| it.name == *name);
+    let advertised = advertised.filter(|_| config.security.listeners.contains_key(name));
+    if let Some(host) = advertised.and_then(|listener| listener.host.clone()) {
         return Some(HostPort::new(host, address.port()));
     }
     let host = match address.ip() {
@@ -108,7 +116,7 @@ pub(super) fn connection_limits(config: &BrokerConfig, quotas: &Quotas) -> Conne
     limits.total_max = count(network.connections_max);
     limits.per_ip_max = count(network.connections_per_ip_max);
     limits.rate_max = network.connection_rate_max;
-    (limits.ip_rates, limits.ip_rate_default) = quotas.of_addresses();
+    (limits.ip_rates, limits.ip_rate_default) = quotas.connection_rate_limits();
     let window = config.quotas.clients;
     limits.rate_window = window.sample_length * window.samples.saturating_sub(1).max(1);
     for (host, max) in &network.connections_per_ip_overrides {
@@ -124,38 +132,38 @@ pub(super) fn connection_limits(config: &BrokerConfig, quotas: &Quotas) -> Conne
         }
     }
     // Listener names in config keys are case-insensitive.
-    let named = |name: &str| {
+    let canonical_name = |name: &str| {
         let mut all = config.listeners.all.iter().map(|listener| listener.name.as_str());
         all.find(|listener| listener.eq_ignore_ascii_case(name)).unwrap_or(name).to_owned()
     };
     for (name, max) in &network.listener_connections_max {
-        limits.listeners.entry(named(name)).or_default().connections_max = count(*max);
+        limits.listeners.entry(canonical_name(name)).or_default().connections_max = count(*max);
     }
     for (name, max) in &network.listener_connection_rate_max {
-        limits.listeners.entry(named(name)).or_default().rate_max = *max;
+        limits.listeners.entry(canonical_name(name)).or_default().rate_max = *max;
     }
     limits
 }
 
 /// Applies the current configuration's connection limits.
-pub(crate) fn limit_connections(parts: &Parts) {
+pub(crate) fn apply_connection_limits(parts: &NodeParts) {
     parts.connections.set(connection_limits(&parts.node.config.load(), &parts.quotas));
 }
 
 /// The memory budget for requests across all connections.
 pub(super) fn request_memory(config: &BrokerConfig) -> MemoryBudget {
-    let chosen = || {
-        let there_is = ottla_sys::memory_max().unwrap_or(u64::MAX);
-        REQUEST_MEMORY.min(there_is / REQUEST_MEMORY_PART)
+    let default_size = || {
+        let available = ottla_sys::memory_max().unwrap_or(u64::MAX);
+        DEFAULT_REQUEST_MEMORY.min(available / REQUEST_MEMORY_DIVISOR)
     };
-    MemoryBudget::new(size(config.network.queued_bytes_max.unwrap_or_else(chosen)))
+    MemoryBudget::new(to_usize(config.network.queued_bytes_max.unwrap_or_else(default_size)))
 }
 
 /// Starts serving.
-pub(super) fn serve(parts: &Arc<Parts>, listeners: Vec<BoundListener>) -> Server {
+pub(super) fn serve(parts: &Arc<NodeParts>, listeners: Vec<BoundListener>) -> Server {
     let network = parts.node.config.load().network.clone();
     let mut options = ServerOptions::default();
-    options.frame_size_max = size(network.request_bytes_max);
+    options.frame_size_max = to_usize(network.request_bytes_max);
     options.idle_max = network.idle_max.unwrap_or(Duration::MAX);
     options.budget = parts.telemetry.requests.budget.clone();
     options.stats = parts.telemetry.requests.net.clone();
@@ -163,6 +171,6 @@ pub(super) fn serve(parts: &Arc<Parts>, listeners: Vec<BoundListener>) -> Server
     Server::start_within(listeners, dispatcher, options, &parts.connections)
 }
 
-fn size(bytes: u64) -> usize {
+fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{BrokerConfig, Layers};
-use ottla_controller::publisher::Publisher;
-use ottla_controller::quorum::{
-    self, ControllerHandle, MetadataDisk, ObserverStart, QuorumHandle, QuorumThread, Retention,
-};
-use ottla_links::{Clock, Controllers, NodeContext, SharedImage};
 use ottla_log::{LogConfig, Reserve};
 use ottla_metadata::controller::{Controller, ControllerConfig, SnapshotTrigger, TokenRules};
 use ottla_metadata::{Bootstrap, ClusterImage, ConfigKind, ConfigResource, ImageDelta, TokenKey};
+use ottla_metadata_service::publisher::Publisher;
+use ottla_metadata_service::quorum::{
+    self, ControllerHandle, MetadataDisk, ObserverArgs, QuorumHandle, QuorumThread, Retention,
+};
 use ottla_net::BoundListener;
+use ottla_node_context::{Clock, ControllerView, NodeContext, SharedImage};
 use ottla_partitions::OpenedDirectory;
 use ottla_quorum::{
     ControlState, OpenError, Quorum, QuorumConfig, QuorumState, ReplicaKey, Voter, VoterSet,
@@ -21,19 +21,19 @@ use ottla_quorum::{
 use ottla_types::{LeaderEpoch, Offset};
 use tokio::task::JoinHandle;
 
-use super::{StartError, apply_security, limit_connections};
-use crate::config_rules::NodeRules;
-use crate::parts::Parts;
+use super::{StartError, apply_connection_limits, apply_security};
+use crate::config_rules::NodeConfigRules;
+use crate::parts::NodeParts;
 use crate::storage::{self, StorageError};
 
 /// The opened metadata log, and this node's role in the quorum.
 pub(super) struct OpenedMetadata {
     disk: MetadataDisk,
-    own: ReplicaKey,
-    role: Role,
+    replica_key: ReplicaKey,
+    role: QuorumRole,
 }
 
-enum Role {
+enum QuorumRole {
     /// A controller, which may vote.
     Member { quorum: Box<Quorum>, controller: Box<Controller>, bootstrap: Option<Bootstrap> },
     /// A broker without the controller role, which only follows the log.
@@ -52,9 +52,9 @@ pub(super) fn open_metadata(
     let root = Path::new(&config.dirs.metadata_log_dir);
     let directory = directories.iter().find(|directory| directory.log.path() == root);
     let directory = directory.expect("a node does not start without its metadata log directory");
-    crate::permissions::restrict_metadata_files(root);
+    crate::file_permissions::restrict_metadata_files(root);
     let id = directory.log.meta().and_then(|meta| meta.directory_id);
-    let own = ReplicaKey::new(config.node_id, id.unwrap_or_default());
+    let replica_key = ReplicaKey::new(config.node_id, id.unwrap_or_default());
     let now = clock.both();
     let log = LogConfig {
         segment_bytes: config.controller.segment_bytes.into(),
@@ -68,19 +68,27 @@ pub(super) fn open_metadata(
     let trigger =
         SnapshotTrigger::new(snapshots.snapshot_bytes, snapshots.snapshot_interval, now.mono);
     let retention = Retention { bytes: snapshots.retention_bytes, age: snapshots.retention_age };
-    let (files, disk) =
-        MetadataDisk::open(&directory.log, directory.mark.is_some(), log, now, trigger, retention)?;
+    let (files, disk) = MetadataDisk::open(
+        &directory.log,
+        directory.clean_marker.is_some(),
+        log,
+        now,
+        trigger,
+        retention,
+    )?;
     if !config.roles.controller {
-        let heard = disk.quorum_state.as_ref().map(|text| QuorumState::parse(text)).transpose();
-        let epoch = heard.map_err(OpenError::from)?.map_or(LeaderEpoch::ZERO, |state| state.epoch);
-        let role = Role::Observer { control: disk.control, epoch };
-        return Ok(OpenedMetadata { disk: files, own, role });
+        let stored_state =
+            disk.quorum_state.as_ref().map(|text| QuorumState::parse(text)).transpose();
+        let epoch =
+            stored_state.map_err(OpenError::from)?.map_or(LeaderEpoch::ZERO, |state| state.epoch);
+        let role = QuorumRole::Observer { control: disk.control, epoch };
+        return Ok(OpenedMetadata { disk: files, replica_key, role });
     }
-    let quorum = Quorum::open(quorum_config(config, bound, cluster_id, own), &disk, now)?;
+    let quorum = Quorum::open(quorum_config(config, bound, cluster_id, replica_key), &disk, now)?;
     if quorum.adopted() {
         tracing::info!("adopted a metadata log directory written by another implementation");
     }
-    let rules = Box::new(NodeRules::new(layers.clone()));
+    let rules = Box::new(NodeConfigRules::new(layers.clone()));
     let mut controller = Box::new(Controller::new(controller_config(config, cluster_id), rules));
     controller.set_static_voters(static_voters(config).keys().map(|key| key.node).collect());
     let bootstrap = match storage::read_bootstrap(root)? {
@@ -90,22 +98,22 @@ pub(super) fn open_metadata(
             .map_err(StorageError::from)
             .map(Some)?,
     };
-    let role = Role::Member { quorum: Box::new(quorum), controller, bootstrap };
-    Ok(OpenedMetadata { disk: files, own, role })
+    let role = QuorumRole::Member { quorum: Box::new(quorum), controller, bootstrap };
+    Ok(OpenedMetadata { disk: files, replica_key, role })
 }
 
 /// Starts the thread that runs the quorum.
 pub(super) fn start_quorum(
     node: &Arc<NodeContext>,
-    controllers: &Arc<Controllers>,
+    controllers: &Arc<ControllerView>,
     opened: OpenedMetadata,
     publisher: &Publisher,
 ) -> std::io::Result<(QuorumHandle, Option<ControllerHandle>, QuorumThread)> {
     let (node, controllers, publisher) = (node.clone(), controllers.clone(), publisher.clone());
-    let OpenedMetadata { disk, own, role } = opened;
+    let OpenedMetadata { disk, replica_key, role } = opened;
     match role {
-        Role::Member { quorum, controller, bootstrap } => {
-            let (handle, controller, thread) = quorum::start(quorum::Start {
+        QuorumRole::Member { quorum, controller, bootstrap } => {
+            let (handle, controller, thread) = quorum::start(quorum::QuorumArgs {
                 quorum: *quorum,
                 controller: Some(*controller),
                 disk,
@@ -116,10 +124,10 @@ pub(super) fn start_quorum(
             })?;
             Ok((handle, Some(controller), thread))
         }
-        Role::Observer { control, epoch } => {
+        QuorumRole::Observer { control, epoch } => {
             let static_voters = static_voters(&node.config.load());
-            let start = ObserverStart {
-                own,
+            let start = ObserverArgs {
+                replica_key,
                 disk,
                 control,
                 epoch,
@@ -128,7 +136,7 @@ pub(super) fn start_quorum(
                 controllers,
                 publisher,
             };
-            let (handle, thread) = quorum::observe(start)?;
+            let (handle, thread) = quorum::start_observer(start)?;
             Ok((handle, None, thread))
         }
     }
@@ -143,16 +151,16 @@ fn quorum_config(
     config: &BrokerConfig,
     bound: &[BoundListener],
     cluster_id: &str,
-    own: ReplicaKey,
+    replica_key: ReplicaKey,
 ) -> QuorumConfig {
     let voters = static_voters(config);
     let seed = u64::from_be_bytes(ottla_sys::random_bytes());
-    let mut quorum = QuorumConfig::new(cluster_id, own, voters, seed);
+    let mut quorum = QuorumConfig::new(cluster_id, replica_key, voters, seed);
     quorum.endpoints = storage::controller_endpoints(config);
     for endpoint in &mut quorum.endpoints {
-        let real = bound.iter().find(|bound| bound.name() == endpoint.name);
-        if let (0, Some(real)) = (endpoint.port, real) {
-            endpoint.port = real.address().port();
+        let listener = bound.iter().find(|bound| bound.name() == endpoint.name);
+        if let (0, Some(listener)) = (endpoint.port, listener) {
+            endpoint.port = listener.address().port();
         }
     }
     quorum.fetch_timeout = config.quorum.fetch_timeout;
@@ -183,14 +191,14 @@ fn controller_config(config: &BrokerConfig, cluster_id: &str) -> ControllerConfi
 /// Applies a new image: first to configs, partitions and coordinators, and last to request handling. Returns whether it
 /// was applied to partitions. Partitions skip images until this process is registered in one, because earlier images
 /// may still list this broker as the leader of partitions that other brokers now lead.
-pub(super) fn apply(parts: &Parts, last: &ClusterImage, image: &SharedImage) -> bool {
+pub(super) fn apply(parts: &NodeParts, last: &ClusterImage, image: &SharedImage) -> bool {
     let node = &parts.node;
     let mut delta = ImageDelta::between(last, image);
     parts.replicas.directories.add_retries(&mut delta, image);
     let registered = image.is_registered(node.id(), node.identity.incarnation);
-    let follows = !node.is_broker() || last.end() > Offset::ZERO || registered;
-    if follows {
-        parts.telemetry.elected(last.elections(), image.elections());
+    let applies_to_partitions = !node.is_broker() || last.end() > Offset::ZERO || registered;
+    if applies_to_partitions {
+        parts.telemetry.record_elections(last.elections(), image.elections());
     }
     let previous = node.image.load();
     // As in Kafka, setting an unchanged value reloads files and resolves references again (KAFKA-14136).
@@ -206,35 +214,36 @@ pub(super) fn apply(parts: &Parts, last: &ClusterImage, image: &SharedImage) -> 
         let settings = since_previous.as_ref().unwrap_or(&delta);
         apply_configs(parts, settings, image, has_own_configs);
         parts.authorization.apply(settings);
-        if follows && node.is_broker() {
+        if applies_to_partitions && node.is_broker() {
             parts.replicas.apply(&delta, image);
             parts.coordinators.apply(&delta, image);
         }
     }
     node.image.store(image.clone());
-    follows
+    applies_to_partitions
 }
 
 /// Starts the task that retries opening or recovering partitions after a resource shortage.
-pub(super) fn retry_partitions(parts: &Parts, publisher: Publisher) -> JoinHandle<()> {
+pub(super) fn retry_partitions(parts: &NodeParts, publisher: Publisher) -> JoinHandle<()> {
     let directories = parts.replicas.directories.clone();
     tokio::spawn(async move {
         loop {
             directories.retry_due().await;
-            publisher.repeat();
+            publisher.republish();
         }
     })
 }
 
 /// Starts the task that maintains the reserved space of a dedicated metadata log directory.
-pub(super) fn keep_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
+pub(super) fn maintain_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
     let (reserve, dir) =
         (directory.log.reserve().clone(), directory.log.path().display().to_string());
     tokio::spawn(async move {
-        let (mut step, mut was_full): (fn(&Reserve<_>) -> _, _) = (Reserve::establish, false);
+        let (mut action, mut was_full): (fn(&Reserve<_>) -> _, _) = (Reserve::establish, false);
         loop {
-            let theirs = reserve.clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || step(&theirs)).await {
+            let task_reserve = reserve.clone();
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || action(&task_reserve)).await
+            {
                 return tracing::error!(dir, %error, "failed to reserve space for the metadata log");
             }
             match (std::mem::replace(&mut was_full, reserve.is_full()), was_full) {
@@ -246,7 +255,7 @@ pub(super) fn keep_reserve(directory: &OpenedDirectory) -> JoinHandle<()> {
                 (true, false) => tracing::info!(dir, "disk space is available again"),
                 _ => {}
             }
-            step = |reserve| reserve.replenish().map(drop);
+            action = |reserve| reserve.replenish().map(drop);
             tokio::time::sleep(RESERVE_CHECK_INTERVAL).await;
         }
     })
@@ -256,10 +265,15 @@ const RESERVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Applies changed configs and quotas. `has_own_configs` is set if this node's configs or the cluster defaults were
 /// written.
-fn apply_configs(parts: &Parts, delta: &ImageDelta, image: &ClusterImage, has_own_configs: bool) {
+fn apply_configs(
+    parts: &NodeParts,
+    delta: &ImageDelta,
+    image: &ClusterImage,
+    has_own_configs: bool,
+) {
     if !delta.quotas.is_empty() {
         parts.quotas.apply(image);
-        limit_connections(parts);
+        apply_connection_limits(parts);
     }
     if has_own_configs {
         apply_own_configs(parts, image);
@@ -267,24 +281,24 @@ fn apply_configs(parts: &Parts, delta: &ImageDelta, image: &ClusterImage, has_ow
     parts.replicas.apply_configs(delta, image, has_own_configs);
 }
 
-fn apply_own_configs(parts: &Parts, image: &ClusterImage) {
+fn apply_own_configs(parts: &NodeParts, image: &ClusterImage) {
     let node = &parts.node;
-    let [broker, every_broker] = image.broker_config_layers(node.id());
-    let (layers, left_out) = node.layers.load().with_dynamic(&every_broker, &broker);
-    for error in left_out {
+    let [broker, cluster_defaults] = image.broker_config_layers(node.id());
+    let (layers, ignored) = node.layers.load().with_dynamic(&cluster_defaults, &broker);
+    for error in ignored {
         tracing::warn!(%error, "ignoring an invalid dynamic config");
     }
     match layers.config() {
         Ok(config) => {
             parts.replicas.directories.set_cordoned(&config.dirs.cordoned_log_dirs);
-            let before = node.config.swap(Arc::new(config));
+            let previous = node.config.swap(Arc::new(config));
             if let Some(controller) = &parts.controller {
-                controller.set_rules(Box::new(NodeRules::new(layers.clone())));
+                controller.set_rules(Box::new(NodeConfigRules::new(layers.clone())));
             }
             node.layers.store(Arc::new(layers));
             apply_security(parts);
-            if before.network != node.config.load().network {
-                limit_connections(parts);
+            if previous.network != node.config.load().network {
+                apply_connection_limits(parts);
             }
         }
         Err(errors) => {

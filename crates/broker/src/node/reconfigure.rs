@@ -10,13 +10,13 @@ use std::time::Duration;
 use ottla_config::{
     BrokerConfig, Layers, RevocationConfig, Texts, is_listener_config, is_security_config,
 };
-use ottla_links::{Outgoing, tls_settings};
 use ottla_net::run_blocking;
+use ottla_node_context::{OutgoingSecurity, tls_settings};
 use ottla_tls::{ServerTls, TlsError};
 
 use super::catch_up::has_caught_up;
 use super::{certificates, dynamic_listeners};
-use crate::parts::Parts;
+use crate::parts::NodeParts;
 
 /// How often a listener that is still closed retries its settings.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,12 +28,12 @@ const OUTGOING: &str = "outgoing";
 /// Checks that the node could apply these configs now; `request_keys` are the keys in the request. This reads files and
 /// binds ports, so the caller must be authorized.
 pub(crate) fn validate_security(
-    parts: &Parts,
+    parts: &NodeParts,
     layers: &Layers,
-    named: &[&str],
+    request_keys: &[&str],
 ) -> Result<(), String> {
-    let before = parts.node.layers.load_full();
-    let keys = Vec::from_iter(changed_keys(&before, layers).chain(named.iter().copied()));
+    let current = parts.node.layers.load_full();
+    let keys = Vec::from_iter(changed_keys(&current, layers).chain(request_keys.iter().copied()));
     // An unreadable store on one listener must not block a change to another listener.
     let is_affected = |listener: &str| {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
@@ -41,10 +41,10 @@ pub(crate) fn validate_security(
         keys.any(|key| key.starts_with(&prefix) || !key.starts_with("listener.name."))
     };
     run_blocking(|| {
-        let (config, texts) = resolved(parts, layers)?;
-        reject_inert(parts, layers, &config)?;
+        let (config, texts) = resolve_config(parts, layers)?;
+        reject_ineffective_configs(parts, layers, &config)?;
         validate_certificates(parts, &config, &texts, &is_affected)?;
-        parts.authentication.logins(&config)?;
+        parts.authentication.build_listeners(&config)?;
         let listeners = &config.listeners;
         if listeners
             .controller_names
@@ -52,7 +52,7 @@ pub(crate) fn validate_security(
             .chain([&listeners.inter_broker])
             .any(|it| is_affected(it))
         {
-            outgoing(
+            outgoing_security(
                 parts,
                 &config,
                 &texts,
@@ -74,10 +74,15 @@ pub(crate) fn changed_keys<'a>(old: &'a Layers, new: &'a Layers) -> impl Iterato
     old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).map(String::as_str)
 }
 
-fn reject_inert(parts: &Parts, layers: &Layers, config: &BrokerConfig) -> Result<(), String> {
-    let before = parts.node.layers.load();
-    let is_set = |(name, text): &(&String, &String)| before.texts().get(*name) != Some(text);
-    for (name, _) in layers.texts().iter().filter(is_set).filter(|it| is_security_config(it.0)) {
+fn reject_ineffective_configs(
+    parts: &NodeParts,
+    layers: &Layers,
+    config: &BrokerConfig,
+) -> Result<(), String> {
+    let current = parts.node.layers.load();
+    let is_changed = |(name, text): &(&String, &String)| current.texts().get(*name) != Some(text);
+    for (name, _) in layers.texts().iter().filter(is_changed).filter(|it| is_security_config(it.0))
+    {
         let Some(reason) = layers.why_inert(name, config) else { continue };
         if !Layers::tolerates_inert(name, config) {
             return Err(format!("{name} would have no effect: {reason}"));
@@ -88,14 +93,14 @@ fn reject_inert(parts: &Parts, layers: &Layers, config: &BrokerConfig) -> Result
 }
 
 fn validate_certificates(
-    parts: &Parts,
+    parts: &NodeParts,
     config: &BrokerConfig,
     texts: &Texts,
     is_affected: &dyn Fn(&str) -> bool,
 ) -> Result<(), String> {
     let (current, now) = (parts.certificates.load_full(), parts.node.clock.wall());
     for (listener, settings) in
-        certificates::settings(config, texts).filter(|(it, _)| is_affected(it))
+        certificates::listener_settings(config, texts).filter(|(it, _)| is_affected(it))
     {
         let check = || {
             let settings = settings?;
@@ -116,7 +121,7 @@ fn validate_certificates(
 
 /// Applies the node's current security configs, reloading their files and config provider references. Settings that
 /// fail to load keep their previous values.
-pub(crate) fn apply_security(parts: &Parts) {
+pub(crate) fn apply_security(parts: &NodeParts) {
     run_blocking(|| {
         let mut outdated = parts.outdated_listeners.lock();
         let config = parts.node.config.load();
@@ -131,13 +136,13 @@ pub(crate) fn apply_security(parts: &Parts) {
 }
 
 /// Returns the listeners whose certificates could not be applied. Fails if all secured listeners are affected.
-fn try_to_apply(parts: &Parts) -> Result<BTreeSet<String>, String> {
+fn try_to_apply(parts: &NodeParts) -> Result<BTreeSet<String>, String> {
     let awaits_repair = &parts.outgoing_awaits_repair;
     let is_running = has_caught_up(parts) && !awaits_repair.load(Ordering::Acquire);
     awaits_repair.store(!is_running, Ordering::Release);
-    let (config, texts) = resolved(parts, &parts.node.layers.load())?;
+    let (config, texts) = resolve_config(parts, &parts.node.layers.load())?;
     let mut outdated = certificates::apply(parts, &config, &texts);
-    match outgoing(parts, &config, &texts, is_running) {
+    match outgoing_security(parts, &config, &texts, is_running) {
         Ok(outgoing) => {
             parts.node.outgoing.store(Arc::new(outgoing));
             awaits_repair.store(false, Ordering::Release);
@@ -150,14 +155,14 @@ fn try_to_apply(parts: &Parts) -> Result<BTreeSet<String>, String> {
             outdated.insert(OUTGOING.to_owned());
         }
     }
-    parts.authentication.replace(parts.authentication.logins(&config)?);
+    parts.authentication.replace(parts.authentication.build_listeners(&config)?);
     Ok(outdated)
 }
 
 /// Completes when the node is `ready` and the listener's dynamic configs are applied. Until then the listener has only
 /// its static settings, which may include users and CAs that have since been removed.
-pub(crate) async fn until_listener_may_open(
-    parts: &Parts,
+pub(crate) async fn wait_until_listener_may_open(
+    parts: &NodeParts,
     listener: &str,
     ready: impl Future<Output = ()>,
 ) {
@@ -172,7 +177,7 @@ pub(crate) async fn until_listener_may_open(
 }
 
 /// Returns whether the listener is still outdated.
-fn retry_if_outdated(parts: &Parts, listener: &str) -> bool {
+fn retry_if_outdated(parts: &NodeParts, listener: &str) -> bool {
     let is_outdated = || parts.outdated_listeners.lock().contains(listener);
     if is_outdated() {
         apply_security(parts);
@@ -191,12 +196,12 @@ fn retry_if_outdated(parts: &Parts, listener: &str) -> bool {
 
 /// Builds the security settings for outgoing connections, whose certificate changes are validated like those of
 /// listeners. Until the node `is_running`, dynamic settings replace the static ones without that validation.
-fn outgoing(
-    parts: &Parts,
+fn outgoing_security(
+    parts: &NodeParts,
     config: &BrokerConfig,
     texts: &Texts,
     is_running: bool,
-) -> Result<Outgoing, String> {
+) -> Result<OutgoingSecurity, String> {
     let (current, listeners) = (parts.node.outgoing.load(), &config.listeners);
     let targets = [
         (&current.brokers, Some(&listeners.inter_broker)),
@@ -221,10 +226,10 @@ fn outgoing(
         };
         check().map_err(|error| format!("listener {listener}: {}", with_cause(&error)))?;
     }
-    Outgoing::of_node(config, texts).map_err(|error| error.to_string())
+    OutgoingSecurity::from_config(config, texts).map_err(|error| error.to_string())
 }
 
-fn resolved(parts: &Parts, layers: &Layers) -> Result<(BrokerConfig, Texts), String> {
+fn resolve_config(parts: &NodeParts, layers: &Layers) -> Result<(BrokerConfig, Texts), String> {
     layers.resolved(&*parts.lookup).map_err(|error| error.to_string())
 }
 

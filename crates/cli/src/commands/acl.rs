@@ -27,9 +27,9 @@ pub(crate) enum AclCommand {
         principal: Option<String>,
     },
     /// Add ACLs that allow or deny operations for a user
-    Grant(RuleArgs),
+    Grant(AclArgs),
     /// Remove the ACLs that `grant` adds with the same arguments
-    Revoke(RuleArgs),
+    Revoke(AclArgs),
     /// Show whether a user is authorized for an operation, which rule applies, and how to allow it
     ///
     /// Makes no changes, and authenticates as you, not as that user. Reading ACLs requires describe on the cluster, and
@@ -58,12 +58,12 @@ pub(crate) struct ResourceArgs {
 
 impl ResourceArgs {
     fn resource(&self) -> Option<(ResourceType, &str)> {
-        let named = [
+        let candidates = [
             (ResourceType::Topic, &self.topic),
             (ResourceType::Group, &self.group),
             (ResourceType::TransactionalId, &self.transactional_id),
         ];
-        let found = named.into_iter().find_map(|(kind, name)| Some((kind, name.as_deref()?)));
+        let found = candidates.into_iter().find_map(|(kind, name)| Some((kind, name.as_deref()?)));
         found.or_else(|| self.cluster.then_some((ResourceType::Cluster, CLUSTER_NAME)))
     }
 
@@ -79,7 +79,7 @@ impl ResourceArgs {
 
 /// Arguments of `ottla acl grant` and `revoke`; they describe one ACL per operation.
 #[derive(Debug, Args)]
-pub(crate) struct RuleArgs {
+pub(crate) struct AclArgs {
     /// User, as alice or User:alice, or * for all users
     #[arg(value_name = "USER")]
     user: String,
@@ -100,7 +100,7 @@ pub(crate) struct RuleArgs {
 }
 
 fn operation(text: &str) -> Result<Operation, String> {
-    let names = || Operation::ALL.iter().map(|one| one.title()).collect::<Vec<_>>().join(", ");
+    let names = || Operation::ALL.iter().map(|op| op.title()).collect::<Vec<_>>().join(", ");
     let text = text.replace('-', "_");
     text.parse().map_err(|error| format!("{error}; valid operations: {}", names()))
 }
@@ -110,7 +110,7 @@ fn principal(user: &str) -> Principal {
     user.parse().unwrap_or_else(|_| Principal::user(user))
 }
 
-impl RuleArgs {
+impl AclArgs {
     fn acls(&self) -> Result<Vec<Acl>, Failure> {
         let example = "grant alice read describe --topic orders";
         let (resource_type, name) = self.resource.required(example)?;
@@ -131,7 +131,7 @@ impl RuleArgs {
 /// One row of the ACL listing.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Rule {
+struct AclRow {
     principal: String,
     permission: &'static str,
     operation: &'static str,
@@ -141,7 +141,7 @@ struct Rule {
     host: String,
 }
 
-impl Rule {
+impl AclRow {
     fn new(acl: &Acl) -> Self {
         Self {
             principal: acl.principal.to_string(),
@@ -155,7 +155,7 @@ impl Rule {
     }
 }
 
-impl TableRow for Rule {
+impl TableRow for AclRow {
     const HEADER: &'static [&'static str] =
         &["principal", "permission", "operation", "resource", "name", "pattern", "host"];
 
@@ -185,7 +185,7 @@ pub(crate) async fn run(
             };
             let mut acls = admin(connection)?.describe_acls(&filter).await?;
             acls.sort();
-            terminal.print(&acls.iter().map(Rule::new).collect::<Vec<_>>())?;
+            terminal.print(&acls.iter().map(AclRow::new).collect::<Vec<_>>())?;
         }
         AclCommand::Grant(args) => {
             let created = admin(connection)?.create_acls(&args.acls()?).await?;
@@ -193,10 +193,12 @@ pub(crate) async fn run(
         }
         AclCommand::Revoke(args) => {
             let acls = args.acls()?;
-            let filters: Vec<AclFilter> = acls.iter().map(exactly).collect();
+            let filters: Vec<AclFilter> = acls.iter().map(exact_filter).collect();
             let deleted = admin(connection)?.delete_acls(&filters).await?;
             let deleted = deleted.into_iter().collect::<Result<Vec<_>, _>>()?;
-            if let Some((acl, _)) = acls.iter().zip(&deleted).find(|(_, gone)| gone.is_empty()) {
+            if let Some((acl, _)) =
+                acls.iter().zip(&deleted).find(|(_, removed)| removed.is_empty())
+            {
                 let operation = acl.operation.name().to_lowercase();
                 let message = format!(
                     "no matching ACL for principal {} and operation {operation}",
@@ -212,7 +214,7 @@ pub(crate) async fn run(
 }
 
 /// A filter that matches only this ACL.
-fn exactly(acl: &Acl) -> AclFilter {
+fn exact_filter(acl: &Acl) -> AclFilter {
     AclFilter {
         resource_type: Some(acl.resource_type),
         resource_name: Some(acl.resource_name.clone()),

@@ -1,16 +1,18 @@
 //! `ottla broker`: list, describe, unregister, drain.
 
 use clap::{Args, Subcommand};
+use ottla_cli_support::counted;
 use ottla_client::{Admin, ClusterMetadata, Node, PartitionMetadata, TopicPartition};
-use ottla_console::counted;
 use ottla_types::NodeId;
 use serde::Serialize;
 
-use super::moves::{Extent, Move, Planner, announce, carry_out_within};
+use super::reassignment::{
+    ExecutionMode, PlacementPlanner, PlannedReassignment, announce_plan, execute_throttled,
+};
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, bytes, maybe};
+use crate::output::{Render, TableRow, Text, format_bytes, or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -87,19 +89,21 @@ struct Broker {
 
 impl Broker {
     fn new(node: &Node, metadata: &ClusterMetadata) -> Self {
-        let count = |is_it: fn(&PartitionMetadata, NodeId) -> bool| {
-            partitions(metadata).filter(|(_, one)| is_it(one, node.id)).count()
+        let count = |predicate: fn(&PartitionMetadata, NodeId) -> bool| {
+            partitions(metadata).filter(|(_, partition)| predicate(partition, node.id)).count()
         };
-        let replicas = count(|one, id| one.replicas.contains(&id));
+        let replicas = count(|partition, id| partition.replicas.contains(&id));
         Self {
             id: node.id.0,
             address: node.address.to_string(),
             rack: node.rack.clone(),
             fenced: node.fenced,
-            leaders: count(|one, id| one.leader == Some(id)),
+            leaders: count(|partition, id| partition.leader == Some(id)),
             replicas,
             lagging: replicas
-                - count(|one, id| one.isr.contains(&id) && one.replicas.contains(&id)),
+                - count(|partition, id| {
+                    partition.isr.contains(&id) && partition.replicas.contains(&id)
+                }),
         }
     }
 
@@ -123,7 +127,7 @@ impl TableRow for Broker {
         vec![
             self.id.to_string(),
             self.address.clone(),
-            maybe(self.rack.clone()),
+            or_dash(self.rack.clone()),
             self.state().to_owned(),
             self.leaders.to_string(),
             self.replicas.to_string(),
@@ -140,7 +144,7 @@ async fn list(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-async fn found(admin: &Admin, id: NodeId) -> Result<Node, Failure> {
+async fn find_broker(admin: &Admin, id: NodeId) -> Result<Node, Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
     brokers.into_iter().find(|node| node.id == id).ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("broker {id} is not registered"))
@@ -149,7 +153,7 @@ async fn found(admin: &Admin, id: NodeId) -> Result<Node, Failure> {
 }
 
 #[derive(Serialize)]
-struct Described {
+struct BrokerDescription {
     #[serde(flatten)]
     broker: Broker,
     directories: Vec<Directory>,
@@ -164,12 +168,12 @@ struct Directory {
     error: Option<String>,
 }
 
-impl Render for Described {
+impl Render for BrokerDescription {
     fn text(&self, text: &mut Text) {
         let broker = &self.broker;
         text.field("broker", broker.id.to_string());
         text.field("address", &broker.address);
-        text.field("rack", maybe(broker.rack.clone()));
+        text.field("rack", or_dash(broker.rack.clone()));
         text.field("state", broker.state());
         text.field("leads", broker.leaders.to_string());
         text.field("replicas", broker.replicas.to_string());
@@ -177,14 +181,14 @@ impl Render for Described {
         if self.directories.is_empty() {
             return;
         }
-        text.gap();
+        text.blank_line();
         let mut table = Table::new(&["directory", "replicas", "used", "free", "state"]);
         for directory in &self.directories {
             table.row([
                 directory.path.clone(),
                 directory.replicas.to_string(),
-                bytes(directory.used_bytes),
-                maybe(directory.usable_bytes.map(bytes)),
+                format_bytes(directory.used_bytes),
+                or_dash(directory.usable_bytes.map(format_bytes)),
                 directory.error.clone().unwrap_or_else(|| "ok".to_owned()),
             ]);
         }
@@ -193,7 +197,7 @@ impl Render for Described {
 }
 
 async fn describe(admin: &Admin, id: NodeId, terminal: Terminal) -> Result<Exit, Failure> {
-    let node = found(admin, id).await?;
+    let node = find_broker(admin, id).await?;
     let metadata = admin.client().metadata(None, false).await?;
     // A fenced broker is usually down, so its log directories cannot be described.
     let directories = if node.fenced { Vec::new() } else { admin.describe_log_dirs(id).await? };
@@ -204,7 +208,7 @@ async fn describe(admin: &Admin, id: NodeId, terminal: Terminal) -> Result<Exit,
         usable_bytes: directory.usable_bytes,
         error: directory.error.map(|error| error.to_string()),
     };
-    terminal.print(&Described {
+    terminal.print(&BrokerDescription {
         broker: Broker::new(&node, &metadata),
         directories: directories.into_iter().map(directory).collect(),
     })?;
@@ -217,13 +221,13 @@ async fn unregister(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let id = NodeId(args.id);
-    let node = found(admin, id).await?;
+    let node = find_broker(admin, id).await?;
     let metadata = admin.client().metadata(None, false).await?;
-    let held = Broker::new(&node, &metadata).replicas;
-    let replicas = counted(held, "replica");
+    let replica_count = Broker::new(&node, &metadata).replicas;
+    let replicas = counted(replica_count, "replica");
     if args.dry_run {
         let state = if node.fenced { "is down" } else { "is live and must be stopped first" };
-        terminal.say(format!("broker {id} {state}; it is assigned {replicas}"));
+        terminal.info(format!("broker {id} {state}; it is assigned {replicas}"));
         return Ok(Exit::Ok);
     }
     if !node.fenced {
@@ -232,7 +236,7 @@ async fn unregister(
             "Reassign its replicas with `ottla broker drain {id}`, then stop it."
         )));
     }
-    let question = match held {
+    let question = match replica_count {
         0 => format!("Unregister broker {id}?"),
         _ => format!(
             "Unregister broker {id}? It is still assigned {replicas}, which will remain offline; run `ottla \
@@ -241,25 +245,27 @@ async fn unregister(
     };
     terminal.confirm(args.yes, &question)?;
     admin.unregister_broker(id).await?;
-    terminal.say(format!("unregistered broker {id}"));
+    terminal.info(format!("unregistered broker {id}"));
     Ok(Exit::Ok)
 }
 
 async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let id = NodeId(args.id);
-    found(admin, id).await?;
+    find_broker(admin, id).await?;
     let metadata = admin.client().metadata(None, false).await?;
-    let mut planner = Planner::new(&metadata);
-    let mut moves = Vec::new();
+    let mut planner = PlacementPlanner::new(&metadata);
+    let mut reassignments = Vec::new();
     for (topic, partition) in partitions(&metadata) {
         if !partition.replicas.contains(&id) {
             continue;
         }
-        let of = TopicPartition::new(topic, partition.index);
-        let Some(to) = planner.without(&partition.replicas, id) else {
+        let topic_partition = TopicPartition::new(topic, partition.index);
+        let Some(to) = planner.replace_broker(&partition.replicas, id) else {
             let factor = partition.replicas.len();
-            let message = format!("cannot reassign {of}: every live broker already has a replica");
-            let fewer = match factor {
+            let message = format!(
+                "cannot reassign {topic_partition}: every live broker already has a replica"
+            );
+            let alternative = match factor {
                 0 | 1 => String::new(),
                 _ => format!(
                     ", or lower the replication factor: `ottla partition move {topic} --replication-factor {}`",
@@ -267,19 +273,23 @@ async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Ex
                 ),
             };
             let failure = Failure::new(Exit::Conflict, message);
-            return Err(failure.with_hint(format!("Add a broker{fewer}.")));
+            return Err(failure.with_hint(format!("Add a broker{alternative}.")));
         };
-        moves.push(Move { partition: of, from: partition.replicas.clone(), to });
+        reassignments.push(PlannedReassignment {
+            partition: topic_partition,
+            from: partition.replicas.clone(),
+            to,
+        });
     }
-    if moves.is_empty() {
-        terminal.say(format!("broker {id} has no replicas"));
+    if reassignments.is_empty() {
+        terminal.info(format!("broker {id} has no replicas"));
     } else if !args.dry_run {
-        announce(terminal, &moves);
+        announce_plan(terminal, &reassignments);
     }
     let extent = match (args.dry_run, args.no_wait) {
-        (true, _) => Extent::Planned,
-        (_, true) => Extent::Begun,
-        _ => Extent::Done,
+        (true, _) => ExecutionMode::DryRun,
+        (_, true) => ExecutionMode::NoWait,
+        _ => ExecutionMode::Wait,
     };
-    carry_out_within(args.throttle, admin, &moves, extent, terminal).await
+    execute_throttled(args.throttle, admin, &reassignments, extent, terminal).await
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
-use crate::output::{Render, TableRow, Text, bytes};
+use crate::output::{Render, TableRow, Text, format_bytes};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -81,21 +81,21 @@ impl TableRow for Client {
             self.connections.to_string(),
             self.connected_seconds.to_string(),
             // "sent" and "read" are from the client's point of view.
-            bytes(self.received_bytes),
-            bytes(self.sent_bytes),
+            format_bytes(self.received_bytes),
+            format_bytes(self.sent_bytes),
         ]
     }
 }
 
 /// The output of `ottla client show`.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct ClientDetails {
     connections: Vec<Connection>,
     /// Metrics pushed by the client (KIP-714), by series.
     metrics: BTreeMap<String, f64>,
 }
 
-impl Render for Shown {
+impl Render for ClientDetails {
     fn text(&self, text: &mut Text) {
         let header = ["client", "software", "address", "listener", "connected (s)", "sent", "read"];
         let mut table = Table::new(&header);
@@ -107,15 +107,15 @@ impl Render for Shown {
                 it.address.clone(),
                 it.listener.clone(),
                 it.connected_seconds.to_string(),
-                bytes(it.received_bytes),
-                bytes(it.sent_bytes),
+                format_bytes(it.received_bytes),
+                format_bytes(it.sent_bytes),
             ]);
             for api in &it.apis {
                 apis.entry(api.key).or_insert((&api.name, BTreeSet::new())).1.extend(&api.versions);
             }
         }
         text.table(&table);
-        text.gap();
+        text.blank_line();
         let mut table = Table::new(&["api", "versions used"]);
         for (name, versions) in apis.values() {
             let versions: Vec<_> = versions.iter().map(ToString::to_string).collect();
@@ -123,7 +123,7 @@ impl Render for Shown {
         }
         text.table(&table);
         if !self.metrics.is_empty() {
-            text.gap();
+            text.blank_line();
             let mut table = Table::new(&["client metric", "value"]);
             for (series, value) in &self.metrics {
                 table.row([series.clone(), value.to_string()]);
@@ -136,7 +136,7 @@ impl Render for Shown {
 pub(crate) async fn run(command: ClientCommand, terminal: Terminal) -> Result<Exit, Failure> {
     match command {
         ClientCommand::List(ListArgs { http }) => {
-            terminal.print(&merged(&connections(&http).await?))?;
+            terminal.print(&group_by_client(&connections(&http).await?))?;
         }
         ClientCommand::Show { client, http } => {
             let mut connections = connections(&http).await?;
@@ -146,9 +146,9 @@ pub(crate) async fn run(command: ClientCommand, terminal: Terminal) -> Result<Ex
                 let hint = "Run `ottla client list` to see the connected clients; each node lists only its own connections.";
                 return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
             }
-            let text = http.ask("/metrics", None).await?;
-            let metrics = measured(&String::from_utf8_lossy(&text), &connections);
-            terminal.print(&Shown { connections, metrics })?;
+            let text = http.send("/metrics", None).await?;
+            let metrics = client_metrics(&String::from_utf8_lossy(&text), &connections);
+            terminal.print(&ClientDetails { connections, metrics })?;
         }
     }
     Ok(Exit::Ok)
@@ -156,8 +156,8 @@ pub(crate) async fn run(command: ClientCommand, terminal: Terminal) -> Result<Ex
 
 /// Fetches a node's connections.
 pub(super) async fn connections(http: &HttpArgs) -> Result<Vec<Connection>, Failure> {
-    let answer = http.ask("/clients", None).await?;
-    serde_json::from_slice(&answer).map_err(|error| {
+    let response = http.send("/clients", None).await?;
+    serde_json::from_slice(&response).map_err(|error| {
         Failure::new(Exit::Failed, format!("failed to parse the client list: {error}"))
     })
 }
@@ -174,7 +174,7 @@ fn host(address: &str) -> &str {
 }
 
 /// Aggregates connections into one row per client, busiest first.
-fn merged(connections: &[Connection]) -> Vec<Client> {
+fn group_by_client(connections: &[Connection]) -> Vec<Client> {
     let mut clients: BTreeMap<(&str, String, &str), Client> = BTreeMap::new();
     for it in connections {
         let (software, host) = (software(it), host(&it.address));
@@ -199,24 +199,27 @@ fn merged(connections: &[Connection]) -> Vec<Client> {
 }
 
 /// Extracts the metrics pushed by these clients, dropping the labels that identify the client.
-fn measured(text: &str, connections: &[Connection]) -> BTreeMap<String, f64> {
+fn client_metrics(text: &str, connections: &[Connection]) -> BTreeMap<String, f64> {
     let ids: BTreeSet<_> =
         connections.iter().map(|it| format!("client_id=\"{}\"", it.client_id)).collect();
-    let own = |line: &&str| {
+    let is_from_client = |line: &&str| {
         line.starts_with("org_apache_kafka_") && ids.iter().any(|id| line.contains(id.as_str()))
     };
-    let shown = |line: &str| {
+    let parse_line = |line: &str| {
         let (series, value) = line.rsplit_once(' ')?;
         let (name, labels) = series.split_once('{')?;
-        let kept =
+        let other_labels =
             labels.trim_end_matches('}').split(',').filter(|label| !label.starts_with("client_"));
-        let kept: Vec<_> = kept.collect();
+        let other_labels: Vec<_> = other_labels.collect();
         let name = name.trim_start_matches("org_apache_kafka_");
-        let series =
-            if kept.is_empty() { name.to_owned() } else { format!("{name} {}", kept.join(" ")) };
+        let series = if other_labels.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{name} {}", other_labels.join(" "))
+        };
         Some((series, value.parse().ok()?))
     };
-    text.lines().filter(own).filter_map(shown).collect()
+    text.lines().filter(is_from_client).filter_map(parse_line).collect()
 }
 
 #[cfg(test)]
@@ -238,9 +241,9 @@ mod tests {
     }
 
     #[test]
-    fn connections_of_a_client_are_one_line() {
+    fn connections_are_grouped_by_client() {
         let all = [connection("a", 1, 5), connection("b", 2, 100), connection("a", 3, 6)];
-        let lines: Vec<_> = merged(&all)
+        let lines: Vec<_> = group_by_client(&all)
             .into_iter()
             .map(|it| (it.client_id, it.connections, it.connected_seconds, it.received_bytes))
             .collect();
@@ -248,10 +251,10 @@ mod tests {
     }
 
     #[test]
-    fn a_clients_own_figures_are_found() {
+    fn client_metrics_are_filtered_by_client_id() {
         let text = "org_apache_kafka_producer_x{client_id=\"a\",topic=\"t\",client_address=\"1\"} 3\n\
                     org_apache_kafka_producer_x{client_id=\"b\"} 4\nother{client_id=\"a\"} 5\n";
-        let found = measured(text, &[connection("a", 1, 0)]);
+        let found = client_metrics(text, &[connection("a", 1, 0)]);
         assert_eq!(found, BTreeMap::from([("producer_x topic=\"t\"".to_owned(), 3.0)]));
     }
 }

@@ -11,11 +11,11 @@ use ottla_protocol::ApiKey;
 use ottla_types::NodeId;
 use serde::Serialize;
 
-use super::partly;
-use crate::args::{ConnectionArgs, feature_level};
+use super::report_failures;
+use crate::args::{ConnectionArgs, parse_feature_level};
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, bytes, maybe};
+use crate::output::{Render, TableRow, Text, format_bytes, or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -78,8 +78,8 @@ pub(crate) async fn run(
             if upgrade.is_empty() && downgrade.is_empty() {
                 show_features(&admin, terminal).await?;
             } else if upgrade.is_empty() {
-                let how = FeatureUpgrade::SafeDowngrade;
-                set_features(&admin, &downgrade, how, dry_run, terminal).await?;
+                let upgrade_type = FeatureUpgrade::SafeDowngrade;
+                set_features(&admin, &downgrade, upgrade_type, dry_run, terminal).await?;
             } else {
                 set_features(&admin, &upgrade, FeatureUpgrade::Upgrade, dry_run, terminal).await?;
             }
@@ -104,7 +104,7 @@ impl Render for ClusterId {
 }
 
 #[derive(Serialize)]
-struct Info {
+struct ClusterInfo {
     cluster_id: String,
     controller: Option<u32>,
     brokers: Vec<Broker>,
@@ -118,18 +118,18 @@ struct Broker {
     fenced: bool,
 }
 
-impl Render for Info {
+impl Render for ClusterInfo {
     fn text(&self, text: &mut Text) {
         text.field("cluster id", &self.cluster_id);
-        text.field("controller", maybe(self.controller));
-        text.gap();
+        text.field("controller", or_dash(self.controller));
+        text.blank_line();
         let mut table = Table::new(&["broker", "address", "rack", "state"]);
         for broker in &self.brokers {
             let state = if broker.fenced { "fenced" } else { "live" };
             table.row([
                 broker.id.to_string(),
                 broker.address.clone(),
-                maybe(broker.rack.clone()),
+                or_dash(broker.rack.clone()),
                 state.to_owned(),
             ]);
         }
@@ -145,7 +145,7 @@ async fn info(admin: &Admin, terminal: Terminal) -> Result<(), Failure> {
         rack: node.rack,
         fenced: node.fenced,
     };
-    terminal.print(&Info {
+    terminal.print(&ClusterInfo {
         cluster_id: cluster.id,
         controller: cluster.controller.map(|id| id.0),
         brokers: cluster.brokers.into_iter().map(broker).collect(),
@@ -166,7 +166,7 @@ impl TableRow for FeatureRow {
     fn cells(&self) -> Vec<String> {
         let range = self.supported_min.zip(self.supported_max);
         let range = range.map(|(low, high)| format!("{low}-{high}"));
-        vec![self.feature.clone(), maybe(self.level), maybe(range)]
+        vec![self.feature.clone(), or_dash(self.level), or_dash(range)]
     }
 }
 
@@ -183,18 +183,19 @@ async fn show_features(admin: &Admin, terminal: Terminal) -> Result<(), Failure>
 
 async fn set_features(
     admin: &Admin,
-    wanted: &[String],
-    how: FeatureUpgrade,
+    requested: &[String],
+    upgrade_type: FeatureUpgrade,
     dry_run: bool,
     terminal: Terminal,
 ) -> Result<(), Failure> {
-    let levels = wanted.iter().map(|text| feature_level(text)).collect::<Result<Vec<_>, _>>()?;
+    let levels =
+        requested.iter().map(|text| parse_feature_level(text)).collect::<Result<Vec<_>, _>>()?;
     let levels: Vec<(&str, i16)> = levels.iter().map(|(name, to)| (name.as_str(), *to)).collect();
-    admin.update_features(&levels, how, dry_run).await?;
+    admin.update_features(&levels, upgrade_type, dry_run).await?;
     let would = if dry_run { "would be " } else { "" };
-    let moved = if how == FeatureUpgrade::Upgrade { "raised" } else { "lowered" };
+    let verb = if upgrade_type == FeatureUpgrade::Upgrade { "raised" } else { "lowered" };
     for (name, level) in levels {
-        terminal.say(format!("{name} {would}{moved} to {level}"));
+        terminal.info(format!("{name} {would}{verb} to {level}"));
     }
     Ok(())
 }
@@ -238,7 +239,7 @@ async fn api_versions(admin: &Admin, terminal: Terminal) -> Result<(), Failure> 
 }
 
 #[derive(Serialize)]
-struct Dir {
+struct LogDirRow {
     broker: u32,
     path: String,
     error: Option<String>,
@@ -256,7 +257,7 @@ struct Replica {
     future: bool,
 }
 
-impl TableRow for Dir {
+impl TableRow for LogDirRow {
     const HEADER: &'static [&'static str] =
         &["broker", "directory", "replicas", "used", "free", "state"];
 
@@ -267,8 +268,8 @@ impl TableRow for Dir {
             self.broker.to_string(),
             self.path.clone(),
             self.replicas.len().to_string(),
-            bytes(used),
-            maybe(self.usable_bytes.map(bytes)),
+            format_bytes(used),
+            or_dash(self.usable_bytes.map(format_bytes)),
             self.error.clone().unwrap_or_else(|| state.to_owned()),
         ]
     }
@@ -296,7 +297,7 @@ async fn log_dirs(admin: &Admin, broker: Option<u32>, terminal: Terminal) -> Res
                 offset_lag: replica.offset_lag,
                 future: replica.is_future,
             };
-            rows.push(Dir {
+            rows.push(LogDirRow {
                 broker: id.0,
                 path: dir.path,
                 error: dir.error.map(|error| error.to_string()),
@@ -309,5 +310,5 @@ async fn log_dirs(admin: &Admin, broker: Option<u32>, terminal: Terminal) -> Res
     if failures.len() < brokers.len() {
         terminal.print(&rows)?;
     }
-    Ok(partly(terminal, brokers.len(), failures))
+    Ok(report_failures(terminal, brokers.len(), failures))
 }

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
+use ottla_cli_support::{SystemLookup, counted};
 use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigEntry, ConfigResource, ResourceType};
 use ottla_config::settings_of;
-use ottla_console::{SystemLookup, counted};
 use serde::Serialize;
 
-use super::topic::existing;
-use crate::args::{ConnectionArgs, key_value};
+use super::topic::require_topic;
+use crate::args::{ConnectionArgs, parse_key_value};
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, TableRow, Text};
-use crate::settings::{input, judge};
+use crate::settings::{input, validate_config};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -29,7 +29,7 @@ pub(crate) enum ConfigCommand {
     List {
         /// Only list this resource type
         #[arg(value_enum)]
-        kind: Option<Kind>,
+        kind: Option<ResourceKind>,
     },
     /// Explain a config key: meaning, default, valid values, and whether it can be changed at run time
     Explain {
@@ -62,7 +62,7 @@ pub(crate) enum ConfigCommand {
 
 /// Config resource types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum ResourceKind {
     /// A topic
     Topic,
     /// A broker, by ID
@@ -80,7 +80,7 @@ pub(crate) enum Kind {
 pub(crate) struct DescribeArgs {
     /// Resource type
     #[arg(value_enum)]
-    kind: Kind,
+    kind: ResourceKind,
     /// Resource name or ID; omit for the cluster-wide broker default
     name: Option<String>,
     /// Include configs that have their default value
@@ -96,27 +96,27 @@ pub(crate) struct DescribeArgs {
 pub(crate) struct AlterArgs {
     /// Resource type
     #[arg(value_enum)]
-    kind: Kind,
+    kind: ResourceKind,
     /// Resource name or ID; omit for the cluster-wide broker default
     name: Option<String>,
     /// Set a config (repeatable)
-    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     set: Vec<(String, String)>,
     /// Delete a config, reverting to its default (repeatable)
     #[arg(short, long, value_name = "KEY")]
     delete: Vec<String>,
     /// Append a value to a list config (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     append: Vec<(String, String)>,
     /// Remove a value from a list config (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     subtract: Vec<(String, String)>,
     /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
 }
 
-impl Kind {
+impl ResourceKind {
     fn resource(self) -> ResourceType {
         match self {
             Self::Topic => ResourceType::Topic,
@@ -147,25 +147,25 @@ pub(crate) async fn run(
 
 async fn resource(
     admin: &Admin,
-    kind: Kind,
+    kind: ResourceKind,
     name: Option<&str>,
 ) -> Result<ConfigResource, Failure> {
     let name = match (kind, name) {
         (_, Some(name)) => name,
-        (Kind::Broker, None) => "",
+        (ResourceKind::Broker, None) => "",
         (kind, None) => {
             let kind = kind.resource().name();
             return Err(Failure::usage(format!("missing {kind} name")));
         }
     };
-    if kind == Kind::Topic {
-        existing(admin, name).await?;
+    if kind == ResourceKind::Topic {
+        require_topic(admin, name).await?;
     }
     Ok(ConfigResource::new(kind.resource(), name))
 }
 
 #[derive(Serialize)]
-struct Entry {
+struct ConfigRow {
     name: String,
     value: Option<String>,
     source: &'static str,
@@ -176,25 +176,25 @@ struct Entry {
     documentation: Option<String>,
 }
 
-impl Render for Vec<Entry> {
+impl Render for Vec<ConfigRow> {
     fn text(&self, text: &mut Text) {
         if self.iter().any(|entry| entry.documentation.is_some()) {
             for entry in self {
-                text.gap();
-                text.line(format!("{}={} ({})", entry.name, entry.shown(), entry.source));
+                text.blank_line();
+                text.line(format!("{}={} ({})", entry.name, entry.display_value(), entry.source));
                 text.line(format!("  {}", entry.documentation.as_deref().unwrap_or("-")));
             }
             return;
         }
         let mut table = Table::new(&["key", "value", "source"]);
         for entry in self {
-            table.row([entry.name.clone(), entry.shown(), entry.source.to_owned()]);
+            table.row([entry.name.clone(), entry.display_value(), entry.source.to_owned()]);
         }
         text.table(&table);
     }
 }
 
-impl Entry {
+impl ConfigRow {
     fn from_client(entry: ConfigEntry) -> Self {
         let synonym = |synonym: ottla_client::ConfigSynonym| {
             BTreeMap::from([
@@ -214,7 +214,7 @@ impl Entry {
         }
     }
 
-    fn shown(&self) -> String {
+    fn display_value(&self) -> String {
         match &self.value {
             _ if self.sensitive => ottla_config::HIDDEN.to_owned(),
             Some(value) => value.clone(),
@@ -226,16 +226,17 @@ impl Entry {
 async fn describe(admin: &Admin, args: &DescribeArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let resource = resource(admin, args.kind, args.name.as_deref()).await?;
     let entries = admin.describe_configs(&resource, None, args.docs).await?;
-    let wanted = |entry: &ConfigEntry| {
+    let is_shown = |entry: &ConfigEntry| {
         args.all
-            || args.kind == Kind::BrokerLogger
+            || args.kind == ResourceKind::BrokerLogger
             || entry.source.is_dynamic()
             || entry.source == ottla_client::ConfigSource::StaticBroker
     };
-    let entries: Vec<_> = entries.into_iter().filter(wanted).map(Entry::from_client).collect();
+    let entries: Vec<_> =
+        entries.into_iter().filter(is_shown).map(ConfigRow::from_client).collect();
     terminal.print(&entries)?;
     if !args.all {
-        terminal.say("Default values are omitted; use --all to show them.");
+        terminal.info("Default values are omitted; use --all to show them.");
     }
     Ok(Exit::Ok)
 }
@@ -264,38 +265,38 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
     let resource = resource(admin, args.kind, args.name.as_deref()).await?;
     admin.alter_configs(&resource, &changes, args.dry_run).await.map_err(|error| {
         let failure = Failure::from(error);
-        near_key(args.kind, &changes, failure)
+        suggest_key(args.kind, &changes, failure)
     })?;
     let would = if args.dry_run { "would be " } else { "" };
-    terminal.say(format!("{resource}: {} {would}changed", counted(changes.len(), "config")));
+    terminal.info(format!("{resource}: {} {would}changed", counted(changes.len(), "config")));
     Ok(Exit::Ok)
 }
 
 /// Adds a "did you mean" hint to the failure if one of the keys is unknown.
-fn near_key(kind: Kind, changes: &[ConfigAlteration], failure: Failure) -> Failure {
+fn suggest_key(kind: ResourceKind, changes: &[ConfigAlteration], failure: Failure) -> Failure {
     use ottla_config::table;
     let names: Vec<&str> = match kind {
-        Kind::Topic => table::TOPIC.iter().map(|key| key.name).collect(),
-        Kind::Broker => table::broker_keys().map(|key| key.name).collect(),
-        Kind::Group => table::GROUP.iter().map(|key| key.name).collect(),
-        Kind::BrokerLogger | Kind::ClientMetrics => Vec::new(),
+        ResourceKind::Topic => table::TOPIC.iter().map(|key| key.name).collect(),
+        ResourceKind::Broker => table::broker_keys().map(|key| key.name).collect(),
+        ResourceKind::Group => table::GROUP.iter().map(|key| key.name).collect(),
+        ResourceKind::BrokerLogger | ResourceKind::ClientMetrics => Vec::new(),
     };
     let unknown = changes.iter().find(|change| !names.contains(&change.name.as_str()));
     match unknown {
         Some(change) if !names.is_empty() => {
-            crate::suggest::with_name(&change.name, names.into_iter(), failure)
+            crate::suggest::with_suggestion(&change.name, names.into_iter(), failure)
         }
         _ => failure,
     }
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct ResourceRow {
     kind: &'static str,
     name: String,
 }
 
-impl TableRow for Listed {
+impl TableRow for ResourceRow {
     const HEADER: &'static [&'static str] = &["kind", "name"];
 
     fn cells(&self) -> Vec<String> {
@@ -303,7 +304,11 @@ impl TableRow for Listed {
     }
 }
 
-async fn list(admin: &Admin, kind: Option<Kind>, terminal: Terminal) -> Result<Exit, Failure> {
+async fn list(
+    admin: &Admin,
+    kind: Option<ResourceKind>,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
     let kinds = match kind {
         Some(kind) => vec![kind.resource()],
         None => ResourceType::ALL.to_vec(),
@@ -311,19 +316,23 @@ async fn list(admin: &Admin, kind: Option<Kind>, terminal: Terminal) -> Result<E
     let mut rows = Vec::new();
     for kind in kinds {
         let found = admin.list_config_resources(kind).await?;
-        rows.extend(found.into_iter().map(|one| Listed { kind: one.kind.name(), name: one.name }));
+        rows.extend(
+            found
+                .into_iter()
+                .map(|resource| ResourceRow { kind: resource.kind.name(), name: resource.name }),
+        );
     }
     terminal.print(&rows)?;
     Ok(Exit::Ok)
 }
 
 #[derive(Serialize)]
-struct Explained {
+struct KeyExplanation {
     key: String,
     text: String,
 }
 
-impl Render for Explained {
+impl Render for KeyExplanation {
     fn text(&self, text: &mut Text) {
         text.line(self.text.trim_end());
     }
@@ -336,7 +345,7 @@ fn explain(key: &str, file: Option<&Path>, terminal: Terminal) -> Result<Exit, F
         Some(path) => {
             let input = input(Some(path), &[], false)?;
             // The file may be invalid: the key is still explained, and the errors are printed after it.
-            if let Err(rejected) = judge(&input) {
+            if let Err(rejected) = validate_config(&input) {
                 problems.extend(rejected.problems.iter().map(ToString::to_string));
             }
             Some(settings_of(&input, &SystemLookup))
@@ -346,9 +355,9 @@ fn explain(key: &str, file: Option<&Path>, terminal: Terminal) -> Result<Exit, F
         Failure::new(Exit::NotFound, message)
             .with_hint("Run `ottla config keys TEXT` to search for keys.")
     })?;
-    terminal.print(&Explained { key: key.to_owned(), text })?;
+    terminal.print(&KeyExplanation { key: key.to_owned(), text })?;
     if !problems.is_empty() {
-        terminal.say(format!("A node cannot start with this file:\n{}", problems.join("\n")));
+        terminal.info(format!("A node cannot start with this file:\n{}", problems.join("\n")));
     }
     Ok(Exit::Ok)
 }
@@ -371,15 +380,15 @@ impl TableRow for KeyRow {
 
 fn keys(pattern: Option<&str>, terminal: Terminal) -> Result<Exit, Failure> {
     use ottla_config::table;
-    let of = |resource, key: &'static ottla_config::Key| KeyRow {
+    let key_row = |resource, key: &'static ottla_config::Key| KeyRow {
         key: key.name,
         kind: key.kind.name(),
         resource,
         doc: key.doc,
     };
-    let broker = table::broker_keys().map(|key| of("broker", key));
-    let topic = table::TOPIC.iter().map(|key| of("topic", key));
-    let group = table::GROUP.iter().map(|key| of("group", key));
+    let broker = table::broker_keys().map(|key| key_row("broker", key));
+    let topic = table::TOPIC.iter().map(|key| key_row("topic", key));
+    let group = table::GROUP.iter().map(|key| key_row("group", key));
     let all = broker.chain(topic).chain(group);
     let rows: Vec<_> =
         all.filter(|row| pattern.is_none_or(|part| row.key.contains(part))).collect();
@@ -388,13 +397,13 @@ fn keys(pattern: Option<&str>, terminal: Terminal) -> Result<Exit, Failure> {
 }
 
 #[derive(Serialize)]
-struct Checked {
+struct CheckReport {
     file: String,
     problems: Vec<String>,
     notices: Vec<String>,
 }
 
-impl Render for Checked {
+impl Render for CheckReport {
     fn text(&self, text: &mut Text) {
         for problem in &self.problems {
             text.line(format!("error    {problem}"));
@@ -415,15 +424,15 @@ fn check(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let input = input(Some(file), overrides, strict)?;
-    let (problems, notices) = match judge(&input) {
+    let (problems, notices) = match validate_config(&input) {
         Ok(loaded) => (Vec::new(), loaded.notices),
         Err(rejected) => (rejected.problems, rejected.notices),
     };
-    let checked = Checked {
+    let report = CheckReport {
         file: file.display().to_string(),
         problems: problems.iter().map(ToString::to_string).collect(),
         notices: notices.iter().map(ToString::to_string).collect(),
     };
-    terminal.print(&checked)?;
+    terminal.print(&report)?;
     Ok(if problems.is_empty() { Exit::Ok } else { Exit::Failed })
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use ottla_cli_support::Outage;
+use ottla_cli_support::Signals;
 use ottla_client::{
     Admin, ClientError, ConsumedRecord, Consumer, ConsumerOptions, Ends, GroupConsumer,
     GroupOptions, OffsetSpec, Waiting,
 };
-use ottla_console::Outage;
-use ottla_console::Signals;
 use ottla_types::{Offset, Timestamp};
 use serde::Serialize;
 
-use super::topic::{existing, wanted_partitions};
+use super::topic::{requested_partitions, require_topic};
 use crate::args::{ConnectionArgs, OutputFormat};
 use crate::connect::client;
 use crate::exit::{Exit, Failure};
@@ -61,7 +61,7 @@ pub(crate) struct ConsumeArgs {
 
 /// A record in JSON or YAML output.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct RecordOutput<'a> {
     topic: &'a str,
     partition: u32,
     offset: u64,
@@ -88,9 +88,9 @@ enum ValueField {
     Base64 { value_base64: String },
 }
 
-enum Source {
-    Alone(Box<Consumer>),
-    Member(Box<GroupConsumer>),
+enum RecordSource {
+    Standalone(Box<Consumer>),
+    GroupMember(Box<GroupConsumer>),
 }
 
 pub(crate) async fn run(
@@ -101,7 +101,7 @@ pub(crate) async fn run(
     let format = Format::parse(&args.format)?;
     let admin = Admin::new(client(connection)?);
     for topic in &args.topics {
-        existing(&admin, topic).await?;
+        require_topic(&admin, topic).await?;
     }
     if let Some(group) = &args.group {
         // Fail after `--timeout` if the group has no coordinator, instead of waiting forever.
@@ -112,73 +112,76 @@ pub(crate) async fn run(
     options.reset =
         Some(if args.from_beginning { OffsetSpec::Earliest } else { OffsetSpec::Latest });
     let mut source = match &args.group {
-        Some(group) => Source::Member(Box::new(GroupConsumer::new(
+        Some(group) => RecordSource::GroupMember(Box::new(GroupConsumer::new(
             admin.client().clone(),
             group.as_str(),
             args.topics.clone(),
             options,
             GroupOptions::default(),
         ))),
-        None => Source::Alone(Box::new(assigned(&admin, &args, options).await?)),
+        None => {
+            RecordSource::Standalone(Box::new(standalone_consumer(&admin, &args, options).await?))
+        }
     };
     // With --exit-at-end the command must terminate, so outages are bounded by the timeout.
-    let patience = args.exit_at_end.then(|| Duration::from_secs(connection.timeout.max(1)));
-    let outage = Outage::new(patience);
-    let ended = print_all(&mut source, &args, &format, outage, terminal).await;
-    if let Source::Member(member) = source {
-        let left = member.leave().await;
-        if ended.is_ok() {
-            left?;
+    let timeout = args.exit_at_end.then(|| Duration::from_secs(connection.timeout.max(1)));
+    let outage = Outage::new(timeout);
+    let result = print_all(&mut source, &args, &format, outage, terminal).await;
+    if let RecordSource::GroupMember(member) = source {
+        let leave_result = member.leave().await;
+        if result.is_ok() {
+            leave_result?;
         }
     }
-    ended
+    result
 }
 
 async fn print_all(
-    source: &mut Source,
+    source: &mut RecordSource,
     args: &ConsumeArgs,
     format: &Format,
     mut outage: Outage,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
-    let mut left = args.count.unwrap_or(u64::MAX);
+    let mut remaining = args.count.unwrap_or(u64::MAX);
     let mut out = Vec::new();
     let mut ends = None;
-    while 0 < left {
+    while 0 < remaining {
         let polled = tokio::select! {
-            polled = next(source, &mut outage, terminal) => polled?,
+            polled = poll_records(source, &mut outage, terminal) => polled?,
             _ = signals.next() => return Ok(Exit::Interrupted),
         };
-        for record in polled.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
+        for record in polled.iter().take(usize::try_from(remaining).unwrap_or(usize::MAX)) {
             write(record, format, terminal.format(), &mut out)?;
-            left -= 1;
+            remaining -= 1;
         }
         if !out.is_empty() {
-            terminal.raw(&out)?;
+            terminal.write_raw(&out)?;
             out.clear();
         }
-        if args.exit_at_end && source.has_ended(&mut ends).await? {
+        if args.exit_at_end && source.has_reached_end(&mut ends).await? {
             break;
         }
-        if let Some(hindrance) = source.hindered().filter(|it| outage.is_over(it.since.into_std()))
+        if let Some(stall) =
+            source.stall_reason().filter(|it| outage.has_timed_out(it.since.into_std()))
         {
-            return Err(Failure::new(Exit::Connection, format!("gave up {hindrance}")));
+            return Err(Failure::new(Exit::Connection, format!("gave up {stall}")));
         }
     }
     Ok(Exit::Ok)
 }
 
 /// Polls for records. If no broker is reachable, backs off and returns no records.
-async fn next(
-    source: &mut Source,
+async fn poll_records(
+    source: &mut RecordSource,
     outage: &mut Outage,
     terminal: Terminal,
 ) -> Result<Vec<ConsumedRecord>, Failure> {
     match source.poll().await {
         Ok(records) => {
             // The outage is over only once the partition leaders have responded.
-            if source.hindered().is_none() && outage.ended() {
+            if source.stall_reason().is_none() && outage.reset() {
                 terminal.warn("reconnected");
             }
             Ok(records)
@@ -191,28 +194,28 @@ async fn next(
     }
 }
 
-impl Source {
+impl RecordSource {
     async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         match self {
-            Self::Alone(consumer) => consumer.poll(PATIENCE).await,
-            Self::Member(member) => member.poll(PATIENCE).await,
+            Self::Standalone(consumer) => consumer.poll(POLL_TIMEOUT).await,
+            Self::GroupMember(member) => member.poll(POLL_TIMEOUT).await,
         }
     }
 
     /// Why some partitions cannot be read at the moment; others may still be readable.
-    fn hindered(&self) -> Option<Waiting> {
+    fn stall_reason(&self) -> Option<Waiting> {
         match self {
-            Self::Alone(consumer) => consumer.hindered(),
-            Self::Member(member) => member.hindered(),
+            Self::Standalone(consumer) => consumer.hindered(),
+            Self::GroupMember(member) => member.hindered(),
         }
     }
 
     /// Whether all records up to the end offsets have been returned. The end offsets are fetched at the first empty
     /// poll, because an acknowledged record is not visible until it is synced.
-    async fn has_ended(&self, ends: &mut Option<Ends>) -> Result<bool, ClientError> {
+    async fn has_reached_end(&self, ends: &mut Option<Ends>) -> Result<bool, ClientError> {
         let at_end = match self {
-            Self::Alone(consumer) => consumer.is_at_end(),
-            Self::Member(member) => member.is_at_end(),
+            Self::Standalone(consumer) => consumer.is_at_end(),
+            Self::GroupMember(member) => member.is_at_end(),
         };
         if !at_end {
             return Ok(false);
@@ -220,34 +223,34 @@ impl Source {
         let ends = match ends {
             Some(ends) => ends,
             None => {
-                let asked = match self {
-                    Self::Alone(consumer) => consumer.ends().await,
-                    Self::Member(member) => member.ends().await,
+                let fetched = match self {
+                    Self::Standalone(consumer) => consumer.ends().await,
+                    Self::GroupMember(member) => member.ends().await,
                 };
-                match asked {
+                match fetched {
                     // The next poll reports the error.
                     Err(error) if error.is_outage() => return Ok(false),
-                    asked => ends.insert(asked?),
+                    fetched => ends.insert(fetched?),
                 }
             }
         };
         Ok(match self {
-            Self::Alone(consumer) => consumer.is_past(ends),
-            Self::Member(member) => member.is_past(ends),
+            Self::Standalone(consumer) => consumer.is_past(ends),
+            Self::GroupMember(member) => member.is_past(ends),
         })
     }
 }
 
 /// Start position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Begin {
+enum StartPosition {
     Spec(OffsetSpec),
     Offset(u64),
     AfterStart(u64),
     BeforeEnd(u64),
 }
 
-impl Begin {
+impl StartPosition {
     fn parse(text: &str) -> Result<Self, Failure> {
         let number = |text: &str| text.parse::<u64>().ok();
         let parsed = match text {
@@ -270,36 +273,36 @@ impl Begin {
     }
 }
 
-async fn assigned(
+async fn standalone_consumer(
     admin: &Admin,
     args: &ConsumeArgs,
     options: ConsumerOptions,
 ) -> Result<Consumer, Failure> {
-    let begin = match &args.offset {
-        Some(text) => Begin::parse(text)?,
-        None if args.from_beginning => Begin::Spec(OffsetSpec::Earliest),
-        None => Begin::Spec(OffsetSpec::Latest),
+    let position = match &args.offset {
+        Some(text) => StartPosition::parse(text)?,
+        None if args.from_beginning => StartPosition::Spec(OffsetSpec::Earliest),
+        None => StartPosition::Spec(OffsetSpec::Latest),
     };
     let mut consumer = Consumer::new(admin.client().clone(), options);
     for topic in &args.topics {
-        let known = admin.client().topic(topic, false).await?;
-        let chosen = wanted_partitions(&known, &args.partitions)?;
+        let metadata = admin.client().topic(topic, false).await?;
+        let indexes = requested_partitions(&metadata, &args.partitions)?;
         if args.partitions.is_empty() {
-            consumer.follow(&known);
+            consumer.follow(&metadata);
         }
-        for index in chosen {
-            match begin {
-                Begin::Spec(spec) => consumer.assign_from(topic, index, spec),
-                Begin::Offset(offset) => consumer.assign(topic, index, Offset(offset)),
-                Begin::AfterStart(count) => {
+        for index in indexes {
+            match position {
+                StartPosition::Spec(spec) => consumer.assign_from(topic, index, spec),
+                StartPosition::Offset(offset) => consumer.assign(topic, index, Offset(offset)),
+                StartPosition::AfterStart(count) => {
                     let start = consumer.assign_at(topic, index, OffsetSpec::Earliest).await?;
                     consumer.assign(topic, index, start.plus(count));
                 }
-                Begin::BeforeEnd(count) => {
+                StartPosition::BeforeEnd(count) => {
                     let start = consumer.assign_at(topic, index, OffsetSpec::Earliest).await?;
                     let end = consumer.assign_at(topic, index, OffsetSpec::Latest).await?;
-                    let begin = end.0.saturating_sub(count).max(start.0);
-                    consumer.assign(topic, index, Offset(begin));
+                    let position = end.0.saturating_sub(count).max(start.0);
+                    consumer.assign(topic, index, Offset(position));
                 }
             }
         }
@@ -318,13 +321,14 @@ fn write(
         OutputFormat::Text => format.write(record, out),
         // One object per line, so that programs can read the output as a stream.
         OutputFormat::Json => {
-            let line = serde_json::to_vec(&shown(record)).map_err(|e| failed(e.to_string()))?;
+            let line =
+                serde_json::to_vec(&record_output(record)).map_err(|e| failed(e.to_string()))?;
             out.extend(line);
             out.push(b'\n');
         }
         OutputFormat::Yaml => {
-            let document =
-                serde_norway::to_string(&shown(record)).map_err(|e| failed(e.to_string()))?;
+            let document = serde_norway::to_string(&record_output(record))
+                .map_err(|e| failed(e.to_string()))?;
             out.extend_from_slice(b"---\n");
             out.extend(document.into_bytes());
         }
@@ -332,7 +336,7 @@ fn write(
     Ok(())
 }
 
-fn shown(record: &ConsumedRecord) -> Shown<'_> {
+fn record_output(record: &ConsumedRecord) -> RecordOutput<'_> {
     let key = match record.key.as_deref().map(std::str::from_utf8) {
         None => KeyField::Text { key: None },
         Some(Ok(text)) => KeyField::Text { key: Some(text.to_owned()) },
@@ -349,7 +353,7 @@ fn shown(record: &ConsumedRecord) -> Shown<'_> {
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let headers = record.headers.iter().map(|(key, value)| (text(key), value.as_deref().map(text)));
-    Shown {
+    RecordOutput {
         topic: &record.topic,
         partition: record.partition.0,
         offset: record.offset.0,
@@ -366,7 +370,7 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
 }
 
 /// Timeout of one poll; Ctrl-C interrupts the poll.
-const PATIENCE: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -375,21 +379,21 @@ mod tests {
     use ottla_types::PartitionIndex;
 
     #[test]
-    fn places_to_begin() {
-        let parse = |text| Begin::parse(text).unwrap();
-        assert_eq!(parse("beginning"), Begin::Spec(OffsetSpec::Earliest));
-        assert_eq!(parse("end"), Begin::Spec(OffsetSpec::Latest));
-        assert_eq!(parse("42"), Begin::Offset(42));
-        assert_eq!(parse("+3"), Begin::AfterStart(3));
-        assert_eq!(parse("-3"), Begin::BeforeEnd(3));
-        assert_eq!(parse("@17"), Begin::Spec(OffsetSpec::At(Timestamp(17))));
+    fn parses_start_positions() {
+        let parse = |text| StartPosition::parse(text).unwrap();
+        assert_eq!(parse("beginning"), StartPosition::Spec(OffsetSpec::Earliest));
+        assert_eq!(parse("end"), StartPosition::Spec(OffsetSpec::Latest));
+        assert_eq!(parse("42"), StartPosition::Offset(42));
+        assert_eq!(parse("+3"), StartPosition::AfterStart(3));
+        assert_eq!(parse("-3"), StartPosition::BeforeEnd(3));
+        assert_eq!(parse("@17"), StartPosition::Spec(OffsetSpec::At(Timestamp(17))));
         for bad in ["", "x", "-", "@", "+x", "é"] {
-            assert!(Begin::parse(bad).is_err(), "{bad:?}");
+            assert!(StartPosition::parse(bad).is_err(), "{bad:?}");
         }
     }
 
     #[test]
-    fn json_tells_text_from_bytes() {
+    fn json_encodes_non_utf8_as_base64() {
         let mut record = ConsumedRecord::new("t", PartitionIndex(1), Offset(2));
         record.timestamp = Timestamp(3);
         record.value = Some(Bytes::from_static(b"\xff"));

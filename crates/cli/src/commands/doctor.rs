@@ -19,10 +19,10 @@ use self::node::LocalNode;
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, bytes};
+use crate::output::{Render, Text, format_bytes};
 use crate::terminal::Terminal;
 
-pub use endpoint::who_listens;
+pub use endpoint::describe_port_owner;
 
 /// Arguments of `ottla doctor`.
 #[derive(Debug, Args)]
@@ -84,7 +84,7 @@ impl Report {
     }
 
     /// Adds a finding with advice.
-    fn advise(
+    fn add_with_advice(
         &mut self,
         check: &'static str,
         verdict: Verdict,
@@ -95,20 +95,20 @@ impl Report {
         self.findings.push(Finding { check, verdict, detail, advice });
     }
 
-    fn fail(&mut self, check: &'static str, error: &ClientError) {
+    fn add_error(&mut self, check: &'static str, error: &ClientError) {
         let (detail, advice) = (error.to_string(), error.hint());
         self.findings.push(Finding { check, verdict: Verdict::Failed, detail, advice });
     }
 
     /// Adds a finding about the free space of a log directory.
-    fn space(&mut self, what: String, usable: u64, total: u64) {
-        let detail = format!("{what}: {} free", bytes(usable));
+    fn add_disk_space(&mut self, subject: String, usable: u64, total: u64) {
+        let detail = format!("{subject}: {} free", format_bytes(usable));
         let verdict = match usable {
-            _ if usable < SPACE_FAILED.min(total / SPACE_WARNED) => Verdict::Failed,
-            _ if usable < SPACE_FAILED.max(total / SPACE_WARNED) => Verdict::Warning,
+            _ if usable < MIN_FREE_BYTES.min(total / LOW_SPACE_DIVISOR) => Verdict::Failed,
+            _ if usable < MIN_FREE_BYTES.max(total / LOW_SPACE_DIVISOR) => Verdict::Warning,
             _ => return self.add("log directories", Verdict::Ok, detail),
         };
-        self.advise(
+        self.add_with_advice(
             "log directories",
             verdict,
             detail,
@@ -119,13 +119,13 @@ impl Report {
 }
 
 /// Free space, in bytes, below which a node may be unable to roll a new segment.
-const SPACE_FAILED: u64 = 64 << 20;
+const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// Warn when less than 1/20 of the disk is free.
-const SPACE_WARNED: u64 = 20;
+const LOW_SPACE_DIVISOR: u64 = 20;
 
 /// Timeout of each request; a broker that takes longer is reported as failed.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(
     args: DoctorArgs,
@@ -133,11 +133,11 @@ pub(crate) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let mut connection = connection.clone();
-    connection.timeout = connection.timeout.min(PATIENCE.as_secs());
+    connection.timeout = connection.timeout.min(REQUEST_TIMEOUT.as_secs());
     let mut report = Report { brokers: String::new(), healthy: false, findings: Vec::new() };
     let mut node = None;
     if let Some(file) = &args.config {
-        node = node::examine(file, &args.overrides, &mut report)?;
+        node = node::check(file, &args.overrides, &mut report)?;
         let address = node.as_ref().and_then(LocalNode::client_address);
         match address {
             Some(address) if !connection.brokers_given => connection.brokers = address.to_string(),
@@ -145,22 +145,22 @@ pub(crate) async fn run(
         }
     }
     // There is no client address if the node is controller-only or its configuration is invalid.
-    let nowhere =
+    let lacks_client_address =
         args.config.is_some() && node.as_ref().and_then(LocalNode::client_address).is_none();
-    if connection.brokers_given || !nowhere {
+    if connection.brokers_given || !lacks_client_address {
         report.brokers.clone_from(&connection.brokers);
         let bootstrap = HostPort::parse_list(&connection.brokers).unwrap_or_default();
-        let reached = cluster::examine(&admin(&connection)?, node.as_ref(), &mut report).await;
+        let reached = cluster::check(&admin(&connection)?, node.as_ref(), &mut report).await;
         if !reached {
             for address in &bootstrap {
-                endpoint::examine(address, &mut report).await;
+                endpoint::check(address, &mut report).await;
             }
             if let Some(node) = &node {
-                node.ports(&mut report);
+                node.check_ports(&mut report);
             }
         }
     }
-    report.healthy = report.findings.iter().all(|one| one.verdict != Verdict::Failed);
+    report.healthy = report.findings.iter().all(|finding| finding.verdict != Verdict::Failed);
     terminal.print(&report)?;
     Ok(if report.healthy { Exit::Ok } else { Exit::Unhealthy })
 }

@@ -69,13 +69,13 @@ pub(crate) fn run(command: &GenerateCommand, terminal: Terminal) -> Result<Exit,
         GenerateCommand::Man { dir } => {
             let written = std::fs::create_dir_all(dir)
                 .and_then(|()| clap_mangen::generate_to(crate::Cli::command(), dir));
-            written.map_err(|error| unwritten(dir, &error))?;
+            written.map_err(|error| write_error(dir, &error))?;
         }
         GenerateCommand::PrometheusRules(args) => {
             let rules = rules::yaml(alerts::ALL, &args.runbook)?;
             match &args.file {
                 Some(file) => write(file, &rules, terminal)?,
-                None => terminal.raw(rules.as_bytes())?,
+                None => terminal.write_raw(rules.as_bytes())?,
             }
         }
     }
@@ -83,29 +83,29 @@ pub(crate) fn run(command: &GenerateCommand, terminal: Terminal) -> Result<Exit,
 }
 
 fn grafana(args: &GrafanaArgs, terminal: Terminal) -> Result<(), Failure> {
-    let named = |name: &String| dashboards::ALL.iter().find(|one| one.name == name);
-    let chosen = match &args.dashboard {
-        Some(name) => match named(name) {
+    let find_dashboard = |name: &String| dashboards::ALL.iter().find(|it| it.name == name);
+    let selected = match &args.dashboard {
+        Some(name) => match find_dashboard(name) {
             Some(dashboard) => std::slice::from_ref(dashboard),
-            None => return Err(choose(&format!("unknown dashboard {name:?}"))),
+            None => return Err(dashboard_usage_error(&format!("unknown dashboard {name:?}"))),
         },
         None => dashboards::ALL,
     };
-    match (&args.dir, chosen) {
+    match (&args.dir, selected) {
         (Some(dir), _) => {
-            std::fs::create_dir_all(dir).map_err(|error| unwritten(dir, &error))?;
-            for dashboard in chosen {
+            std::fs::create_dir_all(dir).map_err(|error| write_error(dir, &error))?;
+            for dashboard in selected {
                 let file = dir.join(format!("ottla-{}.json", dashboard.name));
                 write(&file, &grafana::json(dashboard), terminal)?;
             }
             Ok(())
         }
-        (None, [only]) => terminal.raw(grafana::json(only).as_bytes()),
-        (None, _) => Err(choose("only one dashboard can be printed to stdout")),
+        (None, [only]) => terminal.write_raw(grafana::json(only).as_bytes()),
+        (None, _) => Err(dashboard_usage_error("only one dashboard can be printed to stdout")),
     }
 }
 
-fn choose(message: &str) -> Failure {
+fn dashboard_usage_error(message: &str) -> Failure {
     let names: Vec<&str> = dashboards::ALL.iter().map(|dashboard| dashboard.name).collect();
     Failure::usage(message).with_hint(format!(
         "Choose one with --dashboard ({}), or write all of them with --dir DIR.",
@@ -114,11 +114,11 @@ fn choose(message: &str) -> Failure {
 }
 
 fn write(file: &Path, text: &str, terminal: Terminal) -> Result<(), Failure> {
-    std::fs::write(file, text).map_err(|error| unwritten(file, &error))?;
-    terminal.say(format!("wrote {}", file.display()));
+    std::fs::write(file, text).map_err(|error| write_error(file, &error))?;
+    terminal.info(format!("wrote {}", file.display()));
     Ok(())
 }
 
-fn unwritten(path: &Path, error: &std::io::Error) -> Failure {
+fn write_error(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(Exit::Failed, format!("failed to write {}: {error}", path.display()))
 }

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand};
+use ottla_cli_support::Offsets;
+use ottla_cli_support::counted;
+use ottla_cli_support::saved_offsets::{self, LoadOffsetsError};
 use ottla_client::{Admin, OffsetSpec};
-use ottla_console::Offsets;
-use ottla_console::counted;
-use ottla_console::saved_offsets::{self, Unusable};
 use ottla_types::{Offset, PartitionIndex, Timestamp};
 use serde::Serialize;
 
 use super::group_history::{self, HistoryArgs};
 use super::group_offsets::GroupOffsets;
 use super::group_records::{self, RecordArgs};
-use super::topic::{existing, wanted_partitions};
-use super::{group_describe, partly};
+use super::topic::{requested_partitions, require_topic};
+use super::{group_describe, report_failures};
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, maybe};
-use crate::suggest::with_name;
+use crate::output::{Render, TableRow, Text, or_dash};
+use crate::suggest::with_suggestion;
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -113,7 +113,7 @@ pub(crate) async fn run(
         GroupCommand::Describe { groups } => group_describe::run(&admin, &groups, terminal).await,
         GroupCommand::Delete { groups, yes, dry_run } => {
             if dry_run {
-                groups.iter().for_each(|id| terminal.say(format!("{id} would be deleted")));
+                groups.iter().for_each(|id| terminal.info(format!("{id} would be deleted")));
                 return Ok(Exit::Ok);
             }
             terminal.confirm(
@@ -123,44 +123,46 @@ pub(crate) async fn run(
             let mut failures = Vec::new();
             for id in &groups {
                 match admin.delete_group(id).await {
-                    Ok(()) => terminal.say(format!("{id} deleted")),
-                    Err(error) => failures.push(near_group(&admin, id, error.into()).await),
+                    Ok(()) => terminal.info(format!("{id} deleted")),
+                    Err(error) => failures.push(add_group_hint(&admin, id, error.into()).await),
                 }
             }
-            Ok(partly(terminal, groups.len(), failures))
+            Ok(report_failures(terminal, groups.len(), failures))
         }
         GroupCommand::Release(args) => {
-            group_records::overrule(&admin, &args, false, terminal).await
+            group_records::release_or_archive(&admin, &args, false, terminal).await
         }
-        GroupCommand::Archive(args) => group_records::overrule(&admin, &args, true, terminal).await,
+        GroupCommand::Archive(args) => {
+            group_records::release_or_archive(&admin, &args, true, terminal).await
+        }
         GroupCommand::ResetOffsets(args) => reset(&admin, &args, terminal).await,
         GroupCommand::DeleteOffsets { group, topic, yes } => {
             terminal.confirm(yes, &format!("Delete the offsets of {group} in {topic}?"))?;
             let offsets = GroupOffsets::read(&admin, &group).await?;
-            let of_topic = offsets.at.keys().filter(|(name, _)| *name == topic);
-            let indexes: Vec<_> = of_topic.map(|(_, index)| *index).collect();
+            let topic_keys = offsets.offsets.keys().filter(|(name, _)| *name == topic);
+            let indexes: Vec<_> = topic_keys.map(|(_, index)| *index).collect();
             if indexes.is_empty() {
                 let message = format!("group {group} has no offsets in {topic}");
-                let topics = offsets.at.keys().map(|(name, _)| name.as_str());
-                return Err(with_name(&topic, topics, Failure::new(Exit::NotFound, message)));
+                let topics = offsets.offsets.keys().map(|(name, _)| name.as_str());
+                return Err(with_suggestion(&topic, topics, Failure::new(Exit::NotFound, message)));
             }
             offsets.delete(&admin, &group, &topic, &indexes).await?;
             terminal
-                .say(format!("{group}: {} in {topic} deleted", counted(indexes.len(), "offset")));
+                .info(format!("{group}: {} in {topic} deleted", counted(indexes.len(), "offset")));
             Ok(Exit::Ok)
         }
     }
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct GroupRow {
     group: String,
     state: String,
     kind: String,
     protocol: String,
 }
 
-impl TableRow for Listed {
+impl TableRow for GroupRow {
     const HEADER: &'static [&'static str] = &["group", "state", "type", "protocol"];
 
     fn cells(&self) -> Vec<String> {
@@ -172,23 +174,24 @@ impl TableRow for Listed {
 async fn list_groups(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
     let mut groups = admin.list_groups().await?;
     groups.sort_by(|one, other| one.id.cmp(&other.id));
-    let listed = groups.into_iter().map(|group| Listed {
+    let rows = groups.into_iter().map(|group| GroupRow {
         group: group.id,
         state: group.state,
         kind: group.kind,
         protocol: group.protocol_type,
     });
-    terminal.print(&listed.collect::<Vec<_>>())?;
+    terminal.print(&rows.collect::<Vec<_>>())?;
     Ok(Exit::Ok)
 }
 
-pub(super) async fn near_group(admin: &Admin, id: &str, failure: Failure) -> Failure {
+pub(super) async fn add_group_hint(admin: &Admin, id: &str, failure: Failure) -> Failure {
     if failure.exit != Exit::NotFound {
         return failure;
     }
     let groups = admin.list_groups().await.unwrap_or_default();
-    let newer = |kind: &str| ["share", "streams"].contains(&kind);
-    if let Some(kind) = groups.iter().find(|it| it.id == id && newer(&it.kind)).map(|it| &it.kind)
+    let is_feature_gated = |kind: &str| ["share", "streams"].contains(&kind);
+    if let Some(kind) =
+        groups.iter().find(|it| it.id == id && is_feature_gated(&it.kind)).map(|it| &it.kind)
         && !matches!(admin.describe_share_group(id).await, Ok(Some(_)))
         && !matches!(admin.describe_streams_group(id).await, Ok(Some(_)))
     {
@@ -198,11 +201,11 @@ pub(super) async fn near_group(admin: &Admin, id: &str, failure: Failure) -> Fai
         )
         .with_hint(format!("Enable it with `kafka-features upgrade --feature {kind}.version=1`."));
     }
-    with_name(id, groups.iter().map(|group| group.id.as_str()), failure)
+    with_suggestion(id, groups.iter().map(|group| group.id.as_str()), failure)
 }
 
 #[derive(Serialize)]
-struct Move {
+struct OffsetChange {
     topic: String,
     partition: u32,
     from: Option<u64>,
@@ -210,18 +213,18 @@ struct Move {
 }
 
 #[derive(Serialize)]
-struct Moves {
+struct OffsetReset {
     group: String,
     applied: bool,
-    moves: Vec<Move>,
+    moves: Vec<OffsetChange>,
 }
 
-impl Render for Moves {
+impl Render for OffsetReset {
     fn text(&self, text: &mut Text) {
         let mut table = Table::new(&["topic", "partition", "from", "to"]);
         for row in &self.moves {
             let partition = row.partition.to_string();
-            table.row([row.topic.clone(), partition, maybe(row.from), row.to.to_string()]);
+            table.row([row.topic.clone(), partition, or_dash(row.from), row.to.to_string()]);
         }
         text.table(&table);
     }
@@ -229,17 +232,17 @@ impl Render for Moves {
 
 async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let offsets = GroupOffsets::read(admin, &args.group).await?;
-    let committed = &offsets.at;
-    let saved = match &args.from_file {
-        Some(path) => saved(admin, path, &args.group, terminal).await?,
+    let committed = &offsets.offsets;
+    let from_file = match &args.from_file {
+        Some(path) => load_offsets_file(admin, path, &args.group, terminal).await?,
         None => Offsets::new(),
     };
     let partitions = if args.from_file.is_some() {
-        saved.keys().cloned().collect()
+        from_file.keys().cloned().collect()
     } else if args.topics.is_empty() {
         committed.keys().cloned().collect()
     } else {
-        chosen(admin, &args.topics).await?
+        resolve_partitions(admin, &args.topics).await?
     };
     if partitions.is_empty() {
         let message = format!("group {} has no offsets", args.group);
@@ -248,18 +251,18 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
     }
     let mut targets = BTreeMap::new();
     for key in &partitions {
-        let own = committed.get(key).copied();
-        let saved = saved.get(key).map(|(offset, _)| *offset);
-        targets.insert(key.clone(), target(admin, args, key, own, saved).await?);
+        let current = committed.get(key).copied();
+        let from_file = from_file.get(key).map(|(offset, _)| *offset);
+        targets.insert(key.clone(), target_offset(admin, args, key, current, from_file).await?);
     }
-    let moves = targets.iter().map(|((topic, index), to)| Move {
+    let moves = targets.iter().map(|((topic, index), to)| OffsetChange {
         topic: topic.clone(),
         partition: index.0,
         from: committed.get(&(topic.clone(), *index)).map(|at| at.0),
         to: to.0,
     });
     let mut moves =
-        Moves { group: args.group.clone(), applied: !args.dry_run, moves: moves.collect() };
+        OffsetReset { group: args.group.clone(), applied: !args.dry_run, moves: moves.collect() };
     if !args.dry_run {
         if !args.yes {
             moves.applied = false;
@@ -277,7 +280,7 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
 }
 
 /// Loads the group's offsets from a file.
-async fn saved(
+async fn load_offsets_file(
     admin: &Admin,
     path: &str,
     group: &str,
@@ -288,33 +291,33 @@ async fn saved(
             warnings.iter().for_each(|text| terminal.warn(text));
             Ok(plans.remove(group).unwrap_or_default())
         }
-        Err(Unusable::Client(error)) => Err(error.into()),
-        Err(Unusable::Unreadable(why)) if why.is_empty() => {
+        Err(LoadOffsetsError::Client(error)) => Err(error.into()),
+        Err(LoadOffsetsError::Unreadable(reason)) if reason.is_empty() => {
             Err(Failure::new(Exit::NotFound, format!("{path} does not exist")))
         }
-        Err(Unusable::Unreadable(why)) => {
-            Err(Failure::new(Exit::Failed, format!("failed to read {path}{why}")))
+        Err(LoadOffsetsError::Unreadable(reason)) => {
+            Err(Failure::new(Exit::Failed, format!("failed to read {path}{reason}")))
         }
-        Err(Unusable::Invalid(lines)) => Err(Failure::new(Exit::Failed, lines.join("\n"))
+        Err(LoadOffsetsError::Invalid(lines)) => Err(Failure::new(Exit::Failed, lines.join("\n"))
             .with_hint("No offsets were changed. Each line must be topic,partition,offset.")),
     }
 }
 
-async fn chosen(
+async fn resolve_partitions(
     admin: &Admin,
     topics: &[String],
 ) -> Result<BTreeSet<(String, PartitionIndex)>, Failure> {
     let mut partitions = BTreeSet::new();
     for text in topics {
-        let (topic, numbers) = topic_and_partitions(text)?;
-        let known = existing(admin, topic).await?;
-        let wanted = wanted_partitions(&known, &numbers)?;
-        partitions.extend(wanted.into_iter().map(|index| (topic.to_owned(), index)));
+        let (topic, numbers) = parse_topic_partitions(text)?;
+        let metadata = require_topic(admin, topic).await?;
+        let indexes = requested_partitions(&metadata, &numbers)?;
+        partitions.extend(indexes.into_iter().map(|index| (topic.to_owned(), index)));
     }
     Ok(partitions)
 }
 
-fn topic_and_partitions(text: &str) -> Result<(&str, Vec<u32>), Failure> {
+fn parse_topic_partitions(text: &str) -> Result<(&str, Vec<u32>), Failure> {
     let Some((topic, numbers)) = text.split_once(':') else { return Ok((text, Vec::new())) };
     let numbers = numbers.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>();
     let invalid =
@@ -322,12 +325,12 @@ fn topic_and_partitions(text: &str) -> Result<(&str, Vec<u32>), Failure> {
     Ok((topic, numbers.map_err(invalid)?))
 }
 
-async fn target(
+async fn target_offset(
     admin: &Admin,
     args: &ResetArgs,
     (topic, index): &(String, PartitionIndex),
-    own: Option<Offset>,
-    saved: Option<Offset>,
+    current: Option<Offset>,
+    from_file: Option<Offset>,
 ) -> Result<Offset, Failure> {
     let find = |spec| async move {
         let mut found = admin.list_offsets(topic, &[*index], spec).await?;
@@ -336,23 +339,23 @@ async fn target(
     };
     let start = find(OffsetSpec::Earliest).await?.unwrap_or(Offset::ZERO);
     let end = find(OffsetSpec::Latest).await?.unwrap_or(start);
-    let wanted = match args {
-        _ if saved.is_some() => saved.unwrap_or(end),
+    let requested = match args {
+        _ if from_file.is_some() => from_file.unwrap_or(end),
         ResetArgs { to_earliest: true, .. } => start,
         ResetArgs { to_offset: Some(offset), .. } => Offset(*offset),
         ResetArgs { to_timestamp: Some(millis), .. } => {
             find(OffsetSpec::At(Timestamp(*millis))).await?.unwrap_or(end)
         }
         ResetArgs { shift_by: Some(by), .. } => {
-            let own = own.ok_or_else(|| {
+            let current = current.ok_or_else(|| {
                 Failure::usage(format!("cannot shift {topic}-{index}: it has no committed offset"))
             })?;
-            Offset(own.0.saturating_add_signed(*by))
+            Offset(current.0.saturating_add_signed(*by))
         }
         _ => end,
     };
     // Clamp to the log's range; outside it, consumers would apply auto.offset.reset.
-    Ok(wanted.clamp(start, end.max(start)))
+    Ok(requested.clamp(start, end.max(start)))
 }
 
 #[cfg(test)]
@@ -360,9 +363,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_may_name_partitions() {
-        assert_eq!(topic_and_partitions("t").unwrap(), ("t", vec![]));
-        assert_eq!(topic_and_partitions("t:0,2").unwrap(), ("t", vec![0, 2]));
-        assert!(topic_and_partitions("t:x").is_err());
+    fn topic_argument_accepts_partition_list() {
+        assert_eq!(parse_topic_partitions("t").unwrap(), ("t", vec![]));
+        assert_eq!(parse_topic_partitions("t:0,2").unwrap(), ("t", vec![0, 2]));
+        assert!(parse_topic_partitions("t:x").is_err());
     }
 }

@@ -7,42 +7,42 @@ use ottla_client::{Admin, GroupDescription, OffsetSpec, StreamsMember};
 use ottla_types::PartitionIndex;
 use serde::Serialize;
 
-use super::group::near_group;
+use super::group::add_group_hint;
 use super::group_offsets::GroupOffsets;
-use super::group_records::{self, Pending};
-use super::partly;
+use super::group_records::{self, InFlightRow};
+use super::report_failures;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, maybe};
+use crate::output::{Render, Text, or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
 #[derive(Serialize)]
-struct Described {
+struct GroupReport {
     group: String,
     state: String,
     protocol: String,
     assignor: String,
-    members: Vec<Member>,
-    offsets: Vec<Progress>,
+    members: Vec<MemberRow>,
+    offsets: Vec<OffsetRow>,
     total_lag: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    in_flight: Vec<Pending>,
+    in_flight: Vec<InFlightRow>,
 }
 
 #[derive(Serialize)]
-struct Member {
+struct MemberRow {
     id: String,
     instance_id: Option<String>,
     client_id: String,
     host: String,
     partitions: usize,
     #[serde(flatten)]
-    thread: Option<Thread>,
+    thread: Option<StreamThread>,
 }
 
 /// The stream thread behind a streams group member. Task IDs use the Kafka Streams format, such as `1_0`.
 #[derive(Serialize)]
-struct Thread {
+struct StreamThread {
     process: String,
     active_tasks: Vec<String>,
     standby_tasks: Vec<String>,
@@ -50,7 +50,7 @@ struct Thread {
 }
 
 #[derive(Serialize)]
-struct Progress {
+struct OffsetRow {
     topic: String,
     partition: u32,
     committed: Option<u64>,
@@ -60,10 +60,10 @@ struct Progress {
     client_id: Option<String>,
 }
 
-impl Render for Vec<Described> {
+impl Render for Vec<GroupReport> {
     fn text(&self, text: &mut Text) {
         for group in self {
-            text.gap();
+            text.blank_line();
             text.field("group", &group.group);
             text.field("state", &group.state);
             if !group.assignor.is_empty() {
@@ -72,43 +72,43 @@ impl Render for Vec<Described> {
             text.field("members", group.members.len().to_string());
             text.field("lag", group.total_lag.to_string());
             if !group.offsets.is_empty() {
-                text.gap();
+                text.blank_line();
                 let columns = ["topic", "partition", "committed", "end", "lag", "client", "member"];
-                let of_share = ["topic", "partition", "start", "end", "lag"];
-                let columns = if group.protocol == "share" { &of_share[..] } else { &columns };
+                let share_columns = ["topic", "partition", "start", "end", "lag"];
+                let columns = if group.protocol == "share" { &share_columns[..] } else { &columns };
                 let mut table = Table::new(columns);
                 for row in &group.offsets {
                     let cells = [
                         row.topic.clone(),
                         row.partition.to_string(),
-                        maybe(row.committed),
-                        maybe(row.end),
-                        maybe(row.lag),
-                        maybe(row.client_id.clone()),
-                        maybe(row.member.clone()),
+                        or_dash(row.committed),
+                        or_dash(row.end),
+                        or_dash(row.lag),
+                        or_dash(row.client_id.clone()),
+                        or_dash(row.member.clone()),
                     ];
                     table.row(cells.into_iter().take(columns.len()));
                 }
                 text.table(&table);
             }
-            group_records::show(&group.in_flight, text);
+            group_records::render_in_flight(&group.in_flight, text);
             show_tasks(&group.members, text);
             let idle = group.members.iter().filter(|member| member.partitions == 0).count();
             if 0 < idle {
-                text.gap();
+                text.blank_line();
                 text.line(format!("{idle} members without a partition"));
             }
         }
     }
 }
 
-fn show_tasks(members: &[Member], text: &mut Text) {
+fn show_tasks(members: &[MemberRow], text: &mut Text) {
     let threads = Vec::from_iter(members.iter().filter_map(|it| Some((it, it.thread.as_ref()?))));
     if threads.is_empty() {
         return;
     }
     let mut table = Table::new(&["client", "process", "active", "standby", "warm-up"]);
-    let list = |tasks: &[String]| maybe(Some(tasks.join(" ")).filter(|it| !it.is_empty()));
+    let list = |tasks: &[String]| or_dash(Some(tasks.join(" ")).filter(|it| !it.is_empty()));
     for (member, it) in threads {
         table.row([
             member.client_id.clone(),
@@ -118,7 +118,7 @@ fn show_tasks(members: &[Member], text: &mut Text) {
             list(&it.warmup_tasks),
         ]);
     }
-    text.gap();
+    text.blank_line();
     text.table(&table);
 }
 
@@ -130,19 +130,19 @@ pub(super) async fn run(
     let mut found = Vec::new();
     let mut failures = Vec::new();
     for id in ids {
-        match describe_one(admin, id).await {
+        match describe_group(admin, id).await {
             Ok(group) => found.push(group),
-            Err(failure) => failures.push(near_group(admin, id, failure).await),
+            Err(failure) => failures.push(add_group_hint(admin, id, failure).await),
         }
     }
     if !found.is_empty() {
         terminal.print(&found)?;
     }
-    Ok(partly(terminal, ids.len(), failures))
+    Ok(report_failures(terminal, ids.len(), failures))
 }
 
-async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
-    let GroupOffsets { share, at: committed, lags } = GroupOffsets::read(admin, id).await?;
+async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure> {
+    let GroupOffsets { share, offsets: committed, lags } = GroupOffsets::read(admin, id).await?;
     let is_share = share.is_some();
     let (group, threads) = match share {
         Some(group) => (group, Vec::new()),
@@ -167,30 +167,31 @@ async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
         }
     }
     for (topic, indexes) in by_topic(committed.keys().filter(|_| is_share)) {
-        in_flight.extend(group_records::pending(admin, &group, topic, &indexes).await);
+        in_flight.extend(group_records::fetch_in_flight(admin, &group, topic, &indexes).await);
     }
-    let offsets: Vec<Progress> = keys
+    let offsets: Vec<OffsetRow> = keys
         .into_iter()
         .map(|key| {
-            let own = committed.get(key).copied();
+            let committed_offset = committed.get(key).copied();
             let end = ends.get(key).copied().flatten();
             // In a share group, a partition has no single owner.
             let owner = owners.get(key).filter(|_| !is_share);
-            Progress {
+            OffsetRow {
                 topic: key.0.clone(),
                 partition: key.1.0,
-                committed: own.map(|offset| offset.0),
+                committed: committed_offset.map(|offset| offset.0),
                 end: end.map(|offset| offset.0),
-                lag: lags
-                    .get(key)
-                    .copied()
-                    .or_else(|| own.zip(end).map(|(own, end)| end.since(own))),
+                lag: lags.get(key).copied().or_else(|| {
+                    committed_offset
+                        .zip(end)
+                        .map(|(committed_offset, end)| end.since(committed_offset))
+                }),
                 member: owner.map(|(member, _)| member.clone()),
                 client_id: owner.map(|(_, client)| client.clone()),
             }
         })
         .collect();
-    Ok(Described {
+    Ok(GroupReport {
         group: group.id.clone(),
         state: group.state.clone(),
         protocol: group.protocol_type.clone(),
@@ -208,10 +209,10 @@ async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
 }
 
 fn by_topic<'a>(
-    all: impl Iterator<Item = &'a (String, PartitionIndex)>,
+    keys: impl Iterator<Item = &'a (String, PartitionIndex)>,
 ) -> BTreeMap<&'a str, Vec<PartitionIndex>> {
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-    all.for_each(|(topic, index)| topics.entry(topic).or_default().push(*index));
+    keys.for_each(|(topic, index)| topics.entry(topic).or_default().push(*index));
     topics
 }
 
@@ -230,15 +231,17 @@ fn owners(group: &GroupDescription) -> Owners {
     owners
 }
 
-fn member(member: &ottla_client::GroupMember, thread: Option<&StreamsMember>) -> Member {
+fn member(member: &ottla_client::GroupMember, thread: Option<&StreamsMember>) -> MemberRow {
     let names = |tasks: &BTreeMap<String, Vec<PartitionIndex>>| {
         tasks
             .iter()
-            .flat_map(|(part, all)| all.iter().map(move |index| format!("{part}_{index}")))
+            .flat_map(|(subtopology, indexes)| {
+                indexes.iter().map(move |index| format!("{subtopology}_{index}"))
+            })
             .collect()
     };
-    Member {
-        thread: thread.map(|it| Thread {
+    MemberRow {
+        thread: thread.map(|it| StreamThread {
             process: it.process.clone(),
             active_tasks: names(&it.tasks.active),
             standby_tasks: names(&it.tasks.standby),
@@ -257,22 +260,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_shows_lag_and_owner() {
-        let progress = |partition, committed, end: u64, client: Option<&str>| Progress {
+    fn description_shows_lag_and_owner() {
+        let offset_row = |partition, committed, end: u64, client: Option<&str>| OffsetRow {
             topic: "orders".to_owned(),
             partition,
             committed,
             end: Some(end),
-            lag: committed.map(|own: u64| end - own),
+            lag: committed.map(|committed_offset: u64| end - committed_offset),
             member: client.map(|client| format!("{client}-1")),
             client_id: client.map(str::to_owned),
         };
-        let group = Described {
+        let group = GroupReport {
             group: "billing".to_owned(),
             state: "Stable".to_owned(),
             protocol: "consumer".to_owned(),
             assignor: "range".to_owned(),
-            members: vec![Member {
+            members: vec![MemberRow {
                 id: "app-1".to_owned(),
                 instance_id: None,
                 client_id: "app".to_owned(),
@@ -280,7 +283,7 @@ mod tests {
                 partitions: 0,
                 thread: None,
             }],
-            offsets: vec![progress(0, Some(7), 17, Some("app")), progress(1, None, 3, None)],
+            offsets: vec![offset_row(0, Some(7), 17, Some("app")), offset_row(1, None, 3, None)],
             total_lag: 10,
             in_flight: Vec::new(),
         };

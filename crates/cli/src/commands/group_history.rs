@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
-use crate::output::{Render, Text, maybe};
+use crate::output::{Render, Text, or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -39,18 +39,18 @@ impl Render for Vec<Event> {
         let mut table = Table::new(&["ago", "group", "what", "member", "why"]);
         for Event { at_ms, group, change, member, why } in self {
             table.row([
-                ago(now.saturating_sub(Duration::from_millis(*at_ms))),
+                format_age(now.saturating_sub(Duration::from_millis(*at_ms))),
                 group.clone(),
                 change.clone(),
-                maybe(member.as_ref()),
-                maybe(why.as_ref()),
+                or_dash(member.as_ref()),
+                or_dash(why.as_ref()),
             ]);
         }
         text.table(&table);
     }
 }
 
-fn ago(time: Duration) -> String {
+fn format_age(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {
         0..60 => format!("{:.1} s", time.as_secs_f64()),
@@ -60,8 +60,8 @@ fn ago(time: Duration) -> String {
 }
 
 pub(super) async fn run(args: HistoryArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let answer = args.http.ask("/groups/history", None).await?;
-    let mut events: Vec<Event> = serde_json::from_slice(&answer).map_err(|error| {
+    let response = args.http.send("/groups/history", None).await?;
+    let mut events: Vec<Event> = serde_json::from_slice(&response).map_err(|error| {
         Failure::new(Exit::Failed, format!("failed to parse the group history: {error}"))
     })?;
     if let Some(group) = &args.group {
@@ -70,8 +70,8 @@ pub(super) async fn run(args: HistoryArgs, terminal: Terminal) -> Result<Exit, F
     if events.is_empty() {
         let hint = "Only the group's coordinator has its history, and only since it became coordinator; `ottla group \
              describe` shows the coordinator.";
-        let what = args.group.as_deref().unwrap_or("any group");
-        let message = format!("this node has no history for {what}");
+        let subject = args.group.as_deref().unwrap_or("any group");
+        let message = format!("this node has no history for {subject}");
         return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
     }
     terminal.print(&events)?;
@@ -83,9 +83,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_as_exact_as_they_are_near() {
-        let check =
-            |millis, expected: &str| assert_eq!(ago(Duration::from_millis(millis)), expected);
+    fn older_ages_are_formatted_more_coarsely() {
+        let check = |millis, expected: &str| {
+            assert_eq!(format_age(Duration::from_millis(millis)), expected)
+        };
         check(1_250, "1.2 s");
         check(61_000, "1 min 1 s");
         check(7_260_000, "2 h 1 min");

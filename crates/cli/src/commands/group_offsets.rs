@@ -5,42 +5,44 @@ use std::collections::BTreeMap;
 use ottla_client::{Admin, ClientError, GroupDescription};
 use ottla_types::{Offset, PartitionIndex};
 
-type Key = (String, PartitionIndex);
+type PartitionKey = (String, PartitionIndex);
 
 pub(super) struct GroupOffsets {
     /// The group's description, if it is a share group.
     pub(super) share: Option<GroupDescription>,
     /// Committed offsets, or a share group's start offsets.
-    pub(super) at: BTreeMap<Key, Offset>,
+    pub(super) offsets: BTreeMap<PartitionKey, Offset>,
     /// Lag per share-partition, as reported by the broker, since records after the start offset may already be
     /// processed. Empty for other groups.
-    pub(super) lags: BTreeMap<Key, u64>,
+    pub(super) lags: BTreeMap<PartitionKey, u64>,
 }
 
 impl GroupOffsets {
     pub(super) async fn read(admin: &Admin, id: &str) -> Result<Self, ClientError> {
         let share = admin.describe_share_group(id).await?;
-        let (mut at, mut lags) = (BTreeMap::new(), BTreeMap::new());
+        let (mut offsets, mut lags) = (BTreeMap::new(), BTreeMap::new());
         if share.is_some() {
             for (key, offset) in admin.share_group_offsets(id).await? {
                 lags.extend(offset.lag.map(|lag| (key.clone(), lag)));
-                at.insert(key, offset.start);
+                offsets.insert(key, offset.start);
             }
         } else {
-            at.extend(admin.group_offsets(id).await?.into_iter().map(|(key, it)| (key, it.offset)));
+            offsets.extend(
+                admin.group_offsets(id).await?.into_iter().map(|(key, it)| (key, it.offset)),
+            );
         }
-        Ok(Self { share, at, lags })
+        Ok(Self { share, offsets, lags })
     }
 
     pub(super) async fn alter(
         &self,
         admin: &Admin,
         id: &str,
-        to: &BTreeMap<Key, Offset>,
+        targets: &BTreeMap<PartitionKey, Offset>,
     ) -> Result<(), ClientError> {
         match self.share {
-            Some(_) => admin.alter_share_group_offsets(id, to).await,
-            None => admin.alter_group_offsets(id, to).await,
+            Some(_) => admin.alter_share_group_offsets(id, targets).await,
+            None => admin.alter_group_offsets(id, targets).await,
         }
     }
 

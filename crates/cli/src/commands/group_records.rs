@@ -5,10 +5,10 @@ use ottla_client::{Admin, GroupDescription};
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
 
-use super::group::near_group;
-use super::topic::{existing, wanted_partitions};
+use super::group::add_group_hint;
+use super::topic::{requested_partitions, require_topic};
 use crate::exit::{Exit, Failure};
-use crate::output::{Text, maybe};
+use crate::output::{Text, or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -30,7 +30,7 @@ pub(crate) struct RecordArgs {
 
 /// The in-flight records of one share-partition.
 #[derive(Serialize)]
-pub(super) struct Pending {
+pub(super) struct InFlightRow {
     topic: String,
     partition: u32,
     records: u64,
@@ -42,14 +42,14 @@ pub(super) struct Pending {
 
 /// Fetches the in-flight records. Returns nothing if the leaders are Kafka brokers or the user is not authorized to
 /// read the share-partitions.
-pub(super) async fn pending(
+pub(super) async fn fetch_in_flight(
     admin: &Admin,
     group: &GroupDescription,
     topic: &str,
     indexes: &[PartitionIndex],
-) -> Vec<Pending> {
+) -> Vec<InFlightRow> {
     let all = admin.records_in_flight(&group.id, topic, indexes).await.unwrap_or_default();
-    let rows = all.into_iter().map(|(index, it)| Pending {
+    let rows = all.into_iter().map(|(index, it)| InFlightRow {
         topic: topic.to_owned(),
         partition: index.0,
         records: it.records,
@@ -58,14 +58,14 @@ pub(super) async fn pending(
         client_id: group
             .members
             .iter()
-            .find(|one| Some(&one.id) == it.holder.as_ref())
-            .map(|one| one.client_id.clone()),
+            .find(|member| Some(&member.id) == it.holder.as_ref())
+            .map(|member| member.client_id.clone()),
         member: it.holder,
     });
     rows.collect()
 }
 
-pub(super) fn show(all: &[Pending], text: &mut Text) {
+pub(super) fn render_in_flight(all: &[InFlightRow], text: &mut Text) {
     if all.is_empty() {
         return;
     }
@@ -81,25 +81,25 @@ pub(super) fn show(all: &[Pending], text: &mut Text) {
     for it in all {
         let numbers = [it.partition.into(), it.records, it.oldest, it.deliveries.into()]
             .map(|it: u64| it.to_string());
-        let holder = [maybe(it.client_id.as_ref()), maybe(it.member.as_ref())];
+        let holder = [or_dash(it.client_id.as_ref()), or_dash(it.member.as_ref())];
         table.row([it.topic.clone()].into_iter().chain(numbers).chain(holder));
     }
-    text.gap();
+    text.blank_line();
     text.table(&table);
 }
 
-pub(super) async fn overrule(
+pub(super) async fn release_or_archive(
     admin: &Admin,
     args: &RecordArgs,
-    archives: bool,
+    archive: bool,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let RecordArgs { group, topic, partition, offset, yes } = args;
     if admin.describe_share_group(group).await?.is_none() {
         let failure = Failure::new(Exit::NotFound, format!("share group {group} does not exist"));
-        return Err(near_group(admin, group, failure).await);
+        return Err(add_group_hint(admin, group, failure).await);
     }
-    wanted_partitions(&existing(admin, topic).await?, &[*partition])?;
+    requested_partitions(&require_topic(admin, topic).await?, &[*partition])?;
     let (record, index) =
         (format!("offset {offset} of {topic}-{partition}"), PartitionIndex(*partition));
     if !admin.share_group_offsets(group).await?.contains_key(&(topic.clone(), index)) {
@@ -108,15 +108,14 @@ pub(super) async fn overrule(
             format!("group {group} has not consumed from {topic}-{partition}"),
         ));
     }
-    let question = match archives {
+    let question = match archive {
         true => format!("Archive {record}? It will never be delivered to {group} again."),
         false => {
             format!("Redeliver {record} to {group}? A member may still be processing it.")
         }
     };
     terminal.confirm(*yes, &question)?;
-    if let Err(error) =
-        admin.overrule_record(group, (topic, index, Offset(*offset)), archives).await
+    if let Err(error) = admin.overrule_record(group, (topic, index, Offset(*offset)), archive).await
     {
         return Err(match error.code() {
             Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {
@@ -137,6 +136,6 @@ pub(super) async fn overrule(
             _ => error.into(),
         });
     }
-    terminal.say(format!("{record} {}", if archives { "archived" } else { "released" }));
+    terminal.info(format!("{record} {}", if archive { "archived" } else { "released" }));
     Ok(Exit::Ok)
 }

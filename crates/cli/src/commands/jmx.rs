@@ -47,23 +47,25 @@ pub(crate) struct ListArgs {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Read(Value);
+struct JolokiaValue(Value);
 
-impl Render for Read {
+impl Render for JolokiaValue {
     fn text(&self, text: &mut Text) {
-        write(text, "", &self.0);
+        write_flattened(text, "", &self.0);
     }
 }
 
 /// Writes one line per value, prefixed with its path.
-fn write(text: &mut Text, path: &str, value: &Value) {
-    let below =
+fn write_flattened(text: &mut Text, path: &str, value: &Value) {
+    let with_path =
         |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path} {name}") };
     match value {
-        Value::Object(map) => map.iter().for_each(|(name, value)| write(text, &below(name), value)),
-        Value::Array(all) => all.iter().for_each(|value| write(text, path, value)),
-        Value::String(word) => text.line(below(word)),
-        value => text.line(below(&value.to_string())),
+        Value::Object(map) => {
+            map.iter().for_each(|(name, value)| write_flattened(text, &with_path(name), value))
+        }
+        Value::Array(all) => all.iter().for_each(|value| write_flattened(text, path, value)),
+        Value::String(string) => text.line(with_path(string)),
+        value => text.line(with_path(&value.to_string())),
     }
 }
 
@@ -78,23 +80,25 @@ pub(crate) async fn run(command: JmxCommand, terminal: Terminal) -> Result<Exit,
         JmxCommand::Search { pattern, http } => (http, json!({"type": "search", "mbean": pattern})),
         JmxCommand::List(ListArgs { http }) => (http, json!({"type": "list"})),
     };
-    let answer = http.ask("/jolokia/", Some(request.to_string())).await?;
-    let mut answer: Value = serde_json::from_slice(&answer).map_err(|error| {
+    let response = http.send("/jolokia/", Some(request.to_string())).await?;
+    let mut response: Value = serde_json::from_slice(&response).map_err(|error| {
         Failure::new(Exit::Failed, format!("invalid response from /jolokia/: {error}"))
     })?;
-    match answer.get("status").and_then(Value::as_u64) {
+    match response.get("status").and_then(Value::as_u64) {
         Some(200) => {
-            terminal.print(&Read(answer.get_mut("value").map(Value::take).unwrap_or_default()))?;
+            terminal.print(&JolokiaValue(
+                response.get_mut("value").map(Value::take).unwrap_or_default(),
+            ))?;
             Ok(Exit::Ok)
         }
         status => {
-            let said = answer
+            let message = response
                 .get("error")
                 .and_then(Value::as_str)
                 .unwrap_or("request rejected")
                 .to_owned();
             let exit = if status == Some(404) { Exit::NotFound } else { Exit::Failed };
-            Err(Failure::new(exit, said)
+            Err(Failure::new(exit, message)
                 .with_hint("Run `ottla jmx search` to list all object names."))
         }
     }

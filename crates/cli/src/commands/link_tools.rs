@@ -24,7 +24,7 @@ pub(crate) struct LinkArgs {
 }
 
 #[derive(Debug, Serialize)]
-struct Linked {
+struct LinkReport {
     target: PathBuf,
     links: Vec<Link>,
 }
@@ -35,7 +35,7 @@ struct Link {
     outcome: &'static str,
 }
 
-impl Render for Linked {
+impl Render for LinkReport {
     fn text(&self, text: &mut Text) {
         for link in &self.links {
             text.line(format!("{} {}", link.outcome, link.path.display()));
@@ -49,17 +49,17 @@ pub(crate) fn run(args: &LinkArgs, terminal: Terminal) -> Result<Exit, Failure> 
     for name in Tool::names() {
         let path = args.directory.join(format!("{name}.sh"));
         // Check all names before creating any link, so that a conflict leaves no partial result.
-        let outcome = match look(&path, &target)? {
-            Found::OurLink => "is there",
-            Found::Nothing if args.dry_run => "would make",
-            Found::Nothing => "made",
-            Found::Other => {
-                let what = format!(
+        let outcome = match inspect_path(&path, &target)? {
+            PathState::LinkToTarget => "is there",
+            PathState::Missing if args.dry_run => "would make",
+            PathState::Missing => "made",
+            PathState::Occupied => {
+                let message = format!(
                     "{} already exists and is not a link to {}",
                     path.display(),
                     target.display()
                 );
-                return Err(Failure::new(Exit::Conflict, what)
+                return Err(Failure::new(Exit::Conflict, message)
                     .with_hint("Remove it, or choose another directory."));
             }
         };
@@ -71,23 +71,25 @@ pub(crate) fn run(args: &LinkArgs, terminal: Terminal) -> Result<Exit, Failure> 
             symlink(&target, &link.path)?;
         }
     }
-    terminal.print(&Linked { target, links })?;
+    terminal.print(&LinkReport { target, links })?;
     Ok(Exit::Ok)
 }
 
-enum Found {
-    Nothing,
-    OurLink,
-    Other,
+enum PathState {
+    Missing,
+    LinkToTarget,
+    Occupied,
 }
 
-fn look(path: &Path, target: &Path) -> Result<Found, Failure> {
+fn inspect_path(path: &Path, target: &Path) -> Result<PathState, Failure> {
     match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Found::Nothing),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(PathState::Missing),
         Err(error) => Err(error.into()),
-        Ok(found) if found.is_symlink() && fs::canonicalize(path).is_ok_and(|to| to == target) => {
-            Ok(Found::OurLink)
+        Ok(metadata)
+            if metadata.is_symlink() && fs::canonicalize(path).is_ok_and(|to| to == target) =>
+        {
+            Ok(PathState::LinkToTarget)
         }
-        Ok(_) => Ok(Found::Other),
+        Ok(_) => Ok(PathState::Occupied),
     }
 }

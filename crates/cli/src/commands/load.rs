@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use indicatif::{MultiProgress, ProgressBar};
-use ottla_console::Signals;
-use ottla_kafka_tools::Measure;
+use ottla_cli_support::Signals;
+use ottla_kafka_tools::PerfTool;
 use ottla_load::{Ending, Event, LoadError, Output, Plan, Progress, RunOptions, Segment, Summary};
 use serde::Serialize;
 
@@ -56,7 +56,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "FILE")]
     summary_export: Option<String>,
     /// Add a tag to all samples (repeatable)
-    #[arg(long, value_name = "NAME=VALUE", value_parser = tag)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_tag)]
     tag: Vec<(String, String)>,
     /// Portion of the load that this machine generates, such as 0:1/3
     #[arg(long, value_name = "FROM:TO")]
@@ -85,14 +85,14 @@ pub(crate) struct ToolArgs {
     words: Vec<String>,
 }
 
-fn tag(text: &str) -> Result<(String, String), &'static str> {
+fn parse_tag(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=')
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .ok_or("expected NAME=VALUE")
 }
 
 /// Inserts `--` so that flags of Kafka's tools, such as `--timeout`, are not parsed as global options.
-pub(crate) fn shield_flags_of_tools(arguments: &mut Vec<OsString>) {
+pub(crate) fn escape_tool_flags(arguments: &mut Vec<OsString>) {
     let is_tool = |word: &OsString| ["producer", "consumer", "e2e"].iter().any(|tool| word == tool);
     if matches!(&arguments[..], [_, load, tool, ..] if load == "load" && is_tool(tool)) {
         arguments.insert(3, "--".into());
@@ -106,11 +106,11 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let (tool, ToolArgs { mut words }) = match command {
         LoadCommand::Run(args) => {
-            return Box::pin(scenarios(*args, connection.clone(), terminal)).await;
+            return Box::pin(run_scenarios(*args, connection.clone(), terminal)).await;
         }
-        LoadCommand::Producer(args) => (Measure::Producer, args),
-        LoadCommand::Consumer(args) => (Measure::Consumer, args),
-        LoadCommand::E2e(args) => (Measure::EndToEnd, args),
+        LoadCommand::Producer(args) => (PerfTool::Producer, args),
+        LoadCommand::Consumer(args) => (PerfTool::Consumer, args),
+        LoadCommand::E2e(args) => (PerfTool::EndToEnd, args),
     };
     words
         .iter_mut()
@@ -130,7 +130,7 @@ pub(crate) async fn run(
     Ok(if Box::pin(tool.run(&words)).await == 0 { Exit::Ok } else { Exit::Failed })
 }
 
-async fn scenarios(
+async fn run_scenarios(
     args: RunArgs,
     mut connection: ConnectionArgs,
     terminal: Terminal,
@@ -140,7 +140,7 @@ async fn scenarios(
         Some((workload, driver)) => Plan::read_omb(&workload, &driver, &tags),
         None => Plan::read(&args.file.unwrap_or_default(), &tags),
     };
-    let plan = plan.map_err(failure)?;
+    let plan = plan.map_err(to_failure)?;
     if let Some(brokers) = plan.brokers().filter(|_| !connection.brokers_given) {
         brokers.clone_into(&mut connection.brokers);
     }
@@ -150,12 +150,13 @@ async fn scenarios(
     options.outputs = outputs
         .map(|it| it.parse())
         .collect::<Result<_, _>>()
-        .map_err(|why| failure(LoadError::Invalid(why)))?;
+        .map_err(|reason| to_failure(LoadError::Invalid(reason)))?;
     (options.segment, options.faults) = (args.execution_segment.unwrap_or_default(), args.faults);
     options.xk6_names = args.xk6_names;
     let is_stdout_taken = options.outputs.iter().any(Output::is_stdout);
-    terminal.say(format!("Running load against {}:", connection.brokers));
-    plan.describe().for_each(|(name, about)| terminal.say(format!("  * {name}: {about}")));
+    terminal.info(format!("Running load against {}:", connection.brokers));
+    plan.describe()
+        .for_each(|(name, description)| terminal.info(format!("  * {name}: {description}")));
     if args.dry_run {
         return Ok(Exit::Ok);
     }
@@ -163,16 +164,16 @@ async fn scenarios(
     let _ = ottla_sys::raise_open_files_max();
     let (mut signals, (interrupt, interrupted)) =
         (Signals::new()?, tokio::sync::oneshot::channel());
-    let mut display = Display {
+    let mut display = ProgressDisplay {
         terminal,
-        all: MultiProgress::new(),
+        multi: MultiProgress::new(),
         bars: Vec::new(),
-        checking: None,
-        next_line: Duration::ZERO,
+        verify_bar: None,
+        next_line_at: Duration::ZERO,
     };
-    let twice = async {
+    let second_signal = async {
         signals.next().await;
-        terminal.say(
+        terminal.info(
             "Stopping the load and verifying the log; press Ctrl-C again to exit immediately.",
         );
         let _ = interrupt.send(());
@@ -180,24 +181,25 @@ async fn scenarios(
     };
     let summary = tokio::select! {
         summary = ottla_load::run(plan, options, async { drop(interrupted.await) }, |event| display.show(&event)) => summary,
-        _ = twice => return Ok(Exit::LoadInterrupted),
+        _ = second_signal => return Ok(Exit::LoadInterrupted),
     };
     drop(display);
-    report(&summary.map_err(failure)?, is_stdout_taken, terminal)
+    report(&summary.map_err(to_failure)?, is_stdout_taken, terminal)
 }
 
 fn report(summary: &Summary, is_stdout_taken: bool, terminal: Terminal) -> Result<Exit, Failure> {
-    let results = Results { text: summary.text(terminal.colors_results()), json: summary.json() };
+    let results =
+        LoadResults { text: summary.text(terminal.colors_stdout()), json: summary.json() };
     let printed = if is_stdout_taken { Ok(()) } else { terminal.print(&results) };
     if is_stdout_taken {
-        terminal.say(&results.text);
+        terminal.info(&results.text);
     }
     match summary.ending() {
         Ending::Passed => printed.map(|()| Exit::Ok),
         Ending::Crossed => {
             let names = Vec::from_iter(summary.crossed()).join(", ");
             Err(Failure::new(
-                Exit::Thresholds,
+                Exit::ThresholdCrossed,
                 format!("thresholds on metrics '{names}' have been crossed"),
             ))
         }
@@ -207,7 +209,7 @@ fn report(summary: &Summary, is_stdout_taken: bool, terminal: Terminal) -> Resul
     }
 }
 
-fn failure(error: LoadError) -> Failure {
+fn to_failure(error: LoadError) -> Failure {
     match error {
         LoadError::Setup(error) => Failure { exit: Exit::LoadFailed, ..error.into() },
         LoadError::SetupTimeout(_) => Failure::new(Exit::SetupTimeout, error.to_string()),
@@ -218,55 +220,57 @@ fn failure(error: LoadError) -> Failure {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Results {
+struct LoadResults {
     #[serde(skip)]
     text: String,
     json: serde_json::Value,
 }
 
-impl Render for Results {
+impl Render for LoadResults {
     fn text(&self, text: &mut Text) {
         text.line(&self.text);
     }
 }
 
 /// Shows progress: one bar per scenario on a terminal, otherwise a periodic log line.
-struct Display {
+struct ProgressDisplay {
     terminal: Terminal,
-    all: MultiProgress,
+    multi: MultiProgress,
     bars: Vec<ProgressBar>,
-    checking: Option<ProgressBar>,
-    next_line: Duration,
+    verify_bar: Option<ProgressBar>,
+    next_line_at: Duration,
 }
 
-impl Display {
+impl ProgressDisplay {
     fn show(&mut self, event: &Event<'_>) {
         match *event {
-            Event::Warning(text) => self.all.suspend(|| self.terminal.warn(text)),
+            Event::Warning(text) => self.multi.suspend(|| self.terminal.warn(text)),
             Event::Running(time, scenarios) if self.terminal.shows_progress() => {
                 self.draw(time, scenarios)
             }
-            Event::Running(time, scenarios) if self.next_line <= time => {
-                self.next_line += LINE_INTERVAL;
+            Event::Running(time, scenarios) if self.next_line_at <= time => {
+                self.next_line_at += LINE_INTERVAL;
                 scenarios.iter().for_each(|it| {
-                    self.terminal.say(format!(
+                    self.terminal.info(format!(
                         "{} [{:3.0}%] {}",
                         it.name,
-                        it.part * 100.0,
-                        state(time, it)
+                        it.fraction * 100.0,
+                        status_line(time, it)
                     ))
                 });
             }
-            Event::Checking(_, 0) => self.all.suspend(|| self.terminal.say("Verifying the log.")),
+            Event::Checking(_, 0) => {
+                self.multi.suspend(|| self.terminal.info("Verifying the log."))
+            }
             Event::Checking(read, sent) if self.terminal.shows_progress() => {
                 let bar =
                     || {
-                        self.all.add(self.terminal.progress(
+                        self.multi.add(self.terminal.progress(
                             sent,
                             "reading back {bar:24} {human_pos}/{human_len} records",
                         ))
                     };
-                self.checking.get_or_insert_with(bar).set_position(read);
+                self.verify_bar.get_or_insert_with(bar).set_position(read);
             }
             _ => {}
         }
@@ -275,33 +279,34 @@ impl Display {
     fn draw(&mut self, time: Duration, scenarios: &[Progress]) {
         let width = scenarios.iter().map(|it| it.name.chars().count()).max().unwrap_or_default();
         self.bars.resize_with(scenarios.len(), || {
-            self.all.add(self.terminal.progress(1000, "{prefix} {bar:16} {percent:>3}% {wide_msg}"))
+            self.multi
+                .add(self.terminal.progress(1000, "{prefix} {bar:16} {percent:>3}% {wide_msg}"))
         });
         for (bar, scenario) in self.bars.iter().zip(scenarios) {
             bar.set_prefix(format!("{:<width$}", scenario.name));
-            bar.set_message(state(time, scenario));
+            bar.set_message(status_line(time, scenario));
             #[allow(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
                 reason = "the fraction is between 0 and 1"
             )]
-            bar.set_position((scenario.part * 1000.0) as u64);
+            bar.set_position((scenario.fraction * 1000.0) as u64);
         }
     }
 }
 
-fn state(
+fn status_line(
     time: Duration,
     Progress { vus, complete, interrupted, dropped, .. }: &Progress,
 ) -> String {
-    let trouble = [(dropped, "dropped"), (interrupted, "interrupted")];
-    let trouble: String = trouble
+    let problems = [(dropped, "dropped"), (interrupted, "interrupted")];
+    let problems: String = problems
         .iter()
         .filter(|it| 0 < *it.0)
-        .map(|(count, what)| format!(", {count} {what}"))
+        .map(|(count, label)| format!(", {count} {label}"))
         .collect();
     format!(
-        "{}m{:02}s, {vus} VUs, {complete} iterations{trouble}",
+        "{}m{:02}s, {vus} VUs, {complete} iterations{problems}",
         time.as_secs() / 60,
         time.as_secs() % 60
     )

@@ -12,12 +12,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use ottla_console::segment_file::{FileKind, IndexEntry, entries, walk_batches};
+use ottla_cli_support::segment_file::{FileKind, IndexEntry, index_entries, walk_batches};
 use ottla_record::{Batch, BatchHeader, ControlType, DecompressLimits, Record, TimestampType};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::partly;
+use super::report_failures;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
@@ -73,34 +73,34 @@ pub(crate) fn run(command: LogCommand, terminal: Terminal) -> Result<Exit, Failu
 fn dump_all(args: &DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let mut files = Vec::new();
     for path in &args.files {
-        files.extend(files_of(path)?);
+        files.extend(list_files(path)?);
     }
     let mut failures = Vec::new();
     for path in &files {
         match dump(path, args.records) {
             Ok(file) => {
-                let damage = file.damage.clone();
+                let corruption = file.damage.clone();
                 terminal.print(&file)?;
-                if let Some(damage) = damage {
-                    let message = format!("{}: {damage}", path.display());
+                if let Some(corruption) = corruption {
+                    let message = format!("{}: {corruption}", path.display());
                     failures.push(Failure::new(Exit::Unhealthy, message));
                 }
             }
             Err(failure) => failures.push(failure),
         }
     }
-    Ok(partly(terminal, files.len(), failures))
+    Ok(report_failures(terminal, files.len(), failures))
 }
 
 /// Returns `path` if it is a file, or else the dumpable files in that directory.
-pub(super) fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failure> {
+pub(super) fn list_files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
     for entry in std::fs::read_dir(path)? {
         let file = entry?.path();
-        if FileKind::of(&file).is_some() {
+        if FileKind::from_path(&file).is_some() {
             files.push(file);
         }
     }
@@ -165,8 +165,8 @@ impl Render for DumpedFile {
                 }
             });
         }
-        if let Some(damage) = &self.damage {
-            text.line(format!("  CORRUPT: {damage}"));
+        if let Some(corruption) = &self.damage {
+            text.line(format!("  CORRUPT: {corruption}"));
         }
     }
 }
@@ -205,22 +205,22 @@ impl DumpedBatch {
             self.count,
             self.position,
             self.size,
-            crate::output::maybe(self.leader_epoch),
+            crate::output::or_dash(self.leader_epoch),
             self.timestamp_type,
             self.max_timestamp_ms,
             self.compression,
         );
         if let (Some(id), Some(epoch)) = (self.producer_id, self.producer_epoch) {
-            let sequence = crate::output::maybe(self.base_sequence);
+            let sequence = crate::output::or_dash(self.base_sequence);
             line.push_str(&format!(" producer {id}/{epoch} sequence {sequence}"));
         }
-        for (set, word) in [
+        for (is_set, label) in [
             (self.transactional, " transactional"),
             (self.control, " control"),
             (!self.valid, " BAD CHECKSUM"),
         ] {
-            if set {
-                line.push_str(word);
+            if is_set {
+                line.push_str(label);
             }
         }
         line
@@ -234,15 +234,15 @@ fn dump(path: &Path, records: bool) -> Result<DumpedFile, Failure> {
         entries: Vec::new(),
         damage: None,
     };
-    match FileKind::of(path) {
+    match FileKind::from_path(path) {
         Some(FileKind::Log) => {
-            let print = |batch: &Batch| if records { shown_records(batch) } else { Vec::new() };
-            file.damage = walk(path, |position, batch, valid| {
-                let records = if valid { print(batch) } else { Vec::new() };
+            let decode = |batch: &Batch| if records { records_to_json(batch) } else { Vec::new() };
+            file.damage = walk_segment(path, |position, batch, valid| {
+                let records = if valid { decode(batch) } else { Vec::new() };
                 file.batches.push(DumpedBatch::new(position, batch.header(), valid, records));
             })?;
         }
-        Some(kind) => file.entries = entries(&read(path)?, kind),
+        Some(kind) => file.entries = index_entries(&read(path)?, kind),
         None => {
             let message =
                 format!("{} is not a .log, .index, .timeindex or .txnindex file", path.display());
@@ -252,17 +252,17 @@ fn dump(path: &Path, records: bool) -> Result<DumpedFile, Failure> {
     Ok(file)
 }
 
-/// Calls `each` with the position of every batch in a file, the batch, and whether its checksum is valid. Returns a
+/// Calls `visit` with the position of every batch in a file, the batch, and whether its checksum is valid. Returns a
 /// description of the first corruption.
-pub(super) fn walk(
+pub(super) fn walk_segment(
     path: &Path,
-    each: impl FnMut(u64, &Batch, bool),
+    visit: impl FnMut(u64, &Batch, bool),
 ) -> Result<Option<String>, Failure> {
-    Ok(walk_batches(read(path)?, each))
+    Ok(walk_batches(read(path)?, visit))
 }
 
 fn read(path: &Path) -> Result<Bytes, Failure> {
-    let cannot = |error: std::io::Error| {
+    let to_failure = |error: std::io::Error| {
         let exit = match error.kind() {
             std::io::ErrorKind::NotFound => Exit::NotFound,
             _ => Exit::Failed,
@@ -270,16 +270,16 @@ fn read(path: &Path) -> Result<Bytes, Failure> {
         Failure::new(exit, format!("{}: {error}", path.display()))
     };
     let mut data = Vec::new();
-    File::open(path).and_then(|mut file| file.read_to_end(&mut data)).map_err(cannot)?;
+    File::open(path).and_then(|mut file| file.read_to_end(&mut data)).map_err(to_failure)?;
     Ok(Bytes::from(data))
 }
 
-fn shown_records(batch: &Batch) -> Vec<Value> {
+fn records_to_json(batch: &Batch) -> Vec<Value> {
     let is_control = batch.header().attributes.is_control();
     match batch.records(&DecompressLimits::default()) {
         Ok(records) => records
             .map(|record| match record {
-                Ok(record) => shown_record(&record, is_control),
+                Ok(record) => record_to_json(&record, is_control),
                 Err(error) => Value::String(format!("unreadable: {error}")),
             })
             .collect(),
@@ -287,23 +287,23 @@ fn shown_records(batch: &Batch) -> Vec<Value> {
     }
 }
 
-fn shown_record(record: &Record, is_control: bool) -> Value {
-    let mut shown = serde_json::Map::new();
-    shown.insert("offset".to_owned(), Value::from(record.offset.0));
-    shown.insert("timestamp_ms".to_owned(), Value::from(record.timestamp.0));
+fn record_to_json(record: &Record, is_control: bool) -> Value {
+    let mut object = serde_json::Map::new();
+    object.insert("offset".to_owned(), Value::from(record.offset.0));
+    object.insert("timestamp_ms".to_owned(), Value::from(record.timestamp.0));
     if is_control {
         let kind =
             ControlType::of(record).map_or_else(|_| "unknown".to_owned(), |k| format!("{k:?}"));
-        shown.insert("control".to_owned(), Value::String(kind));
-        return Value::Object(shown);
+        object.insert("control".to_owned(), Value::String(kind));
+        return Value::Object(object);
     }
     for (name, part) in [("key", &record.key), ("value", &record.value)] {
         match part.as_deref().map(|bytes| (bytes, std::str::from_utf8(bytes))) {
-            None => shown.insert(name.to_owned(), Value::Null),
-            Some((_, Ok(text))) => shown.insert(name.to_owned(), Value::from(text)),
+            None => object.insert(name.to_owned(), Value::Null),
+            Some((_, Ok(text))) => object.insert(name.to_owned(), Value::from(text)),
             Some((bytes, Err(_))) => {
                 let encoded = STANDARD.encode(bytes);
-                shown.insert(format!("{name}_base64"), Value::String(encoded))
+                object.insert(format!("{name}_base64"), Value::String(encoded))
             }
         };
     }
@@ -319,16 +319,16 @@ fn shown_record(record: &Record, is_control: bool) -> Value {
         })
         .collect();
     if !headers.is_empty() {
-        shown.insert("headers".to_owned(), Value::Array(headers));
+        object.insert("headers".to_owned(), Value::Array(headers));
     }
-    Value::Object(shown)
+    Value::Object(object)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use ottla_record::{BatchBuilder, Compression};
-    use ottla_testkit::Folder;
+    use ottla_testkit::TempDir;
     use ottla_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
     fn segment() -> Vec<u8> {
@@ -344,19 +344,19 @@ mod tests {
         [first.build().unwrap(), second.build().unwrap()].concat()
     }
 
-    fn shown(name: &str, data: &[u8]) -> String {
-        let folder = Folder::new("dump").unwrap();
-        let path = folder.path().join(name);
+    fn dump_to_string(name: &str, data: &[u8]) -> String {
+        let dir = TempDir::new("dump").unwrap();
+        let path = dir.path().join(name);
         std::fs::write(&path, data).unwrap();
         let mut text = Text::default();
         dump(&path, true).unwrap().text(&mut text);
         // The directory varies between runs, so mask it. The compressed size may vary too.
-        text.into_string().replace(&folder.path().display().to_string(), "DIR")
+        text.into_string().replace(&dir.path().display().to_string(), "DIR")
     }
 
     #[test]
-    fn batches_and_records_are_shown() {
-        let text = shown("0.log", &segment());
+    fn dump_shows_batches_and_records() {
+        let text = dump_to_string("0.log", &segment());
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "DIR/0.log:");
         assert!(lines[1].starts_with("  10-11 count 2 at 0 size "), "{text}");
@@ -373,28 +373,28 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found_and_reserved_room_is_none() {
-        let whole = segment();
-        let with_room = [whole.clone(), vec![0; 100]].concat();
-        assert!(!shown("0.log", &with_room).contains("CORRUPT"));
-        let cut = shown("0.log", &whole[..whole.len() - 1]);
-        assert!(cut.contains("incomplete batch of"), "{cut}");
-        let mut flipped = whole;
+    fn dump_reports_corruption_but_not_preallocated_space() {
+        let intact = segment();
+        let preallocated = [intact.clone(), vec![0; 100]].concat();
+        assert!(!dump_to_string("0.log", &preallocated).contains("CORRUPT"));
+        let truncated = dump_to_string("0.log", &intact[..intact.len() - 1]);
+        assert!(truncated.contains("incomplete batch of"), "{truncated}");
+        let mut flipped = intact;
         flipped[70] ^= 1;
-        let flipped = shown("0.log", &flipped);
+        let flipped = dump_to_string("0.log", &flipped);
         assert!(flipped.contains("BAD CHECKSUM") && flipped.contains("CORRUPT: at 0"), "{flipped}");
     }
 
     #[test]
-    fn indexes_are_shown_without_their_empty_room() {
+    fn index_dump_omits_preallocated_entries() {
         let entry =
             |offset: i32, position: i32| [offset.to_be_bytes(), position.to_be_bytes()].concat();
         let index = [entry(5, 4_096), entry(9, 8_192), vec![0; 80]].concat();
-        assert_eq!(shown("0.index", &index), "DIR/0.index:\n  +5 at 4096\n  +9 at 8192\n");
+        assert_eq!(dump_to_string("0.index", &index), "DIR/0.index:\n  +5 at 4096\n  +9 at 8192\n");
         let time = [&1_000_i64.to_be_bytes()[..], &3_i32.to_be_bytes()].concat();
-        assert_eq!(shown("0.timeindex", &time), "DIR/0.timeindex:\n  1000 ms is +3\n");
+        assert_eq!(dump_to_string("0.timeindex", &time), "DIR/0.timeindex:\n  1000 ms is +3\n");
         let numbers = [9_i64, 5, 12, 13].map(i64::to_be_bytes).concat();
         let text = "DIR/0.txnindex:\n  5-12 aborted by producer 9, stable up to 13\n";
-        assert_eq!(shown("0.txnindex", &[vec![0, 0], numbers].concat()), text);
+        assert_eq!(dump_to_string("0.txnindex", &[vec![0, 0], numbers].concat()), text);
     }
 }

@@ -11,9 +11,9 @@ use ottla_schema::{JsonStyle, Table};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::log::{files_of, walk};
+use super::log::{list_files, walk_segment};
 use super::metadata_hash::HashArgs;
-use super::partly;
+use super::report_failures;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
@@ -39,7 +39,7 @@ pub(crate) struct DumpArgs {
 }
 
 #[derive(Serialize)]
-struct Row {
+struct RecordRow {
     offset: u64,
     epoch: Option<u32>,
     #[serde(rename = "type")]
@@ -49,13 +49,13 @@ struct Row {
 }
 
 #[derive(Serialize)]
-struct Dumped {
+struct DumpedFile {
     file: String,
-    records: Vec<Row>,
+    records: Vec<RecordRow>,
     damage: Option<String>,
 }
 
-impl Render for Dumped {
+impl Render for DumpedFile {
     fn text(&self, text: &mut Text) {
         text.line(format!("{}:", self.file));
         for row in &self.records {
@@ -63,8 +63,8 @@ impl Render for Dumped {
             let version = row.version.map(|version| format!(" v{version}")).unwrap_or_default();
             text.line(format!("  {:>6} {}{version}{data}", row.offset, row.kind));
         }
-        if let Some(damage) = &self.damage {
-            text.line(format!("  CORRUPT: {damage}"));
+        if let Some(corruption) = &self.damage {
+            text.line(format!("  CORRUPT: {corruption}"));
         }
     }
 }
@@ -79,15 +79,16 @@ pub(crate) fn run(command: MetadataCommand, terminal: Terminal) -> Result<Exit, 
 fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let mut files = Vec::new();
     for path in &args.files {
-        let mut found = files_of(path)?;
+        let mut found = list_files(path)?;
         let inner = path.join("__cluster_metadata-0");
         if inner.is_dir() {
-            found.extend(files_of(&inner)?);
+            found.extend(list_files(&inner)?);
         }
-        let of_metadata = |path: &PathBuf| {
-            path.extension().is_some_and(|end| end == "log" || end == "checkpoint")
+        let is_metadata_file = |path: &PathBuf| {
+            path.extension()
+                .is_some_and(|extension| extension == "log" || extension == "checkpoint")
         };
-        files.extend(found.into_iter().filter(of_metadata));
+        files.extend(found.into_iter().filter(is_metadata_file));
     }
     if files.is_empty() {
         return Err(Failure::new(Exit::NotFound, "no .log or .checkpoint files found"));
@@ -96,14 +97,14 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let only = args.only.map(|text| text.to_lowercase());
     for path in &files {
         let mut dumped =
-            Dumped { file: path.display().to_string(), records: Vec::new(), damage: None };
-        let walked = walk(path, |_, batch, valid| {
+            DumpedFile { file: path.display().to_string(), records: Vec::new(), damage: None };
+        let walked = walk_segment(path, |_, batch, valid| {
             if valid {
                 rows(batch, &mut dumped.records);
             }
         });
         match walked {
-            Ok(damage) => dumped.damage = damage,
+            Ok(corruption) => dumped.damage = corruption,
             Err(failure) => {
                 failures.push(failure);
                 continue;
@@ -113,17 +114,17 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
             dumped.records.retain(|row| row.kind.to_lowercase().contains(only));
         }
         terminal.print(&dumped)?;
-        if let Some(damage) = &dumped.damage {
-            let message = format!("{}: {damage}", path.display());
+        if let Some(corruption) = &dumped.damage {
+            let message = format!("{}: {corruption}", path.display());
             failures.push(Failure::new(Exit::Unhealthy, message));
         }
     }
-    Ok(partly(terminal, files.len(), failures))
+    Ok(report_failures(terminal, files.len(), failures))
 }
 
-fn rows(batch: &Batch, rows: &mut Vec<Row>) {
+fn rows(batch: &Batch, rows: &mut Vec<RecordRow>) {
     let epoch = batch.header().leader_epoch.map(|epoch| epoch.0);
-    let unreadable = |offset: u64, error: String| Row {
+    let unreadable = |offset: u64, error: String| RecordRow {
         offset,
         epoch,
         kind: "unreadable".to_owned(),
@@ -144,13 +145,13 @@ fn rows(batch: &Batch, rows: &mut Vec<Row>) {
         if batch.header().attributes.is_control() {
             let kind = ControlType::of(&record);
             let kind = kind.map_or_else(|error| error.to_string(), |kind| format!("{kind:?}"));
-            rows.push(Row { offset, epoch, kind, version: None, data: Value::Null });
+            rows.push(RecordRow { offset, epoch, kind, version: None, data: Value::Null });
             continue;
         }
-        match read(record.value.unwrap_or_default()) {
+        match decode_record(record.value.unwrap_or_default()) {
             Ok((record, data)) => {
                 let name = record.message().name();
-                rows.push(Row {
+                rows.push(RecordRow {
                     offset,
                     epoch,
                     kind: name.strip_suffix("Record").unwrap_or(name).to_owned(),
@@ -166,7 +167,7 @@ fn rows(batch: &Batch, rows: &mut Vec<Row>) {
 static RECORDS: Table = Table::new(ottla_metadata::SCHEMA);
 
 /// Decodes a record, and also returns its fields as JSON.
-fn read(value: Bytes) -> Result<(Record, Value), DecodeError> {
+fn decode_record(value: Bytes) -> Result<(Record, Value), DecodeError> {
     let record = Record::decode(value.clone())?;
     let mut reader = Reader::new(value);
     for part in ["frame version", "type", "version"] {
@@ -192,11 +193,11 @@ mod tests {
 
     fn check(record: impl Into<MetadataRecord>, version: i16, expected: Value) {
         let record = Record::versioned(record, version);
-        assert_eq!(read(record.encode().unwrap()), Ok((record, expected)));
+        assert_eq!(decode_record(record.encode().unwrap()), Ok((record, expected)));
     }
 
     #[test]
-    fn records_have_all_their_fields() {
+    fn json_includes_all_record_fields() {
         let topic = generated::TopicRecord { name: "a\"b".into(), topic_id: Uuid::ONE };
         check(topic, 0, json!({"name": "a\"b", "topic_id": "AAAAAAAAAAAAAAAAAAAAAQ"}));
         let change = generated::PartitionChangeRecord {

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_console::MetadataFiles;
+use ottla_cli_support::MetadataFiles;
 use ottla_types::Offset;
 use serde::Serialize;
 
@@ -26,7 +26,7 @@ pub(crate) struct HashArgs {
 }
 
 #[derive(Serialize)]
-struct Hashed {
+struct HashReport {
     hash: String,
     /// The value of the `ottla_metadata_hash` metric for this metadata.
     metric: u32,
@@ -34,7 +34,7 @@ struct Hashed {
     epoch: u32,
 }
 
-impl Render for Hashed {
+impl Render for HashReport {
     fn text(&self, text: &mut Text) {
         text.field("hash", &self.hash);
         text.field("metric", self.metric.to_string());
@@ -45,13 +45,13 @@ impl Render for Hashed {
 
 pub(crate) fn run(args: &HashArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let limit = args.offset.map(Offset);
-    let read = MetadataFiles::read(&args.directory, limit).map_err(|unusable| {
-        let exit = match unusable.error.kind() {
+    let read = MetadataFiles::read(&args.directory, limit).map_err(|failure| {
+        let exit = match failure.error.kind() {
             ErrorKind::NotFound => Exit::NotFound,
             ErrorKind::InvalidData => Exit::Unhealthy,
             _ => Exit::Failed,
         };
-        Failure::new(exit, unusable.to_string())
+        Failure::new(exit, failure.to_string())
     });
     let image = read?.image;
     if let Some(limit) = limit.filter(|limit| image.end() != *limit) {
@@ -60,7 +60,7 @@ pub(crate) fn run(args: &HashArgs, terminal: Terminal) -> Result<Exit, Failure> 
         return Err(Failure::new(Exit::NotFound, text));
     }
     let hash = image.hash();
-    terminal.print(&Hashed {
+    terminal.print(&HashReport {
         hash: hash.to_string(),
         metric: hash.short(),
         end_offset: image.end().0,

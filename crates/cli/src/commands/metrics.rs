@@ -16,13 +16,13 @@ use crate::terminal::Terminal;
 #[derive(Debug, Subcommand)]
 pub(crate) enum MetricsCommand {
     /// List metrics with their type and description
-    List(Chosen),
+    List(MetricSelector),
     /// Show current values
-    Get(Chosen),
+    Get(MetricSelector),
     /// Show values and per-second rates repeatedly, until Ctrl-C
     Watch {
         #[command(flatten)]
-        chosen: Chosen,
+        chosen: MetricSelector,
 
         /// Seconds between samples
         #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
@@ -36,7 +36,7 @@ pub(crate) enum MetricsCommand {
 
 /// Selects a node and a subset of its metrics.
 #[derive(Debug, Args)]
-pub(crate) struct Chosen {
+pub(crate) struct MetricSelector {
     /// Substrings of names or labels, such as consumergroup_lag or topic="orders"; a series must contain all of them
     #[arg(value_name = "PART")]
     parts: Vec<String>,
@@ -46,13 +46,13 @@ pub(crate) struct Chosen {
 }
 
 #[derive(Serialize)]
-struct Family {
+struct MetricFamily {
     name: String,
     kind: String,
     meaning: String,
 }
 
-impl TableRow for Family {
+impl TableRow for MetricFamily {
     const HEADER: &'static [&'static str] = &["name", "kind", "meaning"];
 
     fn cells(&self) -> Vec<String> {
@@ -72,13 +72,13 @@ struct Series {
 
 impl Render for Vec<Series> {
     fn text(&self, text: &mut Text) {
-        let watched = self.iter().any(|one| one.per_second.is_some());
+        let has_rates = self.iter().any(|sample| sample.per_second.is_some());
         let header: &[&str] =
-            if watched { &["series", "value", "per second"] } else { &["series", "value"] };
+            if has_rates { &["series", "value", "per second"] } else { &["series", "value"] };
         let mut table = Table::new(header);
         for Series { series, value, per_second } in self {
-            let gained = watched.then(|| format!("{:.1}", per_second.unwrap_or_default()));
-            table.row([series.clone(), value.to_string()].into_iter().chain(gained));
+            let rate = has_rates.then(|| format!("{:.1}", per_second.unwrap_or_default()));
+            table.row([series.clone(), value.to_string()].into_iter().chain(rate));
         }
         text.table(&table);
     }
@@ -88,25 +88,26 @@ pub(crate) async fn run(command: MetricsCommand, terminal: Terminal) -> Result<E
     match command {
         MetricsCommand::List(chosen) => {
             let families = families(&chosen.read().await?, &chosen.parts);
-            terminal.print(&found(families, &chosen.parts)?)?;
+            terminal.print(&require_matches(families, &chosen.parts)?)?;
         }
         MetricsCommand::Get(chosen) => {
             let values = values(&chosen.read().await?, &chosen.parts);
-            terminal.print(&found(values, &chosen.parts)?)?;
+            terminal.print(&require_matches(values, &chosen.parts)?)?;
         }
         MetricsCommand::Watch { chosen, interval, count } => {
-            let mut before = BTreeMap::new();
-            let mut looks = tokio::time::interval(Duration::from_secs(interval));
-            for look in 0..count.unwrap_or(u64::MAX) {
-                looks.tick().await;
-                let mut now = found(values(&chosen.read().await?, &chosen.parts), &chosen.parts)?;
-                for one in &mut now {
-                    let old = before.insert(one.series.clone(), one.value);
+            let mut previous = BTreeMap::new();
+            let mut ticker = tokio::time::interval(Duration::from_secs(interval));
+            for iteration in 0..count.unwrap_or(u64::MAX) {
+                ticker.tick().await;
+                let mut now =
+                    require_matches(values(&chosen.read().await?, &chosen.parts), &chosen.parts)?;
+                for sample in &mut now {
+                    let old = previous.insert(sample.series.clone(), sample.value);
                     let seconds = Duration::from_secs(interval).as_secs_f64();
-                    one.per_second = old.map(|old: f64| (one.value - old) / seconds);
+                    sample.per_second = old.map(|old: f64| (sample.value - old) / seconds);
                 }
-                if look > 0 {
-                    terminal.say("");
+                if iteration > 0 {
+                    terminal.info("");
                 }
                 terminal.print(&now)?;
             }
@@ -115,13 +116,13 @@ pub(crate) async fn run(command: MetricsCommand, terminal: Terminal) -> Result<E
     Ok(Exit::Ok)
 }
 
-impl Chosen {
+impl MetricSelector {
     async fn read(&self) -> Result<String, Failure> {
-        Ok(String::from_utf8_lossy(&self.http.ask("/metrics", None).await?).into_owned())
+        Ok(String::from_utf8_lossy(&self.http.send("/metrics", None).await?).into_owned())
     }
 }
 
-fn found<T>(all: Vec<T>, parts: &[String]) -> Result<Vec<T>, Failure> {
+fn require_matches<T>(all: Vec<T>, parts: &[String]) -> Result<Vec<T>, Failure> {
     if all.is_empty() {
         let message = format!("no metric matches {}", parts.join(" and "));
         let hint = "Run `ottla metrics list` to see all metric names.";
@@ -130,30 +131,30 @@ fn found<T>(all: Vec<T>, parts: &[String]) -> Result<Vec<T>, Failure> {
     Ok(all)
 }
 
-fn has(text: &str, parts: &[String]) -> bool {
+fn contains_all(text: &str, parts: &[String]) -> bool {
     parts.iter().all(|part| text.contains(part.as_str()))
 }
 
-fn families(text: &str, parts: &[String]) -> Vec<Family> {
-    let mut meanings = BTreeMap::new();
+fn families(text: &str, parts: &[String]) -> Vec<MetricFamily> {
+    let mut descriptions = BTreeMap::new();
     let mut families = Vec::new();
     for line in text.lines() {
         if let Some((name, meaning)) =
             line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' '))
         {
-            meanings.insert(name, meaning);
+            descriptions.insert(name, meaning);
         }
         let kind = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '));
-        if let Some((name, kind)) = kind.filter(|(name, _)| has(name, parts)) {
-            let meaning = meanings.get(name).copied().unwrap_or_default().to_owned();
-            families.push(Family { name: name.to_owned(), kind: kind.to_owned(), meaning });
+        if let Some((name, kind)) = kind.filter(|(name, _)| contains_all(name, parts)) {
+            let meaning = descriptions.get(name).copied().unwrap_or_default().to_owned();
+            families.push(MetricFamily { name: name.to_owned(), kind: kind.to_owned(), meaning });
         }
     }
     families
 }
 
 fn values(text: &str, parts: &[String]) -> Vec<Series> {
-    let lines = text.lines().filter(|line| !line.starts_with('#') && has(line, parts));
+    let lines = text.lines().filter(|line| !line.starts_with('#') && contains_all(line, parts));
     let series = |line: &str| {
         let (series, value) = line.rsplit_once(' ')?;
         Some(Series { series: series.to_owned(), value: value.parse().ok()?, per_second: None })
@@ -169,11 +170,12 @@ mod tests {
                         lag{group=\"c\"} NaN\n# TYPE seen counter\nseen 1.5\n";
 
     #[test]
-    fn series_are_found_by_parts() {
+    fn series_are_filtered_by_substrings() {
         let check = |parts: &[&str], expected: &[(&str, f64)]| {
             let parts: Vec<_> = parts.iter().map(|part| (*part).to_owned()).collect();
             let all = values(TEXT, &parts);
-            let all: Vec<_> = all.iter().map(|one| (one.series.as_str(), one.value)).collect();
+            let all: Vec<_> =
+                all.iter().map(|sample| (sample.series.as_str(), sample.value)).collect();
             assert_eq!(all, expected, "{parts:?}");
         };
         check(&["a b"], &[("lag{group=\"a b\"}", 3.0)]);
@@ -183,9 +185,10 @@ mod tests {
     }
 
     #[test]
-    fn families_have_their_meaning() {
+    fn families_include_help_text() {
         let all = families(TEXT, &[]);
-        let all: Vec<_> = all.iter().map(|one| (&*one.name, &*one.kind, &*one.meaning)).collect();
+        let all: Vec<_> =
+            all.iter().map(|sample| (&*sample.name, &*sample.kind, &*sample.meaning)).collect();
         assert_eq!(all, [("lag", "gauge", "Records behind."), ("seen", "counter", "")]);
     }
 }

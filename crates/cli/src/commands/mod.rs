@@ -20,11 +20,11 @@ pub(crate) mod log;
 pub(crate) mod metadata;
 mod metadata_hash;
 pub(crate) mod metrics;
-mod moves;
 pub(crate) mod partition;
 pub(crate) mod produce;
 pub(crate) mod quorum;
 pub(crate) mod quota;
+mod reassignment;
 pub(crate) mod security;
 pub(crate) mod storage;
 pub(crate) mod top;
@@ -36,14 +36,14 @@ pub(crate) mod version;
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
-/// Reports the failures of an operation on `asked` resources, and returns the overall exit code.
-pub(crate) fn partly(terminal: Terminal, asked: usize, failures: Vec<Failure>) -> Exit {
+/// Reports the failures of an operation on `total` resources, and returns the overall exit code.
+pub(crate) fn report_failures(terminal: Terminal, total: usize, failures: Vec<Failure>) -> Exit {
     for failure in &failures {
-        terminal.fail(failure);
+        terminal.report_failure(failure);
     }
     match failures.first() {
         None => Exit::Ok,
-        Some(first) if failures.len() == asked => first.exit,
-        Some(_) => Exit::Partly,
+        Some(first) if failures.len() == total => first.exit,
+        Some(_) => Exit::PartialFailure,
     }
 }

@@ -3,22 +3,24 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, Subcommand};
+use ottla_cli_support::counted;
+use ottla_cli_support::throttle;
 use ottla_client::{
     Admin, ClusterMetadata, Election, PartitionMetadata, Reassignment, TopicMetadata,
     TopicPartition,
 };
-use ottla_console::counted;
-use ottla_console::throttle;
 use ottla_types::{ErrorCode, NodeId};
 use serde::Serialize;
 
-use super::moves::{Extent, Move, Planner, announce, carry_out_within};
-use super::partly;
+use super::reassignment::{
+    ExecutionMode, PlacementPlanner, PlannedReassignment, announce_plan, execute_throttled,
+};
+use super::report_failures;
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{TableRow, list, maybe};
-use crate::suggest::with_name;
+use crate::output::{TableRow, list, or_dash};
+use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
 
 /// Commands of `ottla partition`.
@@ -80,15 +82,19 @@ pub(crate) struct MoveArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ThrottleArgs {
     /// Throttle in bytes per second per broker, or none to remove it
-    #[arg(value_name = "BYTES|none", value_parser = read_limit)]
-    limit: Limit,
+    #[arg(value_name = "BYTES|none", value_parser = parse_throttle_rate)]
+    limit: ThrottleRate,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Limit(Option<u64>);
+struct ThrottleRate(Option<u64>);
 
-fn read_limit(text: &str) -> Result<Limit, std::num::ParseIntError> {
-    if text == "none" { Ok(Limit(None)) } else { text.parse().map(|bytes| Limit(Some(bytes))) }
+fn parse_throttle_rate(text: &str) -> Result<ThrottleRate, std::num::ParseIntError> {
+    if text == "none" {
+        Ok(ThrottleRate(None))
+    } else {
+        text.parse().map(|bytes| ThrottleRate(Some(bytes)))
+    }
 }
 
 /// Arguments of `ottla partition elect`.
@@ -118,13 +124,13 @@ pub(crate) async fn run(
         PartitionCommand::List(args) => list_partitions(&admin, &args, terminal).await,
         PartitionCommand::Move(args) if args.cancel => cancel(&admin, &args, terminal).await,
         PartitionCommand::Move(args) => move_partitions(&admin, &args, terminal).await,
-        PartitionCommand::Throttle(args) => set_limit(&admin, args.limit, terminal).await,
+        PartitionCommand::Throttle(args) => set_throttle(&admin, args.limit, terminal).await,
         PartitionCommand::Elect(args) => elect(&admin, &args, terminal).await,
     }
 }
 
 #[derive(Serialize)]
-struct Row {
+struct PartitionRow {
     topic: String,
     partition: u32,
     leader: Option<u32>,
@@ -135,7 +141,7 @@ struct Row {
     state: &'static str,
 }
 
-impl TableRow for Row {
+impl TableRow for PartitionRow {
     const HEADER: &'static [&'static str] =
         &["topic", "partition", "leader", "replicas", "in sync", "adding", "removing", "state"];
 
@@ -143,7 +149,7 @@ impl TableRow for Row {
         vec![
             self.topic.clone(),
             self.partition.to_string(),
-            maybe(self.leader),
+            or_dash(self.leader),
             list(&self.replicas),
             list(&self.isr),
             list(&self.adding),
@@ -161,25 +167,25 @@ async fn list_partitions(
     let metadata = admin.client().metadata(None, false).await?;
     let moving = reassignments(admin).await?;
     let mut rows = Vec::new();
-    for topic in chosen(&metadata, &args.topics)? {
+    for topic in select_topics(&metadata, &args.topics)? {
         for partition in &topic.partitions {
-            let of = TopicPartition::new(topic.name.as_str(), partition.index);
-            let moving = moving.get(&of);
+            let topic_partition = TopicPartition::new(topic.name.as_str(), partition.index);
+            let moving = moving.get(&topic_partition);
             let healthy = is_healthy(partition, moving);
             if (args.unhealthy && healthy) || (args.moving && moving.is_none()) {
                 continue;
             }
-            let of_move = |ids: fn(&Reassignment) -> &Vec<NodeId>| {
-                moving.map(|moving| raw(ids(moving))).unwrap_or_default()
+            let reassignment_ids = |ids: fn(&Reassignment) -> &Vec<NodeId>| {
+                moving.map(|moving| raw_ids(ids(moving))).unwrap_or_default()
             };
-            rows.push(Row {
+            rows.push(PartitionRow {
                 topic: topic.name.clone(),
                 partition: partition.index.0,
                 leader: partition.leader.map(|id| id.0),
-                replicas: raw(&partition.replicas),
-                isr: raw(&partition.isr),
-                adding: of_move(|moving| &moving.adding),
-                removing: of_move(|moving| &moving.removing),
+                replicas: raw_ids(&partition.replicas),
+                isr: raw_ids(&partition.isr),
+                adding: reassignment_ids(|moving| &moving.adding),
+                removing: reassignment_ids(|moving| &moving.removing),
                 state: match partition.leader {
                     None => "offline",
                     Some(_) if !healthy => "under-replicated",
@@ -193,15 +199,15 @@ async fn list_partitions(
     Ok(Exit::Ok)
 }
 
-fn raw(ids: &[NodeId]) -> Vec<u32> {
+fn raw_ids(ids: &[NodeId]) -> Vec<u32> {
     ids.iter().map(|id| id.0).collect()
 }
 
 /// Whether the partition has a leader and all its replicas are in sync, ignoring replicas that a reassignment is
 /// adding.
 pub(super) fn is_healthy(partition: &PartitionMetadata, moving: Option<&Reassignment>) -> bool {
-    let new = moving.map(|moving| moving.adding.as_slice()).unwrap_or_default();
-    let in_sync = |id: &NodeId| partition.isr.contains(id) || new.contains(id);
+    let adding = moving.map(|moving| moving.adding.as_slice()).unwrap_or_default();
+    let in_sync = |id: &NodeId| partition.isr.contains(id) || adding.contains(id);
     partition.leader.is_some() && partition.replicas.iter().all(in_sync)
 }
 
@@ -217,7 +223,7 @@ pub(super) async fn reassignments(
 }
 
 /// The named topics, or all topics if `names` is empty, sorted by name.
-fn chosen<'m>(
+fn select_topics<'m>(
     metadata: &'m ClusterMetadata,
     names: &[String],
 ) -> Result<Vec<&'m TopicMetadata>, Failure> {
@@ -226,7 +232,7 @@ fn chosen<'m>(
         let found = metadata.topic(name).ok_or_else(|| {
             let all = metadata.topics.iter().map(|topic| topic.name.as_str());
             let failure = Failure::new(Exit::NotFound, format!("topic {name} does not exist"));
-            with_name(name, all, failure)
+            with_suggestion(name, all, failure)
         });
         topics.push(found?);
     }
@@ -238,22 +244,22 @@ fn chosen<'m>(
 }
 
 /// The partitions selected by the arguments.
-fn asked<'m>(
+fn select_partitions<'m>(
     metadata: &'m ClusterMetadata,
     args: &MoveArgs,
 ) -> Result<Vec<&'m PartitionMetadata>, Failure> {
-    let topics = chosen(metadata, std::slice::from_ref(&args.topic))?;
+    let topics = select_topics(metadata, std::slice::from_ref(&args.topic))?;
     let all: Vec<_> = topics.into_iter().flat_map(|topic| &topic.partitions).collect();
     if let Some(missing) =
-        args.partitions.iter().find(|wanted| !all.iter().any(|one| one.index.0 == **wanted))
+        args.partitions.iter().find(|index| !all.iter().any(|it| it.index.0 == **index))
     {
         let message = format!("topic {} has no partition {missing}", args.topic);
         return Err(Failure::new(Exit::NotFound, message));
     }
-    let is_asked = |one: &&PartitionMetadata| {
-        args.partitions.is_empty() || args.partitions.contains(&one.index.0)
+    let is_selected = |it: &&PartitionMetadata| {
+        args.partitions.is_empty() || args.partitions.contains(&it.index.0)
     };
-    Ok(all.into_iter().filter(is_asked).collect())
+    Ok(all.into_iter().filter(is_selected).collect())
 }
 
 async fn move_partitions(
@@ -262,12 +268,12 @@ async fn move_partitions(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
-    let mut planner = Planner::new(&metadata);
-    let mut moves = Vec::new();
-    for (turn, partition) in asked(&metadata, args)?.into_iter().enumerate() {
+    let mut planner = PlacementPlanner::new(&metadata);
+    let mut plan = Vec::new();
+    for (rotation, partition) in select_partitions(&metadata, args)?.into_iter().enumerate() {
         let to = match args.replication_factor {
             Some(factor) => {
-                planner.resized(&partition.replicas, factor.into()).ok_or_else(|| {
+                planner.resize(&partition.replicas, factor.into()).ok_or_else(|| {
                     let live = metadata.brokers.len();
                     let message =
                         format!("replication factor {factor} is larger than the number of live brokers ({live})");
@@ -276,80 +282,88 @@ async fn move_partitions(
             }
             None => {
                 let mut to: Vec<NodeId> = args.to.iter().copied().map(NodeId).collect();
-                let turn = turn % to.len().max(1);
-                to.rotate_left(turn);
+                let rotation = rotation % to.len().max(1);
+                to.rotate_left(rotation);
                 to
             }
         };
         if to != partition.replicas {
-            let of = TopicPartition::new(args.topic.as_str(), partition.index);
-            moves.push(Move { partition: of, from: partition.replicas.clone(), to });
+            let topic_partition = TopicPartition::new(args.topic.as_str(), partition.index);
+            plan.push(PlannedReassignment {
+                partition: topic_partition,
+                from: partition.replicas.clone(),
+                to,
+            });
         }
     }
-    let extent = match (args.dry_run, args.no_wait) {
-        (true, _) => Extent::Planned,
-        (_, true) => Extent::Begun,
-        _ => Extent::Done,
+    let mode = match (args.dry_run, args.no_wait) {
+        (true, _) => ExecutionMode::DryRun,
+        (_, true) => ExecutionMode::NoWait,
+        _ => ExecutionMode::Wait,
     };
     if !args.dry_run {
-        announce(terminal, &moves);
+        announce_plan(terminal, &plan);
     }
-    carry_out_within(args.throttle, admin, &moves, extent, terminal).await
+    execute_throttled(args.throttle, admin, &plan, mode, terminal).await
 }
 
 async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
     let moving = reassignments(admin).await?;
-    let partitions = asked(&metadata, args)?.into_iter();
-    let given_up: Vec<_> = partitions
-        .map(|one| TopicPartition::new(args.topic.as_str(), one.index))
-        .filter(|of| moving.contains_key(of))
-        .map(|of| (of, None))
+    let partitions = select_partitions(&metadata, args)?.into_iter();
+    let cancellations: Vec<_> = partitions
+        .map(|it| TopicPartition::new(args.topic.as_str(), it.index))
+        .filter(|topic_partition| moving.contains_key(topic_partition))
+        .map(|topic_partition| (topic_partition, None))
         .collect();
-    let count = counted(given_up.len(), "reassignment");
-    if args.dry_run || given_up.is_empty() {
-        terminal.say(format!("{count} would be cancelled"));
+    let count = counted(cancellations.len(), "reassignment");
+    if args.dry_run || cancellations.is_empty() {
+        terminal.info(format!("{count} would be cancelled"));
         return Ok(Exit::Ok);
     }
     let mut failures = Vec::new();
-    for (_, result) in admin.alter_reassignments(&given_up, true).await? {
+    for (_, result) in admin.alter_reassignments(&cancellations, true).await? {
         failures.extend(result.err().map(Failure::from));
     }
-    let done = given_up.len() - failures.len();
-    terminal.say(format!("cancelled {}", counted(done, "reassignment")));
-    Ok(partly(terminal, given_up.len(), failures))
+    let done = cancellations.len() - failures.len();
+    terminal.info(format!("cancelled {}", counted(done, "reassignment")));
+    Ok(report_failures(terminal, cancellations.len(), failures))
 }
 
-async fn set_limit(admin: &Admin, limit: Limit, terminal: Terminal) -> Result<Exit, Failure> {
-    if let Limit(Some(rate)) = limit {
+async fn set_throttle(
+    admin: &Admin,
+    limit: ThrottleRate,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    if let ThrottleRate(Some(rate)) = limit {
         let moving = admin.list_reassignments(None).await?;
-        throttle::limit(admin, &throttle::moves(&moving, &[], &BTreeMap::new()), rate).await?;
+        throttle::apply(admin, &throttle::moves(&moving, &[], &BTreeMap::new()), rate).await?;
         let count = counted(moving.len(), "reassignment");
-        terminal.say(format!("throttled {count} to {rate} bytes per second per broker"));
+        terminal.info(format!("throttled {count} to {rate} bytes per second per broker"));
         return Ok(Exit::Ok);
     }
     let brokers = admin.describe_cluster().await?.brokers;
     throttle::clear_brokers(admin, brokers.iter().map(|node| node.id.to_wire())).await?;
     let mut cleared = 0;
     for topic in admin.client().metadata(None, false).await?.topics {
-        if throttle::is_limited(admin, &topic.name).await? {
+        if throttle::is_throttled(admin, &topic.name).await? {
             throttle::clear_topics(admin, [topic.name.as_str()]).await?;
             cleared += 1;
         }
     }
     terminal
-        .say(format!("removed the throttles from all brokers and {}", counted(cleared, "topic")));
+        .info(format!("removed the throttles from all brokers and {}", counted(cleared, "topic")));
     Ok(Exit::Ok)
 }
 
 #[derive(Serialize)]
-struct Elected {
+struct ElectionRow {
     topic: String,
     partition: u32,
     result: String,
 }
 
-impl TableRow for Elected {
+impl TableRow for ElectionRow {
     const HEADER: &'static [&'static str] = &["topic", "partition", "result"];
 
     fn cells(&self) -> Vec<String> {
@@ -359,28 +373,31 @@ impl TableRow for Elected {
 
 async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
-    let needs = |one: &&PartitionMetadata| match args.unclean {
-        true => one.leader.is_none(),
-        false => one.leader != one.replicas.first().copied(),
+    let needs_election = |it: &&PartitionMetadata| match args.unclean {
+        true => it.leader.is_none(),
+        false => it.leader != it.replicas.first().copied(),
     };
-    let mut wanted = Vec::new();
-    for topic in chosen(&metadata, &args.topics)? {
-        let partitions = topic.partitions.iter().filter(needs);
-        wanted.extend(partitions.map(|one| TopicPartition::new(topic.name.as_str(), one.index)));
+    let mut targets = Vec::new();
+    for topic in select_topics(&metadata, &args.topics)? {
+        let partitions = topic.partitions.iter().filter(needs_election);
+        targets.extend(partitions.map(|it| TopicPartition::new(topic.name.as_str(), it.index)));
     }
-    let row = |of: &TopicPartition, result: &str| Elected {
-        topic: of.topic.clone(),
-        partition: of.partition.0,
+    let row = |topic_partition: &TopicPartition, result: &str| ElectionRow {
+        topic: topic_partition.topic.clone(),
+        partition: topic_partition.partition.0,
         result: result.to_owned(),
     };
-    if args.dry_run || wanted.is_empty() {
-        let rows: Vec<_> = wanted.iter().map(|of| row(of, "would be elected")).collect();
+    if args.dry_run || targets.is_empty() {
+        let rows: Vec<_> = targets
+            .iter()
+            .map(|topic_partition| row(topic_partition, "would be elected"))
+            .collect();
         terminal.print(&rows)?;
         return Ok(Exit::Ok);
     }
     let mut election = Election::Preferred;
     if args.unclean {
-        let count = counted(wanted.len(), "partition");
+        let count = counted(targets.len(), "partition");
         let question = format!(
             "Run an unclean election for {count}? Records missing from the elected replica will be lost."
         );
@@ -388,18 +405,18 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
         election = Election::Unclean;
     }
     let (mut rows, mut failures) = (Vec::new(), Vec::new());
-    for (of, result) in admin.elect_leaders(election, Some(&wanted)).await? {
+    for (topic_partition, result) in admin.elect_leaders(election, Some(&targets)).await? {
         match result {
-            Ok(()) => rows.push(row(&of, "elected")),
-            Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded => {
-                rows.push(row(&of, "not needed"));
+            Ok(()) => rows.push(row(&topic_partition, "elected")),
+            Err(rejection) if rejection.code == ErrorCode::ElectionNotNeeded => {
+                rows.push(row(&topic_partition, "not needed"));
             }
-            Err(refusal) => {
-                rows.push(row(&of, refusal.code.name()));
-                failures.push(Failure::from(refusal));
+            Err(rejection) => {
+                rows.push(row(&topic_partition, rejection.code.name()));
+                failures.push(Failure::from(rejection));
             }
         }
     }
     terminal.print(&rows)?;
-    Ok(partly(terminal, wanted.len(), failures))
+    Ok(report_failures(terminal, targets.len(), failures))
 }

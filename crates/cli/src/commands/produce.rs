@@ -10,21 +10,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
+use ottla_cli_support::Signals;
+use ottla_cli_support::{counted, decode_text, wait_until_sent};
 use ottla_client::{
     Acknowledged, Acks, ClientError, Delivery, OutgoingRecord, Producer, ProducerOptions,
 };
-use ottla_console::Signals;
-use ottla_console::{counted, text_of, wait_until_sent};
 use ottla_record::Compression;
 use ottla_types::PartitionIndex;
 use serde::Serialize;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::args::{ConnectionArgs, key_value};
+use crate::args::{ConnectionArgs, parse_key_value};
 use crate::connect::client;
-use crate::exit::{Exit, Failure, of_code};
+use crate::exit::{Exit, Failure, exit_for_code};
 use crate::output::{Render, Text};
-use crate::suggest::{is_missing, with_topic};
+use crate::suggest::{is_missing, with_topic_suggestion};
 use crate::terminal::Terminal;
 use ottla_types::ErrorCode;
 
@@ -46,7 +46,7 @@ pub(crate) struct ProduceArgs {
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
     /// Add a header to all records (repeatable)
-    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     headers: Vec<(String, String)>,
     /// Send to this partition; by default, records are partitioned by key, and records without a key are spread across
     /// partitions
@@ -84,13 +84,13 @@ enum AcksArg {
 }
 
 #[derive(Serialize)]
-struct Produced {
+struct ProduceSummary {
     topic: String,
     records: u64,
     bytes: u64,
 }
 
-impl Render for Produced {
+impl Render for ProduceSummary {
     fn text(&self, _: &mut Text) {}
 }
 
@@ -100,26 +100,26 @@ pub(crate) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let client = client(connection)?;
-    let patience = Duration::from_secs(connection.timeout.max(1));
-    let (lines, bar) = open(&args, terminal)?;
-    let producer = Producer::new(client.clone(), options(&args, patience));
-    let mut sending = Sending {
+    let timeout = Duration::from_secs(connection.timeout.max(1));
+    let (lines, bar) = open_input(&args, terminal)?;
+    let producer = Producer::new(client.clone(), options(&args, timeout));
+    let mut sender = LineProducer {
         producer,
-        waiting: VecDeque::new(),
-        line: 0,
-        lost: None,
+        pending: VecDeque::new(),
+        line_number: 0,
+        first_error: None,
         unacknowledged: 0,
-        done: Produced { topic: args.topic.clone(), records: 0, bytes: 0 },
+        summary: ProduceSummary { topic: args.topic.clone(), records: 0, bytes: 0 },
     };
     let mut signals = Signals::new()?;
-    let fed = tokio::select! {
-        fed = sending.feed(&args, lines, &bar) => Some(fed),
+    let send_result = tokio::select! {
+        send_result = sender.send_lines(&args, lines, &bar) => Some(send_result),
         _ = signals.next() => None,
     };
     // Flush the records read before EOF, an invalid line or Ctrl-C; a second Ctrl-C stops waiting for them.
     tokio::select! {
         // A request sent just before the delivery timeout may take another full timeout.
-        () = sending.settle_all(patience * 2 + patience / 4) => {
+        () = sender.await_all(timeout * 2 + timeout / 4) => {
             if matches!(args.acks, AcksArg::Zero) {
                 wait_until_sent(&client, &args.topic).await;
             }
@@ -127,24 +127,24 @@ pub(crate) async fn run(
         _ = signals.next() => {}
     }
     bar.finish_and_clear();
-    let interrupted = fed.is_none();
-    if let Some(failure) = sending.failure(args.whole, fed.unwrap_or(Ok(()))) {
-        let missing = failure.exit == Exit::NotFound;
-        return Err(if missing {
-            with_topic(&client, &args.topic, failure).await
+    let interrupted = send_result.is_none();
+    if let Some(failure) = sender.failure(args.whole, send_result.unwrap_or(Ok(()))) {
+        let is_not_found = failure.exit == Exit::NotFound;
+        return Err(if is_not_found {
+            with_topic_suggestion(&client, &args.topic, failure).await
         } else {
             failure
         });
     }
     if !matches!(terminal.format(), crate::args::OutputFormat::Text) {
-        terminal.print(&sending.done)?;
+        terminal.print(&sender.summary)?;
     } else if interrupted || terminal.shows_progress() {
-        terminal.say(format!("{} sent to {}", sending.arrived(), args.topic));
+        terminal.info(format!("{} sent to {}", sender.delivered_text(), args.topic));
     }
     Ok(if interrupted { Exit::Interrupted } else { Exit::Ok })
 }
 
-fn options(args: &ProduceArgs, patience: Duration) -> ProducerOptions {
+fn options(args: &ProduceArgs, timeout: Duration) -> ProducerOptions {
     let mut options = ProducerOptions::default();
     options.acks = match args.acks {
         AcksArg::Zero => Acks::None,
@@ -158,34 +158,34 @@ fn options(args: &ProduceArgs, patience: Duration) -> ProducerOptions {
         Codec::Lz4 => Compression::Lz4,
         Codec::Zstd => Compression::Zstd,
     };
-    options.delivery_timeout = patience;
+    options.delivery_timeout = timeout;
     options
 }
 
-struct Sending {
+struct LineProducer {
     producer: Producer,
     /// Unacknowledged records, with their line numbers.
-    waiting: VecDeque<(u64, Delivery)>,
+    pending: VecDeque<(u64, Delivery)>,
     /// Number of the last line read, starting at 1.
-    line: u64,
+    line_number: u64,
     /// Line number and error of the first record that failed.
-    lost: Option<(u64, Arc<ClientError>)>,
+    first_error: Option<(u64, Arc<ClientError>)>,
     unacknowledged: u64,
-    done: Produced,
+    summary: ProduceSummary,
 }
 
-impl Sending {
+impl LineProducer {
     /// Sends each line, stopping at the first one that is invalid or cannot be sent.
-    async fn feed(
+    async fn send_lines(
         &mut self,
         args: &ProduceArgs,
         mut lines: Lines,
         bar: &ProgressBar,
     ) -> Result<(), Failure> {
-        while self.lost.is_none()
+        while self.first_error.is_none()
             && let Some(line) = lines.recv().await
         {
-            self.line += 1;
+            self.line_number += 1;
             let line = line.map_err(|error| {
                 let name = args.file.as_ref().map(|path| path.display().to_string());
                 let name = name.unwrap_or_else(|| "standard input".to_owned());
@@ -194,104 +194,105 @@ impl Sending {
             let bytes = line.len() as u64;
             let record = record(args, line)?;
             let delivery = self.producer.send(&args.topic, record).await?;
-            self.waiting.push_back((self.line, delivery));
-            self.done.bytes += bytes;
+            self.pending.push_back((self.line_number, delivery));
+            self.summary.bytes += bytes;
             bar.inc(bytes);
-            self.settle_answered();
-            while WAITING_MAX < self.waiting.len() {
-                self.settle_oldest().await;
+            self.collect_completed();
+            while MAX_PENDING < self.pending.len() {
+                self.await_oldest().await;
             }
         }
         Ok(())
     }
 
-    /// Waits for outstanding acknowledgements; stops when none arrives within `patience`.
-    async fn settle_all(&mut self, mut patience: Duration) {
-        while !self.waiting.is_empty() {
-            if tokio::time::timeout(patience, self.settle_oldest()).await.is_err() {
+    /// Waits for outstanding acknowledgements; stops when none arrives within `timeout`.
+    async fn await_all(&mut self, mut timeout: Duration) {
+        while !self.pending.is_empty() {
+            if tokio::time::timeout(timeout, self.await_oldest()).await.is_err() {
                 break;
             }
             // The other records have been retried for at least as long, or are queued behind this one.
-            if self.lost.as_ref().is_some_and(|(_, error)| error.is_connection()) {
-                patience = Duration::ZERO;
+            if self.first_error.as_ref().is_some_and(|(_, error)| error.is_connection()) {
+                timeout = Duration::ZERO;
             }
         }
-        self.unacknowledged += self.waiting.len() as u64;
-        self.waiting.clear();
+        self.unacknowledged += self.pending.len() as u64;
+        self.pending.clear();
     }
 
     /// Waits for the oldest acknowledgement. Cancel-safe: a cancelled call loses no acknowledgement.
-    async fn settle_oldest(&mut self) {
-        let Some((line, oldest)) = self.waiting.front_mut() else { return };
-        let (line, fate) = (*line, oldest.await.ok());
-        self.waiting.pop_front();
-        self.note(line, fate);
+    async fn await_oldest(&mut self) {
+        let Some((line, oldest)) = self.pending.front_mut() else { return };
+        let (line, result) = (*line, oldest.await.ok());
+        self.pending.pop_front();
+        self.record_result(line, result);
     }
 
     /// Collects the acknowledgements that have already arrived, in line order.
-    fn settle_answered(&mut self) {
-        while let Some((line, oldest)) = self.waiting.front_mut() {
-            let (line, fate) = (*line, oldest.try_recv());
-            if matches!(fate, Err(TryRecvError::Empty)) {
+    fn collect_completed(&mut self) {
+        while let Some((line, oldest)) = self.pending.front_mut() {
+            let (line, result) = (*line, oldest.try_recv());
+            if matches!(result, Err(TryRecvError::Empty)) {
                 return;
             }
-            self.waiting.pop_front();
-            self.note(line, fate.ok());
+            self.pending.pop_front();
+            self.record_result(line, result.ok());
         }
     }
 
-    fn note(&mut self, line: u64, fate: Option<Fate>) {
-        match fate {
-            Some(Ok(_)) => self.done.records += 1,
+    fn record_result(&mut self, line: u64, result: Option<DeliveryResult>) {
+        match result {
+            Some(Ok(_)) => self.summary.records += 1,
             Some(Err(error)) => {
                 self.unacknowledged += 1;
-                self.lost.get_or_insert((line, error));
+                self.first_error.get_or_insert((line, error));
             }
             None => self.unacknowledged += 1,
         }
     }
 
-    fn arrived(&self) -> String {
-        counted(self.done.records, "record")
+    fn delivered_text(&self) -> String {
+        counted(self.summary.records, "record")
     }
 
     /// The error to report if not all records were delivered: the first failed line, the cause, and the number of
     /// records delivered.
-    fn failure(&self, whole: bool, fed: Result<(), Failure>) -> Option<Failure> {
-        let (line, mut failure) = match (&self.lost, fed) {
-            (Some((line, error)), _) => (*line, lost(error, &self.done.topic)),
-            (None, Err(failure)) => (self.line, failure),
+    fn failure(&self, whole: bool, send_result: Result<(), Failure>) -> Option<Failure> {
+        let (line, mut failure) = match (&self.first_error, send_result) {
+            (Some((line, error)), _) => (*line, delivery_failure(error, &self.summary.topic)),
+            (None, Err(failure)) => (self.line_number, failure),
             (None, Ok(())) if self.unacknowledged == 0 => return None,
-            (None, Ok(())) => {
-                (self.line, Failure::new(Exit::Connection, "some records were not acknowledged"))
-            }
+            (None, Ok(())) => (
+                self.line_number,
+                Failure::new(Exit::Connection, "some records were not acknowledged"),
+            ),
         };
         // A connection or read error on the first line is unrelated to that line, so omit the line number.
-        let begun = 1 < line || self.lost.is_some() || failure.exit == Exit::Usage;
-        if begun && !whole {
+        let has_started = 1 < line || self.first_error.is_some() || failure.exit == Exit::Usage;
+        if has_started && !whole {
             failure.message = format!("line {line}: {}", failure.message);
         }
-        if begun {
-            failure.message = format!("{}; {} delivered", failure.message, self.arrived());
+        if has_started {
+            failure.message = format!("{}; {} delivered", failure.message, self.delivered_text());
         }
         if 1 < self.unacknowledged {
             let count = self.unacknowledged;
             failure.message = format!("{}, {count} were not acknowledged", failure.message);
         }
-        if line < self.line {
+        if line < self.line_number {
             let hint = failure.hint.take().map(|hint| format!("{hint} ")).unwrap_or_default();
-            let last = self.line;
+            let last = self.line_number;
             failure.hint = Some(format!("{hint}Lines after line {last} were not sent."));
         }
         Some(failure)
     }
 }
 
-fn lost(error: &ClientError, topic: &str) -> Failure {
+fn delivery_failure(error: &ClientError, topic: &str) -> Failure {
     let exit = match is_missing(error.code()) {
         _ if error.is_connection() => Exit::Connection,
         true => Exit::NotFound,
-        false if error.code().map(of_code) == Some(Exit::Denied) => Exit::Denied,
+        false if error.code().map(exit_for_code) == Some(Exit::Denied) => Exit::Denied,
         false => Exit::Failed,
     };
     // InitProducerId fails with this code if the principal may not write to any topic.
@@ -306,19 +307,19 @@ fn lost(error: &ClientError, topic: &str) -> Failure {
 }
 
 /// The delivery result of a record.
-type Fate = Result<Acknowledged, Arc<ClientError>>;
+type DeliveryResult = Result<Acknowledged, Arc<ClientError>>;
 
 type Lines = tokio::sync::mpsc::Receiver<std::io::Result<Vec<u8>>>;
 
 /// Opens the input and reads it on a separate thread, since reading from a terminal blocks.
-fn open(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, ProgressBar), Failure> {
+fn open_input(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, ProgressBar), Failure> {
     let mut bar = ProgressBar::hidden();
     let input: Box<dyn Read + Send> = match &args.file {
         None => Box::new(std::io::stdin()),
         Some(path) => {
-            let cannot =
+            let to_failure =
                 |error| Failure::new(Exit::NotFound, format!("{}: {error}", path.display()));
-            let file = File::open(path).map_err(cannot)?;
+            let file = File::open(path).map_err(to_failure)?;
             let len = file.metadata().map_or(0, |meta| meta.len());
             bar = terminal.byte_progress(len);
             Box::new(file)
@@ -337,14 +338,17 @@ fn open(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, ProgressBar), 
             }
             return;
         }
-        each_line(input, |line| sender.blocking_send(line).is_ok());
+        for_each_line(input, |line| sender.blocking_send(line).is_ok());
     });
     Ok((lines, bar))
 }
 
-/// Passes each line to `taken` until an error occurs or `taken` returns false. Skips a UTF-8 byte order mark, and
+/// Passes each line to `on_line` until an error occurs or `on_line` returns false. Skips a UTF-8 byte order mark, and
 /// converts input with a UTF-16 byte order mark to UTF-8.
-fn each_line(mut input: impl BufRead, mut taken: impl FnMut(std::io::Result<Vec<u8>>) -> bool) {
+fn for_each_line(
+    mut input: impl BufRead,
+    mut on_line: impl FnMut(std::io::Result<Vec<u8>>) -> bool,
+) {
     let mut is_first = true;
     loop {
         let mut line = Vec::new();
@@ -352,7 +356,7 @@ fn each_line(mut input: impl BufRead, mut taken: impl FnMut(std::io::Result<Vec<
             Ok(0) => return,
             Ok(_) => {}
             Err(error) => {
-                taken(Err(error));
+                on_line(Err(error));
                 return;
             }
         }
@@ -360,31 +364,31 @@ fn each_line(mut input: impl BufRead, mut taken: impl FnMut(std::io::Result<Vec<
             if line.starts_with(&[0xff, 0xfe]) || line.starts_with(&[0xfe, 0xff]) {
                 let read = input.read_to_end(&mut line);
                 let text = read.and_then(|_| {
-                    text_of(&line).map_err(|wrong| std::io::Error::other(wrong.to_string()))
+                    decode_text(&line).map_err(|cause| std::io::Error::other(cause.to_string()))
                 });
                 match text {
                     Ok(text) => {
-                        text.split_terminator('\n').all(|line| taken(Ok(line.into())));
+                        text.split_terminator('\n').all(|line| on_line(Ok(line.into())));
                     }
                     Err(error) => {
-                        taken(Err(error));
+                        on_line(Err(error));
                     }
                 }
                 return;
             }
-            if line.starts_with(UTF8_MARK) {
-                line.drain(..UTF8_MARK.len());
+            if line.starts_with(UTF8_BOM) {
+                line.drain(..UTF8_BOM.len());
             }
         }
-        if !taken(Ok(trimmed(line))) {
+        if !on_line(Ok(strip_line_ending(line))) {
             return;
         }
     }
 }
 
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
-fn trimmed(mut line: Vec<u8>) -> Vec<u8> {
+fn strip_line_ending(mut line: Vec<u8>) -> Vec<u8> {
     if line.last() == Some(&b'\n') {
         line.pop();
         if line.last() == Some(&b'\r') {
@@ -427,7 +431,7 @@ fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
 }
 
 /// Maximum number of unacknowledged records.
-const WAITING_MAX: usize = 10_000;
+const MAX_PENDING: usize = 10_000;
 
 #[cfg(test)]
 mod tests {
@@ -435,56 +439,59 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Only {
+    struct TestCli {
         #[command(flatten)]
         args: ProduceArgs,
     }
 
     fn args(line: &str) -> ProduceArgs {
-        Only::try_parse_from(line.split(' ')).unwrap().args
+        TestCli::try_parse_from(line.split(' ')).unwrap().args
     }
 
-    fn shown(arguments: &str, line: &str) -> String {
+    fn parse_to_string(arguments: &str, line: &str) -> String {
         let text = |bytes: Option<Bytes>| {
             bytes.map_or_else(|| "null".to_owned(), |b| String::from_utf8(b.to_vec()).unwrap())
         };
-        match record(&args(arguments), trimmed(line.as_bytes().to_vec())) {
+        match record(&args(arguments), strip_line_ending(line.as_bytes().to_vec())) {
             Ok(record) => format!("{} {}", text(record.key), text(record.value)),
             Err(failure) => failure.message,
         }
     }
 
     #[test]
-    fn lines_become_records() {
-        assert_eq!(shown("x t", "hello\n"), "null hello");
-        assert_eq!(shown("x t", "hello\r\n"), "null hello");
-        assert_eq!(shown("x t --key a", "v"), "a v");
-        assert_eq!(shown("x t -K :", "k:v:w"), "k v:w");
-        assert_eq!(shown("x t -K =>", "k=>v"), "k v");
-        assert_eq!(shown("x t -K : -Z", "k:"), "k null");
-        assert_eq!(shown("x t -K :", "k:"), "k ");
-        assert_eq!(shown("x t -K :", "kv"), "key separator \":\" not found in line \"kv\"");
+    fn lines_are_split_into_key_and_value() {
+        assert_eq!(parse_to_string("x t", "hello\n"), "null hello");
+        assert_eq!(parse_to_string("x t", "hello\r\n"), "null hello");
+        assert_eq!(parse_to_string("x t --key a", "v"), "a v");
+        assert_eq!(parse_to_string("x t -K :", "k:v:w"), "k v:w");
+        assert_eq!(parse_to_string("x t -K =>", "k=>v"), "k v");
+        assert_eq!(parse_to_string("x t -K : -Z", "k:"), "k null");
+        assert_eq!(parse_to_string("x t -K :", "k:"), "k ");
+        assert_eq!(
+            parse_to_string("x t -K :", "kv"),
+            "key separator \":\" not found in line \"kv\""
+        );
     }
 
     #[test]
-    fn marks_of_editors_are_no_part_of_the_first_line() {
+    fn byte_order_mark_is_stripped() {
         let lines = |bytes: &[u8]| {
             let mut all = Vec::new();
-            each_line(bytes, |line| {
+            for_each_line(bytes, |line| {
                 all.push(String::from_utf8(line.unwrap()).unwrap());
                 true
             });
             all
         };
         assert_eq!(lines(b"\xef\xbb\xbfa\r\nb\n\nc"), ["a", "b", "", "c"]);
-        let wide: Vec<u8> =
+        let utf16: Vec<u8> =
             "\u{feff}ä\r\nb\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(lines(&wide), ["ä", "b"]);
+        assert_eq!(lines(&utf16), ["ä", "b"]);
         assert_eq!(lines(b""), Vec::<String>::new());
     }
 
     #[test]
-    fn headers_and_partition_are_taken_over() {
+    fn header_and_partition_options_apply_to_record() {
         let record = record(&args("x t -H a=1 -H b= -p 3"), b"v".to_vec()).unwrap();
         assert_eq!(record.partition, Some(PartitionIndex(3)));
         assert_eq!(record.headers.len(), 2);

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ottla_cli_support::ControllerFile;
 use ottla_client::{HostPort, QuorumReplica};
-use ottla_console::ControllerFile;
 use ottla_types::{NodeId, Uuid};
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, maybe};
+use crate::output::{Render, Text, or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -55,14 +55,14 @@ pub(crate) struct RemoveArgs {
 }
 
 #[derive(Serialize)]
-struct Changed {
+struct VoterChange {
     id: u32,
     directory: String,
     endpoints: Vec<String>,
     outcome: &'static str,
 }
 
-impl Render for Changed {
+impl Render for VoterChange {
     fn text(&self, text: &mut Text) {
         let Self { id, directory, endpoints, outcome } = self;
         text.line(format!("controller {id} (directory {directory}) {outcome}"));
@@ -73,16 +73,16 @@ impl Render for Changed {
 }
 
 #[derive(Serialize)]
-struct Quorum {
+struct QuorumReport {
     leader: Option<u32>,
     leader_epoch: Option<u32>,
     high_watermark: Option<u64>,
-    replicas: Vec<Replica>,
-    endpoints: Vec<Endpoint>,
+    replicas: Vec<ReplicaRow>,
+    endpoints: Vec<EndpointRow>,
 }
 
 #[derive(Serialize)]
-struct Replica {
+struct ReplicaRow {
     id: u32,
     directory: String,
     role: &'static str,
@@ -93,31 +93,31 @@ struct Replica {
 }
 
 #[derive(Serialize)]
-struct Endpoint {
+struct EndpointRow {
     id: u32,
     listener: String,
     address: String,
 }
 
-impl Render for Quorum {
+impl Render for QuorumReport {
     fn text(&self, text: &mut Text) {
-        text.field("leader", maybe(self.leader));
-        text.field("epoch", maybe(self.leader_epoch));
-        text.field("high watermark", maybe(self.high_watermark));
-        text.gap();
+        text.field("leader", or_dash(self.leader));
+        text.field("epoch", or_dash(self.leader_epoch));
+        text.field("high watermark", or_dash(self.high_watermark));
+        text.blank_line();
         let mut table = Table::new(&["node", "role", "log end", "lag", "directory"]);
         for replica in &self.replicas {
             table.row([
                 replica.id.to_string(),
                 replica.role.to_owned(),
-                maybe(replica.log_end_offset),
-                maybe(replica.lag),
+                or_dash(replica.log_end_offset),
+                or_dash(replica.lag),
                 replica.directory.clone(),
             ]);
         }
         text.table(&table);
         if !self.endpoints.is_empty() {
-            text.gap();
+            text.blank_line();
             let mut table = Table::new(&["node", "listener", "address"]);
             for endpoint in &self.endpoints {
                 let id = endpoint.id.to_string();
@@ -145,8 +145,8 @@ async fn add(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let file = ControllerFile::read(&args.file).map_err(|why| {
-        Failure::new(Exit::Usage, format!("{}: {why}", args.file.display()))
+    let file = ControllerFile::read(&args.file).map_err(|reason| {
+        Failure::new(Exit::Usage, format!("{}: {reason}", args.file.display()))
             .with_hint("Specify the server.properties of the controller to add.")
     })?;
     if !args.dry_run {
@@ -154,7 +154,7 @@ async fn add(
         added?;
     }
     let endpoint = |(name, address): &(String, HostPort)| format!("{name}://{address}");
-    terminal.print(&Changed {
+    terminal.print(&VoterChange {
         id: file.id.0,
         directory: file.directory.to_string(),
         endpoints: file.endpoints.iter().map(endpoint).collect(),
@@ -169,8 +169,8 @@ async fn remove(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let admin = admin(connection)?;
-    let described = admin.describe_quorum().await?;
-    let voter = described.voters.iter().find(|voter| voter.id.0 == args.id);
+    let quorum = admin.describe_quorum().await?;
+    let voter = quorum.voters.iter().find(|voter| voter.id.0 == args.id);
     let directory = args.directory.or_else(|| voter.map(|voter| voter.directory));
     let Some(directory) = directory else {
         let text = format!("controller {} is not a voter", args.id);
@@ -180,7 +180,7 @@ async fn remove(
     if !args.dry_run {
         admin.remove_voter(NodeId(args.id), directory).await?;
     }
-    terminal.print(&Changed {
+    terminal.print(&VoterChange {
         id: args.id,
         directory: directory.to_string(),
         endpoints: Vec::new(),
@@ -190,11 +190,11 @@ async fn remove(
 }
 
 async fn describe(connection: &ConnectionArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let described = admin(connection)?.describe_quorum().await?;
-    let leader = described.leader;
-    let end = described.voters.iter().find(|voter| Some(voter.id) == leader);
+    let quorum = admin(connection)?.describe_quorum().await?;
+    let leader = quorum.leader;
+    let end = quorum.voters.iter().find(|voter| Some(voter.id) == leader);
     let end = end.and_then(|voter| voter.log_end);
-    let replica = |replica: &QuorumReplica, voter: bool| Replica {
+    let replica = |replica: &QuorumReplica, voter: bool| ReplicaRow {
         id: replica.id.0,
         directory: replica.directory.to_string(),
         role: match (Some(replica.id) == leader, voter) {
@@ -203,21 +203,21 @@ async fn describe(connection: &ConnectionArgs, terminal: Terminal) -> Result<Exi
             _ => "observer",
         },
         log_end_offset: replica.log_end.map(|offset| offset.0),
-        lag: end.zip(replica.log_end).map(|(end, own)| end.since(own)),
+        lag: end.zip(replica.log_end).map(|(end, replica_end)| end.since(replica_end)),
         last_fetch_ms: replica.last_fetch.map(|time| time.0),
         last_caught_up_ms: replica.last_caught_up.map(|time| time.0),
     };
-    let voters = described.voters.iter().map(|one| replica(one, true));
-    let observers = described.observers.iter().map(|one| replica(one, false));
-    let endpoints = described.endpoints.iter().map(|(id, listener, address)| Endpoint {
+    let voters = quorum.voters.iter().map(|it| replica(it, true));
+    let observers = quorum.observers.iter().map(|it| replica(it, false));
+    let endpoints = quorum.endpoints.iter().map(|(id, listener, address)| EndpointRow {
         id: id.0,
         listener: listener.clone(),
         address: address.to_string(),
     });
-    terminal.print(&Quorum {
+    terminal.print(&QuorumReport {
         leader: leader.map(|id| id.0),
-        leader_epoch: described.leader_epoch.map(|epoch| epoch.0),
-        high_watermark: described.high_watermark.map(|offset| offset.0),
+        leader_epoch: quorum.leader_epoch.map(|epoch| epoch.0),
+        high_watermark: quorum.high_watermark.map(|offset| offset.0),
         replicas: voters.chain(observers).collect(),
         endpoints: endpoints.collect(),
     })?;

@@ -4,16 +4,16 @@ use clap::{Args, Subcommand};
 use ottla_client::QuotaType;
 use serde::{Deserialize, Serialize};
 
-use crate::args::{ConnectionArgs, key_value};
+use crate::args::{ConnectionArgs, parse_key_value};
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::output::TableRow;
-use crate::suggest::with_name;
+use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
 
 /// The quota keys.
-const KEYS: [&str; 5] = [
+const QUOTA_KEYS: [&str; 5] = [
     "producer_byte_rate",
     "consumer_byte_rate",
     "request_percentage",
@@ -58,7 +58,7 @@ pub(crate) struct AlterArgs {
     ip_defaults: bool,
     /// Set a quota: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate or, for IP
     /// addresses, connection_creation_rate (repeatable)
-    #[arg(short, long, value_name = "KEY=NUMBER", value_parser = quota)]
+    #[arg(short, long, value_name = "KEY=NUMBER", value_parser = parse_quota)]
     set: Vec<(String, f64)>,
     /// Delete a quota (repeatable)
     #[arg(short, long, value_name = "KEY")]
@@ -73,13 +73,13 @@ impl AlterArgs {
             (QuotaType::ClientId, &self.client, self.client_defaults),
             (QuotaType::Ip, &self.ip, self.ip_defaults),
         ];
-        let meant = all.into_iter().filter(|(_, name, default)| name.is_some() || *default);
-        meant.map(|(kind, name, _)| (kind, name.as_deref())).collect()
+        let selected = all.into_iter().filter(|(_, name, default)| name.is_some() || *default);
+        selected.map(|(kind, name, _)| (kind, name.as_deref())).collect()
     }
 }
 
-fn quota(text: &str) -> Result<(String, f64), String> {
-    let (key, value) = key_value(text)?;
+fn parse_quota(text: &str) -> Result<(String, f64), String> {
+    let (key, value) = parse_key_value(text)?;
     let value = value.trim().parse().map_err(|_| format!("`{value}` is not a number"))?;
     Ok((key, value))
 }
@@ -87,14 +87,14 @@ fn quota(text: &str) -> Result<(String, f64), String> {
 /// A configured quota.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Set {
+struct QuotaRow {
     /// A human-readable description of the entity.
     entity: String,
     quota: String,
     limit: f64,
 }
 
-impl TableRow for Set {
+impl TableRow for QuotaRow {
     const HEADER: &'static [&'static str] = &["whose", "quota", "limit"];
 
     fn cells(&self) -> Vec<String> {
@@ -106,7 +106,7 @@ impl TableRow for Set {
 /// Quota usage, as reported by the node.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Use {
+struct QuotaUsage {
     quota: String,
     user: String,
     client_id: String,
@@ -115,7 +115,7 @@ struct Use {
     throttled_ms: f64,
 }
 
-impl TableRow for Use {
+impl TableRow for QuotaUsage {
     const HEADER: &'static [&'static str] =
         &["user", "client", "quota", "used", "rate", "of", "throttled (ms)"];
 
@@ -141,10 +141,10 @@ pub(crate) async fn run(
     match command {
         QuotaCommand::List => {
             let found = admin(connection)?.describe_client_quotas(&[], false).await?;
-            let quotas = found.into_iter().flat_map(|of| {
-                let entity = whose(&of.entity);
-                let set = move |(quota, limit)| Set { entity: entity.clone(), quota, limit };
-                of.values.into_iter().map(set)
+            let quotas = found.into_iter().flat_map(|entry| {
+                let entity = describe_entity(&entry.entity);
+                let set = move |(quota, limit)| QuotaRow { entity: entity.clone(), quota, limit };
+                entry.values.into_iter().map(set)
             });
             terminal.print(&quotas.collect::<Vec<_>>())?;
         }
@@ -160,30 +160,36 @@ pub(crate) async fn run(
                 return Err(Failure::new(Exit::Usage, message).with_hint(hint));
             }
             let altered = admin(connection)?.alter_client_quotas(&entity, &changes).await;
-            let wrong = changes.iter().map(|(key, _)| *key).find(|key| !KEYS.contains(key));
-            altered.map_err(|error| match wrong {
+            let unknown_key =
+                changes.iter().map(|(key, _)| *key).find(|key| !QUOTA_KEYS.contains(key));
+            altered.map_err(|error| match unknown_key {
                 Some(key) => {
-                    let hint = format!("Valid quotas: {}.", KEYS.join(", "));
-                    with_name(key, KEYS.into_iter(), Failure::from(error).with_hint(hint))
+                    let hint = format!("Valid quotas: {}.", QUOTA_KEYS.join(", "));
+                    with_suggestion(
+                        key,
+                        QUOTA_KEYS.into_iter(),
+                        Failure::from(error).with_hint(hint),
+                    )
                 }
                 None => error.into(),
             })?;
         }
         QuotaCommand::Top { http } => {
-            let answer = http.ask("/quotas", None).await?;
-            let mut uses: Vec<Use> = serde_json::from_slice(&answer).map_err(|error| {
-                Failure::new(Exit::Failed, format!("failed to parse the quota usage: {error}"))
-            })?;
-            uses.sort_by(|one, other| {
+            let response = http.send("/quotas", None).await?;
+            let mut usages: Vec<QuotaUsage> =
+                serde_json::from_slice(&response).map_err(|error| {
+                    Failure::new(Exit::Failed, format!("failed to parse the quota usage: {error}"))
+                })?;
+            usages.sort_by(|one, other| {
                 (other.rate / other.limit).total_cmp(&(one.rate / one.limit))
             });
-            terminal.print(&uses)?;
+            terminal.print(&usages)?;
         }
     }
     Ok(Exit::Ok)
 }
 
-fn whose(entity: &[(String, Option<String>)]) -> String {
+fn describe_entity(entity: &[(String, Option<String>)]) -> String {
     let part = |(kind, name): &(String, Option<String>)| match name {
         Some(name) => format!("{kind} {name}"),
         None => format!("every other {kind}"),

@@ -15,14 +15,14 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand};
-use ottla_console::random_uuid;
+use ottla_cli_support::random_uuid;
 use ottla_tls::{Authority, TlsError, Validity, trust_store};
 use ottla_types::{Secret, WallTime};
 use serde::Serialize;
 
-use self::files::{File, Node, Plan, User};
+use self::files::{Node, OutputFile, SecurityPlan, User};
 use crate::exit::{Exit, Failure, with_causes};
-use crate::output::{Render, Text, quoted};
+use crate::output::{Render, Text, shell_quote};
 use crate::terminal::Terminal;
 
 /// Commands of `ottla security`.
@@ -53,21 +53,21 @@ pub(crate) struct InitArgs {
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
     /// Validity of the node certificates, in days
-    #[arg(long, value_name = "DAYS", default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS))]
+    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = clap::value_parser!(u32).range(1..=CA_VALIDITY_DAYS))]
     days: u32,
 }
 
 /// The longest certificate validity that all common clients accept.
-const DAYS: u32 = 825;
+const DEFAULT_CERT_DAYS: u32 = 825;
 /// The CA outlives the node certificates, so that renewing them does not require new client files.
-const AUTHORITY_DAYS: i64 = 3650;
+const CA_VALIDITY_DAYS: i64 = 3650;
 const DAY: Duration = Duration::from_secs(86_400);
 const ADMIN: &str = "admin";
 
 /// The output of `ottla security init`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Made {
+struct InitReport {
     directory: String,
     cluster_id: String,
     /// Validity of the node certificates, in days.
@@ -75,12 +75,12 @@ struct Made {
     bootstrap_servers: String,
     /// Path of each node's server.properties.
     nodes: Vec<String>,
-    users: Vec<MadeUser>,
+    users: Vec<CreatedUser>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct MadeUser {
+struct CreatedUser {
     name: String,
     /// Directory that contains the user's client configs.
     directory: String,
@@ -94,10 +94,10 @@ pub(crate) fn run(command: SecurityCommand, terminal: Terminal) -> Result<Exit, 
     Ok(Exit::Ok)
 }
 
-fn init(args: &InitArgs) -> Result<Made, Failure> {
+fn init(args: &InitArgs) -> Result<InitReport, Failure> {
     let directory = std::path::absolute(&args.directory)?;
-    let is_taken = std::fs::read_dir(&directory).is_ok_and(|mut found| found.next().is_some());
-    if is_taken || directory.is_file() {
+    let is_non_empty = std::fs::read_dir(&directory).is_ok_and(|mut found| found.next().is_some());
+    if is_non_empty || directory.is_file() {
         let message = format!("{} already exists and is not empty", directory.display());
         let hint = "Existing files are never overwritten: specify a new directory, or use `ottla security renew` to \
              issue new node certificates in an existing one.";
@@ -107,41 +107,49 @@ fn init(args: &InitArgs) -> Result<Made, Failure> {
     let cluster_id = random_uuid()?.to_string();
     let authority = Authority::new(
         &format!("CA of cluster {cluster_id}"),
-        validity(AUTHORITY_DAYS.unsigned_abs()),
+        validity(CA_VALIDITY_DAYS.unsigned_abs()),
     );
-    let authority = authority.map_err(unmade)?;
-    let mut plan = Plan {
+    let authority = authority.map_err(tls_failure)?;
+    let mut plan = SecurityPlan {
         directory: text(&directory)?,
         cluster_id,
         authority: authority.files().clone(),
-        node_password: password(),
+        node_password: random_password(),
         nodes: Vec::new(),
         users: Vec::new(),
     };
-    for (id, (host, port)) in (1..).zip(files::ports(&hosts)) {
-        let own = authority.issue(
+    for (id, (host, port)) in (1..).zip(files::assign_ports(&hosts)) {
+        let issued = authority.issue(
             &format!("node-{id}"),
-            &files::names(&host),
+            &files::certificate_hosts(&host),
             validity(args.days.into()),
         );
-        plan.nodes.push(Node { id, host, port, own: own.map_err(unmade)? });
+        plan.nodes.push(Node { id, host, port, identity: issued.map_err(tls_failure)? });
     }
     for name in users(&args.users)? {
-        let store_password = password();
+        let store_password = random_password();
         let salt: [u8; 20] = ottla_sys::random_bytes();
-        let store =
-            trust_store(&plan.authority.certificate, &store_password, &salt).map_err(unmade)?;
-        plan.users.push(User { name, password: password(), store, store_password });
+        let store = trust_store(&plan.authority.certificate, &store_password, &salt)
+            .map_err(tls_failure)?;
+        plan.users.push(User {
+            name,
+            password: random_password(),
+            trust_store_bytes: store,
+            store_password,
+        });
     }
-    write(&directory, &plan.files())?;
-    Ok(Made {
+    write_files(&directory, &plan.files())?;
+    Ok(InitReport {
         days: args.days,
         bootstrap_servers: plan.bootstrap(),
         nodes: plan.nodes.iter().map(|node| plan.node_file(node, "server.properties")).collect(),
         users: plan
             .users
             .iter()
-            .map(|user| MadeUser { name: user.name.clone(), directory: plan.user_file(user, "") })
+            .map(|user| CreatedUser {
+                name: user.name.clone(),
+                directory: plan.user_file(user, ""),
+            })
             .collect(),
         directory: plan.directory,
         cluster_id: plan.cluster_id,
@@ -173,12 +181,12 @@ fn hosts(nodes: Option<u16>, hosts: &[String]) -> Result<Vec<String>, Failure> {
 
 /// Validates the user names, and returns admin followed by the others, without duplicates.
 fn users(others: &[String]) -> Result<Vec<String>, Failure> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
     let mut all = vec![ADMIN.to_owned()];
     for user in others {
         if user.is_empty()
             || user.starts_with('.')
-            || !user.chars().all(is_plain)
+            || !user.chars().all(is_allowed)
             || user == files::NODE_USER
         {
             let message = format!(
@@ -197,7 +205,7 @@ fn users(others: &[String]) -> Result<Vec<String>, Failure> {
 }
 
 /// 24 random bytes in URL-safe base64, which needs no quoting.
-fn password() -> Secret {
+fn random_password() -> Secret {
     URL_SAFE_NO_PAD.encode(ottla_sys::random_bytes::<24>()).into()
 }
 
@@ -209,7 +217,7 @@ fn validity(days: u64) -> Validity {
     Validity { begins: now.minus(Duration::from_secs(3600)), expires: now.plus(DAY * days) }
 }
 
-fn unmade(error: TlsError) -> Failure {
+fn tls_failure(error: TlsError) -> Failure {
     Failure::usage(with_causes(&error))
 }
 
@@ -221,23 +229,23 @@ fn text(path: &Path) -> Result<String, Failure> {
 }
 
 /// Creates the files; those with secrets are readable only by their owner.
-fn write(directory: &Path, files: &[File]) -> Result<(), Failure> {
+fn write_files(directory: &Path, files: &[OutputFile]) -> Result<(), Failure> {
     for file in files {
         let path = directory.join(&file.name);
-        let failed = |error: std::io::Error| {
+        let to_failure = |error: std::io::Error| {
             Failure::new(Exit::Failed, format!("failed to write {}: {error}", path.display()))
         };
-        if let Some(folder) = path.parent() {
-            DirBuilder::new().recursive(true).mode(0o755).create(folder).map_err(failed)?;
+        if let Some(dir) = path.parent() {
+            DirBuilder::new().recursive(true).mode(0o755).create(dir).map_err(to_failure)?;
         }
         let mode = if file.secret { 0o600 } else { 0o644 };
         let opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(&path);
-        opened.and_then(|mut opened| opened.write_all(&file.content)).map_err(failed)?;
+        opened.and_then(|mut opened| opened.write_all(&file.content)).map_err(to_failure)?;
     }
     Ok(())
 }
 
-impl Render for Made {
+impl Render for InitReport {
     fn text(&self, text: &mut Text) {
         let Self { directory, cluster_id, .. } = self;
         let users: Vec<&str> = self.users.iter().map(|user| user.name.as_str()).collect();
@@ -247,22 +255,22 @@ impl Render for Made {
             format!("{}, with certificates valid for {} days", self.nodes.len(), self.days),
         );
         text.field("users", users.join(", "));
-        text.gap();
+        text.blank_line();
         text.line("Copy each node's directory to the same path on its machine and start the node. For node-1:");
-        text.line(format!("  cd {}", quoted(&format!("{directory}/node-1"))));
+        text.line(format!("  cd {}", shell_quote(&format!("{directory}/node-1"))));
         text.line(format!(
             "  ottla storage format --cluster-id {cluster_id} --config server.properties --add-scram @{}",
-            files::FIRST_USERS
+            files::INITIAL_USERS_FILE
         ));
         text.line("  ottla server server.properties");
-        text.gap();
+        text.blank_line();
         text.line(format!(
             "Then connect as {ADMIN}, a super user, and grant permissions to other users:"
         ));
         if let Some(admin) = self.users.first() {
             let settings = format!("{}/client.properties", admin.directory);
-            text.line(format!("  export OTTLA_BROKERS={}", quoted(&self.bootstrap_servers)));
-            text.line(format!("  export OTTLA_CLIENT_CONFIG={}", quoted(&settings)));
+            text.line(format!("  export OTTLA_BROKERS={}", shell_quote(&self.bootstrap_servers)));
+            text.line(format!("  export OTTLA_CLIENT_CONFIG={}", shell_quote(&settings)));
         }
         text.line("  ottla topic create orders");
         let other = users.get(1).unwrap_or(&"ada");
@@ -270,7 +278,7 @@ impl Render for Made {
             text.line(format!("  ottla user add {other} < FILE-WITH-PASSWORD"));
         }
         text.line(format!("  ottla acl grant {other} read describe --topic orders"));
-        text.gap();
+        text.blank_line();
         text.line(format!("Move {directory}/ca-key.pem to a safe place: it can issue certificates that all nodes and clients trust."));
     }
 }

@@ -1,10 +1,10 @@
 //! `ottla storage`: the commands that do not access a directory.
 
-use ottla_console::random_uuid;
+use ottla_cli_support::random_uuid;
 use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 use serde::Serialize;
 
-use crate::args::{StorageCommand, feature_level};
+use crate::args::{StorageCommand, parse_feature_level};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
@@ -12,13 +12,13 @@ use crate::terminal::Terminal;
 pub(crate) fn run(command: &StorageCommand, terminal: Terminal) -> Result<Exit, Failure> {
     match command {
         StorageCommand::RandomUuid => {
-            terminal.print(&Fresh { uuid: random_uuid()?.to_string() })?
+            terminal.print(&RandomUuidOutput { uuid: random_uuid()?.to_string() })?
         }
         StorageCommand::VersionMapping { release_version } => {
-            terminal.print(&mapping(release_version.as_deref())?)?;
+            terminal.print(&version_mapping(release_version.as_deref())?)?;
         }
         StorageCommand::FeatureDependencies { features } => {
-            let levels = features.iter().map(|text| feature_level(text));
+            let levels = features.iter().map(|text| parse_feature_level(text));
             let levels = levels.collect::<Result<Vec<_>, _>>()?;
             terminal.print(&dependencies(&levels)?)?;
         }
@@ -30,25 +30,25 @@ pub(crate) fn run(command: &StorageCommand, terminal: Terminal) -> Result<Exit, 
 }
 
 #[derive(Serialize)]
-struct Fresh {
+struct RandomUuidOutput {
     uuid: String,
 }
 
-impl Render for Fresh {
+impl Render for RandomUuidOutput {
     fn text(&self, text: &mut Text) {
         text.line(&self.uuid);
     }
 }
 
 #[derive(Serialize)]
-struct Level {
+struct FeatureLevelRow {
     feature: &'static str,
     level: i16,
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<&'static str>,
 }
 
-impl Render for Vec<Level> {
+impl Render for Vec<FeatureLevelRow> {
     /// In the format of kafka-storage.
     fn text(&self, text: &mut Text) {
         for row in self {
@@ -58,19 +58,22 @@ impl Render for Vec<Level> {
     }
 }
 
-fn mapping(release: Option<&str>) -> Result<Vec<Level>, Failure> {
+fn version_mapping(release: Option<&str>) -> Result<Vec<FeatureLevelRow>, Failure> {
     let version = match release {
         None => MetadataVersion::LATEST,
         Some(text) => MetadataVersion::parse(text).ok_or_else(|| unknown_release(text))?,
     };
-    let own =
-        Level { feature: METADATA_VERSION, level: version.level(), release: Some(version.name()) };
-    let others = Feature::ALL.iter().map(|feature| Level {
+    let metadata_version = FeatureLevelRow {
+        feature: METADATA_VERSION,
+        level: version.level(),
+        release: Some(version.name()),
+    };
+    let others = Feature::ALL.iter().map(|feature| FeatureLevelRow {
         feature: feature.name(),
         level: feature.default_level(version),
         release: None,
     });
-    Ok(std::iter::once(own).chain(others).collect())
+    Ok(std::iter::once(metadata_version).chain(others).collect())
 }
 
 fn unknown_release(text: &str) -> Failure {
@@ -82,13 +85,13 @@ fn unknown_release(text: &str) -> Failure {
 }
 
 #[derive(Serialize)]
-struct Needs {
+struct FeatureDependencyRow {
     feature: String,
     level: i16,
     needs: Vec<(&'static str, i16)>,
 }
 
-impl Render for Vec<Needs> {
+impl Render for Vec<FeatureDependencyRow> {
     fn text(&self, text: &mut Text) {
         for row in self {
             if row.needs.is_empty() {
@@ -103,8 +106,8 @@ impl Render for Vec<Needs> {
     }
 }
 
-fn dependencies(levels: &[(String, i16)]) -> Result<Vec<Needs>, Failure> {
-    let of = |(name, level): &(String, i16)| {
+fn dependencies(levels: &[(String, i16)]) -> Result<Vec<FeatureDependencyRow>, Failure> {
+    let lookup = |(name, level): &(String, i16)| {
         let needs = if name == METADATA_VERSION {
             MetadataVersion::from_level(*level).map(|_| Vec::new())
         } else {
@@ -114,32 +117,36 @@ fn dependencies(levels: &[(String, i16)]) -> Result<Vec<Needs>, Failure> {
             found.map(|found| found.needs.to_vec())
         };
         let missing = || Failure::new(Exit::NotFound, format!("{name} has no level {level}"));
-        Ok(Needs { feature: name.clone(), level: *level, needs: needs.ok_or_else(missing)? })
+        Ok(FeatureDependencyRow {
+            feature: name.clone(),
+            level: *level,
+            needs: needs.ok_or_else(missing)?,
+        })
     };
-    levels.iter().map(of).collect()
+    levels.iter().map(lookup).collect()
 }
 
 fn unknown_feature(name: &str) -> Failure {
     let names: Vec<&str> = Feature::ALL.iter().map(|feature| feature.name()).collect();
     let failure = Failure::new(Exit::NotFound, format!("unknown feature {name:?}"))
         .with_hint(format!("Features: {METADATA_VERSION}, {}.", names.join(", ")));
-    crate::suggest::with_name(name, names.into_iter(), failure)
+    crate::suggest::with_suggestion(name, names.into_iter(), failure)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn shown(value: &impl Render) -> String {
+    fn to_text(value: &impl Render) -> String {
         let mut text = Text::default();
         value.text(&mut text);
         text.into_string()
     }
 
     #[test]
-    fn mapping_is_that_of_kafkas_tool() {
+    fn version_mapping_matches_kafka_storage() {
         assert_eq!(
-            shown(&mapping(Some("4.3-IV0")).unwrap()),
+            to_text(&version_mapping(Some("4.3-IV0")).unwrap()),
             "\
 metadata.version=30 (4.3-IV0)
 kraft.version=1
@@ -150,23 +157,23 @@ share.version=1
 streams.version=1
 "
         );
-        let failure = mapping(Some("1.0")).err().unwrap();
+        let failure = version_mapping(Some("1.0")).err().unwrap();
         assert!(failure.hint.unwrap().contains("4.3"), "{}", failure.message);
     }
 
     #[test]
-    fn dependencies_are_those_of_kafkas_tool() {
-        let of = |name: &str, level| dependencies(&[(name.to_owned(), level)]);
+    fn feature_dependencies_match_kafka_storage() {
+        let lookup = |name: &str, level| dependencies(&[(name.to_owned(), level)]);
         assert_eq!(
-            shown(&of("eligible.leader.replicas.version", 1).unwrap()),
+            to_text(&lookup("eligible.leader.replicas.version", 1).unwrap()),
             "eligible.leader.replicas.version=1 requires:\n    metadata.version=23\n"
         );
         assert_eq!(
-            shown(&of("group.version", 1).unwrap()),
+            to_text(&lookup("group.version", 1).unwrap()),
             "group.version=1 has no dependencies.\n"
         );
-        assert!(of("group.version", 9).is_err());
-        let near = of("group.versoin", 1).err().unwrap();
-        assert!(near.hint.unwrap().starts_with("Did you mean group.version?"));
+        assert!(lookup("group.version", 9).is_err());
+        let misspelt = lookup("group.versoin", 1).err().unwrap();
+        assert!(misspelt.hint.unwrap().starts_with("Did you mean group.version?"));
     }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::client::connections;
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
-use crate::output::{Render, Text, bytes};
+use crate::output::{Render, Text, format_bytes};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -31,7 +31,7 @@ pub(crate) struct TopArgs {
 
 /// Traffic of a topic, partition or client, per second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-struct Busy {
+struct Traffic {
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     records: Option<u64>,
@@ -43,13 +43,13 @@ struct Busy {
 
 /// Per-second rates, highest first.
 #[derive(Debug, Serialize)]
-struct Top {
-    topics: Vec<Busy>,
-    partitions: Vec<Busy>,
-    clients: Vec<Busy>,
+struct TopReport {
+    topics: Vec<Traffic>,
+    partitions: Vec<Traffic>,
+    clients: Vec<Traffic>,
 }
 
-impl Render for Top {
+impl Render for TopReport {
     fn text(&self, text: &mut Text) {
         let cell =
             |value: Option<u64>, show: fn(u64) -> String| value.map_or_else(String::new, show);
@@ -58,31 +58,35 @@ impl Render for Top {
             table.row([
                 it.name.clone(),
                 cell(it.records, |count| count.to_string()),
-                cell(it.bytes_in, bytes),
-                cell(it.bytes_out, bytes),
+                cell(it.bytes_in, format_bytes),
+                cell(it.bytes_out, format_bytes),
             ]);
         }
         text.table(&table);
-        text.gap();
+        text.blank_line();
         let mut table = Table::new(&["partition", "records/s"]);
         for it in &self.partitions {
             table.row([it.name.clone(), cell(it.records, |count| count.to_string())]);
         }
         text.table(&table);
-        text.gap();
+        text.blank_line();
         let mut table = Table::new(&["client", "sends/s", "reads/s"]);
         for it in &self.clients {
-            table.row([it.name.clone(), cell(it.bytes_in, bytes), cell(it.bytes_out, bytes)]);
+            table.row([
+                it.name.clone(),
+                cell(it.bytes_in, format_bytes),
+                cell(it.bytes_out, format_bytes),
+            ]);
         }
         text.table(&table);
     }
 }
 
 /// A snapshot of counters, keyed by kind and name.
-type Counts = BTreeMap<(Kind, String), u64>;
+type Counts = BTreeMap<(CounterKind, String), u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum CounterKind {
     TopicRecords,
     TopicIn,
     TopicOut,
@@ -92,23 +96,25 @@ enum Kind {
 }
 
 pub(crate) async fn run(args: TopArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let before = look(&args.http).await?;
+    let before = sample_counters(&args.http).await?;
     tokio::time::sleep(Duration::from_secs(args.seconds)).await;
-    let after = look(&args.http).await?;
+    let after = sample_counters(&args.http).await?;
     terminal.print(&top(&before, &after, args.seconds, args.limit))?;
     Ok(Exit::Ok)
 }
 
-async fn look(http: &HttpArgs) -> Result<Counts, Failure> {
-    let text = http.ask("/metrics", None).await?;
+async fn sample_counters(http: &HttpArgs) -> Result<Counts, Failure> {
+    let text = http.send("/metrics", None).await?;
     let mut counts = counts(&String::from_utf8_lossy(&text));
     for connection in connections(http).await? {
         let name = match connection.client_id.as_str() {
             "" => connection.address,
             id => id.to_owned(),
         };
-        let parts =
-            [(Kind::ClientIn, connection.received_bytes), (Kind::ClientOut, connection.sent_bytes)];
+        let parts = [
+            (CounterKind::ClientIn, connection.received_bytes),
+            (CounterKind::ClientOut, connection.sent_bytes),
+        ];
         for (kind, count) in parts {
             *counts.entry((kind, name.clone())).or_default() += count;
         }
@@ -118,10 +124,10 @@ async fn look(http: &HttpArgs) -> Result<Counts, Failure> {
 
 fn counts(text: &str) -> Counts {
     let kinds = [
-        ("kafka_server_brokertopicmetrics_messagesin_total{", Kind::TopicRecords),
-        ("kafka_server_brokertopicmetrics_bytesin_total{", Kind::TopicIn),
-        ("kafka_server_brokertopicmetrics_bytesout_total{", Kind::TopicOut),
-        ("kafka_topic_partition_current_offset{", Kind::Partition),
+        ("kafka_server_brokertopicmetrics_messagesin_total{", CounterKind::TopicRecords),
+        ("kafka_server_brokertopicmetrics_bytesin_total{", CounterKind::TopicIn),
+        ("kafka_server_brokertopicmetrics_bytesout_total{", CounterKind::TopicOut),
+        ("kafka_topic_partition_current_offset{", CounterKind::Partition),
     ];
     let read = |line: &str| {
         let (labels, kind) =
@@ -134,49 +140,49 @@ fn counts(text: &str) -> Counts {
     text.lines().filter_map(read).collect()
 }
 
-fn top(before: &Counts, after: &Counts, seconds: u64, limit: usize) -> Top {
-    let gained = |kind: Kind, name: &str| {
+fn top(before: &Counts, after: &Counts, seconds: u64, limit: usize) -> TopReport {
+    let rate = |kind: CounterKind, name: &str| {
         let key = (kind, name.to_owned());
         let value = |counts: &Counts| counts.get(&key).copied().unwrap_or_default();
         // A client's counters decrease when it closes connections.
         value(after).saturating_sub(value(before)) / seconds.max(1)
     };
-    let all = |kinds: &[Kind], busy: &dyn Fn(&str) -> Busy| {
+    let all = |kinds: &[CounterKind], traffic: &dyn Fn(&str) -> Traffic| {
         let mut names: Vec<_> =
             after.keys().filter(|(kind, _)| kinds.contains(kind)).map(|(_, name)| name).collect();
         names.sort_unstable();
         names.dedup();
-        let weight = |it: &Busy| {
+        let weight = |it: &Traffic| {
             let bytes = it.bytes_in.unwrap_or_default() + it.bytes_out.unwrap_or_default();
             (bytes, it.records.unwrap_or_default())
         };
-        let mut all: Vec<_> = names.into_iter().map(|name| busy(name)).collect();
+        let mut all: Vec<_> = names.into_iter().map(|name| traffic(name)).collect();
         all.retain(|it| weight(it) != (0, 0));
         all.sort_by_key(|it| Reverse(weight(it)));
         all.truncate(limit);
         all
     };
-    let client = |name: &str| Busy {
+    let client = |name: &str| Traffic {
         name: name.to_owned(),
         records: None,
-        bytes_in: Some(gained(Kind::ClientIn, name)),
-        bytes_out: Some(gained(Kind::ClientOut, name)),
+        bytes_in: Some(rate(CounterKind::ClientIn, name)),
+        bytes_out: Some(rate(CounterKind::ClientOut, name)),
     };
-    let topic = |name: &str| Busy {
+    let topic = |name: &str| Traffic {
         name: name.to_owned(),
-        records: Some(gained(Kind::TopicRecords, name)),
-        bytes_in: Some(gained(Kind::TopicIn, name)),
-        bytes_out: Some(gained(Kind::TopicOut, name)),
+        records: Some(rate(CounterKind::TopicRecords, name)),
+        bytes_in: Some(rate(CounterKind::TopicIn, name)),
+        bytes_out: Some(rate(CounterKind::TopicOut, name)),
     };
-    let partition = |name: &str| Busy {
+    let partition = |name: &str| Traffic {
         name: name.to_owned(),
-        records: Some(gained(Kind::Partition, name)),
-        ..Busy::default()
+        records: Some(rate(CounterKind::Partition, name)),
+        ..Traffic::default()
     };
-    Top {
-        topics: all(&[Kind::TopicIn, Kind::TopicOut], &topic),
-        partitions: all(&[Kind::Partition], &partition),
-        clients: all(&[Kind::ClientIn, Kind::ClientOut], &client),
+    TopReport {
+        topics: all(&[CounterKind::TopicIn, CounterKind::TopicOut], &topic),
+        partitions: all(&[CounterKind::Partition], &partition),
+        clients: all(&[CounterKind::ClientIn, CounterKind::ClientOut], &client),
     }
 }
 
@@ -185,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_busiest_come_first_and_the_idle_not_at_all() {
+    fn sorts_by_traffic_and_omits_idle_entries() {
         let text = |a: u32, b: u32| {
             format!(
                 "kafka_server_brokertopicmetrics_bytesin_total 9\n\
@@ -196,7 +202,7 @@ mod tests {
             )
         };
         let top = top(&counts(&text(100, 100)), &counts(&text(300, 1100)), 2, 10);
-        let names = |all: &[Busy]| all.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
+        let names = |all: &[Traffic]| all.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
         assert_eq!(names(&top.topics), ["b", "a"]);
         assert_eq!(top.topics[0].bytes_in, Some(500));
         assert_eq!(names(&top.partitions), ["a-1"]);

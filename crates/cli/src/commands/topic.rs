@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use ottla_cli_support::counted;
 use ottla_client::{
     Admin, AlterOp, ConfigAlteration, ConfigResource, NewTopic, OffsetSpec, ResourceType,
     TopicMetadata,
 };
-use ottla_console::counted;
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
 
-use super::partly;
-use crate::args::{ConnectionArgs, key_value};
+use super::report_failures;
+use crate::args::{ConnectionArgs, parse_key_value};
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, list, maybe};
-use crate::suggest::{is_missing, with_topic};
+use crate::output::{Render, TableRow, Text, list, or_dash};
+use crate::suggest::{is_missing, with_topic_suggestion};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -61,7 +61,7 @@ pub(crate) struct CreateArgs {
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
     /// Set a topic config (repeatable)
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     configs: Vec<(String, String)>,
     /// Do not fail if a topic already exists
     #[arg(long)]
@@ -80,7 +80,7 @@ pub(crate) struct AlterArgs {
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
     /// Set a topic config (repeatable)
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     configs: Vec<(String, String)>,
     /// Delete a topic config, reverting to its default (repeatable)
     #[arg(short, long = "delete-config", value_name = "KEY")]
@@ -145,7 +145,7 @@ pub(crate) async fn run(
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct TopicRow {
     name: String,
     id: String,
     partitions: usize,
@@ -153,7 +153,7 @@ struct Listed {
     internal: bool,
 }
 
-impl TableRow for Listed {
+impl TableRow for TopicRow {
     const HEADER: &'static [&'static str] = &["name", "partitions", "replicas"];
 
     fn cells(&self) -> Vec<String> {
@@ -164,14 +164,14 @@ impl TableRow for Listed {
 
 async fn list_topics(admin: &Admin, internal: bool, terminal: Terminal) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
-    let mut topics: Vec<Listed> = metadata
+    let mut topics: Vec<TopicRow> = metadata
         .topics
         .into_iter()
         .filter(|topic| internal || !topic.internal)
-        .map(|topic| Listed {
+        .map(|topic| TopicRow {
             id: topic.id.to_string(),
             partitions: topic.partitions.len(),
-            replication_factor: topic.partitions.first().map_or(0, |one| one.replicas.len()),
+            replication_factor: topic.partitions.first().map_or(0, |it| it.replicas.len()),
             internal: topic.internal,
             name: topic.name,
         })
@@ -182,16 +182,16 @@ async fn list_topics(admin: &Admin, internal: bool, terminal: Terminal) -> Resul
 }
 
 #[derive(Serialize)]
-struct Described {
+struct TopicReport {
     name: String,
     id: String,
     internal: bool,
     configs: BTreeMap<String, Option<String>>,
-    partitions: Vec<DescribedPartition>,
+    partitions: Vec<PartitionReport>,
 }
 
 #[derive(Serialize)]
-struct DescribedPartition {
+struct PartitionReport {
     partition: u32,
     leader: Option<u32>,
     replicas: Vec<u32>,
@@ -203,10 +203,10 @@ struct DescribedPartition {
     end_offset: Option<u64>,
 }
 
-impl Render for Vec<Described> {
+impl Render for Vec<TopicReport> {
     fn text(&self, text: &mut Text) {
         for topic in self {
-            text.gap();
+            text.blank_line();
             text.field("topic", &topic.name);
             text.field("id", &topic.id);
             if topic.internal {
@@ -216,27 +216,27 @@ impl Render for Vec<Described> {
                 let label = if at == 0 { "configs" } else { "" };
                 text.field(label, format!("{key}={}", value.as_deref().unwrap_or("")));
             }
-            text.gap();
+            text.blank_line();
             text.table(&topic.table());
         }
     }
 }
 
-impl Described {
+impl TopicReport {
     fn table(&self) -> Table {
-        let with_offsets = self.partitions.iter().any(|one| one.end_offset.is_some());
+        let with_offsets = self.partitions.iter().any(|it| it.end_offset.is_some());
         let mut header = vec!["partition", "leader", "replicas", "isr", "offline"];
         if with_offsets {
             header.extend(["start", "end", "records"]);
         }
         let mut table = Table::new(&header);
-        for one in &self.partitions {
-            let mut cells = vec![one.partition.to_string(), maybe(one.leader)];
-            cells.extend([&one.replicas, &one.isr, &one.offline].map(|ids| list(ids)));
+        for it in &self.partitions {
+            let mut cells = vec![it.partition.to_string(), or_dash(it.leader)];
+            cells.extend([&it.replicas, &it.isr, &it.offline].map(|ids| list(ids)));
             if with_offsets {
-                let count = one.end_offset.zip(one.start_offset);
+                let count = it.end_offset.zip(it.start_offset);
                 let count = count.map(|(end, start)| end.saturating_sub(start));
-                cells.extend([one.start_offset, one.end_offset, count].map(maybe));
+                cells.extend([it.start_offset, it.end_offset, count].map(or_dash));
             }
             table.row(cells);
         }
@@ -253,7 +253,7 @@ async fn describe(
     let mut found = Vec::new();
     let mut failures = Vec::new();
     for name in names {
-        match describe_one(admin, name, offsets).await {
+        match describe_topic(admin, name, offsets).await {
             Ok(topic) => found.push(topic),
             Err(failure) => failures.push(failure),
         }
@@ -261,86 +261,86 @@ async fn describe(
     if !found.is_empty() {
         terminal.print(&found)?;
     }
-    Ok(partly(terminal, names.len(), failures))
+    Ok(report_failures(terminal, names.len(), failures))
 }
 
-async fn describe_one(admin: &Admin, name: &str, offsets: bool) -> Result<Described, Failure> {
-    let topic = existing(admin, name).await?;
+async fn describe_topic(admin: &Admin, name: &str, offsets: bool) -> Result<TopicReport, Failure> {
+    let topic = require_topic(admin, name).await?;
     let resource = ConfigResource::new(ResourceType::Topic, name);
     let configs = admin.describe_configs(&resource, None, false).await?;
-    let set = configs.into_iter().filter(|entry| entry.source.is_dynamic());
-    let set = set
+    let overrides = configs.into_iter().filter(|entry| entry.source.is_dynamic());
+    let overrides = overrides
         .filter(|entry| entry.source == ottla_client::ConfigSource::Topic)
         .map(|entry| (entry.name, entry.value));
     let ids = |nodes: &[ottla_types::NodeId]| nodes.iter().map(|id| id.0).collect();
     let mut partitions: Vec<_> = topic
         .partitions
         .iter()
-        .map(|one| DescribedPartition {
-            partition: one.index.0,
-            leader: one.leader.map(|id| id.0),
-            replicas: ids(&one.replicas),
-            isr: ids(&one.isr),
-            offline: ids(&one.offline),
+        .map(|it| PartitionReport {
+            partition: it.index.0,
+            leader: it.leader.map(|id| id.0),
+            replicas: ids(&it.replicas),
+            isr: ids(&it.isr),
+            offline: ids(&it.offline),
             start_offset: None,
             end_offset: None,
         })
         .collect();
     if offsets {
-        let indexes: Vec<_> = topic.partitions.iter().map(|one| one.index).collect();
+        let indexes: Vec<_> = topic.partitions.iter().map(|it| it.index).collect();
         let starts = admin.list_offsets(name, &indexes, OffsetSpec::Earliest).await?;
         let ends = admin.list_offsets(name, &indexes, OffsetSpec::Latest).await?;
-        for one in &mut partitions {
-            let index = PartitionIndex(one.partition);
-            let of = |all: &BTreeMap<PartitionIndex, Result<ottla_client::OffsetAt, _>>| {
+        for it in &mut partitions {
+            let index = PartitionIndex(it.partition);
+            let offset_in = |all: &BTreeMap<PartitionIndex, Result<ottla_client::OffsetAt, _>>| {
                 all.get(&index).and_then(|found| found.as_ref().ok()?.offset).map(|o: Offset| o.0)
             };
-            (one.start_offset, one.end_offset) = (of(&starts), of(&ends));
+            (it.start_offset, it.end_offset) = (offset_in(&starts), offset_in(&ends));
         }
     }
-    Ok(Described {
+    Ok(TopicReport {
         name: name.to_owned(),
         id: topic.id.to_string(),
         internal: topic.internal,
-        configs: set.collect(),
+        configs: overrides.collect(),
         partitions,
     })
 }
 
 /// Fetches a topic's metadata; if the topic does not exist, the failure suggests a similar name.
-pub(crate) async fn existing(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
+pub(crate) async fn require_topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
     match admin.client().refreshed_topic(name, false).await {
         Ok(topic) => Ok(topic),
         Err(error) => {
-            let missing = is_missing(error.code());
+            let is_unknown = is_missing(error.code());
             let mut failure = Failure::from(error);
-            if missing {
+            if is_unknown {
                 failure.message = format!("topic {name} does not exist");
-                failure = with_topic(admin.client(), name, failure).await;
+                failure = with_topic_suggestion(admin.client(), name, failure).await;
             }
             Err(failure)
         }
     }
 }
 
-/// The requested partitions of the topic, or all of them if `wanted` is empty. Fails if one does not exist.
-pub(crate) fn wanted_partitions(
+/// The requested partitions of the topic, or all of them if `requested` is empty. Fails if one does not exist.
+pub(crate) fn requested_partitions(
     topic: &TopicMetadata,
-    wanted: &[u32],
+    requested: &[u32],
 ) -> Result<Vec<PartitionIndex>, Failure> {
-    let all: Vec<PartitionIndex> = topic.partitions.iter().map(|one| one.index).collect();
-    if let Some(missing) = wanted.iter().find(|one| !all.contains(&PartitionIndex(**one))) {
+    let all: Vec<PartitionIndex> = topic.partitions.iter().map(|it| it.index).collect();
+    if let Some(missing) = requested.iter().find(|it| !all.contains(&PartitionIndex(**it))) {
         let count = counted(all.len(), "partition");
         let message = format!("topic {} has no partition {missing}: it has {count}", topic.name);
         return Err(
             Failure::new(Exit::NotFound, message).with_hint("Partitions are numbered from 0.")
         );
     }
-    Ok(all.into_iter().filter(|one| wanted.is_empty() || wanted.contains(&one.0)).collect())
+    Ok(all.into_iter().filter(|it| requested.is_empty() || requested.contains(&it.0)).collect())
 }
 
 #[derive(Serialize)]
-struct Created {
+struct CreateResult {
     name: String,
     id: Option<String>,
     partitions: Option<u32>,
@@ -348,7 +348,7 @@ struct Created {
     outcome: &'static str,
 }
 
-impl Render for Vec<Created> {
+impl Render for Vec<CreateResult> {
     fn text(&self, text: &mut Text) {
         for topic in self {
             let size = topic.partitions.map(|count| {
@@ -361,34 +361,36 @@ impl Render for Vec<Created> {
 }
 
 async fn create(admin: &Admin, args: &CreateArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let new = |name: &String| NewTopic {
+    let new_topic = |name: &String| NewTopic {
         name: name.clone(),
         partitions: args.partitions,
         replication_factor: args.replication_factor,
         configs: args.configs.clone(),
         ..NewTopic::default()
     };
-    let topics: Vec<_> = args.topics.iter().map(new).collect();
+    let topics: Vec<_> = args.topics.iter().map(new_topic).collect();
     let results = admin.create_topics(&topics, args.dry_run).await?;
     let mut created = Vec::new();
     let mut failures = Vec::new();
     for (topic, result) in topics.iter().zip(results) {
-        let known = match result {
-            Ok(known) => Some(known),
-            Err(refusal) if args.if_not_exists && refusal.code == ErrorCode::TopicAlreadyExists => {
+        let info = match result {
+            Ok(info) => Some(info),
+            Err(rejection)
+                if args.if_not_exists && rejection.code == ErrorCode::TopicAlreadyExists =>
+            {
                 None
             }
-            Err(refusal) => {
-                failures.push(Failure::from(refusal));
+            Err(rejection) => {
+                failures.push(Failure::from(rejection));
                 continue;
             }
         };
-        created.push(Created {
+        created.push(CreateResult {
             name: topic.name.clone(),
-            id: known.as_ref().filter(|_| !args.dry_run).map(|known| known.id.to_string()),
-            partitions: known.as_ref().and_then(|known| known.partitions),
-            replication_factor: known.as_ref().and_then(|known| known.replication_factor),
-            outcome: match (&known, args.dry_run) {
+            id: info.as_ref().filter(|_| !args.dry_run).map(|info| info.id.to_string()),
+            partitions: info.as_ref().and_then(|info| info.partitions),
+            replication_factor: info.as_ref().and_then(|info| info.replication_factor),
+            outcome: match (&info, args.dry_run) {
                 (None, _) => "exists already",
                 (Some(_), true) => "would be created",
                 (Some(_), false) => "created",
@@ -398,7 +400,7 @@ async fn create(admin: &Admin, args: &CreateArgs, terminal: Terminal) -> Result<
     if !created.is_empty() {
         terminal.print(&created)?;
     }
-    Ok(partly(terminal, topics.len(), failures))
+    Ok(report_failures(terminal, topics.len(), failures))
 }
 
 async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Exit, Failure> {
@@ -418,11 +420,11 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
             "nothing to alter: specify --partitions, --config or --delete-config",
         ));
     }
-    existing(admin, &args.topic).await?;
+    require_topic(admin, &args.topic).await?;
     let would = if args.dry_run { "would be " } else { "" };
     if let Some(count) = args.partitions {
         admin.create_partitions(&args.topic, count, args.dry_run).await?;
-        terminal.say(format!(
+        terminal.info(format!(
             "{}: {would}increased to {}",
             args.topic,
             counted(count, "partition")
@@ -431,7 +433,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
     if !changes.is_empty() {
         let resource = ConfigResource::new(ResourceType::Topic, args.topic.as_str());
         admin.alter_configs(&resource, &changes, args.dry_run).await?;
-        terminal.say(format!(
+        terminal.info(format!(
             "{}: {} {would}changed",
             args.topic,
             counted(changes.len(), "config")
@@ -441,32 +443,32 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
 }
 
 async fn delete(admin: &Admin, args: &DeleteArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let mut known = Vec::new();
+    let mut present = Vec::new();
     let mut failures = Vec::new();
     for name in &args.topics {
-        match existing(admin, name).await {
-            Ok(_) => known.push(name.as_str()),
+        match require_topic(admin, name).await {
+            Ok(_) => present.push(name.as_str()),
             Err(failure) if args.if_exists && failure.exit == Exit::NotFound => {
-                terminal.say(format!("{name} does not exist"));
+                terminal.info(format!("{name} does not exist"));
             }
             Err(failure) => failures.push(failure),
         }
     }
     if args.dry_run {
-        known.iter().for_each(|name| terminal.say(format!("{name} would be deleted")));
-        return Ok(partly(terminal, args.topics.len(), failures));
+        present.iter().for_each(|name| terminal.info(format!("{name} would be deleted")));
+        return Ok(report_failures(terminal, args.topics.len(), failures));
     }
-    if !known.is_empty() {
-        let question = format!("Delete {}, including all records?", known.join(", "));
+    if !present.is_empty() {
+        let question = format!("Delete {}, including all records?", present.join(", "));
         terminal.confirm(args.yes, &question)?;
-        for (name, result) in known.iter().zip(admin.delete_topics(&known).await?) {
+        for (name, result) in present.iter().zip(admin.delete_topics(&present).await?) {
             match result {
-                Ok(()) => terminal.say(format!("{name} deleted")),
-                Err(refusal) => failures.push(refusal.into()),
+                Ok(()) => terminal.info(format!("{name} deleted")),
+                Err(rejection) => failures.push(rejection.into()),
             }
         }
     }
-    Ok(partly(terminal, args.topics.len(), failures))
+    Ok(report_failures(terminal, args.topics.len(), failures))
 }
 
 async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit, Failure> {
@@ -479,29 +481,29 @@ async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit
             Some(Offset(text.parse().map_err(|_| invalid())?))
         }
     };
-    let topic = existing(admin, &args.topic).await?;
-    let chosen = wanted_partitions(&topic, &args.partitions)?;
-    let cuts: BTreeMap<_, _> = chosen.into_iter().map(|index| (index, before)).collect();
-    let what = before.map_or_else(|| "all records".to_owned(), |o| format!("records before {o}"));
+    let topic = require_topic(admin, &args.topic).await?;
+    let indexes = requested_partitions(&topic, &args.partitions)?;
+    let targets: BTreeMap<_, _> = indexes.into_iter().map(|index| (index, before)).collect();
+    let scope = before.map_or_else(|| "all records".to_owned(), |o| format!("records before {o}"));
     let question =
-        format!("Delete {what} in {} of {}?", counted(cuts.len(), "partition"), args.topic);
+        format!("Delete {scope} in {} of {}?", counted(targets.len(), "partition"), args.topic);
     if args.dry_run {
-        terminal.say(format!(
-            "would delete {what} in {} of {}",
-            counted(cuts.len(), "partition"),
+        terminal.info(format!(
+            "would delete {scope} in {} of {}",
+            counted(targets.len(), "partition"),
             args.topic
         ));
         return Ok(Exit::Ok);
     }
     terminal.confirm(args.yes, &question)?;
     let mut failures = Vec::new();
-    for (index, result) in admin.delete_records(&args.topic, &cuts).await? {
+    for (index, result) in admin.delete_records(&args.topic, &targets).await? {
         match result {
             Ok(start) => {
-                terminal.say(format!("{}-{index}: log start offset is now {start}", args.topic))
+                terminal.info(format!("{}-{index}: log start offset is now {start}", args.topic))
             }
-            Err(refusal) => failures.push(refusal.into()),
+            Err(rejection) => failures.push(rejection.into()),
         }
     }
-    Ok(partly(terminal, cuts.len(), failures))
+    Ok(report_failures(terminal, targets.len(), failures))
 }

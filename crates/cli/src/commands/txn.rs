@@ -10,13 +10,13 @@ use ottla_client::{
 use ottla_types::{Offset, PartitionIndex, ProducerId, Timestamp};
 use serde::Serialize;
 
-use super::partly;
-use super::topic::existing;
+use super::report_failures;
+use super::topic::require_topic;
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, maybe};
-use crate::suggest::with_name;
+use crate::output::{Render, TableRow, Text, or_dash};
+use crate::suggest::with_suggestion;
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -71,19 +71,19 @@ pub(crate) async fn run(
     match command {
         TxnCommand::List => {
             let listed = admin.list_transactions().await?;
-            terminal.print(&listed.into_iter().map(Listed::from).collect::<Vec<_>>())?;
+            terminal.print(&listed.into_iter().map(TransactionRow::from).collect::<Vec<_>>())?;
             Ok(Exit::Ok)
         }
         TxnCommand::Describe { ids } => describe(&admin, &ids, terminal).await,
-        TxnCommand::Open { topics } => open(&admin, &topics, terminal).await,
+        TxnCommand::Open { topics } => list_open(&admin, &topics, terminal).await,
         TxnCommand::Abort { topic, partition, offset, yes } => {
             let partition = TopicPartition::new(topic, PartitionIndex(partition));
-            let hanging = find(&admin, &partition, Offset(offset)).await?;
+            let hanging = find_open_transaction(&admin, &partition, Offset(offset)).await?;
             let question =
                 format!("Abort the transaction that starts at offset {offset} in {partition}?");
             terminal.confirm(yes, &question)?;
             admin.abort_in_partition(&partition, &hanging).await?;
-            terminal.say(format!(
+            terminal.info(format!(
                 "aborted the transaction that starts at offset {offset} in {partition}"
             ));
             Ok(Exit::Ok)
@@ -93,24 +93,24 @@ pub(crate) async fn run(
             let mut failures = Vec::new();
             for id in &ids {
                 match admin.fence_producer(id).await {
-                    Ok(()) => terminal.say(format!("fenced the producer of {id}")),
+                    Ok(()) => terminal.info(format!("fenced the producer of {id}")),
                     Err(error) => failures.push(Failure::from(error)),
                 }
             }
-            Ok(partly(terminal, ids.len(), failures))
+            Ok(report_failures(terminal, ids.len(), failures))
         }
     }
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct TransactionRow {
     id: String,
     state: String,
     producer_id: u64,
     coordinator: u32,
 }
 
-impl From<TransactionListing> for Listed {
+impl From<TransactionListing> for TransactionRow {
     fn from(listed: TransactionListing) -> Self {
         Self {
             id: listed.id,
@@ -121,7 +121,7 @@ impl From<TransactionListing> for Listed {
     }
 }
 
-impl TableRow for Listed {
+impl TableRow for TransactionRow {
     const HEADER: &'static [&'static str] = &["id", "state", "producer", "coordinator"];
 
     fn cells(&self) -> Vec<String> {
@@ -131,7 +131,7 @@ impl TableRow for Listed {
 }
 
 #[derive(Serialize)]
-struct Described {
+struct TransactionReport {
     id: String,
     state: String,
     producer_id: u64,
@@ -143,19 +143,19 @@ struct Described {
     partitions: Vec<String>,
 }
 
-impl Render for Vec<Described> {
+impl Render for Vec<TransactionReport> {
     fn text(&self, text: &mut Text) {
-        for one in self {
-            text.gap();
-            text.field("id", &one.id);
-            text.field("state", &one.state);
-            text.field("producer", format!("{}, epoch {}", one.producer_id, one.producer_epoch));
-            text.field("coordinator", one.coordinator.to_string());
-            text.field("timeout", format!("{} ms", one.timeout_ms));
-            if let Some(seconds) = one.open_for_seconds {
+        for txn in self {
+            text.blank_line();
+            text.field("id", &txn.id);
+            text.field("state", &txn.state);
+            text.field("producer", format!("{}, epoch {}", txn.producer_id, txn.producer_epoch));
+            text.field("coordinator", txn.coordinator.to_string());
+            text.field("timeout", format!("{} ms", txn.timeout_ms));
+            if let Some(seconds) = txn.open_for_seconds {
                 text.field("open for", format!("{seconds} s"));
             }
-            text.field("partitions", crate::output::list(&one.partitions));
+            text.field("partitions", crate::output::list(&txn.partitions));
         }
     }
 }
@@ -164,44 +164,44 @@ async fn describe(admin: &Admin, ids: &[String], terminal: Terminal) -> Result<E
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for id in ids {
         match admin.describe_transaction(id).await {
-            Ok(described) => found.push(shown(described)),
+            Ok(described) => found.push(to_report(described)),
             Err(error) => {
                 let all = admin.list_transactions().await.unwrap_or_default();
-                let names = all.iter().map(|one| one.id.as_str());
-                failures.push(with_name(id, names, error.into()));
+                let names = all.iter().map(|txn| txn.id.as_str());
+                failures.push(with_suggestion(id, names, error.into()));
             }
         }
     }
     if !found.is_empty() {
         terminal.print(&found)?;
     }
-    Ok(partly(terminal, ids.len(), failures))
+    Ok(report_failures(terminal, ids.len(), failures))
 }
 
-fn shown(one: TransactionDescription) -> Described {
-    let is_open = !one.partitions.is_empty();
-    Described {
-        id: one.id,
-        state: one.state,
-        producer_id: one.producer.0,
-        producer_epoch: one.epoch.0,
-        coordinator: one.coordinator.0,
-        timeout_ms: one.timeout.as_millis(),
-        started_ms: one.started.map(|at| at.0),
-        open_for_seconds: one.started.filter(|_| is_open).map(seconds_since),
-        partitions: one.partitions.iter().map(ToString::to_string).collect(),
+fn to_report(txn: TransactionDescription) -> TransactionReport {
+    let is_open = !txn.partitions.is_empty();
+    TransactionReport {
+        id: txn.id,
+        state: txn.state,
+        producer_id: txn.producer.0,
+        producer_epoch: txn.epoch.0,
+        coordinator: txn.coordinator.0,
+        timeout_ms: txn.timeout.as_millis(),
+        started_ms: txn.started.map(|at| at.0),
+        open_for_seconds: txn.started.filter(|_| is_open).map(seconds_since),
+        partitions: txn.partitions.iter().map(ToString::to_string).collect(),
     }
 }
 
 fn seconds_since(then: Timestamp) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let passed = i128::try_from(now).unwrap_or(i128::MAX) - i128::from(then.0);
-    u64::try_from(passed / 1000).unwrap_or_default()
+    let elapsed_ms = i128::try_from(now).unwrap_or(i128::MAX) - i128::from(then.0);
+    u64::try_from(elapsed_ms / 1000).unwrap_or_default()
 }
 
 /// An open transaction in one partition.
 #[derive(Serialize)]
-struct Opened {
+struct OpenTransaction {
     topic: String,
     partition: u32,
     from_offset: u64,
@@ -213,62 +213,62 @@ struct Opened {
     hangs: bool,
 }
 
-impl Render for Vec<Opened> {
+impl Render for Vec<OpenTransaction> {
     fn text(&self, text: &mut Text) {
         if self.is_empty() {
             return text.line("No open transactions.");
         }
         let columns = ["topic", "partition", "from offset", "id", "idle for", "hangs"];
         let mut table = Table::new(&columns);
-        for one in self {
+        for txn in self {
             table.row([
-                one.topic.clone(),
-                one.partition.to_string(),
-                one.from_offset.to_string(),
-                maybe(one.transactional_id.clone()),
-                format!("{} s", one.silent_for_seconds),
-                if one.hangs { "yes" } else { "no" }.to_owned(),
+                txn.topic.clone(),
+                txn.partition.to_string(),
+                txn.from_offset.to_string(),
+                or_dash(txn.transactional_id.clone()),
+                format!("{} s", txn.silent_for_seconds),
+                if txn.hangs { "yes" } else { "no" }.to_owned(),
             ]);
         }
         text.table(&table);
-        let hanging: Vec<&Opened> = self.iter().filter(|one| one.hangs).collect();
+        let hanging: Vec<&OpenTransaction> = self.iter().filter(|txn| txn.hangs).collect();
         if hanging.is_empty() {
-            text.gap();
+            text.blank_line();
             text.line(
                 "The coordinator aborts a transaction that is still open when its timeout expires.",
             );
             text.line("To abort one now and fence its producer, run `ottla txn fence ID`.");
             return;
         }
-        text.gap();
+        text.blank_line();
         text.line("Hanging transactions stay open and block read_committed consumers until they are aborted. To abort them:");
-        for one in hanging {
+        for txn in hanging {
             text.line(format!(
                 "  ottla txn abort {} {} {}",
-                one.topic, one.partition, one.from_offset
+                txn.topic, txn.partition, txn.from_offset
             ));
         }
     }
 }
 
-async fn open(admin: &Admin, topics: &[String], terminal: Terminal) -> Result<Exit, Failure> {
+async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Result<Exit, Failure> {
     let mut partitions = Vec::new();
     if topics.is_empty() {
         for topic in admin.client().metadata(None, false).await?.topics {
-            let all = topic.partitions.iter().map(|one| one.index);
+            let all = topic.partitions.iter().map(|it| it.index);
             partitions.extend(all.map(|index| TopicPartition::new(topic.name.clone(), index)));
         }
     }
     for name in topics {
-        let topic = existing(admin, name).await?;
-        let all = topic.partitions.iter().map(|one| one.index);
+        let topic = require_topic(admin, name).await?;
+        let all = topic.partitions.iter().map(|it| it.index);
         partitions.extend(all.map(|index| TopicPartition::new(name.as_str(), index)));
     }
-    let mut opened = Vec::new();
+    let mut open_txns = Vec::new();
     for partition in &partitions {
         for producer in admin.partition_producers(partition).await? {
             let Some(start) = producer.transaction_start else { continue };
-            opened.push(Opened {
+            open_txns.push(OpenTransaction {
                 topic: partition.topic.clone(),
                 partition: partition.partition.0,
                 from_offset: start.0,
@@ -281,31 +281,35 @@ async fn open(admin: &Admin, topics: &[String], terminal: Terminal) -> Result<Ex
     }
     // List transactions after describing the producers: a transaction that was open then and is known to a coordinator
     // now is not hanging.
-    let listed = if opened.is_empty() { Vec::new() } else { admin.list_transactions().await? };
-    let known: BTreeMap<ProducerId, TransactionListing> =
-        listed.into_iter().map(|one| (one.producer, one)).collect();
-    for one in &mut opened {
-        if let Some(id) = known.get(&ProducerId(one.producer_id)) {
-            one.transactional_id = Some(id.id.clone());
+    let listed = if open_txns.is_empty() { Vec::new() } else { admin.list_transactions().await? };
+    let by_producer: BTreeMap<ProducerId, TransactionListing> =
+        listed.into_iter().map(|it| (it.producer, it)).collect();
+    for it in &mut open_txns {
+        if let Some(id) = by_producer.get(&ProducerId(it.producer_id)) {
+            it.transactional_id = Some(id.id.clone());
             let described = admin.describe_transaction(&id.id).await?;
-            let index = PartitionIndex(one.partition);
-            let here = TopicPartition::new(one.topic.as_str(), index);
-            one.hangs = !described.partitions.contains(&here)
-                && !is_over(admin, &here, Offset(one.from_offset)).await?;
+            let index = PartitionIndex(it.partition);
+            let topic_partition = TopicPartition::new(it.topic.as_str(), index);
+            it.hangs = !described.partitions.contains(&topic_partition)
+                && !has_completed(admin, &topic_partition, Offset(it.from_offset)).await?;
         }
     }
-    let hangs = opened.iter().any(|one| one.hangs);
-    terminal.print(&opened)?;
-    Ok(if hangs { Exit::Unhealthy } else { Exit::Ok })
+    let any_hanging = open_txns.iter().any(|it| it.hangs);
+    terminal.print(&open_txns)?;
+    Ok(if any_hanging { Exit::Unhealthy } else { Exit::Ok })
 }
 
 /// Whether the transaction that started at `from` has completed in the meantime.
-async fn is_over(admin: &Admin, partition: &TopicPartition, from: Offset) -> Result<bool, Failure> {
+async fn has_completed(
+    admin: &Admin,
+    partition: &TopicPartition,
+    from: Offset,
+) -> Result<bool, Failure> {
     let producers = admin.partition_producers(partition).await?;
     Ok(producers.iter().all(|producer| producer.transaction_start != Some(from)))
 }
 
-async fn find(
+async fn find_open_transaction(
     admin: &Admin,
     partition: &TopicPartition,
     from: Offset,

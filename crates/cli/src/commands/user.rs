@@ -47,13 +47,13 @@ pub(crate) struct AddArgs {
     #[arg(long, value_enum, default_value_t = Mechanism::ScramSha512, value_name = "NAME")]
     mechanism: Mechanism,
     /// Number of hash iterations
-    #[arg(long, default_value_t = ITERATIONS, value_name = "N")]
+    #[arg(long, default_value_t = DEFAULT_ITERATIONS, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(4096..=16384))]
     iterations: u32,
 }
 
 /// The default in Kafka's tools.
-const ITERATIONS: u32 = 4_096;
+const DEFAULT_ITERATIONS: u32 = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Mechanism {
@@ -100,22 +100,23 @@ pub(crate) async fn run(
     match command {
         UserCommand::List => terminal.print(&credentials(&admin, &[]).await?)?,
         UserCommand::Add(AddArgs { user, mechanism, iterations }) => {
-            let known = credentials(&admin, &[&user]).await?;
+            let existing = credentials(&admin, &[&user]).await?;
             let mechanism = mechanism.scram();
-            if known.iter().any(|known| known.mechanism == mechanism.name()) {
+            if existing.iter().any(|existing| existing.mechanism == mechanism.name()) {
                 let message = format!("user {user} already exists");
                 let hint = format!("Run `ottla user password {user}` to change the password.");
                 return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
             }
-            set(&admin, &user, &[(mechanism, iterations)]).await?;
+            set_password(&admin, &user, &[(mechanism, iterations)]).await?;
         }
         UserCommand::Password { user } => {
-            let known = mechanisms(&admin, &user).await?;
-            set(&admin, &user, &known).await?;
+            let existing = mechanisms(&admin, &user).await?;
+            set_password(&admin, &user, &existing).await?;
         }
         UserCommand::Delete { user, yes } => {
             let login = options(connection)?.connection.login;
-            if matches!(&login, Some(Login::Scram { user: own, .. }) if *own == user) {
+            if matches!(&login, Some(Login::Scram { user: current_user, .. }) if *current_user == user)
+            {
                 let question = format!(
                     "You are authenticated as {user} and will be locked out. Delete this user?"
                 );
@@ -125,8 +126,8 @@ pub(crate) async fn run(
             }
             // A request may alter only one credential per user.
             for (mechanism, _) in mechanisms(&admin, &user).await? {
-                let gone = [ScramAlteration::Delete(mechanism)];
-                admin.alter_scram_credentials(&user, &gone).await?;
+                let deletion = [ScramAlteration::Delete(mechanism)];
+                admin.alter_scram_credentials(&user, &deletion).await?;
             }
         }
     }
@@ -147,23 +148,27 @@ async fn credentials(admin: &Admin, users: &[&str]) -> Result<Vec<Credential>, F
 
 /// A user's SCRAM mechanisms, each with its iteration count.
 async fn mechanisms(admin: &Admin, user: &str) -> Result<Vec<(ScramMechanism, u32)>, Failure> {
-    let known = credentials(admin, &[user]).await?;
-    let known = known.into_iter().filter_map(|known| {
-        let mechanism = ScramMechanism::ALL.into_iter().find(|m| m.name() == known.mechanism)?;
-        Some((mechanism, u32::try_from(known.iterations).unwrap_or(ITERATIONS)))
+    let existing = credentials(admin, &[user]).await?;
+    let existing = existing.into_iter().filter_map(|existing| {
+        let mechanism = ScramMechanism::ALL.into_iter().find(|m| m.name() == existing.mechanism)?;
+        Some((mechanism, u32::try_from(existing.iterations).unwrap_or(DEFAULT_ITERATIONS)))
     });
-    let known: Vec<_> = known.collect();
-    if known.is_empty() {
+    let existing: Vec<_> = existing.collect();
+    if existing.is_empty() {
         let message = format!("user {user} does not exist");
         let hint = "Run `ottla user list` to see the existing users.";
         return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
     }
-    Ok(known)
+    Ok(existing)
 }
 
-async fn set(admin: &Admin, user: &str, how: &[(ScramMechanism, u32)]) -> Result<(), Failure> {
+async fn set_password(
+    admin: &Admin,
+    user: &str,
+    targets: &[(ScramMechanism, u32)],
+) -> Result<(), Failure> {
     let password = password(user)?;
-    for &(mechanism, iterations) in how {
+    for &(mechanism, iterations) in targets {
         let salt: [u8; 32] = ottla_sys::random_bytes();
         let password = password.expose().as_bytes();
         let change = ScramAlteration::Set { mechanism, iterations, salt: &salt, password };

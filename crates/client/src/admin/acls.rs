@@ -6,7 +6,7 @@ use ottla_protocol::create_acls_request::{AclCreation, CreateAclsRequest};
 use ottla_protocol::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use ottla_protocol::describe_acls_request::DescribeAclsRequest;
 
-use super::{Admin, first_error};
+use super::{Admin, pick_error};
 use crate::error::{ClientError, Refusal};
 
 /// Filter code that matches any value.
@@ -18,17 +18,18 @@ impl Admin {
     /// # Errors
     /// Fails if no node responds, the request is rejected, or an ACL uses a code from a newer Kafka version.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
-        let text = |wanted: &Option<String>| wanted.as_deref().map(Str::from);
+        let to_wire = |value: &Option<String>| value.as_deref().map(Str::from);
         let request = DescribeAclsRequest {
             resource_type_filter: filter.resource_type.map_or(ANY, ResourceType::code),
-            resource_name_filter: text(&filter.resource_name),
+            resource_name_filter: to_wire(&filter.resource_name),
             pattern_type_filter: filter.pattern.code(),
-            principal_filter: text(&filter.principal),
-            host_filter: text(&filter.host),
+            principal_filter: to_wire(&filter.principal),
+            host_filter: to_wire(&filter.host),
             operation: filter.operation.map_or(ANY, Operation::code),
             permission_type: filter.permission.map_or(ANY, Permission::code),
         };
-        let (response, _) = self.ask("describing ACLs", &request, |r| r.error_code).await?;
+        let (response, _) =
+            self.send_to_any_broker("describing ACLs", &request, |r| r.error_code).await?;
         let message = response.error_message.as_deref();
         Refusal::check(response.error_code, message, || "ACLs".to_owned())?;
         let mut acls = Vec::new();
@@ -40,7 +41,12 @@ impl Admin {
                     entry.operation,
                     entry.permission_type,
                 ];
-                acls.push(acl(codes, &resource.resource_name, &entry.principal, &entry.host)?);
+                acls.push(decode_acl(
+                    codes,
+                    &resource.resource_name,
+                    &entry.principal,
+                    &entry.host,
+                )?);
             }
         }
         Ok(acls)
@@ -62,8 +68,8 @@ impl Admin {
         });
         let request = CreateAclsRequest { creations: creations.collect() };
         let (response, _) = self
-            .ask("creating ACLs", &request, |response| {
-                first_error(response.results.iter().map(|result| result.error_code))
+            .send_to_any_broker("creating ACLs", &request, |response| {
+                pick_error(response.results.iter().map(|result| result.error_code))
             })
             .await?;
         let results = response.results.iter().zip(acls).map(|(result, acl)| {
@@ -81,34 +87,38 @@ impl Admin {
         &self,
         filters: &[AclFilter],
     ) -> Result<Vec<Result<Vec<Acl>, Refusal>>, ClientError> {
-        let text = |wanted: &Option<String>| wanted.as_deref().map(Str::from);
-        let wanted = filters.iter().map(|filter| DeleteAclsFilter {
+        let to_wire = |entry: &Option<String>| entry.as_deref().map(Str::from);
+        let entry = filters.iter().map(|filter| DeleteAclsFilter {
             resource_type_filter: filter.resource_type.map_or(ANY, ResourceType::code),
-            resource_name_filter: text(&filter.resource_name),
+            resource_name_filter: to_wire(&filter.resource_name),
             pattern_type_filter: filter.pattern.code(),
-            principal_filter: text(&filter.principal),
-            host_filter: text(&filter.host),
+            principal_filter: to_wire(&filter.principal),
+            host_filter: to_wire(&filter.host),
             operation: filter.operation.map_or(ANY, Operation::code),
             permission_type: filter.permission.map_or(ANY, Permission::code),
         });
-        let request = DeleteAclsRequest { filters: wanted.collect() };
+        let request = DeleteAclsRequest { filters: entry.collect() };
         let (response, _) = self
-            .ask("deleting ACLs", &request, |response| {
-                first_error(response.filter_results.iter().map(|result| result.error_code))
+            .send_to_any_broker("deleting ACLs", &request, |response| {
+                pick_error(response.filter_results.iter().map(|result| result.error_code))
             })
             .await?;
         let mut results = Vec::with_capacity(filters.len());
         for result in &response.filter_results {
             let what = || "ACLs".to_owned();
             let checked = Refusal::check(result.error_code, result.error_message.as_deref(), what);
-            if let Err(refusal) = checked {
-                results.push(Err(refusal));
+            if let Err(rejection) = checked {
+                results.push(Err(rejection));
                 continue;
             }
-            let deleted = result.matching_acls.iter().map(|one| {
-                let codes =
-                    [one.resource_type, one.pattern_type, one.operation, one.permission_type];
-                acl(codes, &one.resource_name, &one.principal, &one.host)
+            let deleted = result.matching_acls.iter().map(|matched| {
+                let codes = [
+                    matched.resource_type,
+                    matched.pattern_type,
+                    matched.operation,
+                    matched.permission_type,
+                ];
+                decode_acl(codes, &matched.resource_name, &matched.principal, &matched.host)
             });
             results.push(Ok(deleted.collect::<Result<_, _>>()?));
         }
@@ -117,7 +127,7 @@ impl Admin {
 }
 
 /// Decodes an ACL. `codes` holds the resource type, pattern type, operation and permission type.
-fn acl(codes: [i8; 4], name: &str, principal: &str, host: &str) -> Result<Acl, ClientError> {
+fn decode_acl(codes: [i8; 4], name: &str, principal: &str, host: &str) -> Result<Acl, ClientError> {
     let [resource_type, pattern_type, operation, permission] = codes;
     let invalid = |error: &dyn std::fmt::Display| {
         ClientError::Invalid(format!("failed to decode an ACL: {error}"))
@@ -138,8 +148,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_acl_of_a_newer_kafka_is_an_error() {
-        let read = |codes| acl(codes, "orders", "User:ada", "*").map(|acl| acl.to_string());
+    fn acl_with_an_unknown_code_is_an_error() {
+        let read = |codes| decode_acl(codes, "orders", "User:ada", "*").map(|acl| acl.to_string());
         assert_eq!(
             read([2, 3, 3, 3]).unwrap(),
             "StandardAcl(resourceType=TOPIC, resourceName=orders, patternType=LITERAL, \

@@ -13,8 +13,8 @@ use ottla_types::{
     ErrorCode, HostPort, LeaderEpoch, NodeId, Offset, PartitionIndex, Timestamp, Uuid,
 };
 
-use super::topics::no_answer;
-use super::{Admin, first_error};
+use super::topics::missing_from_response;
+use super::{Admin, pick_error};
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::Node;
@@ -126,7 +126,7 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, ClientError> {
-        self.describe_endpoints(BROKERS).await
+        self.describe_endpoints(BROKER_ENDPOINTS).await
     }
 
     /// Describes the controllers instead of the brokers; the bootstrap addresses must be controller addresses
@@ -136,22 +136,26 @@ impl Admin {
     /// Fails if no controller responds or the request is rejected. A broker rejects it with
     /// [`MismatchedEndpointType`](ottla_types::ErrorCode::MismatchedEndpointType).
     pub async fn describe_controllers(&self) -> Result<ClusterDescription, ClientError> {
-        self.describe_endpoints(CONTROLLERS).await
+        self.describe_endpoints(CONTROLLER_ENDPOINTS).await
     }
 
-    async fn describe_endpoints(&self, kind: i8) -> Result<ClusterDescription, ClientError> {
-        let ask = || async {
+    async fn describe_endpoints(
+        &self,
+        endpoint_type: i8,
+    ) -> Result<ClusterDescription, ClientError> {
+        let attempt = || async {
             let connection = self.client.bootstrap().await?;
             let version = connection.version_of::<DescribeClusterRequest>(i16::MAX)?;
             let request = DescribeClusterRequest {
                 include_fenced_brokers: version >= 2,
-                endpoint_type: kind,
+                endpoint_type,
                 ..DescribeClusterRequest::default()
             };
             connection.send(&request).await
         };
-        let (response, _) =
-            self.repeat("describing the cluster", ask, |response| response.error_code).await?;
+        let (response, _) = self
+            .retry_idempotent("describing the cluster", attempt, |response| response.error_code)
+            .await?;
         let message = response.error_message.as_deref();
         Refusal::check(response.error_code, message, || "cluster".to_owned())?;
         let mut brokers: Vec<_> = response
@@ -164,8 +168,8 @@ impl Admin {
             })
             .collect();
         brokers.sort_by_key(|node| node.id);
-        if kind == CONTROLLERS {
-            self.client.remember(&brokers);
+        if endpoint_type == CONTROLLER_ENDPOINTS {
+            self.client.cache_addresses(&brokers);
         }
         Ok(ClusterDescription {
             id: response.cluster_id.as_str().to_owned(),
@@ -185,14 +189,16 @@ impl Admin {
                 partitions: vec![describe_quorum_request::PartitionData { partition_index: 0 }],
             }],
         };
-        let ask = || async { self.quorum_leader().await?.send(&request).await };
+        let attempt = || async { self.quorum_connection().await?.send(&request).await };
         let (response, _) = self
-            .repeat("describing the metadata quorum", ask, |response| response.error_code)
+            .retry_idempotent("describing the metadata quorum", attempt, |response| {
+                response.error_code
+            })
             .await?;
         let what = || "metadata quorum".to_owned();
         Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let partition = partitions.next().ok_or_else(|| no_answer(what()))?;
+        let partition = partitions.next().ok_or_else(|| missing_from_response(what()))?;
         Refusal::check(partition.error_code, partition.error_message.as_deref(), what)?;
         let endpoints = response.nodes.iter().flat_map(|node| {
             node.listeners.iter().filter_map(|listener| {
@@ -204,8 +210,8 @@ impl Admin {
             leader: NodeId::from_wire(partition.leader_id),
             leader_epoch: LeaderEpoch::from_wire(partition.leader_epoch),
             high_watermark: Offset::from_wire(partition.high_watermark),
-            voters: partition.current_voters.iter().filter_map(replica).collect(),
-            observers: partition.observers.iter().filter_map(replica).collect(),
+            voters: partition.current_voters.iter().filter_map(replica_from_wire).collect(),
+            observers: partition.observers.iter().filter_map(replica_from_wire).collect(),
             endpoints: endpoints.collect(),
         })
     }
@@ -234,10 +240,11 @@ impl Admin {
             listeners: endpoints.iter().map(listener).collect(),
             ..Default::default()
         };
-        let ask = || async { self.quorum_leader().await?.send(&request).await };
-        let (response, is_open) =
-            self.repeat("adding a voter", ask, |response| response.error_code).await?;
-        if is_open && response.error_code == ErrorCode::DuplicateVoter.code() {
+        let attempt = || async { self.quorum_connection().await?.send(&request).await };
+        let (response, maybe_applied) = self
+            .retry_idempotent("adding a voter", attempt, |response| response.error_code)
+            .await?;
+        if maybe_applied && response.error_code == ErrorCode::DuplicateVoter.code() {
             return Ok(());
         }
         let message = response.error_message.as_deref();
@@ -254,10 +261,11 @@ impl Admin {
             voter_id: voter.to_wire(),
             voter_directory_id: directory,
         };
-        let ask = || async { self.quorum_leader().await?.send(&request).await };
-        let (response, is_open) =
-            self.repeat("removing a voter", ask, |response| response.error_code).await?;
-        if is_open && response.error_code == ErrorCode::VoterNotFound.code() {
+        let attempt = || async { self.quorum_connection().await?.send(&request).await };
+        let (response, maybe_applied) = self
+            .retry_idempotent("removing a voter", attempt, |response| response.error_code)
+            .await?;
+        if maybe_applied && response.error_code == ErrorCode::VoterNotFound.code() {
             return Ok(());
         }
         let message = response.error_message.as_deref();
@@ -265,7 +273,7 @@ impl Admin {
     }
 
     /// Returns a connection for quorum requests: to any broker, which forwards them, or to the active controller.
-    async fn quorum_leader(&self) -> Result<Connection, ClientError> {
+    async fn quorum_connection(&self) -> Result<Connection, ClientError> {
         let bootstrap = self.client.bootstrap().await?;
         if bootstrap.range(ApiKey::Metadata).is_some() {
             return Ok(bootstrap);
@@ -282,15 +290,15 @@ impl Admin {
     /// Fails if no broker responds.
     pub async fn describe_features(&self) -> Result<Vec<Feature>, ClientError> {
         let connection = self.client.bootstrap().await?;
-        let offered = connection.offered();
+        let api_versions = connection.offered();
         let mut features: BTreeMap<&str, Feature> = BTreeMap::new();
         let empty =
             |name: &str| Feature { name: name.to_owned(), supported: None, finalized: None };
-        for feature in &offered.supported_features {
+        for feature in &api_versions.supported_features {
             let entry = features.entry(&feature.name).or_insert_with(|| empty(&feature.name));
             entry.supported = Some((feature.min_version, feature.max_version));
         }
-        for feature in &offered.finalized_features {
+        for feature in &api_versions.finalized_features {
             let entry = features.entry(&feature.name).or_insert_with(|| empty(&feature.name));
             entry.finalized = Some(feature.max_version_level);
         }
@@ -304,13 +312,13 @@ impl Admin {
     pub async fn update_features(
         &self,
         levels: &[(&str, i16)],
-        how: FeatureUpgrade,
+        upgrade: FeatureUpgrade,
         validate_only: bool,
     ) -> Result<(), ClientError> {
         let update = |(name, level): &(&str, i16)| update_features_request::FeatureUpdateKey {
             feature: Str::from(*name),
             max_version_level: *level,
-            upgrade_type: match how {
+            upgrade_type: match upgrade {
                 FeatureUpgrade::Upgrade => 1,
                 FeatureUpgrade::SafeDowngrade => 2,
                 FeatureUpgrade::UnsafeDowngrade => 3,
@@ -324,9 +332,9 @@ impl Admin {
         };
         let code = |response: &UpdateFeaturesResponse| {
             let results = response.results.iter().map(|result| result.error_code);
-            first_error([response.error_code].into_iter().chain(results))
+            pick_error([response.error_code].into_iter().chain(results))
         };
-        let (response, _) = self.ask("updating features", &request, code).await?;
+        let (response, _) = self.send_to_any_broker("updating features", &request, code).await?;
         for result in &response.results {
             let what = || format!("feature {}", result.feature);
             Refusal::check(result.error_code, result.error_message.as_deref(), what)?;
@@ -341,9 +349,10 @@ impl Admin {
     /// Fails if no broker responds or the request is rejected.
     pub async fn unregister_broker(&self, broker: NodeId) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest { broker_id: broker.to_wire() };
-        let (response, is_open) =
-            self.ask("unregistering a broker", &request, |response| response.error_code).await?;
-        if is_open && response.error_code == ErrorCode::BrokerIdNotRegistered.code() {
+        let (response, maybe_applied) = self
+            .send_to_any_broker("unregistering a broker", &request, |response| response.error_code)
+            .await?;
+        if maybe_applied && response.error_code == ErrorCode::BrokerIdNotRegistered.code() {
             return Ok(());
         }
         let message = response.error_message.as_deref();
@@ -356,20 +365,21 @@ impl Admin {
     /// Fails if the broker does not respond or rejects the request.
     pub async fn describe_log_dirs(&self, broker: NodeId) -> Result<Vec<LogDir>, ClientError> {
         let request = DescribeLogDirsRequest { topics: None };
-        let ask = || async { self.client.node(broker).await?.send(&request).await };
-        let (response, _) =
-            self.repeat("describing log directories", ask, |response| response.error_code).await?;
+        let attempt = || async { self.client.node(broker).await?.send(&request).await };
+        let (response, _) = self
+            .retry_idempotent("describing log directories", attempt, |response| response.error_code)
+            .await?;
         let what = || format!("log directories of broker {broker}");
         Refusal::check(response.error_code, None, what)?;
-        Ok(response.results.iter().map(log_dir).collect())
+        Ok(response.results.iter().map(log_dir_from_wire).collect())
     }
 }
 
 /// Endpoint types in DescribeCluster.
-const BROKERS: i8 = 1;
-const CONTROLLERS: i8 = 2;
+const BROKER_ENDPOINTS: i8 = 1;
+const CONTROLLER_ENDPOINTS: i8 = 2;
 
-fn replica(state: &describe_quorum_response::ReplicaState) -> Option<QuorumReplica> {
+fn replica_from_wire(state: &describe_quorum_response::ReplicaState) -> Option<QuorumReplica> {
     let time = |millis: i64| (millis >= 0).then_some(Timestamp(millis));
     Some(QuorumReplica {
         id: NodeId::from_wire(state.replica_id)?,
@@ -380,7 +390,7 @@ fn replica(state: &describe_quorum_response::ReplicaState) -> Option<QuorumRepli
     })
 }
 
-fn log_dir(dir: &describe_log_dirs_response::DescribeLogDirsResult) -> LogDir {
+fn log_dir_from_wire(dir: &describe_log_dirs_response::DescribeLogDirsResult) -> LogDir {
     let path = dir.log_dir.as_str().to_owned();
     let replicas = dir.topics.iter().flat_map(|topic| {
         topic.partitions.iter().filter_map(|partition| {

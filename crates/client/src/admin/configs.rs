@@ -8,8 +8,8 @@ use ottla_protocol::{
 };
 use ottla_types::NodeId;
 
-use super::topics::no_answer;
-use super::{Admin, first_error};
+use super::topics::missing_from_response;
+use super::{Admin, pick_error};
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 
@@ -224,13 +224,15 @@ impl Admin {
             include_synonyms: true,
             include_documentation: documentation,
         };
-        let ask = || async { self.responsible(resource, false).await?.send(&request).await };
+        let attempt =
+            || async { self.connection_for_resource(resource, false).await?.send(&request).await };
         let code = |response: &DescribeConfigsResponse| {
-            first_error(response.results.iter().map(|result| result.error_code))
+            pick_error(response.results.iter().map(|result| result.error_code))
         };
-        let (response, _) = self.repeat("describing configs", ask, code).await?;
+        let (response, _) = self.retry_idempotent("describing configs", attempt, code).await?;
         let what = || format!("configs of {resource}");
-        let result = response.results.into_iter().next().ok_or_else(|| no_answer(what()))?;
+        let result =
+            response.results.into_iter().next().ok_or_else(|| missing_from_response(what()))?;
         Refusal::check(result.error_code, result.error_message.as_deref(), what)?;
         let mut entries: Vec<_> = result.configs.into_iter().map(ConfigEntry::from_wire).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -266,13 +268,14 @@ impl Admin {
             }],
             validate_only,
         };
-        let ask = || async { self.responsible(resource, true).await?.send(&request).await };
+        let attempt =
+            || async { self.connection_for_resource(resource, true).await?.send(&request).await };
         let code = |response: &IncrementalAlterConfigsResponse| {
-            first_error(response.responses.iter().map(|result| result.error_code))
+            pick_error(response.responses.iter().map(|result| result.error_code))
         };
-        let (response, _) = self.repeat("altering configs", ask, code).await?;
+        let (response, _) = self.retry_idempotent("altering configs", attempt, code).await?;
         let what = || format!("configs of {resource}");
-        let result = response.responses.first().ok_or_else(|| no_answer(what()))?;
+        let result = response.responses.first().ok_or_else(|| missing_from_response(what()))?;
         Ok(Refusal::check(result.error_code, result.error_message.as_deref(), what)?)
     }
 
@@ -285,35 +288,36 @@ impl Admin {
         kind: ResourceType,
     ) -> Result<Vec<ConfigResource>, ClientError> {
         let request = ListConfigResourcesRequest { resource_types: vec![kind.code()] };
-        let (response, _) =
-            self.ask("listing configs", &request, |response| response.error_code).await?;
+        let (response, _) = self
+            .send_to_any_broker("listing configs", &request, |response| response.error_code)
+            .await?;
         let what = || format!("list of {} configs", kind.name());
         Refusal::check(response.error_code, None, what)?;
-        let of_kind = response.config_resources.iter().filter_map(|found| {
-            let kind = ResourceType::from_code(found.resource_type)?;
-            Some(ConfigResource::new(kind, found.resource_name.as_str()))
+        let resources = response.config_resources.iter().filter_map(|resource| {
+            let kind = ResourceType::from_code(resource.resource_type)?;
+            Some(ConfigResource::new(kind, resource.resource_name.as_str()))
         });
-        Ok(of_kind.collect())
+        Ok(resources.collect())
     }
 
     /// Returns a connection to the node that handles config requests for a resource. Each broker describes its own
     /// configs and loggers; any broker handles the rest. When bootstrapping from controllers, the active controller
     /// handles the rest and also alters broker configs, because the broker may be down (KIP-919).
-    async fn responsible(
+    async fn connection_for_resource(
         &self,
         resource: &ConfigResource,
-        alters: bool,
+        is_alter: bool,
     ) -> Result<Connection, ClientError> {
-        let of_controllers = self.client.options().controllers;
-        let by_node = match resource.kind {
-            ResourceType::Broker if alters && of_controllers => false,
+        let uses_controllers = self.client.options().controllers;
+        let targets_node = match resource.kind {
+            ResourceType::Broker if is_alter && uses_controllers => false,
             ResourceType::Broker => !resource.name.is_empty(),
             ResourceType::BrokerLogger => true,
             _ => false,
         };
         let active =
-            if of_controllers { self.describe_controllers().await?.controller } else { None };
-        let id = if by_node {
+            if uses_controllers { self.describe_controllers().await?.controller } else { None };
+        let id = if targets_node {
             let id = resource.name.parse().ok().map(NodeId);
             Some(id.ok_or_else(|| {
                 ClientError::Invalid(format!(

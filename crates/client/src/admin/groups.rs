@@ -12,11 +12,11 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex};
 
-use super::topics::no_answer;
-use super::{Admin, Node, first_error};
-use crate::client::Keeps;
+use super::topics::missing_from_response;
+use super::{Admin, Node, pick_error};
+use crate::client::CoordinatorType;
+use crate::connect::ConnectionMode;
 use crate::error::{ClientError, Refusal};
-use crate::reach::Purpose;
 
 /// An entry in the list of groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,12 +101,13 @@ impl Admin {
     /// Fails if a broker does not respond or rejects the request.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
-        let (mut groups, mut places) = (Vec::<GroupListing>::new(), HashMap::new());
+        let (mut groups, mut index_by_id) = (Vec::<GroupListing>::new(), HashMap::new());
         for broker in brokers {
             let request = ListGroupsRequest::default();
-            let ask = || async { self.client.node(broker.id).await?.send(&request).await };
-            let (response, _) =
-                self.repeat("listing groups", ask, |response| response.error_code).await?;
+            let attempt = || async { self.client.node(broker.id).await?.send(&request).await };
+            let (response, _) = self
+                .retry_idempotent("listing groups", attempt, |response| response.error_code)
+                .await?;
             Refusal::check(response.error_code, None, || {
                 format!("groups on broker {}", broker.id)
             })?;
@@ -118,9 +119,9 @@ impl Admin {
                     kind: group.group_type.as_str().to_owned(),
                 };
                 // If the coordinator changes during the listing, two brokers list the group; the later result wins.
-                let place = *places.entry(listing.id.clone()).or_insert(groups.len());
-                match groups.get_mut(place) {
-                    Some(known) => *known = listing,
+                let index = *index_by_id.entry(listing.id.clone()).or_insert(groups.len());
+                match groups.get_mut(index) {
+                    Some(existing) => *existing = listing,
                     None => groups.push(listing),
                 }
             }
@@ -133,9 +134,11 @@ impl Admin {
     /// # Errors
     /// Fails if the coordinator does not respond or rejects the request, or the group does not exist.
     pub async fn describe_group(&self, id: &str) -> Result<GroupDescription, ClientError> {
-        let ask = || async {
-            let (node, connection) =
-                self.client.coordinator_node(Keeps::Groups, id, Purpose::Any).await?;
+        let attempt = || async {
+            let (node, connection) = self
+                .client
+                .coordinator_node(CoordinatorType::Group, id, ConnectionMode::Shared)
+                .await?;
             let coordinator =
                 Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
             if connection.range(ApiKey::ConsumerGroupDescribe).is_some() {
@@ -143,19 +146,20 @@ impl Admin {
                 let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
                 let response = connection.send(&request).await?;
                 let group = response.groups.into_iter().next();
-                let group = group.ok_or_else(|| no_answer(format!("group {id}")))?;
-                let other = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion];
-                if !other.iter().any(|code| code.code() == group.error_code) {
+                let group = group.ok_or_else(|| missing_from_response(format!("group {id}")))?;
+                let fallback_codes = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion];
+                if !fallback_codes.iter().any(|code| code.code() == group.error_code) {
                     let what = || format!("group {id}");
                     Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
-                    return Ok(consumer_group(&group, coordinator));
+                    return Ok(consumer_group_from_wire(&group, coordinator));
                 }
             }
             let request =
                 DescribeGroupsRequest { groups: vec![Str::from(id)], ..Default::default() };
             let response = connection.send(&request).await?;
             let what = || format!("group {id}");
-            let group = response.groups.into_iter().next().ok_or_else(|| no_answer(what()))?;
+            let group =
+                response.groups.into_iter().next().ok_or_else(|| missing_from_response(what()))?;
             Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
             Ok(GroupDescription {
                 id: id.to_owned(),
@@ -167,7 +171,7 @@ impl Admin {
                 members: group.members.iter().map(member).collect(),
             })
         };
-        self.client.retry(&format!("describing group {id}"), true, ask).await
+        self.client.retry(&format!("describing group {id}"), true, attempt).await
     }
 
     /// Fetches the committed offsets of a group, by topic and partition.
@@ -178,19 +182,20 @@ impl Admin {
         &self,
         id: &str,
     ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
-        self.offsets_of_group(id, None).await
+        self.fetch_group_offsets(id, None).await
     }
 
     /// Fetches the committed offsets of all partitions, or only of a consumer's `assigned` ones. The latter waits for
     /// open transactions, which may commit other offsets (KIP-447).
-    pub(crate) async fn offsets_of_group(
+    pub(crate) async fn fetch_group_offsets(
         &self,
         id: &str,
         assigned: Option<&BTreeMap<String, Vec<PartitionIndex>>>,
     ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
-        let ask = || async {
+        let attempt = || async {
             let connection = self.client.coordinator(id).await?;
-            let version = connection.version_of::<OffsetFetchRequest>(OFFSETS_BY_NAME_MAX)?;
+            let version =
+                connection.version_of::<OffsetFetchRequest>(MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)?;
             let mut request = OffsetFetchRequest {
                 require_stable: assigned.is_some() && 7 <= version,
                 ..Default::default()
@@ -224,10 +229,12 @@ impl Admin {
                 });
             }
             let timeout = self.client.options().connection.request_timeout;
-            let response = connection.send_capped(&request, OFFSETS_BY_NAME_MAX, timeout).await?;
+            let response = connection
+                .send_capped(&request, MAX_OFFSET_VERSION_WITH_TOPIC_NAMES, timeout)
+                .await?;
             committed_offsets(&response, || format!("offsets of group {id}"))
         };
-        self.client.retry(&format!("fetching the offsets of group {id}"), true, ask).await
+        self.client.retry(&format!("fetching the offsets of group {id}"), true, attempt).await
     }
 
     /// Commits offsets for an empty group; its next members start from them.
@@ -263,15 +270,15 @@ impl Admin {
             ..OffsetCommitRequest::default()
         };
         let timeout = self.client.options().connection.request_timeout;
-        let ask = || async {
+        let attempt = || async {
             let connection = self.client.coordinator(id).await?;
-            connection.send_capped(&request, OFFSETS_BY_NAME_MAX, timeout).await
+            connection.send_capped(&request, MAX_OFFSET_VERSION_WITH_TOPIC_NAMES, timeout).await
         };
         let code = |response: &OffsetCommitResponse| {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            first_error(partitions.map(|partition| partition.error_code))
+            pick_error(partitions.map(|partition| partition.error_code))
         };
-        let (response, _) = self.repeat("committing offsets", ask, code).await?;
+        let (response, _) = self.retry_idempotent("committing offsets", attempt, code).await?;
         for topic in &response.topics {
             for partition in &topic.partitions {
                 let what = || {
@@ -304,9 +311,10 @@ impl Admin {
                 partitions: partitions.iter().map(partition).collect(),
             }],
         };
-        let ask = || async { self.client.coordinator(id).await?.send(&request).await };
-        let (response, _) =
-            self.repeat("deleting offsets", ask, |response| response.error_code).await?;
+        let attempt = || async { self.client.coordinator(id).await?.send(&request).await };
+        let (response, _) = self
+            .retry_idempotent("deleting offsets", attempt, |response| response.error_code)
+            .await?;
         Refusal::check(response.error_code, None, || format!("offsets of group {id}"))?;
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
@@ -322,22 +330,23 @@ impl Admin {
     /// Fails if the coordinator does not respond or rejects the request.
     pub async fn delete_group(&self, id: &str) -> Result<(), ClientError> {
         let request = DeleteGroupsRequest { groups_names: vec![Str::from(id)] };
-        let ask = || async { self.client.coordinator(id).await?.send(&request).await };
+        let attempt = || async { self.client.coordinator(id).await?.send(&request).await };
         let code = |response: &DeleteGroupsResponse| {
-            first_error(response.results.iter().map(|result| result.error_code))
+            pick_error(response.results.iter().map(|result| result.error_code))
         };
-        let (response, is_open) = self.repeat(&format!("deleting group {id}"), ask, code).await?;
+        let (response, maybe_applied) =
+            self.retry_idempotent(&format!("deleting group {id}"), attempt, code).await?;
         let what = || format!("group {id}");
-        let result = response.results.first().ok_or_else(|| no_answer(what()))?;
+        let result = response.results.first().ok_or_else(|| missing_from_response(what()))?;
         // An earlier attempt deleted the group, but its response was lost.
-        if is_open && result.error_code == ErrorCode::GroupIdNotFound.code() {
+        if maybe_applied && result.error_code == ErrorCode::GroupIdNotFound.code() {
             return Ok(());
         }
         Ok(Refusal::check(result.error_code, result.error_message.as_deref(), what)?)
     }
 }
 
-fn consumer_group(
+fn consumer_group_from_wire(
     group: &consumer_group_describe_response::DescribedGroup,
     coordinator: Node,
 ) -> GroupDescription {
@@ -379,13 +388,15 @@ fn member(member: &describe_groups_response::DescribedGroupMember) -> GroupMembe
         instance_id: member.group_instance_id.as_ref().map(text),
         client_id: text(&member.client_id),
         host: text(&member.client_host),
-        assigned: assigned(&member.member_assignment).unwrap_or_default(),
+        assigned: decode_assignment(&member.member_assignment).unwrap_or_default(),
         consumer: None,
     }
 }
 
 /// Decodes a consumer's assignment: a version followed by the message.
-pub(crate) fn assigned(blob: &bytes::Bytes) -> Option<BTreeMap<String, Vec<PartitionIndex>>> {
+pub(crate) fn decode_assignment(
+    blob: &bytes::Bytes,
+) -> Option<BTreeMap<String, Vec<PartitionIndex>>> {
     let mut reader = Reader::new(blob.clone());
     let version = reader.i16("version").ok()?;
     let highest = ConsumerProtocolAssignment::VERSIONS.1;
@@ -404,23 +415,26 @@ fn committed_offsets(
 ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
     Refusal::check(response.error_code, None, what)?;
     let mut offsets = BTreeMap::new();
-    let mut put = |topic: &Str, index: i32, offset: i64, epoch: i32, note: Option<&Str>| {
-        if let (Some(index), Some(offset)) =
-            (PartitionIndex::from_wire(index), Offset::from_wire(offset))
-        {
-            let leader_epoch = LeaderEpoch::from_wire(epoch);
-            let metadata = note.map(|note| note.as_str().to_owned()).unwrap_or_default();
-            let value = GroupOffset { offset, leader_epoch, metadata };
-            offsets.insert((topic.as_str().to_owned(), index), value);
-        }
-    };
+    let mut insert =
+        |topic: &Str, index: i32, offset: i64, epoch: i32, raw_metadata: Option<&Str>| {
+            if let (Some(index), Some(offset)) =
+                (PartitionIndex::from_wire(index), Offset::from_wire(offset))
+            {
+                let leader_epoch = LeaderEpoch::from_wire(epoch);
+                let metadata = raw_metadata
+                    .map(|raw_metadata| raw_metadata.as_str().to_owned())
+                    .unwrap_or_default();
+                let value = GroupOffset { offset, leader_epoch, metadata };
+                offsets.insert((topic.as_str().to_owned(), index), value);
+            }
+        };
     for group in &response.groups {
         Refusal::check(group.error_code, None, what)?;
         for topic in &group.topics {
             for p in &topic.partitions {
                 Refusal::check(p.error_code, None, what)?;
                 let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
-                put(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
+                insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
             }
         }
     }
@@ -428,11 +442,11 @@ fn committed_offsets(
         for p in &topic.partitions {
             Refusal::check(p.error_code, None, what)?;
             let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
-            put(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
+            insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
         }
     }
     Ok(offsets)
 }
 
 /// Highest versions of OffsetCommit and OffsetFetch that use topic names instead of ids.
-pub(crate) const OFFSETS_BY_NAME_MAX: i16 = 9;
+pub(crate) const MAX_OFFSET_VERSION_WITH_TOPIC_NAMES: i16 = 9;

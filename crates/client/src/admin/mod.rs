@@ -24,7 +24,7 @@ use ottla_types::ErrorCode;
 use crate::api::Request;
 use crate::client::Client;
 use crate::error::{ClientError, Refusal};
-use crate::tries::{Passing, Tries};
+use crate::retry::{Retrier, RetryPolicy};
 
 pub use crate::metadata::Node;
 pub use cluster::{
@@ -36,7 +36,7 @@ pub use configs::{
     ResourceType,
 };
 pub use groups::{ConsumerMember, GroupDescription, GroupListing, GroupMember, GroupOffset};
-pub(crate) use groups::{OFFSETS_BY_NAME_MAX, assigned};
+pub(crate) use groups::{MAX_OFFSET_VERSION_WITH_TOPIC_NAMES, decode_assignment};
 pub use offsets::{OffsetAt, OffsetSpec};
 pub use partitions::{Election, PartitionOutcome, Reassignment, TopicPartition};
 pub use quotas::{ClientQuotas, QuotaMatch, QuotaType};
@@ -66,7 +66,7 @@ impl Admin {
     /// Retries an idempotent call until `code` finds no transient error in the response, or until the timeout. Also
     /// returns whether an earlier attempt may have been applied although its response was lost; in that case an error
     /// such as "already exists" means success.
-    async fn repeat<R, F, W>(
+    async fn retry_idempotent<R, F, W>(
         &self,
         what: &str,
         call: F,
@@ -76,36 +76,39 @@ impl Admin {
         F: Fn() -> W,
         W: Future<Output = Result<R, ClientError>>,
     {
-        let mut tries = Tries::new(&self.client, what, Passing { missing: false, outage: true });
-        let mut is_open = false;
+        let mut retrier =
+            Retrier::new(&self.client, what, RetryPolicy { missing_topic: false, outage: true });
+        let mut maybe_applied = false;
         loop {
-            match tries.run(call()).await {
+            match retrier.run(call()).await {
                 Ok(response) => {
                     let checked = Refusal::check(code(&response), None, || what.to_owned());
-                    let Some(refusal) = checked.err().filter(|refusal| passes(refusal.code)) else {
-                        return Ok((response, is_open));
+                    let Some(rejection) =
+                        checked.err().filter(|rejection| is_transient(rejection.code))
+                    else {
+                        return Ok((response, maybe_applied));
                     };
-                    is_open |= refusal.code == ErrorCode::RequestTimedOut;
-                    if tries.again(refusal.into()).await.is_err() {
-                        return Ok((response, is_open));
+                    maybe_applied |= rejection.code == ErrorCode::RequestTimedOut;
+                    if retrier.back_off(rejection.into()).await.is_err() {
+                        return Ok((response, maybe_applied));
                     }
                 }
                 Err(error) => {
-                    is_open |= matches!(error, ClientError::Call(_));
-                    tries.again(error).await?;
+                    maybe_applied |= matches!(error, ClientError::Call(_));
+                    retrier.back_off(error).await?;
                 }
             }
         }
     }
 
-    /// [`Self::repeat`] for a request that any broker can handle.
-    async fn ask<Q: Request>(
+    /// [`Self::retry_idempotent`] for a request that any broker can handle.
+    async fn send_to_any_broker<Q: Request>(
         &self,
         what: &str,
         request: &Q,
         code: impl Fn(&Q::Response) -> i16,
     ) -> Result<(Q::Response, bool), ClientError> {
-        self.repeat(what, || self.client.any(request), code).await
+        self.retry_idempotent(what, || self.client.any(request), code).await
     }
 
     /// The broker-side timeout for an operation, in milliseconds.
@@ -116,7 +119,7 @@ impl Admin {
 
 /// Whether an error is transient: the responsible node has changed, is busy or is starting. Other errors that Kafka
 /// calls retriable, such as an unknown topic, are returned to the caller.
-fn passes(code: ErrorCode) -> bool {
+fn is_transient(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::NotController
@@ -135,12 +138,12 @@ fn passes(code: ErrorCode) -> bool {
 }
 
 /// Picks one non-zero error code, preferring transient errors; 0 if there is none.
-fn first_error(codes: impl IntoIterator<Item = i16>) -> i16 {
+fn pick_error(codes: impl IntoIterator<Item = i16>) -> i16 {
     let errors = codes.into_iter().filter(|code| *code != 0);
-    let passing = |code: &i16| ErrorCode::from_code(*code).is_some_and(passes);
-    errors.max_by_key(passing).unwrap_or_default()
+    let is_transient_code = |code: &i16| ErrorCode::from_code(*code).is_some_and(is_transient);
+    errors.max_by_key(is_transient_code).unwrap_or_default()
 }
 
-pub(crate) fn millis(time: Duration) -> i32 {
-    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
+pub(crate) fn millis(duration: Duration) -> i32 {
+    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

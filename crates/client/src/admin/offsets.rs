@@ -9,10 +9,10 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp};
 
-use super::topics::no_answer;
-use super::{Admin, passes};
+use super::topics::missing_from_response;
+use super::{Admin, is_transient};
 use crate::error::{ClientError, Refusal};
-use crate::tries::{Passing, Tries};
+use crate::retry::{Retrier, RetryPolicy};
 
 /// The offset to look up; the wire values are the special timestamps of Kafka's `ListOffsetsRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Admin {
             timestamp: spec.to_wire(),
             ..Default::default()
         };
-        let ask = |leader, partitions: Vec<PartitionIndex>| async move {
+        let send = |leader, partitions: Vec<PartitionIndex>| async move {
             let request = ListOffsetsRequest {
                 replica_id: -1,
                 topics: vec![list_offsets_request::ListOffsetsTopic {
@@ -76,19 +76,19 @@ impl Admin {
                 ..ListOffsetsRequest::default()
             };
             let response = self.client.node(leader).await?.send(&request).await?;
-            let answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-            let answers = answers.filter_map(|answer| {
-                let index = PartitionIndex::from_wire(answer.partition_index)?;
+            let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+            let results = results.filter_map(|entry| {
+                let index = PartitionIndex::from_wire(entry.partition_index)?;
                 let what = || format!("offsets of {topic}-{index}");
-                let result = Refusal::check(answer.error_code, None, what).map(|()| OffsetAt {
-                    offset: Offset::from_wire(answer.offset),
-                    timestamp: (answer.timestamp >= 0).then_some(Timestamp(answer.timestamp)),
+                let result = Refusal::check(entry.error_code, None, what).map(|()| OffsetAt {
+                    offset: Offset::from_wire(entry.offset),
+                    timestamp: (entry.timestamp >= 0).then_some(Timestamp(entry.timestamp)),
                 });
                 Some((index, result))
             });
-            Ok(answers.collect())
+            Ok(results.collect())
         };
-        self.at_leaders("looking up offsets", topic, partitions, ask).await
+        self.send_to_leaders("looking up offsets", topic, partitions, send).await
     }
 
     /// Deletes the records before an offset in each partition; `None` deletes all. Returns the new log start offsets.
@@ -107,7 +107,7 @@ impl Admin {
                 offset: Offset::option_to_wire(offset),
             }
         };
-        let ask = |leader, partitions: Vec<PartitionIndex>| async move {
+        let send = |leader, partitions: Vec<PartitionIndex>| async move {
             let request = DeleteRecordsRequest {
                 topics: vec![delete_records_request::DeleteRecordsTopic {
                     name: Str::from(topic),
@@ -116,72 +116,78 @@ impl Admin {
                 timeout_ms: self.timeout_ms(),
             };
             let response = self.client.node(leader).await?.send(&request).await?;
-            let answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-            let answers = answers.filter_map(|answer| {
-                let index = PartitionIndex::from_wire(answer.partition_index)?;
+            let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+            let results = results.filter_map(|entry| {
+                let index = PartitionIndex::from_wire(entry.partition_index)?;
                 let what = || format!("records of {topic}-{index}");
-                let result = Refusal::check(answer.error_code, None, what).and_then(|()| {
-                    Offset::from_wire(answer.low_watermark).ok_or_else(|| no_answer(what()))
+                let result = Refusal::check(entry.error_code, None, what).and_then(|()| {
+                    Offset::from_wire(entry.low_watermark)
+                        .ok_or_else(|| missing_from_response(what()))
                 });
                 Some((index, result))
             });
-            Ok(answers.collect())
+            Ok(results.collect())
         };
         let indexes: Vec<_> = before.keys().copied().collect();
-        self.at_leaders("deleting records", topic, &indexes, ask).await
+        self.send_to_leaders("deleting records", topic, &indexes, send).await
     }
 
     /// Sends requests to the partition leaders, and retries after transient errors.
-    async fn at_leaders<T, F, W>(
+    async fn send_to_leaders<T, F, W>(
         &self,
         what: &str,
         topic: &str,
         partitions: &[PartitionIndex],
-        ask: F,
-    ) -> Result<Answers<T>, ClientError>
+        send: F,
+    ) -> Result<PartitionResults<T>, ClientError>
     where
         F: Fn(NodeId, Vec<PartitionIndex>) -> W,
         W: Future<Output = Result<Vec<(PartitionIndex, Result<T, Refusal>)>, ClientError>>,
     {
         let what = format!("{what} of {topic}");
-        let mut tries = Tries::new(&self.client, &what, Passing { missing: false, outage: true });
-        let mut answers = Answers::new();
+        let mut retrier =
+            Retrier::new(&self.client, &what, RetryPolicy { missing_topic: false, outage: true });
+        let mut results = PartitionResults::new();
         loop {
-            let is_open = |index: &PartitionIndex| match answers.get(index) {
-                Some(Err(refusal)) => passes(refusal.code),
+            let is_pending = |index: &PartitionIndex| match results.get(index) {
+                Some(Err(rejection)) => is_transient(rejection.code),
                 Some(Ok(_)) => false,
                 None => true,
             };
-            let left: Vec<_> = partitions.iter().copied().filter(is_open).collect();
+            let remaining: Vec<_> = partitions.iter().copied().filter(is_pending).collect();
             let round = async {
                 let mut round = Vec::new();
-                let (by_leader, without) = self.by_leader(topic, &left).await?;
+                let (by_leader, leaderless) = self.by_leader(topic, &remaining).await?;
                 for (leader, partitions) in by_leader {
-                    round.extend(ask(leader, partitions).await?);
+                    round.extend(send(leader, partitions).await?);
                 }
-                round.extend(without.into_iter().map(|(index, refusal)| (index, Err(refusal))));
+                round.extend(
+                    leaderless.into_iter().map(|(index, rejection)| (index, Err(rejection))),
+                );
                 Ok(round)
             };
-            match tries.run(round).await {
-                Ok(round) => answers.extend(round),
-                Err(ClientError::Refused(refusal)) if !passes(refusal.code) => {
-                    return Err(refusal.into());
+            match retrier.run(round).await {
+                Ok(round) => results.extend(round),
+                Err(ClientError::Refused(rejection)) if !is_transient(rejection.code) => {
+                    return Err(rejection.into());
                 }
                 Err(error) => {
                     self.client.forget_topic(topic);
-                    tries.again(error).await?;
+                    retrier.back_off(error).await?;
                     continue;
                 }
             }
-            if answers.values().any(Result::is_err) {
+            if results.values().any(Result::is_err) {
                 self.client.forget_topic(topic);
             }
-            let mut refused = answers.values().filter_map(|answer| answer.as_ref().err());
-            let Some(passing) = refused.find(|refusal| passes(refusal.code)).cloned() else {
-                return Ok(answers);
+            let mut rejections = results.values().filter_map(|entry| entry.as_ref().err());
+            let Some(transient) =
+                rejections.find(|rejection| is_transient(rejection.code)).cloned()
+            else {
+                return Ok(results);
             };
-            if tries.again(passing.into()).await.is_err() {
-                return Ok(answers);
+            if retrier.back_off(transient.into()).await.is_err() {
+                return Ok(results);
             }
         }
     }
@@ -193,21 +199,21 @@ impl Admin {
         partitions: &[PartitionIndex],
     ) -> Result<(BTreeMap<NodeId, Vec<PartitionIndex>>, Vec<(PartitionIndex, Refusal)>), ClientError>
     {
-        let (mut by_leader, mut without) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let (mut by_leader, mut leaderless) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for index in partitions {
             match self.client.leader_id(topic, *index).await {
                 Ok(leader) => by_leader.entry(leader).or_default().push(*index),
-                Err(ClientError::Refused(refusal))
-                    if refusal.code == ErrorCode::LeaderNotAvailable =>
+                Err(ClientError::Refused(rejection))
+                    if rejection.code == ErrorCode::LeaderNotAvailable =>
                 {
-                    without.push((*index, refusal));
+                    leaderless.push((*index, rejection));
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok((by_leader, without))
+        Ok((by_leader, leaderless))
     }
 }
 
 /// Results by partition.
-type Answers<T> = BTreeMap<PartitionIndex, Result<T, Refusal>>;
+type PartitionResults<T> = BTreeMap<PartitionIndex, Result<T, Refusal>>;

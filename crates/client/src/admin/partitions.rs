@@ -12,8 +12,8 @@ use ottla_protocol::{
 };
 use ottla_types::{NodeId, PartitionIndex};
 
-use super::topics::no_answer;
-use super::{Admin, first_error};
+use super::topics::missing_from_response;
+use super::{Admin, pick_error};
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::node_ids;
@@ -76,19 +76,20 @@ impl Admin {
         partitions: Option<&[TopicPartition]>,
     ) -> Result<Vec<Reassignment>, ClientError> {
         let topics = partitions.map(|partitions| {
-            let grouped = by_topic(partitions.iter().map(|one| (one, one.partition.to_wire())));
-            let asked = grouped.into_iter().map(|(name, partition_indexes)| {
+            let grouped = by_topic(partitions.iter().map(|it| (it, it.partition.to_wire())));
+            let requested = grouped.into_iter().map(|(name, partition_indexes)| {
                 list::ListPartitionReassignmentsTopics { name: Str::from(name), partition_indexes }
             });
-            asked.collect()
+            requested.collect()
         });
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics };
-        let ask = || async { self.decider().await?.send(&request).await };
-        let (response, _) =
-            self.repeat("listing reassignments", ask, |response| response.error_code).await?;
+        let attempt = || async { self.controller_connection().await?.send(&request).await };
+        let (response, _) = self
+            .retry_idempotent("listing reassignments", attempt, |response| response.error_code)
+            .await?;
         let message = response.error_message.as_deref();
         Refusal::check(response.error_code, message, || "reassignments".to_owned())?;
-        let moving = response.topics.iter().flat_map(|topic| {
+        let reassignments = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter_map(|partition| {
                 let index = PartitionIndex::from_wire(partition.partition_index)?;
                 Some(Reassignment {
@@ -99,50 +100,51 @@ impl Admin {
                 })
             })
         });
-        let mut moving: Vec<_> = moving.collect();
-        moving.sort_by(|a, b| a.partition.cmp(&b.partition));
-        Ok(moving)
+        let mut reassignments: Vec<_> = reassignments.collect();
+        reassignments.sort_by(|a, b| a.partition.cmp(&b.partition));
+        Ok(reassignments)
     }
 
     /// Assigns new replicas to partitions; `None` cancels the current reassignment. Returns once the reassignments have
-    /// started. `factor_may_change` allows the replication factor to change (KIP-860).
+    /// started. `allow_factor_change` allows the replication factor to change (KIP-860).
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected. The inner results are per partition.
     pub async fn alter_reassignments(
         &self,
         targets: &[(TopicPartition, Option<Vec<NodeId>>)],
-        factor_may_change: bool,
+        allow_factor_change: bool,
     ) -> Result<Vec<PartitionOutcome>, ClientError> {
-        let partitions = targets.iter().map(|(one, target)| {
+        let partitions = targets.iter().map(|(it, target)| {
             let replicas = target.as_ref().map(|ids| ids.iter().map(|id| id.to_wire()).collect());
-            let partition_index = one.partition.to_wire();
-            (one, alter::ReassignablePartition { partition_index, replicas })
+            let partition_index = it.partition.to_wire();
+            (it, alter::ReassignablePartition { partition_index, replicas })
         });
         let topics = by_topic(partitions).into_iter().map(|(name, partitions)| {
             alter::ReassignableTopic { name: Str::from(name), partitions }
         });
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
-            allow_replication_factor_change: factor_may_change,
+            allow_replication_factor_change: allow_factor_change,
             topics: topics.collect(),
         };
-        let ask = || async { self.decider().await?.send(&request).await };
-        let (response, _) =
-            self.repeat("altering reassignments", ask, |response| response.error_code).await?;
+        let attempt = || async { self.controller_connection().await?.send(&request).await };
+        let (response, _) = self
+            .retry_idempotent("altering reassignments", attempt, |response| response.error_code)
+            .await?;
         let message = response.error_message.as_deref();
         Refusal::check(response.error_code, message, || "reassignments".to_owned())?;
-        let answers: Answers<'_> = response
+        let errors: PartitionErrors<'_> = response
             .responses
             .iter()
             .flat_map(|topic| {
-                topic.partitions.iter().map(|one| {
-                    let message = one.error_message.as_deref();
-                    ((topic.name.as_str(), one.partition_index), (one.error_code, message))
+                topic.partitions.iter().map(|it| {
+                    let message = it.error_message.as_deref();
+                    ((topic.name.as_str(), it.partition_index), (it.error_code, message))
                 })
             })
             .collect();
-        Ok(targets.iter().map(|(one, _)| outcome(one, &answers)).collect())
+        Ok(targets.iter().map(|(it, _)| partition_outcome(it, &errors)).collect())
     }
 
     /// Elects leaders for the given partitions, or for all that need an election.
@@ -155,12 +157,12 @@ impl Admin {
         partitions: Option<&[TopicPartition]>,
     ) -> Result<Vec<PartitionOutcome>, ClientError> {
         let topic_partitions = partitions.map(|partitions| {
-            let grouped = by_topic(partitions.iter().map(|one| (one, one.partition.to_wire())));
-            let asked = grouped.into_iter().map(|(name, partitions)| elect::TopicPartitions {
+            let grouped = by_topic(partitions.iter().map(|it| (it, it.partition.to_wire())));
+            let requested = grouped.into_iter().map(|(name, partitions)| elect::TopicPartitions {
                 topic: Str::from(name),
                 partitions,
             });
-            asked.collect()
+            requested.collect()
         });
         let request = ElectLeadersRequest {
             election_type: match election {
@@ -170,16 +172,17 @@ impl Admin {
             topic_partitions,
             timeout_ms: self.timeout_ms(),
         };
-        let (response, _) =
-            self.ask("electing leaders", &request, |response| response.error_code).await?;
+        let (response, _) = self
+            .send_to_any_broker("electing leaders", &request, |response| response.error_code)
+            .await?;
         Refusal::check(response.error_code, None, || "elections".to_owned())?;
         let outcomes = response.replica_election_results.iter().flat_map(|topic| {
-            topic.partition_result.iter().filter_map(|one| {
-                let index = PartitionIndex::from_wire(one.partition_id)?;
+            topic.partition_result.iter().filter_map(|it| {
+                let index = PartitionIndex::from_wire(it.partition_id)?;
                 let partition = TopicPartition::new(topic.topic.as_str(), index);
-                let message = one.error_message.as_deref();
+                let message = it.error_message.as_deref();
                 let what = || format!("partition {partition}");
-                let result = Refusal::check(one.error_code, message, what);
+                let result = Refusal::check(it.error_code, message, what);
                 Some((partition, result))
             })
         });
@@ -199,20 +202,21 @@ impl Admin {
             response_partition_limit: 2_000,
             cursor: None,
         };
-        let mut found = Vec::new();
+        let mut replicas = Vec::new();
         loop {
             let code = |response: &DescribeTopicPartitionsResponse| {
-                first_error(response.topics.iter().map(|topic| topic.error_code))
+                pick_error(response.topics.iter().map(|topic| topic.error_code))
             };
-            let (response, _) = self.ask("describing partitions", &request, code).await?;
-            for answer in &response.topics {
-                Refusal::check(answer.error_code, None, || format!("topic {topic}"))?;
-                found.extend(answer.partitions.iter().filter_map(|one| {
-                    let index = PartitionIndex::from_wire(one.partition_index)?;
-                    Some((index, node_ids(one.eligible_leader_replicas.as_deref()?)))
+            let (response, _) =
+                self.send_to_any_broker("describing partitions", &request, code).await?;
+            for described in &response.topics {
+                Refusal::check(described.error_code, None, || format!("topic {topic}"))?;
+                replicas.extend(described.partitions.iter().filter_map(|it| {
+                    let index = PartitionIndex::from_wire(it.partition_index)?;
+                    Some((index, node_ids(it.eligible_leader_replicas.as_deref()?)))
                 }));
             }
-            let Some(next) = response.next_cursor else { return Ok(found) };
+            let Some(next) = response.next_cursor else { return Ok(replicas) };
             request.cursor = Some(describe::Cursor {
                 topic_name: next.topic_name,
                 partition_index: next.partition_index,
@@ -230,39 +234,39 @@ impl Admin {
         moves: &[(TopicPartition, String)],
     ) -> Result<Vec<PartitionOutcome>, ClientError> {
         let mut paths: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
-        for (one, path) in moves {
-            paths.entry(path).or_default().push(one);
+        for (it, path) in moves {
+            paths.entry(path).or_default().push(it);
         }
         let dirs = paths.into_iter().map(|(path, moved)| {
-            let grouped = by_topic(moved.into_iter().map(|one| (one, one.partition.to_wire())));
+            let grouped = by_topic(moved.into_iter().map(|it| (it, it.partition.to_wire())));
             let topics = grouped.into_iter().map(|(name, partitions)| {
                 dirs::AlterReplicaLogDirTopic { name: Str::from(name), partitions }
             });
             dirs::AlterReplicaLogDir { path: Str::from(path), topics: topics.collect() }
         });
         let request = AlterReplicaLogDirsRequest { dirs: dirs.collect() };
-        let ask = || async { self.client.node(broker).await?.send(&request).await };
-        let (response, _) = self.repeat("moving replicas", ask, |_| 0).await?;
-        let answers: Answers<'_> = response
+        let attempt = || async { self.client.node(broker).await?.send(&request).await };
+        let (response, _) = self.retry_idempotent("moving replicas", attempt, |_| 0).await?;
+        let errors: PartitionErrors<'_> = response
             .results
             .iter()
             .flat_map(|topic| {
-                topic.partitions.iter().map(|one| {
-                    ((topic.topic_name.as_str(), one.partition_index), (one.error_code, None))
+                topic.partitions.iter().map(|it| {
+                    ((topic.topic_name.as_str(), it.partition_index), (it.error_code, None))
                 })
             })
             .collect();
-        Ok(moves.iter().map(|(one, _)| outcome(one, &answers)).collect())
+        Ok(moves.iter().map(|(it, _)| partition_outcome(it, &errors)).collect())
     }
 }
 
 impl Admin {
     /// Returns a connection for controller requests: to any broker, which forwards them, or to the active controller
     /// when bootstrapping from controllers.
-    async fn decider(&self) -> Result<Connection, ClientError> {
-        let of_controllers = self.client.options().controllers;
+    async fn controller_connection(&self) -> Result<Connection, ClientError> {
+        let uses_controllers = self.client.options().controllers;
         let active =
-            if of_controllers { self.describe_controllers().await?.controller } else { None };
+            if uses_controllers { self.describe_controllers().await?.controller } else { None };
         match active {
             Some(id) => self.client.node(id).await,
             None => self.client.bootstrap().await,
@@ -271,15 +275,15 @@ impl Admin {
 }
 
 /// Error code and message by topic and partition.
-type Answers<'a> = BTreeMap<(&'a str, i32), (i16, Option<&'a str>)>;
+type PartitionErrors<'a> = BTreeMap<(&'a str, i32), (i16, Option<&'a str>)>;
 
-fn outcome(one: &TopicPartition, answers: &Answers<'_>) -> PartitionOutcome {
-    let what = || format!("partition {one}");
-    let result = match answers.get(&(one.topic.as_str(), one.partition.to_wire())) {
+fn partition_outcome(partition: &TopicPartition, errors: &PartitionErrors<'_>) -> PartitionOutcome {
+    let what = || format!("partition {partition}");
+    let result = match errors.get(&(partition.topic.as_str(), partition.partition.to_wire())) {
         Some((code, message)) => Refusal::check(*code, *message, what),
-        None => Err(no_answer(what())),
+        None => Err(missing_from_response(what())),
     };
-    (one.clone(), result)
+    (partition.clone(), result)
 }
 
 /// Groups items by topic, sorted by topic name.
@@ -287,8 +291,8 @@ fn by_topic<'a, T>(
     items: impl Iterator<Item = (&'a TopicPartition, T)>,
 ) -> BTreeMap<&'a str, Vec<T>> {
     let mut topics: BTreeMap<&str, Vec<T>> = BTreeMap::new();
-    for (one, item) in items {
-        topics.entry(&one.topic).or_default().push(item);
+    for (partition, item) in items {
+        topics.entry(&partition.topic).or_default().push(item);
     }
     topics
 }

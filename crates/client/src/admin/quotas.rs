@@ -7,7 +7,7 @@ use ottla_protocol::{
 };
 
 use super::Admin;
-use super::topics::no_answer;
+use super::topics::missing_from_response;
 use crate::error::{ClientError, Refusal};
 
 /// The type of a quota entity component; an entity contains each type at most once.
@@ -63,8 +63,8 @@ impl Admin {
         filter: &[(QuotaType, QuotaMatch)],
         strict: bool,
     ) -> Result<Vec<ClientQuotas>, ClientError> {
-        let component = |(kind, wanted): &(QuotaType, QuotaMatch)| {
-            let (match_type, match_) = match wanted {
+        let component = |(kind, matcher): &(QuotaType, QuotaMatch)| {
+            let (match_type, match_) = match matcher {
                 QuotaMatch::Exact(name) => (0, Some(Str::from(name.as_str()))),
                 QuotaMatch::Default => (1, None),
                 QuotaMatch::Any => (2, None),
@@ -74,8 +74,9 @@ impl Admin {
         };
         let components = filter.iter().map(component).collect();
         let request = DescribeClientQuotasRequest { components, strict };
-        let (response, _) =
-            self.ask("describing quotas", &request, |response| response.error_code).await?;
+        let (response, _) = self
+            .send_to_any_broker("describing quotas", &request, |response| response.error_code)
+            .await?;
         let what = || "quotas".to_owned();
         Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
         let name = |name: Str| name.as_str().to_owned();
@@ -83,10 +84,8 @@ impl Admin {
             let entity = entry.entity.into_iter();
             let values = entry.values.into_iter();
             ClientQuotas {
-                entity: entity
-                    .map(|one| (name(one.entity_type), one.entity_name.map(name)))
-                    .collect(),
-                values: values.map(|one| (name(one.key), one.value)).collect(),
+                entity: entity.map(|it| (name(it.entity_type), it.entity_name.map(name))).collect(),
+                values: values.map(|it| (name(it.key), it.value)).collect(),
             }
         });
         Ok(found.collect())
@@ -102,7 +101,7 @@ impl Admin {
         entity: &[(QuotaType, Option<&str>)],
         changes: &[(&str, Option<f64>)],
     ) -> Result<(), ClientError> {
-        let part = |(kind, name): &(QuotaType, Option<&str>)| {
+        let component = |(kind, name): &(QuotaType, Option<&str>)| {
             let entity_type = Str::from_static(kind.name());
             alter_client_quotas_request::EntityData {
                 entity_type,
@@ -115,16 +114,16 @@ impl Admin {
             remove: value.is_none(),
         };
         let entry = alter_client_quotas_request::EntryData {
-            entity: entity.iter().map(part).collect(),
+            entity: entity.iter().map(component).collect(),
             ops: changes.iter().map(change).collect(),
         };
         let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
         let code = |response: &AlterClientQuotasResponse| {
             response.entries.first().map_or(0, |entry| entry.error_code)
         };
-        let (response, _) = self.ask("altering quotas", &request, code).await?;
+        let (response, _) = self.send_to_any_broker("altering quotas", &request, code).await?;
         let what = || "quotas".to_owned();
-        let entry = response.entries.first().ok_or_else(|| no_answer(what()))?;
+        let entry = response.entries.first().ok_or_else(|| missing_from_response(what()))?;
         Ok(Refusal::check(entry.error_code, entry.error_message.as_deref(), what)?)
     }
 }

@@ -14,7 +14,7 @@ use ottla_protocol::{
 };
 use ottla_types::ErrorCode;
 
-use super::{Admin, first_error};
+use super::{Admin, pick_error};
 use crate::error::{ClientError, Refusal};
 
 /// A SCRAM mechanism of the `auth` crate, or an unknown one reported by a newer broker.
@@ -33,7 +33,7 @@ impl ScramMechanism {
     /// The mechanisms for new credentials.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    const fn definition(self) -> Option<ottla_auth::ScramMechanism> {
+    const fn to_auth_mechanism(self) -> Option<ottla_auth::ScramMechanism> {
         match self {
             Self::Unknown => None,
             Self::Sha256 => Some(ottla_auth::ScramMechanism::Sha256),
@@ -42,20 +42,25 @@ impl ScramMechanism {
     }
 
     fn code(self) -> i8 {
-        self.definition().map_or(0, ottla_auth::ScramMechanism::code)
+        self.to_auth_mechanism().map_or(0, ottla_auth::ScramMechanism::code)
     }
 
     /// The mechanism name, as Kafka's tools print it.
     pub const fn name(self) -> &'static str {
-        match self.definition() {
+        match self.to_auth_mechanism() {
             Some(mechanism) => mechanism.name(),
             None => "UNKNOWN",
         }
     }
 
-    fn salted(self, password: &[u8], salt: &[u8], iterations: u32) -> Result<Bytes, ClientError> {
+    fn salted_password(
+        self,
+        password: &[u8],
+        salt: &[u8],
+        iterations: u32,
+    ) -> Result<Bytes, ClientError> {
         let unknown = || ClientError::Invalid("unknown SCRAM mechanism".to_owned());
-        let mechanism = self.definition().ok_or_else(unknown)?;
+        let mechanism = self.to_auth_mechanism().ok_or_else(unknown)?;
         Ok(mechanism.salted_password(password, salt, iterations).into())
     }
 }
@@ -114,26 +119,29 @@ impl Admin {
         let name = |user: &&str| describe_user_scram_credentials_request::UserName {
             name: Str::from(*user),
         };
-        let chosen = (!users.is_empty()).then(|| users.iter().map(name).collect());
-        let request = DescribeUserScramCredentialsRequest { users: chosen };
+        let requested = (!users.is_empty()).then(|| users.iter().map(name).collect());
+        let request = DescribeUserScramCredentialsRequest { users: requested };
         let (response, _) = self
-            .ask("describing SCRAM credentials", &request, |response| response.error_code)
+            .send_to_any_broker("describing SCRAM credentials", &request, |response| {
+                response.error_code
+            })
             .await?;
         let what = || "SCRAM credentials".to_owned();
         Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
-        let has_some = |code: i16| code != ErrorCode::ResourceNotFound.code();
-        let found = response.results.into_iter().filter(|result| has_some(result.error_code));
+        let has_credentials = |code: i16| code != ErrorCode::ResourceNotFound.code();
+        let found =
+            response.results.into_iter().filter(|result| has_credentials(result.error_code));
         let described = found.map(|result| {
-            let refused = Refusal::check(result.error_code, result.error_message.as_deref(), what);
+            let checked = Refusal::check(result.error_code, result.error_message.as_deref(), what);
             let credentials = result.credential_infos.iter().map(|info| {
-                let known =
-                    ScramMechanism::ALL.into_iter().find(|one| one.code() == info.mechanism);
+                let mechanism =
+                    ScramMechanism::ALL.into_iter().find(|it| it.code() == info.mechanism);
                 ScramCredential {
-                    mechanism: known.unwrap_or(ScramMechanism::Unknown),
+                    mechanism: mechanism.unwrap_or(ScramMechanism::Unknown),
                     iterations: info.iterations,
                 }
             });
-            (result.user.as_str().to_owned(), refused.map(|()| credentials.collect()))
+            (result.user.as_str().to_owned(), checked.map(|()| credentials.collect()))
         });
         Ok(described.collect())
     }
@@ -155,7 +163,9 @@ impl Admin {
                     let mechanism = mechanism.code();
                     request.deletions.push(ScramCredentialDeletion { name, mechanism });
                 }
-                ScramAlteration::Set { password: [], .. } => return Err(no_password(user).into()),
+                ScramAlteration::Set { password: [], .. } => {
+                    return Err(empty_password_error(user).into());
+                }
                 ScramAlteration::Set { mechanism, iterations, salt, password } => {
                     let wire = i32::try_from(iterations);
                     request.upsertions.push(ScramCredentialUpsertion {
@@ -164,15 +174,16 @@ impl Admin {
                         iterations: wire
                             .map_err(|_| ClientError::Invalid("too many iterations".to_owned()))?,
                         salt: Bytes::copy_from_slice(salt),
-                        salted_password: mechanism.salted(password, salt, iterations)?,
+                        salted_password: mechanism.salted_password(password, salt, iterations)?,
                     });
                 }
             }
         }
         let code = |response: &AlterUserScramCredentialsResponse| {
-            first_error(response.results.iter().map(|result| result.error_code))
+            pick_error(response.results.iter().map(|result| result.error_code))
         };
-        let (response, _) = self.ask("altering SCRAM credentials", &request, code).await?;
+        let (response, _) =
+            self.send_to_any_broker("altering SCRAM credentials", &request, code).await?;
         for result in &response.results {
             let what = || format!("SCRAM credentials of {}", result.user);
             Refusal::check(result.error_code, result.error_message.as_deref(), what)?;
@@ -182,7 +193,7 @@ impl Admin {
 }
 
 /// The broker receives only the hash, so it cannot detect an empty password.
-fn no_password(user: &str) -> Refusal {
+fn empty_password_error(user: &str) -> Refusal {
     Refusal {
         what: format!("SCRAM credentials of {user}"),
         code: ErrorCode::UnacceptableCredential,
@@ -195,11 +206,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_are_salted_as_everywhere() {
+    fn salted_passwords_match_pbkdf2_test_vectors() {
         // The salt and password are from the example in RFC 7677; the expected values are from Python's
         // `hashlib.pbkdf2_hmac`.
         let check = |mechanism: ScramMechanism, salt: &[u8], expected: &str| {
-            let salted = mechanism.salted(b"pencil", salt, 4096).unwrap();
+            let salted = mechanism.salted_password(b"pencil", salt, 4096).unwrap();
             let hex: String = salted.iter().map(|byte| format!("{byte:02x}")).collect();
             assert_eq!(hex, expected, "{}", mechanism.name());
         };
@@ -214,11 +225,11 @@ mod tests {
             &salt,
             "f16efe1be67f1d09502ebd5ed9262fddffba5a377ab4f0b687e5ed5ba0f50686b8a4ae166476da8ab3b951d2fa9238b63998f45461bc33a464814949cec9631d",
         );
-        assert!(ScramMechanism::Unknown.salted(b"", b"", 1).is_err());
+        assert!(ScramMechanism::Unknown.salted_password(b"", b"", 1).is_err());
     }
 
     #[test]
-    fn a_password_is_not_shown() {
+    fn debug_output_omits_the_password() {
         let change = ScramAlteration::Set {
             mechanism: ScramMechanism::Sha256,
             iterations: 4096,

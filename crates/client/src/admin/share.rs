@@ -19,12 +19,12 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex};
 
-use super::topics::no_answer;
+use super::topics::missing_from_response;
 use super::{Admin, ConsumerMember, GroupDescription, GroupMember, Node};
-use crate::client::Keeps;
+use crate::client::CoordinatorType;
+use crate::connect::ConnectionMode;
 use crate::error::{ClientError, Refusal};
 use crate::group::new_member_id;
-use crate::reach::Purpose;
 use crate::share::Acknowledgement;
 
 /// A share group's progress in a partition.
@@ -54,7 +54,7 @@ pub struct InFlight {
 }
 
 /// The share session epoch that marks Ottla's admin requests for in-flight records.
-const OVERSIGHT: i32 = -2;
+const ADMIN_SESSION_EPOCH: i32 = -2;
 
 impl Admin {
     /// Describes a share group; `None` if no share group has this id or the cluster does not support share groups.
@@ -68,14 +68,16 @@ impl Admin {
         let request =
             ShareGroupDescribeRequest { group_ids: vec![Str::from(id)], ..Default::default() };
         let what = || format!("group {id}");
-        let ask = || async {
-            let (node, connection) =
-                self.client.coordinator_node(Keeps::Groups, id, Purpose::Any).await?;
+        let attempt = || async {
+            let (node, connection) = self
+                .client
+                .coordinator_node(CoordinatorType::Group, id, ConnectionMode::Shared)
+                .await?;
             if connection.range(ApiKey::ShareGroupDescribe).is_none() {
                 return Ok(None);
             }
             let response = connection.send(&request).await?;
-            let group = response.groups.first().ok_or_else(|| no_answer(what()))?;
+            let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
             if [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion]
                 .iter()
                 .any(|code| code.code() == group.error_code)
@@ -98,7 +100,7 @@ impl Admin {
                 members: group.members.iter().map(member).collect(),
             }))
         };
-        self.client.retry(&format!("describing group {id}"), true, ask).await
+        self.client.retry(&format!("describing group {id}"), true, attempt).await
     }
 
     /// Returns a share group's offsets in the partitions that it has started to consume.
@@ -112,9 +114,9 @@ impl Admin {
         let group = DescribeShareGroupOffsetsRequestGroup { group_id: Str::from(id), topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
         let what = || format!("fetching the offsets of group {id}");
-        let ask = || async {
+        let attempt = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
-            let group = response.groups.first().ok_or_else(|| no_answer(what()))?;
+            let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
             Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
             let mut offsets = BTreeMap::new();
             for topic in &group.topics {
@@ -136,7 +138,7 @@ impl Admin {
             }
             Ok(offsets)
         };
-        self.client.retry(&what(), true, ask).await
+        self.client.retry(&what(), true, attempt).await
     }
 
     /// Returns the in-flight records of the given partitions, omitting partitions without any. Only Ottla brokers
@@ -151,7 +153,7 @@ impl Admin {
         topic: &str,
         indexes: &[PartitionIndex],
     ) -> Result<BTreeMap<PartitionIndex, InFlight>, ClientError> {
-        let (mut leaders, mut all) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+        let (mut leaders, mut by_partition) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         let topic_id = self.client.refreshed_topic(topic, false).await?.id;
         for index in indexes {
             let partition =
@@ -162,7 +164,7 @@ impl Admin {
             let request = ShareFetchRequest {
                 group_id: Some(Str::from(id)),
                 member_id: Some(new_member_id()),
-                share_session_epoch: OVERSIGHT,
+                share_session_epoch: ADMIN_SESSION_EPOCH,
                 topics: vec![FetchTopic { topic_id, partitions }],
                 ..Default::default()
             };
@@ -171,13 +173,15 @@ impl Admin {
             Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
             for it in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                 Refusal::check(it.error_code, it.error_message.as_deref(), what)?;
-                all.extend(PartitionIndex::from_wire(it.partition_index).zip(in_flight(&it)));
+                by_partition.extend(
+                    PartitionIndex::from_wire(it.partition_index).zip(in_flight_from_wire(&it)),
+                );
             }
         }
-        Ok(all)
+        Ok(by_partition)
     }
 
-    /// Releases an in-flight record for redelivery, even if a member has acquired it. With `archives`, the record is
+    /// Releases an in-flight record for redelivery, even if a member has acquired it. With `archive`, the record is
     /// archived as if rejected instead. Only Ottla brokers support this.
     ///
     /// # Errors
@@ -186,14 +190,15 @@ impl Admin {
         &self,
         id: &str,
         (topic, index, offset): (&str, PartitionIndex, Offset),
-        archives: bool,
+        archive: bool,
     ) -> Result<(), ClientError> {
-        let answer = if archives { Acknowledgement::Reject } else { Acknowledgement::Release };
+        let acknowledgement =
+            if archive { Acknowledgement::Reject } else { Acknowledgement::Release };
         let (first_offset, last_offset) = (offset.to_wire(), offset.to_wire());
         let batch = AcknowledgementBatch {
             first_offset,
             last_offset,
-            acknowledge_types: vec![answer as i8],
+            acknowledge_types: vec![acknowledgement as i8],
         };
         let partitions = vec![AcknowledgePartition {
             partition_index: index.to_wire(),
@@ -203,7 +208,7 @@ impl Admin {
         let request = ShareAcknowledgeRequest {
             group_id: Some(Str::from(id)),
             member_id: Some(new_member_id()),
-            share_session_epoch: OVERSIGHT,
+            share_session_epoch: ADMIN_SESSION_EPOCH,
             topics: vec![AcknowledgeTopic { topic_id, partitions }],
             ..Default::default()
         };
@@ -237,7 +242,7 @@ impl Admin {
         let request =
             AlterShareGroupOffsetsRequest { group_id: Str::from(id), topics: topics.collect() };
         let what = || format!("altering the offsets of group {id}");
-        let ask = || async {
+        let attempt = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
             Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
             let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -245,7 +250,7 @@ impl Admin {
                 Refusal::check(it.error_code, it.error_message.as_deref(), what)
             })?)
         };
-        self.client.retry(&what(), true, ask).await
+        self.client.retry(&what(), true, attempt).await
     }
 
     /// Deletes an empty share group's state for a topic.
@@ -260,18 +265,20 @@ impl Admin {
         let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: Str::from(topic) }];
         let request = DeleteShareGroupOffsetsRequest { group_id: Str::from(id), topics };
         let what = || format!("deleting the offsets of group {id} in {topic}");
-        let ask = || async {
+        let attempt = || async {
             let response = self.client.coordinator(id).await?.send(&request).await?;
             Refusal::check(response.error_code, response.error_message.as_deref(), what)?;
             Ok(response.responses.iter().try_for_each(|it| {
                 Refusal::check(it.error_code, it.error_message.as_deref(), what)
             })?)
         };
-        self.client.retry(&what(), true, ask).await
+        self.client.retry(&what(), true, attempt).await
     }
 }
 
-fn in_flight(data: &ottla_protocol::share_fetch_response::PartitionData) -> Option<InFlight> {
+fn in_flight_from_wire(
+    data: &ottla_protocol::share_fetch_response::PartitionData,
+) -> Option<InFlight> {
     let (ranges, oldest) = (data.acquired_records.iter(), data.acquired_records.first()?);
     Some(InFlight {
         records: ranges.map(|it| it.last_offset.abs_diff(it.first_offset) + 1).sum(),

@@ -8,11 +8,11 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, PartitionIndex};
 
-use super::topics::no_answer;
+use super::topics::missing_from_response;
 use super::{Admin, GroupDescription, GroupMember, Node};
-use crate::client::Keeps;
+use crate::client::CoordinatorType;
+use crate::connect::ConnectionMode;
 use crate::error::{ClientError, Refusal};
-use crate::reach::Purpose;
 
 /// A streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,14 +79,16 @@ impl Admin {
         let request =
             StreamsGroupDescribeRequest { group_ids: vec![Str::from(id)], ..Default::default() };
         let what = || format!("group {id}");
-        let ask = || async {
-            let (node, connection) =
-                self.client.coordinator_node(Keeps::Groups, id, Purpose::Any).await?;
+        let attempt = || async {
+            let (node, connection) = self
+                .client
+                .coordinator_node(CoordinatorType::Group, id, ConnectionMode::Shared)
+                .await?;
             if connection.range(ApiKey::StreamsGroupDescribe).is_none() {
                 return Ok(None);
             }
             let response = connection.send(&request).await?;
-            let group = response.groups.first().ok_or_else(|| no_answer(what()))?;
+            let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
             let code = ErrorCode::from_code(group.error_code);
             if matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) {
                 return Ok(None);
@@ -94,31 +96,33 @@ impl Admin {
             Refusal::check(group.error_code, group.error_message.as_deref(), what)?;
             let coordinator =
                 Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
-            Ok(Some(described(group, coordinator)))
+            Ok(Some(streams_group_from_wire(group, coordinator)))
         };
-        self.client.retry(&format!("describing group {id}"), true, ask).await
+        self.client.retry(&format!("describing group {id}"), true, attempt).await
     }
 }
 
-fn described(group: &wire::DescribedGroup, coordinator: Node) -> StreamsGroup {
+fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> StreamsGroup {
     let names = |all: &[wire::TopicInfo]| all.iter().map(|it| it.name.to_string()).collect();
-    let parts = group.topology.iter().flat_map(|it| it.subtopologies.iter().flatten()).map(|it| {
-        let part = Subtopology {
-            sources: it.source_topics.iter().map(Str::to_string).collect(),
-            repartitions: names(&it.repartition_source_topics),
-            changelogs: names(&it.state_changelog_topics),
-        };
-        (it.subtopology_id.to_string(), part)
-    });
-    let subtopologies: BTreeMap<_, _> = parts.collect();
+    let entries =
+        group.topology.iter().flat_map(|it| it.subtopologies.iter().flatten()).map(|it| {
+            let subtopology = Subtopology {
+                sources: it.source_topics.iter().map(Str::to_string).collect(),
+                repartitions: names(&it.repartition_source_topics),
+                changelogs: names(&it.state_changelog_topics),
+            };
+            (it.subtopology_id.to_string(), subtopology)
+        });
+    let subtopologies: BTreeMap<_, _> = entries.collect();
     let members = group.members.iter().map(|it| {
         let tasks = tasks(&it.assignment);
         let inputs =
             tasks.active.iter().filter_map(|(id, indexes)| Some((subtopologies.get(id)?, indexes)));
-        let inputs = inputs.flat_map(|(part, indexes)| {
-            part.sources
+        let inputs = inputs.flat_map(|(subtopology, indexes)| {
+            subtopology
+                .sources
                 .iter()
-                .chain(&part.repartitions)
+                .chain(&subtopology.repartitions)
                 .map(|topic| (topic.clone(), indexes.clone()))
         });
         let member = GroupMember {
@@ -142,7 +146,7 @@ fn described(group: &wire::DescribedGroup, coordinator: Node) -> StreamsGroup {
             },
         )
     });
-    let (plain, members) = members.unzip();
+    let (group_members, members) = members.unzip();
     let group = GroupDescription {
         id: group.group_id.to_string(),
         state: group.group_state.to_string(),
@@ -150,19 +154,20 @@ fn described(group: &wire::DescribedGroup, coordinator: Node) -> StreamsGroup {
         assignor: group.assignor_name.as_deref().unwrap_or_default().to_owned(),
         coordinator,
         epochs: Some((group.group_epoch, group.assignment_epoch)),
-        members: plain,
+        members: group_members,
     };
     StreamsGroup { group, subtopologies, members }
 }
 
-fn tasks(it: &wire::Assignment) -> StreamsTasks {
-    let part = |ids: &wire::TaskIds| {
+fn tasks(assignment: &wire::Assignment) -> StreamsTasks {
+    let entry = |ids: &wire::TaskIds| {
         (
             ids.subtopology_id.to_string(),
             ids.partitions.iter().copied().filter_map(PartitionIndex::from_wire).collect(),
         )
     };
-    let [active, standby, warmup] = [&it.active_tasks, &it.standby_tasks, &it.warmup_tasks]
-        .map(|all| all.iter().map(part).collect());
+    let [active, standby, warmup] =
+        [&assignment.active_tasks, &assignment.standby_tasks, &assignment.warmup_tasks]
+            .map(|all| all.iter().map(entry).collect());
     StreamsTasks { active, standby, warmup }
 }

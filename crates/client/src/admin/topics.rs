@@ -10,9 +10,9 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, NodeId, Uuid};
 
-use super::{Admin, first_error, passes};
+use super::{Admin, is_transient, pick_error};
 use crate::error::{ClientError, Refusal};
-use crate::tries::{Passing, Tries};
+use crate::retry::{Retrier, RetryPolicy};
 
 /// A topic to create.
 #[derive(Clone, Debug, Default)]
@@ -54,84 +54,91 @@ impl Admin {
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<Vec<Result<CreatedTopic, Refusal>>, ClientError> {
-        let missing = if validate_only { BTreeSet::new() } else { self.missing(topics).await? };
-        let passing = Passing { missing: false, outage: true };
-        let mut tries = Tries::new(&self.client, "creating topics", passing);
+        let missing =
+            if validate_only { BTreeSet::new() } else { self.find_missing_topics(topics).await? };
+        let policy = RetryPolicy { missing_topic: false, outage: true };
+        let mut retrier = Retrier::new(&self.client, "creating topics", policy);
         let mut results: BTreeMap<&str, Result<CreatedTopic, Refusal>> = BTreeMap::new();
-        let mut is_open = false;
+        let mut maybe_applied = false;
         loop {
             // Only topics with a transient error are retried.
-            let waits = |name: &str| match results.get(name) {
-                Some(Err(refusal)) => passes(refusal.code),
+            let is_pending = |name: &str| match results.get(name) {
+                Some(Err(rejection)) => is_transient(rejection.code),
                 Some(Ok(_)) => false,
                 None => true,
             };
-            let left: Vec<_> = topics.iter().filter(|topic| waits(&topic.name)).collect();
+            let remaining: Vec<_> = topics.iter().filter(|topic| is_pending(&topic.name)).collect();
             let request = CreateTopicsRequest {
-                topics: left.iter().map(|topic| creatable(topic)).collect(),
+                topics: remaining.iter().map(|topic| to_creatable_topic(topic)).collect(),
                 timeout_ms: self.timeout_ms(),
                 validate_only,
             };
-            let error = match tries.run(self.client.any(&request)).await {
+            let error = match retrier.run(self.client.any(&request)).await {
                 Ok(response) => {
-                    for topic in left {
-                        let mut result = created(&response, &topic.name);
-                        let exists = matches!(&result, Err(refusal) if refusal.code == EXISTS);
-                        if exists && is_open && missing.contains(&*topic.name) {
-                            result = self.as_created(topic).await.map_or(result, Ok);
+                    for topic in remaining {
+                        let mut result = creation_result(&response, &topic.name);
+                        let exists =
+                            matches!(&result, Err(rejection) if rejection.code == ALREADY_EXISTS);
+                        if exists && maybe_applied && missing.contains(&*topic.name) {
+                            result = self.find_created_topic(topic).await.map_or(result, Ok);
                         }
                         results.insert(&topic.name, result);
                     }
-                    let mut refused = results.values().filter_map(|result| result.as_ref().err());
-                    match refused.find(|refusal| passes(refusal.code)).cloned() {
-                        Some(refusal) => refusal.into(),
+                    let mut rejections =
+                        results.values().filter_map(|result| result.as_ref().err());
+                    match rejections.find(|rejection| is_transient(rejection.code)).cloned() {
+                        Some(rejection) => rejection.into(),
                         None => break,
                     }
                 }
                 Err(error) => error,
             };
-            is_open |= error.code() == Some(ErrorCode::RequestTimedOut)
+            maybe_applied |= error.code() == Some(ErrorCode::RequestTimedOut)
                 || matches!(error, ClientError::Call(_));
-            if let Err(error) = tries.again(error).await {
+            if let Err(error) = retrier.back_off(error).await {
                 if results.is_empty() {
                     return Err(error);
                 }
                 break;
             }
         }
-        let answer = |topic: &NewTopic| {
+        let result_for = |topic: &NewTopic| {
             let found = results.get(&*topic.name).cloned();
-            found.unwrap_or_else(|| Err(no_answer(format!("topic {}", topic.name))))
+            found.unwrap_or_else(|| Err(missing_from_response(format!("topic {}", topic.name))))
         };
-        Ok(topics.iter().map(answer).collect())
+        Ok(topics.iter().map(result_for).collect())
     }
 
     /// Returns the topics that do not exist yet. Empty when bootstrapping from controllers, which do not serve topic
     /// metadata.
-    async fn missing<'a>(&self, topics: &'a [NewTopic]) -> Result<BTreeSet<&'a str>, ClientError> {
+    async fn find_missing_topics<'a>(
+        &self,
+        topics: &'a [NewTopic],
+    ) -> Result<BTreeSet<&'a str>, ClientError> {
         if self.client.options().controllers {
             return Ok(BTreeSet::new());
         }
         let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
-        let ask = || self.client.metadata(Some(&names), false);
-        let (known, _) = self.repeat("checking whether topics exist", ask, |_| 0).await?;
+        let attempt = || self.client.metadata(Some(&names), false);
+        let (metadata, _) =
+            self.retry_idempotent("checking whether topics exist", attempt, |_| 0).await?;
         let unknown = ErrorCode::UnknownTopicOrPartition;
         let is_missing = |name: &&str| {
-            let error = known.topic(name).and_then(|topic| topic.error.as_ref());
+            let error = metadata.topic(name).and_then(|topic| topic.error.as_ref());
             error.is_some_and(|error| error.code == unknown)
         };
         Ok(names.into_iter().filter(is_missing).collect())
     }
 
     /// Returns the topic if an earlier attempt created it with the requested partition count and replication factor.
-    async fn as_created(&self, topic: &NewTopic) -> Option<CreatedTopic> {
-        let known = self.client.refreshed_topic(&topic.name, false).await.ok()?;
-        let partitions = u32::try_from(known.partitions.len()).ok();
-        let first = known.partitions.first();
-        let replication_factor = first.and_then(|one| u16::try_from(one.replicas.len()).ok());
-        let is_so = topic.partitions.is_none_or(|count| Some(count) == partitions)
+    async fn find_created_topic(&self, topic: &NewTopic) -> Option<CreatedTopic> {
+        let metadata = self.client.refreshed_topic(&topic.name, false).await.ok()?;
+        let partitions = u32::try_from(metadata.partitions.len()).ok();
+        let first = metadata.partitions.first();
+        let replication_factor = first.and_then(|it| u16::try_from(it.replicas.len()).ok());
+        let matches_request = topic.partitions.is_none_or(|count| Some(count) == partitions)
             && topic.replication_factor.is_none_or(|count| Some(count) == replication_factor);
-        is_so.then_some(CreatedTopic { id: known.id, partitions, replication_factor })
+        matches_request.then_some(CreatedTopic { id: metadata.id, partitions, replication_factor })
     }
 
     /// Deletes topics by name. A missing topic is reported as deleted if the response to an earlier attempt was lost.
@@ -142,12 +149,12 @@ impl Admin {
         &self,
         names: &[&str],
     ) -> Result<Vec<Result<(), Refusal>>, ClientError> {
-        let ask = || async {
+        let attempt = || async {
             let connection = self.client.bootstrap().await?;
-            let by_state = connection.version_of::<DeleteTopicsRequest>(i16::MAX)? >= 6;
+            let uses_topic_states = connection.version_of::<DeleteTopicsRequest>(i16::MAX)? >= 6;
             let mut request =
                 DeleteTopicsRequest { timeout_ms: self.timeout_ms(), ..Default::default() };
-            if by_state {
+            if uses_topic_states {
                 let state = |name: &&str| delete_topics_request::DeleteTopicState {
                     name: Some(Str::from(*name)),
                     ..Default::default()
@@ -159,21 +166,22 @@ impl Admin {
             connection.send(&request).await
         };
         let code = |response: &DeleteTopicsResponse| {
-            first_error(response.responses.iter().map(|one| one.error_code))
+            pick_error(response.responses.iter().map(|it| it.error_code))
         };
-        let (response, is_open) = self.repeat("deleting topics", ask, code).await?;
-        let gone = ErrorCode::UnknownTopicOrPartition.code();
-        let answer = |name: &&str| {
+        let (response, maybe_applied) =
+            self.retry_idempotent("deleting topics", attempt, code).await?;
+        let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();
+        let result_for = |name: &&str| {
             let what = || format!("topic {name}");
-            let found = response.responses.iter().find(|one| one.name.as_deref() == Some(*name));
-            let found = found.ok_or_else(|| no_answer(what()))?;
+            let found = response.responses.iter().find(|it| it.name.as_deref() == Some(*name));
+            let found = found.ok_or_else(|| missing_from_response(what()))?;
             self.client.forget_topic(name);
-            if is_open && found.error_code == gone {
+            if maybe_applied && found.error_code == unknown_topic {
                 return Ok(());
             }
             Refusal::check(found.error_code, found.error_message.as_deref(), what)
         };
-        Ok(names.iter().map(answer).collect())
+        Ok(names.iter().map(result_for).collect())
     }
 
     /// Increases a topic's partition count to `count`, or only validates the request.
@@ -198,17 +206,18 @@ impl Admin {
             validate_only,
         };
         let code = |response: &CreatePartitionsResponse| {
-            first_error(response.results.iter().map(|result| result.error_code))
+            pick_error(response.results.iter().map(|result| result.error_code))
         };
-        let (response, is_open) = self.ask("adding partitions", &request, code).await?;
+        let (response, maybe_applied) =
+            self.send_to_any_broker("adding partitions", &request, code).await?;
         let what = || format!("topic {topic}");
-        let found = response.results.first().ok_or_else(|| no_answer(what()))?;
+        let found = response.results.first().ok_or_else(|| missing_from_response(what()))?;
         self.client.forget_topic(topic);
         let checked = Refusal::check(found.error_code, found.error_message.as_deref(), what);
-        if is_open && found.error_code == ErrorCode::InvalidPartitions.code() {
+        if maybe_applied && found.error_code == ErrorCode::InvalidPartitions.code() {
             // An earlier attempt may have added the partitions, and its response was lost.
-            let known = self.client.refreshed_topic(topic, false).await?;
-            if u32::try_from(known.partitions.len()) == Ok(count) {
+            let metadata = self.client.refreshed_topic(topic, false).await?;
+            if u32::try_from(metadata.partitions.len()) == Ok(count) {
                 return Ok(());
             }
         }
@@ -217,10 +226,10 @@ impl Admin {
 }
 
 /// Extracts the result for one topic.
-fn created(response: &CreateTopicsResponse, name: &str) -> Result<CreatedTopic, Refusal> {
+fn creation_result(response: &CreateTopicsResponse, name: &str) -> Result<CreatedTopic, Refusal> {
     let what = || format!("topic {name}");
     let found = response.topics.iter().find(|result| *result.name == *name);
-    let found = found.ok_or_else(|| no_answer(what()))?;
+    let found = found.ok_or_else(|| missing_from_response(what()))?;
     Refusal::check(found.error_code, found.error_message.as_deref(), what)?;
     Ok(CreatedTopic {
         id: found.topic_id,
@@ -229,7 +238,7 @@ fn created(response: &CreateTopicsResponse, name: &str) -> Result<CreatedTopic, 
     })
 }
 
-fn creatable(topic: &NewTopic) -> create_topics_request::CreatableTopic {
+fn to_creatable_topic(topic: &NewTopic) -> create_topics_request::CreatableTopic {
     let assignments = topic.assignment.iter().zip(0_i32..).map(|(brokers, partition_index)| {
         let broker_ids = brokers.iter().map(|id| id.to_wire()).collect();
         create_topics_request::CreatableReplicaAssignment { partition_index, broker_ids }
@@ -250,7 +259,7 @@ fn creatable(topic: &NewTopic) -> create_topics_request::CreatableTopic {
 }
 
 /// The error for a response that lacks a requested item.
-pub(super) fn no_answer(what: String) -> Refusal {
+pub(super) fn missing_from_response(what: String) -> Refusal {
     Refusal {
         what,
         code: ErrorCode::UnknownServerError,
@@ -258,4 +267,4 @@ pub(super) fn no_answer(what: String) -> Refusal {
     }
 }
 
-const EXISTS: ErrorCode = ErrorCode::TopicAlreadyExists;
+const ALREADY_EXISTS: ErrorCode = ErrorCode::TopicAlreadyExists;

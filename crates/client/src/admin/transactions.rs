@@ -11,11 +11,11 @@ use ottla_protocol::{
 };
 use ottla_types::{NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp};
 
-use super::topics::no_answer;
+use super::topics::missing_from_response;
 use super::{Admin, TopicPartition};
-use crate::client::Keeps;
+use crate::client::CoordinatorType;
+use crate::connect::ConnectionMode;
 use crate::error::{ClientError, Refusal};
-use crate::reach::Purpose;
 
 /// An entry in the list of transactional ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,11 +111,12 @@ impl Admin {
             ..Default::default()
         };
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
-        let mut all = BTreeMap::new();
+        let mut listings = BTreeMap::new();
         for broker in brokers {
-            let ask = || async { self.client.node(broker.id).await?.send(&request).await };
-            let (response, _) =
-                self.repeat("listing transactions", ask, |response| response.error_code).await?;
+            let attempt = || async { self.client.node(broker.id).await?.send(&request).await };
+            let (response, _) = self
+                .retry_idempotent("listing transactions", attempt, |response| response.error_code)
+                .await?;
             let what = || format!("transactions on broker {}", broker.id);
             Refusal::check(response.error_code, None, what)?;
             for found in response.transaction_states {
@@ -124,10 +125,11 @@ impl Admin {
                 let state = found.transaction_state.as_str().to_owned();
                 let coordinator = broker.id;
                 // If the coordinator changes during the listing, two brokers list the id; the later result wins.
-                all.insert(id.clone(), TransactionListing { id, producer, state, coordinator });
+                listings
+                    .insert(id.clone(), TransactionListing { id, producer, state, coordinator });
             }
         }
-        Ok(all.into_values().collect())
+        Ok(listings.into_values().collect())
     }
 
     /// Describes a transactional id.
@@ -139,13 +141,15 @@ impl Admin {
         id: &str,
     ) -> Result<TransactionDescription, ClientError> {
         let what = || format!("transactional id {id}");
-        let ask = || async {
-            let (coordinator, connection) =
-                self.client.coordinator_node(Keeps::Transactions, id, Purpose::Any).await?;
+        let attempt = || async {
+            let (coordinator, connection) = self
+                .client
+                .coordinator_node(CoordinatorType::Transaction, id, ConnectionMode::Shared)
+                .await?;
             let request = DescribeTransactionsRequest { transactional_ids: vec![Str::from(id)] };
             let response = connection.send(&request).await?;
             let found = response.transaction_states.into_iter().next();
-            let found = found.ok_or_else(|| no_answer(what()))?;
+            let found = found.ok_or_else(|| missing_from_response(what()))?;
             Refusal::check(found.error_code, None, what)?;
             let partitions = found.topics.iter().flat_map(|topic| {
                 let indexes =
@@ -166,7 +170,7 @@ impl Admin {
                 coordinator,
             })
         };
-        self.client.retry(&format!("describing {}", what()), true, ask).await
+        self.client.retry(&format!("describing {}", what()), true, attempt).await
     }
 
     /// Describes the producers with state in a partition.
@@ -189,7 +193,7 @@ impl Admin {
         partition: &TopicPartition,
         broker: Option<NodeId>,
     ) -> Result<Vec<PartitionProducer>, ClientError> {
-        let ask = || async {
+        let attempt = || async {
             let request = DescribeProducersRequest {
                 topics: vec![describe_producers_request::TopicRequest {
                     name: Str::from(partition.topic.as_str()),
@@ -203,24 +207,24 @@ impl Admin {
             let response = connection.send(&request).await?;
             let what = || format!("producers of {partition}");
             let found = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-            let found = found.ok_or_else(|| no_answer(what()))?;
+            let found = found.ok_or_else(|| missing_from_response(what()))?;
             if found.error_code != 0 {
                 self.client.forget_topic(&partition.topic);
             }
             Refusal::check(found.error_code, found.error_message.as_deref(), what)?;
-            let producers = found.active_producers.into_iter().filter_map(|one| {
+            let producers = found.active_producers.into_iter().filter_map(|it| {
                 Some(PartitionProducer {
-                    producer: ProducerId::from_wire(one.producer_id)?,
-                    epoch: ProducerEpoch::from_wire(i16::try_from(one.producer_epoch).ok()?)?,
-                    coordinator_epoch: one.coordinator_epoch,
-                    last_sequence: one.last_sequence,
-                    last: Timestamp(one.last_timestamp),
-                    transaction_start: Offset::from_wire(one.current_txn_start_offset),
+                    producer: ProducerId::from_wire(it.producer_id)?,
+                    epoch: ProducerEpoch::from_wire(i16::try_from(it.producer_epoch).ok()?)?,
+                    coordinator_epoch: it.coordinator_epoch,
+                    last_sequence: it.last_sequence,
+                    last: Timestamp(it.last_timestamp),
+                    transaction_start: Offset::from_wire(it.current_txn_start_offset),
                 })
             });
             Ok(producers.collect())
         };
-        self.client.retry(&format!("describing the producers of {partition}"), true, ask).await
+        self.client.retry(&format!("describing the producers of {partition}"), true, attempt).await
     }
 
     /// Aborts a producer's transaction in one partition, bypassing the coordinator. Use it only for hanging
@@ -249,7 +253,7 @@ impl Admin {
         let what = || format!("the transaction in {partition}");
         let results = response.markers.iter().flat_map(|marker| &marker.topics);
         let result = results.flat_map(|topic| &topic.partitions).next();
-        let result = result.ok_or_else(|| no_answer(what()))?;
+        let result = result.ok_or_else(|| missing_from_response(what()))?;
         Ok(Refusal::check(result.error_code, None, what)?)
     }
 
@@ -258,9 +262,11 @@ impl Admin {
     /// # Errors
     /// Fails if the coordinator does not respond or rejects the request.
     pub async fn fence_producer(&self, id: &str) -> Result<(), ClientError> {
-        let ask = || async {
-            let (_, connection) =
-                self.client.coordinator_node(Keeps::Transactions, id, Purpose::Any).await?;
+        let attempt = || async {
+            let (_, connection) = self
+                .client
+                .coordinator_node(CoordinatorType::Transaction, id, ConnectionMode::Shared)
+                .await?;
             let request = InitProducerIdRequest {
                 transactional_id: Some(Str::from(id)),
                 // The new epoch is not used, so the timeout has no effect.
@@ -270,6 +276,6 @@ impl Admin {
             let response = connection.send(&request).await?;
             Ok(Refusal::check(response.error_code, None, || format!("transactional id {id}"))?)
         };
-        self.client.retry(&format!("fencing the producer of {id}"), true, ask).await
+        self.client.retry(&format!("fencing the producer of {id}"), true, attempt).await
     }
 }

@@ -7,30 +7,30 @@ use ottla_protocol::fetch_response::PartitionData;
 use ottla_record::{Batch, Batches, DecompressLimits};
 use ottla_types::Offset;
 
-use super::{ConsumedRecord, Partition};
-use crate::aborted::Aborted;
+use super::{ConsumedRecord, PartitionKey};
+use crate::aborted_transactions::AbortedTransactions;
 use crate::error::ClientError;
 
 /// Appends the records from offset `next` on, and advances `next` past the last valid batch.
-pub(super) fn read(
-    of: &Partition,
+pub(super) fn read_partition(
+    key: &PartitionKey,
     partition: PartitionData,
     next: &mut Offset,
     limits: &DecompressLimits,
     records: &mut Vec<ConsumedRecord>,
 ) -> Result<(), ClientError> {
     let invalid = |reason: String| ClientError::Records {
-        what: format!("records of {}-{}", of.0, of.1),
+        what: format!("records of {}-{}", key.0, key.1),
         reason,
     };
     let Some(RecordData::Bytes(bytes)) = partition.records else { return Ok(()) };
-    let mut aborted = Aborted::new(partition.aborted_transactions);
+    let mut aborted = AbortedTransactions::new(partition.aborted_transactions);
     for batch in Batches::new(bytes) {
         let batch = batch.map_err(|error| invalid(error.to_string()))?;
-        let whole = records.len();
-        if let Err(reason) = read_batch(of, &batch, *next, &mut aborted, limits, records) {
+        let complete_len = records.len();
+        if let Err(reason) = read_batch(key, &batch, *next, &mut aborted, limits, records) {
             // Drop the records of the partially decoded batch; it will be fetched again.
-            records.truncate(whole);
+            records.truncate(complete_len);
             return Err(invalid(reason));
         }
         *next = (*next).max(batch.header().next_offset());
@@ -40,17 +40,17 @@ pub(super) fn read(
 
 /// Appends the records of one batch from offset `next` on.
 pub(crate) fn read_batch(
-    (topic, index): &Partition,
+    (topic, index): &PartitionKey,
     batch: &Batch,
     next: Offset,
-    aborted: &mut Aborted,
+    aborted: &mut AbortedTransactions,
     limits: &DecompressLimits,
     records: &mut Vec<ConsumedRecord>,
 ) -> Result<(), String> {
     ottla_record::check_crc(batch.bytes()).map_err(|error| error.to_string())?;
     let header = *batch.header();
     // Control batches have no records for consumers; they only advance the position.
-    let is_data = !aborted.hides(batch) && !header.attributes.is_control();
+    let is_data = !aborted.should_skip(batch) && !header.attributes.is_control();
     for record in batch.records(limits).map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
         // A batch may begin before the requested offset.

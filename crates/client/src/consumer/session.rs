@@ -8,38 +8,42 @@ use ottla_protocol::FetchRequest;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use ottla_types::Offset;
 
-use super::{ConsumerOptions, Partition};
+use super::{ConsumerOptions, PartitionKey};
 use crate::admin::millis;
 use crate::connection::Connection;
 
 /// The partitions of a fetch, with their fetch offsets.
-pub(super) type Wanted = BTreeMap<Partition, Offset>;
+pub(super) type FetchOffsets = BTreeMap<PartitionKey, Offset>;
 
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(super) struct FetchSession {
     /// `None` while a fetch task owns the connection.
     pub(super) connection: Option<Connection>,
     pub(super) is_busy: bool,
-    /// Whether the next fetch must be a full one: the broker's session may differ from `asked`, or every partition must
+    /// Whether the next fetch must be a full one: the broker's session may differ from `requested`, or every partition must
     /// be reported again.
     pub(super) is_stale: bool,
-    pub(super) asked: Wanted,
+    pub(super) requested: FetchOffsets,
     /// 0 if the broker has not created a session.
     id: i32,
     epoch: i32,
     full_fetches: usize,
 }
 
-impl Session {
-    pub(super) fn request(&mut self, wanted: Wanted, options: &ConsumerOptions) -> FetchRequest {
+impl FetchSession {
+    pub(super) fn build_request(
+        &mut self,
+        offsets: FetchOffsets,
+        options: &ConsumerOptions,
+    ) -> FetchRequest {
         let is_full = std::mem::take(&mut self.is_stale) || self.id == 0;
-        let before = std::mem::replace(&mut self.asked, wanted);
+        let previous = std::mem::replace(&mut self.requested, offsets);
         // Epoch 0 also closes the previous session.
         self.epoch = if is_full { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
         let mut request = FetchRequest {
             max_wait_ms: millis(options.max_wait),
-            min_bytes: wire(options.min_bytes),
-            max_bytes: wire(options.max_bytes),
+            min_bytes: bytes_to_wire(options.min_bytes),
+            max_bytes: bytes_to_wire(options.max_bytes),
             isolation_level: i8::from(options.read_committed),
             session_id: self.id,
             session_epoch: self.epoch,
@@ -47,21 +51,21 @@ impl Session {
             ..FetchRequest::default()
         };
         let mut changed: Vec<_> = self
-            .asked
+            .requested
             .iter()
-            .filter(|(key, next)| is_full || before.get(key) != Some(next))
+            .filter(|(key, next)| is_full || previous.get(key) != Some(next))
             .collect();
         if self.id == 0 {
             // Without a session the broker fills the response in request order, so rotate the partitions for fairness.
-            let turn = self.full_fetches.checked_rem(changed.len()).unwrap_or_default();
-            changed.rotate_left(turn);
+            let rotation = self.full_fetches.checked_rem(changed.len()).unwrap_or_default();
+            changed.rotate_left(rotation);
             self.full_fetches += 1;
         }
         for run in changed.chunk_by(|one, other| one.0.0 == other.0.0) {
             let partitions = run.iter().map(|((_, index), next)| FetchPartition {
                 partition: index.to_wire(),
                 fetch_offset: next.to_wire(),
-                partition_max_bytes: wire(options.partition_max_bytes),
+                partition_max_bytes: bytes_to_wire(options.partition_max_bytes),
                 ..Default::default()
             });
             let topic = run.first().map(|((topic, _), _)| Str::from(&**topic)).unwrap_or_default();
@@ -71,7 +75,8 @@ impl Session {
                 ..Default::default()
             });
         }
-        for (topic, index) in before.keys().filter(|key| !is_full && !self.asked.contains_key(key))
+        for (topic, index) in
+            previous.keys().filter(|key| !is_full && !self.requested.contains_key(key))
         {
             let (topic, partitions) = (Str::from(&**topic), vec![index.to_wire()]);
             request.forgotten_topics_data.push(ForgottenTopic {
@@ -84,12 +89,12 @@ impl Session {
     }
 
     /// Stores the session id from a response.
-    pub(super) fn answered(&mut self, id: i32) {
+    pub(super) fn set_id(&mut self, id: i32) {
         self.id = id;
     }
 }
 
-fn wire(bytes: u32) -> i32 {
+fn bytes_to_wire(bytes: u32) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX)
 }
 
@@ -99,27 +104,27 @@ mod tests {
 
     use super::*;
 
-    fn ask(session: &mut Session, wanted: &[(u32, u64)]) -> String {
-        let wanted = wanted
+    fn next_request(session: &mut FetchSession, offsets: &[(u32, u64)]) -> String {
+        let offsets = offsets
             .iter()
             .map(|(index, next)| (("t".into(), PartitionIndex(*index)), Offset(*next)));
-        let request = session.request(wanted.collect(), &ConsumerOptions::default());
-        let named: Vec<_> =
+        let request = session.build_request(offsets.collect(), &ConsumerOptions::default());
+        let listed: Vec<_> =
             request.topics.iter().flat_map(|it| &it.partitions).map(|it| it.partition).collect();
         let forgotten: Vec<_> =
             request.forgotten_topics_data.iter().flat_map(|it| &it.partitions).collect();
-        format!("{}/{} {named:?} {forgotten:?}", request.session_id, request.session_epoch)
+        format!("{}/{} {listed:?} {forgotten:?}", request.session_id, request.session_epoch)
     }
 
     #[test]
-    fn only_changes_are_sent_while_the_broker_keeps_the_session() {
-        let mut session = Session::default();
-        assert_eq!(ask(&mut session, &[(0, 5), (1, 5)]), "0/0 [0, 1] []");
-        assert_eq!(ask(&mut session, &[(0, 5), (1, 5)]), "0/0 [1, 0] []");
-        session.answered(7);
-        assert_eq!(ask(&mut session, &[(0, 5), (1, 6)]), "7/1 [1] []");
-        assert_eq!(ask(&mut session, &[(1, 6), (2, 0)]), "7/2 [2] [0]");
+    fn incremental_fetch_lists_only_changed_partitions() {
+        let mut session = FetchSession::default();
+        assert_eq!(next_request(&mut session, &[(0, 5), (1, 5)]), "0/0 [0, 1] []");
+        assert_eq!(next_request(&mut session, &[(0, 5), (1, 5)]), "0/0 [1, 0] []");
+        session.set_id(7);
+        assert_eq!(next_request(&mut session, &[(0, 5), (1, 6)]), "7/1 [1] []");
+        assert_eq!(next_request(&mut session, &[(1, 6), (2, 0)]), "7/2 [2] [0]");
         session.is_stale = true;
-        assert_eq!(ask(&mut session, &[(1, 6)]), "7/0 [1] []");
+        assert_eq!(next_request(&mut session, &[(1, 6)]), "7/0 [1] []");
     }
 }

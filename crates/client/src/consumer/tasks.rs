@@ -9,22 +9,25 @@ use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Uuid};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::records::read;
-use super::session::Wanted;
-use super::{ConsumedRecord, Consumer, Hindered, Partition, Position, State, look_up_once};
+use super::records::read_partition;
+use super::session::FetchOffsets;
+use super::{
+    BlockedPartitions, ConsumedRecord, Consumer, FetchPosition, FetchState, PartitionKey,
+    look_up_offset_once,
+};
 use crate::admin::OffsetSpec;
-use crate::client::partitions_there_are;
+use crate::client::partition_range_message;
+use crate::connect::ConnectionMode;
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::TopicMetadata;
-use crate::reach::Purpose;
 
 /// Result of a task.
 #[derive(Debug)]
-pub(super) enum Done {
+pub(super) enum TaskResult {
     Fetched {
         node: NodeId,
-        took: Duration,
+        elapsed: Duration,
         result: Result<Box<(Connection, FetchResponse)>, ClientError>,
     },
     Topic {
@@ -32,198 +35,208 @@ pub(super) enum Done {
         result: Result<TopicMetadata, ClientError>,
     },
     Offset {
-        of: Partition,
+        key: PartitionKey,
         result: Result<Offset, ClientError>,
     },
 }
 
 impl Consumer {
     /// Starts all tasks that are due and not running.
-    pub(super) fn begin_tasks(&mut self) -> Result<(), ClientError> {
-        let mut by_leader: BTreeMap<NodeId, Wanted> = BTreeMap::new();
+    pub(super) fn spawn_due_tasks(&mut self) -> Result<(), ClientError> {
+        let mut by_leader: BTreeMap<NodeId, FetchOffsets> = BTreeMap::new();
         let topics = self.positions.keys().map(|(topic, _)| topic).chain(self.followed.keys());
         let mut topics: Vec<_> = topics.cloned().collect();
         topics.sort_unstable();
         topics.dedup();
         for topic in topics {
-            let Some((known, is_old)) = self.client.known_topic(&topic) else {
-                self.ask_for(&topic);
+            let Some((metadata, is_expired)) = self.client.cached_topic(&topic) else {
+                self.spawn_metadata_refresh(&topic);
                 continue;
             };
-            self.begin_anew(&topic, &known);
-            self.follow_growth(&topic, &known);
-            if self.lead(&topic, &known, &mut by_leader)? || is_old {
-                self.ask_for(&topic);
+            self.reset_if_recreated(&topic, &metadata);
+            self.assign_new_partitions(&topic, &metadata);
+            if self.group_by_broker(&topic, &metadata, &mut by_leader)? || is_expired {
+                self.spawn_metadata_refresh(&topic);
             }
         }
-        for (leader, wanted) in by_leader {
-            self.fetch(leader, wanted);
+        for (leader, offsets) in by_leader {
+            self.spawn_fetch(leader, offsets);
         }
         Ok(())
     }
 
     /// Groups a topic's partitions by the broker to fetch from. Returns true if the topic's metadata must be refreshed.
-    fn lead(
+    fn group_by_broker(
         &mut self,
         topic: &Arc<str>,
-        known: &TopicMetadata,
-        by_leader: &mut BTreeMap<NodeId, Wanted>,
+        metadata: &TopicMetadata,
+        by_leader: &mut BTreeMap<NodeId, FetchOffsets>,
     ) -> Result<bool, ClientError> {
         let mut is_stale = false;
         let (first, last) = (PartitionIndex(0), PartitionIndex(u32::MAX));
         let all = (Arc::clone(topic), first)..=(Arc::clone(topic), last);
-        let all: Vec<_> = self.positions.range(all).map(|(key, at)| (key.clone(), *at)).collect();
-        for (key, at) in all {
-            let place = known.partitions.binary_search_by_key(&key.1, |one| one.index);
-            let Some(partition) = place.ok().and_then(|place| known.partitions.get(place)) else {
-                let message = Some(partitions_there_are(topic, known.partitions.len()));
+        let all: Vec<_> =
+            self.positions.range(all).map(|(key, position)| (key.clone(), *position)).collect();
+        for (key, position) in all {
+            let index = metadata.partitions.binary_search_by_key(&key.1, |it| it.index);
+            let Some(partition) = index.ok().and_then(|index| metadata.partitions.get(index))
+            else {
+                let message = Some(partition_range_message(topic, metadata.partitions.len()));
                 let code = ErrorCode::UnknownTopicOrPartition;
-                return Err(Refusal { what: name(&key), code, message }.into());
+                return Err(Refusal { what: partition_name(&key), code, message }.into());
             };
-            match (at.state, partition.leader) {
-                (State::Ready, Some(leader)) => {
-                    let near = at.replica.filter(|(_, until)| Instant::now() < *until);
-                    let node = near.map_or(leader, |(node, _)| node);
+            match (position.state, partition.leader) {
+                (FetchState::Ready, Some(leader)) => {
+                    let preferred =
+                        position.preferred_replica.filter(|(_, until)| Instant::now() < *until);
+                    let node = preferred.map_or(leader, |(node, _)| node);
                     let session = self.sessions.entry(node).or_default();
                     if !session.is_busy {
                         // In an incremental fetch, the broker does not repeat an unchanged high watermark.
-                        session.is_stale |=
-                            at.high_watermark.is_none() && session.asked.contains_key(&key);
-                        by_leader.entry(node).or_default().insert(key, at.next);
+                        session.is_stale |= position.high_watermark.is_none()
+                            && session.requested.contains_key(&key);
+                        by_leader.entry(node).or_default().insert(key, position.next);
                     }
                 }
-                (State::Ready, None) => {
+                (FetchState::Ready, None) => {
                     let code = ErrorCode::LeaderNotAvailable;
-                    let refusal = Refusal { what: name(&key), code, message: None };
-                    self.hinder(&[key], &refusal.into());
+                    let rejection = Refusal { what: partition_name(&key), code, message: None };
+                    self.block_partitions(&[key], &rejection.into());
                     is_stale = true;
                 }
-                (State::Stale, _) => is_stale = true,
-                (State::Lost(spec), _) => self.seek(key, spec),
-                (State::Sought(_), _) => {}
+                (FetchState::AwaitingMetadata, _) => is_stale = true,
+                (FetchState::AwaitingReset(spec), _) => self.spawn_offset_lookup(key, spec),
+                (FetchState::Resetting(_), _) => {}
             }
         }
         Ok(is_stale)
     }
 
     /// Resets to the earliest offsets if a topic was deleted and recreated, because the old offsets are invalid.
-    fn begin_anew(&mut self, topic: &Arc<str>, known: &TopicMetadata) {
-        let before = self.ids.insert(Arc::clone(topic), known.id);
-        if before.is_none_or(|before| before == known.id || before == Uuid::ZERO) {
+    fn reset_if_recreated(&mut self, topic: &Arc<str>, metadata: &TopicMetadata) {
+        let previous_id = self.topic_ids.insert(Arc::clone(topic), metadata.id);
+        if previous_id
+            .is_none_or(|previous_id| previous_id == metadata.id || previous_id == Uuid::ZERO)
+        {
             return;
         }
-        let count = known.partitions.len();
-        let is_there = |index: PartitionIndex| usize::try_from(index.0).is_ok_and(|it| it < count);
-        self.positions.retain(|(name, index), _| name != topic || is_there(*index));
+        let count = metadata.partitions.len();
+        let exists = |index: PartitionIndex| usize::try_from(index.0).is_ok_and(|it| it < count);
+        self.positions.retain(|(name, index), _| name != topic || exists(*index));
         for (_, position) in self.positions.iter_mut().filter(|(key, _)| key.0 == *topic) {
             position.high_watermark = None;
-            position.state = State::Lost(OffsetSpec::Earliest);
+            position.state = FetchState::AwaitingReset(OffsetSpec::Earliest);
         }
     }
 
     /// Assigns the new partitions of a followed topic.
-    fn follow_growth(&mut self, topic: &Arc<str>, known: &TopicMetadata) {
+    fn assign_new_partitions(&mut self, topic: &Arc<str>, metadata: &TopicMetadata) {
         let Some(count) = self.followed.get_mut(topic) else { return };
-        for partition in known.partitions.iter().skip(*count) {
-            let position = Position::new(Offset::ZERO, State::Lost(OffsetSpec::Earliest));
+        for partition in metadata.partitions.iter().skip(*count) {
+            let position =
+                FetchPosition::new(Offset::ZERO, FetchState::AwaitingReset(OffsetSpec::Earliest));
             self.positions.entry((Arc::clone(topic), partition.index)).or_insert(position);
         }
-        *count = known.partitions.len();
+        *count = metadata.partitions.len();
     }
 
-    fn ask_for(&mut self, topic: &Arc<str>) {
-        if !self.asked.insert(Arc::clone(topic)) {
+    fn spawn_metadata_refresh(&mut self, topic: &Arc<str>) {
+        if !self.refreshing_topics.insert(Arc::clone(topic)) {
             return;
         }
         let (client, name) = (self.client.clone(), Arc::clone(topic));
-        let pause = self.pause();
+        let backoff = self.backoff();
         self.tasks.spawn(async move {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(backoff).await;
             let result = client.refreshed_topic(&name, false).await;
-            Done::Topic { name, result }
+            TaskResult::Topic { name, result }
         });
     }
 
     /// The backoff before a request, if an earlier one may have just failed.
-    fn pause(&self) -> Duration {
-        if self.hindered.is_some() { RETRY_PAUSE } else { Duration::ZERO }
+    fn backoff(&self) -> Duration {
+        if self.hindered.is_some() { RETRY_BACKOFF } else { Duration::ZERO }
     }
 
-    fn seek(&mut self, of: Partition, spec: OffsetSpec) {
-        if let Some(position) = self.positions.get_mut(&of) {
-            position.state = State::Sought(spec);
+    fn spawn_offset_lookup(&mut self, key: PartitionKey, spec: OffsetSpec) {
+        if let Some(position) = self.positions.get_mut(&key) {
+            position.state = FetchState::Resetting(spec);
         }
         let client = self.client.clone();
-        let pause = self.pause();
+        let backoff = self.backoff();
         self.tasks.spawn(async move {
-            tokio::time::sleep(pause).await;
-            let result = look_up_once(&client, &of.0, of.1, spec).await;
-            Done::Offset { of, result }
+            tokio::time::sleep(backoff).await;
+            let result = look_up_offset_once(&client, &key.0, key.1, spec).await;
+            TaskResult::Offset { key, result }
         });
     }
 
-    fn fetch(&mut self, node: NodeId, wanted: Wanted) {
+    fn spawn_fetch(&mut self, node: NodeId, offsets: FetchOffsets) {
         let client = self.client.clone();
         let session = self.sessions.entry(node).or_default();
         session.is_busy = true;
-        let open = session.connection.take().filter(|open| !open.is_closed());
-        let request = session.request(wanted, &self.options);
+        let existing = session.connection.take().filter(|existing| !existing.is_closed());
+        let request = session.build_request(offsets, &self.options);
         let timeout = client.options().connection.request_timeout + self.options.max_wait;
         self.tasks.spawn(async move {
-            let begun = Instant::now();
+            let start = Instant::now();
             let result = async {
-                let connection = match open {
-                    Some(open) => open,
-                    None => Box::pin(client.node_for(node, Purpose::Waiting)).await?,
+                let connection = match existing {
+                    Some(existing) => existing,
+                    None => Box::pin(client.node_for(node, ConnectionMode::Dedicated)).await?,
                 };
-                let response = connection.send_capped(&request, NAMES_MAX, timeout).await?;
+                let response = connection
+                    .send_capped(&request, MAX_FETCH_VERSION_WITH_TOPIC_NAMES, timeout)
+                    .await?;
                 Ok(Box::new((connection, response)))
             };
-            Done::Fetched { node, result: result.await, took: begun.elapsed() }
+            TaskResult::Fetched { node, result: result.await, elapsed: start.elapsed() }
         });
     }
 
     /// Handles the result of a task; returns records for a successful fetch.
-    pub(super) fn settle(
+    pub(super) fn handle_task_result(
         &mut self,
-        done: Done,
+        finished: TaskResult,
     ) -> Result<Option<Vec<ConsumedRecord>>, ClientError> {
-        match done {
-            Done::Fetched { node, took, result } => {
+        match finished {
+            TaskResult::Fetched { node, elapsed, result } => {
                 let session = self.sessions.entry(node).or_default();
                 session.is_busy = false;
                 match result.map(|fetched| *fetched) {
                     Ok((connection, response)) => {
                         session.connection = Some(connection);
-                        session.answered(response.session_id);
+                        session.set_id(response.session_id);
                         self.stats.fetches += 1;
-                        self.stats.fetch_time += took;
-                        self.take(node, response).map(Some)
+                        self.stats.fetch_time += elapsed;
+                        self.handle_fetch_response(node, response).map(Some)
                     }
                     Err(error) => {
-                        let asked: Vec<_> = session.asked.keys().cloned().collect();
-                        self.hinder(&asked, &error);
+                        let requested: Vec<_> = session.requested.keys().cloned().collect();
+                        self.block_partitions(&requested, &error);
                         // The topics' metadata is now refreshed, which reveals whether any broker is reachable.
-                        if error.passes_at_a_leader() { Ok(None) } else { Err(error) }
+                        if error.is_retriable_at_leader() { Ok(None) } else { Err(error) }
                     }
                 }
             }
-            Done::Topic { name, result } => {
-                self.asked.remove(&name);
-                self.know(&name, result)?;
+            TaskResult::Topic { name, result } => {
+                self.refreshing_topics.remove(&name);
+                self.handle_metadata_result(&name, result)?;
                 Ok(None)
             }
-            Done::Offset { of, result } => {
-                if let Some(position) = self.positions.get_mut(&of) {
+            TaskResult::Offset { key, result } => {
+                if let Some(position) = self.positions.get_mut(&key) {
                     match (&result, position.state) {
-                        (Ok(next), _) => *position = Position::new(*next, State::Ready),
-                        (Err(_), State::Sought(spec)) => position.state = State::Lost(spec),
+                        (Ok(next), _) => *position = FetchPosition::new(*next, FetchState::Ready),
+                        (Err(_), FetchState::Resetting(spec)) => {
+                            position.state = FetchState::AwaitingReset(spec)
+                        }
                         (Err(_), _) => {}
                     }
                 }
                 match result {
-                    Err(error) if error.passes_at_a_leader() => {
-                        self.hinder(&[of], &error);
+                    Err(error) if error.is_retriable_at_leader() => {
+                        self.block_partitions(&[key], &error);
                         Ok(None)
                     }
                     result => result.map(|_| None),
@@ -233,46 +246,48 @@ impl Consumer {
     }
 
     /// Handles a metadata refresh, so that the topic's partitions can be fetched again.
-    fn know(
+    fn handle_metadata_result(
         &mut self,
         name: &Arc<str>,
         result: Result<TopicMetadata, ClientError>,
     ) -> Result<(), ClientError> {
-        let of_topic = |key: &Partition| key.0 == *name;
+        let is_in_topic = |key: &PartitionKey| key.0 == *name;
         let Err(error) = result else {
-            for (_, position) in self.positions.iter_mut().filter(|(key, _)| of_topic(key)) {
-                if position.state == State::Stale {
-                    position.state = State::Ready;
+            for (_, position) in self.positions.iter_mut().filter(|(key, _)| is_in_topic(key)) {
+                if position.state == FetchState::AwaitingMetadata {
+                    position.state = FetchState::Ready;
                 }
             }
             return Ok(());
         };
-        let mut all = self.positions.iter().filter(|(key, _)| of_topic(key));
-        if self.client.known_topic(name).is_some() && all.all(|(_, at)| at.state != State::Stale) {
+        let mut all = self.positions.iter().filter(|(key, _)| is_in_topic(key));
+        if self.client.cached_topic(name).is_some()
+            && all.all(|(_, it)| it.state != FetchState::AwaitingMetadata)
+        {
             // The cached metadata is old but still usable.
             return Ok(());
         }
         // The next request is sent after a backoff.
-        let all: Vec<_> = self.positions.keys().filter(|key| of_topic(key)).cloned().collect();
-        self.hinder(&all, &error);
+        let all: Vec<_> = self.positions.keys().filter(|key| is_in_topic(key)).cloned().collect();
+        self.block_partitions(&all, &error);
         Err(error)
     }
 
     /// Returns the records of a response. A partition with an error keeps its position; the error is returned only if
     /// no other partition has records.
-    fn take(
+    fn handle_fetch_response(
         &mut self,
         node: NodeId,
         response: FetchResponse,
     ) -> Result<Vec<ConsumedRecord>, ClientError> {
-        if let Err(refusal) = Refusal::check(response.error_code, None, || "fetch".to_owned()) {
+        if let Err(rejection) = Refusal::check(response.error_code, None, || "fetch".to_owned()) {
             self.sessions.entry(node).or_default().is_stale = true;
-            let of_session =
+            let session_errors =
                 [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch];
-            return if of_session.contains(&refusal.code) {
+            return if session_errors.contains(&rejection.code) {
                 Ok(Vec::new())
             } else {
-                Err(refusal.into())
+                Err(rejection.into())
             };
         }
         let (mut records, mut failure) = (Vec::new(), None);
@@ -283,7 +298,8 @@ impl Consumer {
                     continue;
                 };
                 let key = (Arc::clone(&topic_name), index);
-                if let Err(error) = self.take_partition(node, &key, partition, &mut records) {
+                if let Err(error) = self.handle_partition_data(node, &key, partition, &mut records)
+                {
                     failure.get_or_insert(error);
                 }
             }
@@ -295,97 +311,106 @@ impl Consumer {
         }
     }
 
-    fn take_partition(
+    fn handle_partition_data(
         &mut self,
         node: NodeId,
-        key: &Partition,
+        key: &PartitionKey,
         partition: fetch_response::PartitionData,
         records: &mut Vec<ConsumedRecord>,
     ) -> Result<(), ClientError> {
         // The partition may have been fetched from another broker in the meantime.
-        let asked = self.sessions.get(&node).and_then(|session| session.asked.get(key));
-        let is_current = |at: &Position| at.state == State::Ready && Some(&at.next) == asked;
-        if !self.positions.get(key).is_some_and(is_current) || !self.can_be_read(key, &partition)? {
+        let requested = self.sessions.get(&node).and_then(|session| session.requested.get(key));
+        let is_current =
+            |at: &FetchPosition| at.state == FetchState::Ready && Some(&at.next) == requested;
+        if !self.positions.get(key).is_some_and(is_current)
+            || !self.check_partition_error(key, &partition)?
+        {
             return Ok(());
         }
         let Some(position) = self.positions.get_mut(key) else { return Ok(()) };
         position.high_watermark = Offset::from_wire(partition.high_watermark);
-        if let Some(near) = NodeId::from_wire(partition.preferred_read_replica) {
-            position.replica =
-                Some((near, Instant::now() + self.client.options().metadata_max_age));
+        if let Some(preferred) = NodeId::from_wire(partition.preferred_read_replica) {
+            position.preferred_replica =
+                Some((preferred, Instant::now() + self.client.options().metadata_max_age));
         }
         self.stats.bytes += partition.records.as_ref().map_or(0, |it| it.len() as u64);
         let before = records.len();
-        let read = read(key, partition, &mut position.next, &self.options.decompress, records);
-        if position.replica.is_some_and(|(near, _)| near == node) {
+        let read =
+            read_partition(key, partition, &mut position.next, &self.options.decompress, records);
+        if position.preferred_replica.is_some_and(|(preferred, _)| preferred == node) {
             self.stats.records_from_followers += (records.len() - before) as u64;
         }
         read
     }
 
     /// Handles a partition's error code; returns true if the response may contain records for it.
-    fn can_be_read(
+    fn check_partition_error(
         &mut self,
-        key: &Partition,
+        key: &PartitionKey,
         partition: &fetch_response::PartitionData,
     ) -> Result<bool, ClientError> {
-        let Err(refusal) = Refusal::check(partition.error_code, None, || name(key)) else {
-            self.unhinder(key);
+        let Err(rejection) = Refusal::check(partition.error_code, None, || partition_name(key))
+        else {
+            self.unblock_partition(key);
             return Ok(true);
         };
-        let of_follower = self.positions.get_mut(key).and_then(|at| at.replica.take()).is_some();
-        match (refusal.code, self.options.reset) {
+        let is_from_follower =
+            self.positions.get_mut(key).and_then(|it| it.preferred_replica.take()).is_some();
+        match (rejection.code, self.options.reset) {
             // Only the leader's offset range is authoritative.
-            (ErrorCode::OffsetOutOfRange, _) if of_follower => Ok(false),
+            (ErrorCode::OffsetOutOfRange, _) if is_from_follower => Ok(false),
             (ErrorCode::OffsetOutOfRange, Some(spec)) => {
                 if let Some(position) = self.positions.get_mut(key) {
-                    position.state = State::Lost(spec);
+                    position.state = FetchState::AwaitingReset(spec);
                 }
                 // The topic may have been recreated, in which case it is read from the earliest offset.
                 self.client.forget_topic(&key.0);
                 Ok(false)
             }
             (code, _) if code.retriable() => {
-                self.hinder(std::slice::from_ref(key), &refusal.into());
+                self.block_partitions(std::slice::from_ref(key), &rejection.into());
                 Ok(false)
             }
-            _ => Err(refusal.into()),
+            _ => Err(rejection.into()),
         }
     }
 
     /// Blocks partitions until their topics' metadata is refreshed. The refresh uses another broker, because an
     /// isolated broker does not learn of new leaders.
-    fn hinder(&mut self, partitions: &[Partition], error: &ClientError) {
+    fn block_partitions(&mut self, partitions: &[PartitionKey], error: &ClientError) {
         for key in partitions {
             if let Some(position) = self.positions.get_mut(key)
-                && position.state == State::Ready
+                && position.state == FetchState::Ready
             {
-                (position.state, position.replica) = (State::Stale, None);
+                (position.state, position.preferred_replica) = (FetchState::AwaitingMetadata, None);
             }
         }
         self.sessions.values_mut().for_each(|session| session.is_stale = true);
-        self.client.ask_another();
+        self.client.switch_broker();
         let Some(first) = partitions.first() else { return };
-        let hindered = self.hindered.get_or_insert_with(|| {
+        let blocked = self.hindered.get_or_insert_with(|| {
             // The first error is enough to diagnose the problem.
-            let wait = self.client.board().begin(format!("reading {}", first.0), Instant::now());
-            wait.because(error);
-            Hindered { partitions: BTreeSet::new(), wait }
+            let wait = self
+                .client
+                .wait_registry()
+                .register(format!("reading {}", first.0), Instant::now());
+            wait.set_error(error);
+            BlockedPartitions { partitions: BTreeSet::new(), wait }
         });
-        hindered.partitions.extend(partitions.iter().cloned());
+        blocked.partitions.extend(partitions.iter().cloned());
     }
 
-    fn unhinder(&mut self, key: &Partition) {
-        if let Some(hindered) = &mut self.hindered {
-            hindered.partitions.remove(key);
-            if hindered.partitions.is_empty() {
+    fn unblock_partition(&mut self, key: &PartitionKey) {
+        if let Some(blocked) = &mut self.hindered {
+            blocked.partitions.remove(key);
+            if blocked.partitions.is_empty() {
                 self.hindered = None;
             }
         }
     }
 
     /// Cancels all tasks; their work is restarted later.
-    pub(super) fn forget_tasks(&mut self) {
+    pub(super) fn cancel_tasks(&mut self) {
         // Otherwise assigning many partitions would take quadratic time.
         if !self.tasks.is_empty() || self.hindered.is_some() {
             self.restart_tasks();
@@ -397,21 +422,21 @@ impl Consumer {
         for session in self.sessions.values_mut() {
             session.is_stale |= std::mem::take(&mut session.is_busy);
         }
-        self.asked.clear();
+        self.refreshing_topics.clear();
         self.hindered = None;
         for position in self.positions.values_mut() {
-            if let State::Sought(spec) = position.state {
-                position.state = State::Lost(spec);
+            if let FetchState::Resetting(spec) = position.state {
+                position.state = FetchState::AwaitingReset(spec);
             }
         }
     }
 }
 
-fn name((topic, index): &Partition) -> String {
+fn partition_name((topic, index): &PartitionKey) -> String {
     format!("{topic}-{index}")
 }
 
 /// Highest version of Fetch that uses topic names instead of ids.
-const NAMES_MAX: i16 = 12;
+const MAX_FETCH_VERSION_WITH_TOPIC_NAMES: i16 = 12;
 /// Backoff before refreshing the metadata of a topic that cannot be fetched.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);

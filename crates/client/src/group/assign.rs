@@ -13,37 +13,40 @@ use ottla_types::PartitionIndex;
 use super::member::Partitions;
 
 /// The partitions assigned to one member, by topic.
-pub(super) type Share = BTreeMap<String, Vec<PartitionIndex>>;
+pub(super) type MemberAssignment = BTreeMap<String, Vec<PartitionIndex>>;
 
 /// Kafka's `RangeAssignor` without rack awareness. The subscribers of each topic, sorted by id, get contiguous ranges
 /// of partitions; if the partitions do not divide evenly, the first members get one more.
 pub(super) fn range_assign(
     members: &BTreeMap<String, BTreeSet<String>>,
     partitions: &BTreeMap<String, u32>,
-) -> BTreeMap<String, Share> {
-    let mut shares: BTreeMap<String, Share> =
-        members.keys().map(|member| (member.clone(), Share::new())).collect();
+) -> BTreeMap<String, MemberAssignment> {
+    let mut assignments: BTreeMap<String, MemberAssignment> =
+        members.keys().map(|member| (member.clone(), MemberAssignment::new())).collect();
     for (topic, count) in partitions {
-        let readers: Vec<&String> = members
+        let subscribers: Vec<&String> = members
             .iter()
             .filter_map(|(member, topics)| topics.contains(topic).then_some(member))
             .collect();
-        let Ok(among) = u32::try_from(readers.len()) else { continue };
+        let Ok(subscriber_count) = u32::try_from(subscribers.len()) else { continue };
         let mut next = 0;
-        for (reader, place) in readers.into_iter().zip(0_u32..) {
-            let extra = u32::from(place < count % among);
-            let end = next + count / among + extra;
+        for (subscriber, index) in subscribers.into_iter().zip(0_u32..) {
+            let extra = u32::from(index < count % subscriber_count);
+            let end = next + count / subscriber_count + extra;
             if next < end {
-                let run = (next..end).map(PartitionIndex).collect();
-                shares.entry(reader.clone()).or_default().insert(topic.clone(), run);
+                let range = (next..end).map(PartitionIndex).collect();
+                assignments.entry(subscriber.clone()).or_default().insert(topic.clone(), range);
             }
             next = end;
         }
     }
-    shares
+    assignments
 }
 
-pub(super) fn encode_assignment(member: &str, topics: Share) -> SyncGroupRequestAssignment {
+pub(super) fn encode_assignment(
+    member: &str,
+    topics: MemberAssignment,
+) -> SyncGroupRequestAssignment {
     let assigned = topics.into_iter().map(|(topic, partitions)| {
         consumer_protocol_assignment::TopicPartition {
             topic: Str::from(topic.as_str()),
@@ -56,7 +59,7 @@ pub(super) fn encode_assignment(member: &str, topics: Share) -> SyncGroupRequest
     };
     SyncGroupRequestAssignment {
         member_id: Str::from(member),
-        assignment: blob(&assignment, ASSIGNMENT_VERSION),
+        assignment: encode_versioned(&assignment, ASSIGNMENT_VERSION),
     }
 }
 
@@ -74,17 +77,17 @@ impl Subscription {
         let mut reader = Reader::new(blob.clone());
         let version = reader.i16("version").ok()?;
         let version = version.min(ConsumerProtocolSubscription::VERSIONS.1);
-        let read = ConsumerProtocolSubscription::decode(&mut reader, version).ok()?;
-        let owned = read.owned_partitions.iter().flat_map(|it| {
+        let decoded = ConsumerProtocolSubscription::decode(&mut reader, version).ok()?;
+        let owned = decoded.owned_partitions.iter().flat_map(|it| {
             let all = it.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
             all.map(|index| (it.topic.as_str().to_owned(), index))
         });
-        let topics = read.topics.iter().map(|topic| topic.as_str().to_owned()).collect();
-        Some(Self { topics, owned: owned.collect(), generation: read.generation_id })
+        let topics = decoded.topics.iter().map(|topic| topic.as_str().to_owned()).collect();
+        Some(Self { topics, owned: owned.collect(), generation: decoded.generation_id })
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        let owned = grouped(&self.owned).into_iter().map(|(topic, all)| {
+        let owned = group_by_topic(&self.owned).into_iter().map(|(topic, all)| {
             consumer_protocol_subscription::TopicPartition {
                 topic: Str::from(topic.as_str()),
                 partitions: all.into_iter().map(PartitionIndex::to_wire).collect(),
@@ -96,27 +99,27 @@ impl Subscription {
             generation_id: self.generation,
             ..ConsumerProtocolSubscription::default()
         };
-        blob(&subscription, SUBSCRIPTION_VERSION)
+        encode_versioned(&subscription, SUBSCRIPTION_VERSION)
     }
 }
 
-pub(super) fn grouped(partitions: &Partitions) -> Share {
-    let mut share = Share::new();
+pub(super) fn group_by_topic(partitions: &Partitions) -> MemberAssignment {
+    let mut assignment = MemberAssignment::new();
     partitions
         .iter()
-        .for_each(|(topic, index)| share.entry(topic.clone()).or_default().push(*index));
-    share
+        .for_each(|(topic, index)| assignment.entry(topic.clone()).or_default().push(*index));
+    assignment
 }
 
-pub(super) fn flat(share: Share) -> Partitions {
-    share
+pub(super) fn flatten_assignment(assignment: MemberAssignment) -> Partitions {
+    assignment
         .into_iter()
         .flat_map(|(topic, all)| all.into_iter().map(move |index| (topic.clone(), index)))
         .collect()
 }
 
 /// Encodes a consumer protocol message: a version followed by the message.
-fn blob<M: Message>(message: &M, version: i16) -> Bytes {
+fn encode_versioned<M: Message>(message: &M, version: i16) -> Bytes {
     let mut writer = Writer::default();
     writer.put_i16(version);
     // This cannot fail, because names and numbers are within the limits of the format.
@@ -138,19 +141,19 @@ mod tests {
             ((*member).to_owned(), topics.iter().map(|topic| (*topic).to_owned()).collect())
         });
         let partitions = partitions.iter().map(|(topic, count)| ((*topic).to_owned(), *count));
-        let shares = range_assign(&members.collect(), &partitions.collect());
-        let share = |(member, topics): (String, Share)| {
-            let topics = topics.iter().map(|(topic, run)| {
-                let run: Vec<String> = run.iter().map(ToString::to_string).collect();
-                format!(" {topic}:{}", run.join(","))
+        let assignments = range_assign(&members.collect(), &partitions.collect());
+        let describe = |(member, topics): (String, MemberAssignment)| {
+            let topics = topics.iter().map(|(topic, range)| {
+                let range: Vec<String> = range.iter().map(ToString::to_string).collect();
+                format!(" {topic}:{}", range.join(","))
             });
             format!("{member}{}", topics.collect::<String>())
         };
-        shares.into_iter().map(share).collect()
+        assignments.into_iter().map(describe).collect()
     }
 
     #[test]
-    fn ranges_are_those_of_kafkas_assignor() {
+    fn range_assignment_matches_kafka() {
         // From Kafka's RangeAssignorTest: two consumers, and two topics with three partitions each.
         assert_eq!(
             assign(&[("b", &["s", "t"]), ("a", &["s", "t"])], &[("s", 3), ("t", 3)]),
@@ -169,15 +172,15 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_comes_back_from_its_blob() {
+    fn subscription_round_trips() {
         let topics = ["b", "a"].map(str::to_owned).into();
-        let said = Subscription {
+        let subscription = Subscription {
             topics,
             owned: [("a".to_owned(), PartitionIndex(3))].into(),
             generation: 4,
         };
-        assert_eq!(&said.encode()[..8], [0, 2, 0, 0, 0, 2, 0, 1]);
-        assert_eq!(Subscription::decode(&said.encode()), Some(said));
+        assert_eq!(&subscription.encode()[..8], [0, 2, 0, 0, 0, 2, 0, 1]);
+        assert_eq!(Subscription::decode(&subscription.encode()), Some(subscription));
         assert_eq!(Subscription::decode(&Bytes::from_static(b"\0")), None);
     }
 }

@@ -12,46 +12,53 @@ use ottla_protocol::{
 use ottla_types::ErrorCode;
 
 use super::GroupProtocol;
-use super::assign::{Share, Subscription, encode_assignment, flat, range_assign};
-use super::member::{Known, Member, Offsets, Partitions, is_fenced, passes};
+use super::assign::{
+    MemberAssignment, Subscription, encode_assignment, flatten_assignment, range_assign,
+};
+use super::member::{Member, Membership, Offsets, Partitions, is_fenced, is_transient};
 use super::sticky::cooperative_assign;
 use crate::admin::millis;
 use crate::error::ClientError;
-use crate::tries::{Passing, Tries};
+use crate::retry::{Retrier, RetryPolicy};
 
 /// The metadata that an assignment was based on. When it changes, the member rejoins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Basis {
+pub(super) struct MetadataSnapshot {
     subscribed: BTreeSet<String>,
     /// Only on the leader: the partition count of each topic that the group subscribes to.
-    counts: BTreeMap<String, u32>,
+    partition_counts: BTreeMap<String, u32>,
 }
 
-impl Basis {
+impl MetadataSnapshot {
     /// The time until the next check for changes. It is shorter if a topic does not exist, because the topic will
     /// probably be created soon.
-    pub(super) fn age_max(&self, metadata_max_age: Duration) -> Duration {
-        let missing = self.subscribed.is_empty() || self.counts.values().any(|count| *count == 0);
-        if missing { metadata_max_age.min(MISSING_AGE) } else { metadata_max_age }
+    pub(super) fn check_interval(&self, metadata_max_age: Duration) -> Duration {
+        let is_topic_missing =
+            self.subscribed.is_empty() || self.partition_counts.values().any(|count| *count == 0);
+        if is_topic_missing {
+            metadata_max_age.min(MISSING_TOPIC_CHECK_INTERVAL)
+        } else {
+            metadata_max_age
+        }
     }
 
     /// Returns false if no broker responds.
     pub(super) async fn has_changed(self, member: &Member) -> bool {
-        let mut now = self.clone();
-        let Ok(subscribed) = member.subscribed().await else { return false };
-        now.subscribed = subscribed;
-        now.count(member).await.is_ok() && now != self
+        let mut current = self.clone();
+        let Ok(subscribed) = member.subscribed_topics().await else { return false };
+        current.subscribed = subscribed;
+        current.refresh_partition_counts(member).await.is_ok() && current != self
     }
 
-    async fn count(&mut self, member: &Member) -> Result<(), ClientError> {
-        if self.counts.is_empty() {
+    async fn refresh_partition_counts(&mut self, member: &Member) -> Result<(), ClientError> {
+        if self.partition_counts.is_empty() {
             return Ok(());
         }
-        let names: Vec<&str> = self.counts.keys().map(String::as_str).collect();
+        let names: Vec<&str> = self.partition_counts.keys().map(String::as_str).collect();
         for topic in member.coordinator.client.metadata(Some(&names), false).await?.topics {
             // Other errors leave the partition count unknown.
             if topic.error.is_none_or(|error| error.code == ErrorCode::UnknownTopicOrPartition) {
-                self.counts
+                self.partition_counts
                     .insert(topic.name, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX));
             }
         }
@@ -64,14 +71,14 @@ impl Basis {
 pub(super) async fn join(
     member: &Member,
     owned: Partitions,
-    unsaved: Offsets,
-) -> Result<(Partitions, Basis), ClientError> {
+    revoked_offsets: Offsets,
+) -> Result<(Partitions, MetadataSnapshot), ClientError> {
     let what = format!("joining group {}", member.coordinator.key);
-    let mut tries = Tries::new(&member.coordinator.client, &what, Passing::default());
-    tries.run(member.save(&unsaved)).await?;
+    let mut retrier = Retrier::new(&member.coordinator.client, &what, RetryPolicy::default());
+    retrier.run(member.commit_revoked(&revoked_offsets)).await?;
     loop {
-        let error = match attempt(member, &owned, &mut tries).await {
-            Ok(place) => return Ok(place),
+        let error = match join_once(member, &owned, &mut retrier).await {
+            Ok(assigned) => return Ok(assigned),
             // The member must stop consuming before it rejoins as a new member.
             Err(error) if is_fenced(&error) && !owned.is_empty() => return Err(error),
             Err(error) => error,
@@ -79,27 +86,30 @@ pub(super) async fn join(
         match error.code() {
             // The response contains the member id.
             Some(ErrorCode::MemberIdRequired) => continue,
-            Some(ErrorCode::UnknownMemberId) => *member.known() = Known::default(),
+            Some(ErrorCode::UnknownMemberId) => *member.membership() = Membership::default(),
             _ => {}
         }
-        let passes = passes(&error);
-        tries.after(error, passes).await?;
+        let is_retriable = is_transient(&error);
+        retrier.back_off_if(error, is_retriable).await?;
     }
 }
 
-async fn attempt(
+async fn join_once(
     member: &Member,
     owned: &Partitions,
-    tries: &mut Tries,
-) -> Result<(Partitions, Basis), ClientError> {
+    retrier: &mut Retrier,
+) -> Result<(Partitions, MetadataSnapshot), ClientError> {
     let Member { coordinator, options, .. } = member;
-    let connection = tries.run(coordinator.connection()).await?;
-    let mut basis = Basis { subscribed: tries.run(member.subscribed()).await?, ..Basis::default() };
-    let Known { id, generation } = member.known().clone();
+    let connection = retrier.run(coordinator.connection()).await?;
+    let mut snapshot = MetadataSnapshot {
+        subscribed: retrier.run(member.subscribed_topics()).await?,
+        ..MetadataSnapshot::default()
+    };
+    let Membership { id, generation } = member.membership().clone();
     let subscription =
-        Subscription { topics: basis.subscribed.clone(), owned: owned.clone(), generation };
-    let cooperates = options.protocol == GroupProtocol::Cooperative;
-    let assignor = Str::from_static(if cooperates { "cooperative-sticky" } else { "range" });
+        Subscription { topics: snapshot.subscribed.clone(), owned: owned.clone(), generation };
+    let is_cooperative = options.protocol == GroupProtocol::Cooperative;
+    let assignor = Str::from_static(if is_cooperative { "cooperative-sticky" } else { "range" });
     let request = JoinGroupRequest {
         group_id: member.group(),
         session_timeout_ms: millis(options.session_timeout),
@@ -112,38 +122,42 @@ async fn attempt(
         }],
         ..JoinGroupRequest::default()
     };
-    let patience = options.rebalance_timeout + Duration::from_secs(5);
-    let joined = connection.send_capped(&request, i16::MAX, patience).await?;
+    let timeout = options.rebalance_timeout + Duration::from_secs(5);
+    let joined = connection.send_capped(&request, i16::MAX, timeout).await?;
     if !joined.member_id.is_empty() {
-        member.known().id = joined.member_id.clone();
+        member.membership().id = joined.member_id.clone();
     }
     coordinator.check(joined.error_code, None)?;
-    member.known().generation = joined.generation_id;
-    let leads = joined.leader == joined.member_id && !joined.skip_assignment;
-    let shares = if leads { assign(member, &joined, &mut basis).await? } else { BTreeMap::new() };
+    member.membership().generation = joined.generation_id;
+    let is_leader = joined.leader == joined.member_id && !joined.skip_assignment;
+    let assignments =
+        if is_leader { assign(member, &joined, &mut snapshot).await? } else { BTreeMap::new() };
     let request = SyncGroupRequest {
         group_id: member.group(),
         generation_id: joined.generation_id,
         member_id: joined.member_id,
         protocol_type: Some(Str::from_static(PROTOCOL_TYPE)),
         protocol_name: Some(assignor),
-        assignments: shares
+        assignments: assignments
             .into_iter()
-            .map(|(member, share)| encode_assignment(&member, share))
+            .map(|(member, assignment)| encode_assignment(&member, assignment))
             .collect(),
         ..SyncGroupRequest::default()
     };
-    let synced = connection.send_capped(&request, i16::MAX, patience).await?;
+    let synced = connection.send_capped(&request, i16::MAX, timeout).await?;
     coordinator.check(synced.error_code, None)?;
-    Ok((flat(crate::admin::assigned(&synced.assignment).unwrap_or_default()), basis))
+    Ok((
+        flatten_assignment(crate::admin::decode_assignment(&synced.assignment).unwrap_or_default()),
+        snapshot,
+    ))
 }
 
 /// Assigns partitions to the members, as the leader.
 async fn assign(
     member: &Member,
     joined: &JoinGroupResponse,
-    basis: &mut Basis,
-) -> Result<BTreeMap<String, Share>, ClientError> {
+    snapshot: &mut MetadataSnapshot,
+) -> Result<BTreeMap<String, MemberAssignment>, ClientError> {
     let members = joined.members.iter();
     let members: BTreeMap<_, _> = members
         .map(|it| {
@@ -153,20 +167,20 @@ async fn assign(
             )
         })
         .collect();
-    basis.counts =
+    snapshot.partition_counts =
         members.values().flat_map(|it| &it.topics).map(|topic| (topic.clone(), 0)).collect();
-    basis.count(member).await?;
+    snapshot.refresh_partition_counts(member).await?;
     Ok(match member.options.protocol {
-        GroupProtocol::Cooperative => cooperative_assign(&members, &basis.counts),
+        GroupProtocol::Cooperative => cooperative_assign(&members, &snapshot.partition_counts),
         _ => range_assign(
             &members.into_iter().map(|(id, it)| (id, it.topics)).collect(),
-            &basis.counts,
+            &snapshot.partition_counts,
         ),
     })
 }
 
 pub(super) async fn heartbeat(member: &Member) -> Result<(), ClientError> {
-    let Known { id, generation } = member.known().clone();
+    let Membership { id, generation } = member.membership().clone();
     let request = HeartbeatRequest {
         group_id: member.group(),
         generation_id: generation,
@@ -180,7 +194,7 @@ pub(super) async fn heartbeat(member: &Member) -> Result<(), ClientError> {
 /// Uses a separate connection, because a JoinGroup request may be blocking the member's connection.
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let connection = member.coordinator.client.coordinator(&member.coordinator.key).await?;
-    let member_id = member.known().id.clone();
+    let member_id = member.membership().id.clone();
     let mut request =
         LeaveGroupRequest { group_id: member.group(), ..LeaveGroupRequest::default() };
     if 3 <= connection.version_of::<LeaveGroupRequest>(i16::MAX)? {
@@ -193,4 +207,4 @@ pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
 
 const PROTOCOL_TYPE: &str = "consumer";
 /// How often to check for a topic that does not exist yet.
-const MISSING_AGE: Duration = Duration::from_secs(1);
+const MISSING_TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use ottla_protocol::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_types::{PartitionIndex, Uuid};
 
-use super::assign::grouped;
+use super::assign::group_by_topic;
 use super::member::{Member, Offsets, Partitions};
 use crate::admin::millis;
 use crate::error::ClientError;
@@ -21,20 +21,20 @@ use crate::error::ClientError;
 pub(super) type TopicIds = BTreeMap<String, Uuid>;
 
 #[derive(Debug)]
-pub(super) struct Beat {
+pub(super) struct HeartbeatOutcome {
     pub(super) interval: Duration,
     pub(super) assigned: Option<(Partitions, TopicIds)>,
 }
 
 /// Reports the partitions that the member owns, which acknowledges the revocation of all others.
-pub(super) async fn beat(
+pub(super) async fn send_heartbeat(
     member: &Member,
     owned: Partitions,
     mut ids: TopicIds,
-    unsaved: Offsets,
-) -> Result<Beat, ClientError> {
-    member.save(&unsaved).await?;
-    let owned = grouped(&owned).into_iter().filter_map(|(topic, all)| {
+    revoked_offsets: Offsets,
+) -> Result<HeartbeatOutcome, ClientError> {
+    member.commit_revoked(&revoked_offsets).await?;
+    let owned = group_by_topic(&owned).into_iter().filter_map(|(topic, all)| {
         let partitions = all.into_iter().map(PartitionIndex::to_wire).collect();
         Some(TopicPartitions { topic_id: *ids.get(&topic)?, partitions })
     });
@@ -46,50 +46,50 @@ pub(super) async fn beat(
         ),
         subscribed_topic_regex: member.options.pattern.as_deref().map(Str::from),
         topic_partitions: Some(owned.collect()),
-        ..request(member)
+        ..base_request(member)
     };
     let response = member.coordinator.send(&request, i16::MAX).await?;
     member.coordinator.check(response.error_code, response.error_message.as_deref())?;
-    member.known().generation = response.member_epoch;
+    member.membership().generation = response.member_epoch;
     let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
     let Some(assignment) = response.assignment else {
-        return Ok(Beat { interval, assigned: None });
+        return Ok(HeartbeatOutcome { interval, assigned: None });
     };
-    let given: BTreeMap<_, _> =
+    let target: BTreeMap<_, _> =
         assignment.topic_partitions.into_iter().map(|it| (it.topic_id, it.partitions)).collect();
-    ids.retain(|_, id| given.contains_key(id));
-    if ids.len() < given.len() {
+    ids.retain(|_, id| target.contains_key(id));
+    if ids.len() < target.len() {
         let names: Vec<&str> = member.topics.iter().map(String::as_str).collect();
         let names = member.options.pattern.is_none().then_some(&names[..]);
         // A topic that is still unknown is looked up again after the next heartbeat.
-        let known = member.coordinator.client.metadata(names, false).await.unwrap_or_default();
+        let metadata = member.coordinator.client.metadata(names, false).await.unwrap_or_default();
         ids.extend(
-            known
+            metadata
                 .topics
                 .into_iter()
-                .filter(|it| given.contains_key(&it.id))
+                .filter(|it| target.contains_key(&it.id))
                 .map(|it| (it.name, it.id)),
         );
     }
     let assigned = ids.iter().flat_map(|(topic, id)| {
         let all =
-            given.get(id).into_iter().flatten().copied().filter_map(PartitionIndex::from_wire);
+            target.get(id).into_iter().flatten().copied().filter_map(PartitionIndex::from_wire);
         all.map(|index| (topic.clone(), index))
     });
-    Ok(Beat { interval, assigned: Some((assigned.collect(), ids)) })
+    Ok(HeartbeatOutcome { interval, assigned: Some((assigned.collect(), ids)) })
 }
 
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
-    let request = ConsumerGroupHeartbeatRequest { member_epoch: -1, ..request(member) };
+    let request = ConsumerGroupHeartbeatRequest { member_epoch: -1, ..base_request(member) };
     member.coordinator.send(&request, i16::MAX).await.map(drop)
 }
 
-fn request(member: &Member) -> ConsumerGroupHeartbeatRequest {
-    let mut known = member.known();
-    if known.id.is_empty() {
-        known.id = new_member_id();
+fn base_request(member: &Member) -> ConsumerGroupHeartbeatRequest {
+    let mut membership = member.membership();
+    if membership.id.is_empty() {
+        membership.id = new_member_id();
     }
-    let (member_id, member_epoch) = (known.id.clone(), known.generation);
+    let (member_id, member_epoch) = (membership.id.clone(), membership.generation);
     ConsumerGroupHeartbeatRequest {
         group_id: member.group(),
         member_id,
@@ -100,6 +100,6 @@ fn request(member: &Member) -> ConsumerGroupHeartbeatRequest {
 
 /// Generates a member id; members choose their own (KIP-1082).
 pub(crate) fn new_member_id() -> Str {
-    let half = || u64::from_be_bytes(ottla_sys::random_bytes());
-    Str::from(Uuid::from_parts(half(), half()).to_string().as_str())
+    let random_u64 = || u64::from_be_bytes(ottla_sys::random_bytes());
+    Str::from(Uuid::from_parts(random_u64(), random_u64()).to_string().as_str())
 }

@@ -26,11 +26,11 @@ pub(super) struct Member {
     pub(super) topics: Vec<String>,
     pub(super) options: GroupOptions,
     pub(super) rack: Option<Str>,
-    known: Mutex<Known>,
+    membership: Mutex<Membership>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
+pub(super) struct Membership {
     /// Empty before the first join.
     pub(super) id: Str,
     /// The generation of a classic group, or the member epoch; 0 while not in the group.
@@ -49,7 +49,7 @@ impl Member {
             topics,
             options,
             rack: rack.map(Str::from),
-            known: Mutex::default(),
+            membership: Mutex::default(),
         })
     }
 
@@ -57,22 +57,22 @@ impl Member {
         Str::from(&*self.coordinator.key)
     }
 
-    pub(super) fn known(&self) -> MutexGuard<'_, Known> {
+    pub(super) fn membership(&self) -> MutexGuard<'_, Membership> {
         // Each field is replaced in a single assignment, so both are valid even after a panic.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.membership.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The explicitly subscribed topics, plus those that currently match the pattern.
-    pub(super) async fn subscribed(&self) -> Result<BTreeSet<String>, ClientError> {
+    pub(super) async fn subscribed_topics(&self) -> Result<BTreeSet<String>, ClientError> {
         let mut topics: BTreeSet<String> = self.topics.iter().cloned().collect();
         if let Some(pattern) = &self.options.pattern {
-            let whole = Regex::new(&format!("^(?:{pattern})$"));
-            let whole = whole.map_err(|error| {
+            let regex = Regex::new(&format!("^(?:{pattern})$"));
+            let regex = regex.map_err(|error| {
                 ClientError::Invalid(format!("invalid pattern {pattern}: {error}"))
             })?;
             let all = self.coordinator.client.metadata(None, false).await?.topics.into_iter();
             topics.extend(
-                all.filter(|it| !it.internal && whole.is_match(&it.name)).map(|it| it.name),
+                all.filter(|it| !it.internal && regex.is_match(&it.name)).map(|it| it.name),
             );
         }
         Ok(topics)
@@ -91,30 +91,35 @@ impl Member {
             partitions,
             ..Default::default()
         });
-        let known = self.known().clone();
+        let membership = self.membership().clone();
         let request = OffsetCommitRequest {
             group_id: self.group(),
-            generation_id_or_member_epoch: known.generation,
-            member_id: known.id,
+            generation_id_or_member_epoch: membership.generation,
+            member_id: membership.id,
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
-        let response = self.coordinator.send(&request, crate::admin::OFFSETS_BY_NAME_MAX).await?;
+        let response = self
+            .coordinator
+            .send(&request, crate::admin::MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)
+            .await?;
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         // A topic that was deleted in the meantime has no offsets.
-        let gone = ErrorCode::UnknownTopicOrPartition.code();
-        for partition in partitions.filter(|one| one.error_code != gone) {
+        let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();
+        for partition in partitions.filter(|it| it.error_code != unknown_topic) {
             self.coordinator.check(partition.error_code, None)?;
         }
         Ok(())
     }
 
     /// Commits the offsets of revoked partitions. If that fails, the next owners consume some records again.
-    pub(super) async fn save(&self, offsets: &Offsets) -> Result<(), ClientError> {
+    pub(super) async fn commit_revoked(&self, offsets: &Offsets) -> Result<(), ClientError> {
         if offsets.is_empty() {
             return Ok(());
         }
-        self.commit(offsets).await.or_else(|error| if passes(&error) { Ok(()) } else { Err(error) })
+        self.commit(offsets)
+            .await
+            .or_else(|error| if is_transient(&error) { Ok(()) } else { Err(error) })
     }
 }
 
@@ -143,8 +148,8 @@ pub(super) fn is_fenced(error: &ClientError) -> bool {
 }
 
 /// Whether an error only means that the group is rebalancing or the coordinator is temporarily unavailable.
-pub(super) fn passes(error: &ClientError) -> bool {
-    let changes =
+pub(super) fn is_transient(error: &ClientError) -> bool {
+    let is_rebalancing =
         matches!(error.code(), Some(ErrorCode::RebalanceInProgress | ErrorCode::StaleMemberEpoch));
-    changes || is_fenced(error) || error.passes_at_a_leader()
+    is_rebalancing || is_fenced(error) || error.is_retriable_at_leader()
 }

@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::PartitionIndex;
 
-use super::assign::{Share, Subscription};
+use super::assign::{MemberAssignment, Subscription};
 
-struct Table<'a> {
+struct Balancer<'a> {
     members: &'a BTreeMap<String, Subscription>,
-    shares: BTreeMap<&'a String, Share>,
+    assignments: BTreeMap<&'a String, MemberAssignment>,
     /// Members ordered by partition count.
     loads: BTreeSet<(usize, &'a String)>,
 }
 
 pub(super) fn cooperative_assign(
     members: &BTreeMap<String, Subscription>,
-    counts: &BTreeMap<String, u32>,
-) -> BTreeMap<String, Share> {
+    partition_counts: &BTreeMap<String, u32>,
+) -> BTreeMap<String, MemberAssignment> {
     // If two members claim a partition, the later generation wins.
     let mut newest_first: Vec<_> = members.iter().collect();
     newest_first.sort_by_key(|(_, it)| Reverse(it.generation));
@@ -28,93 +28,101 @@ pub(super) fn cooperative_assign(
             owners.entry((topic.as_str(), *index)).or_insert(id);
         }
     }
-    let shares = members.keys().map(|id| (id, Share::new())).collect();
-    let mut table = Table { members, shares, loads: members.keys().map(|id| (0, id)).collect() };
-    let mut free = Vec::new();
-    for (topic, count) in counts {
+    let assignments = members.keys().map(|id| (id, MemberAssignment::new())).collect();
+    let mut balancer =
+        Balancer { members, assignments, loads: members.keys().map(|id| (0, id)).collect() };
+    let mut unassigned = Vec::new();
+    for (topic, count) in partition_counts {
         for index in (0..*count).map(PartitionIndex) {
-            match owners.get(&(topic.as_str(), index)).filter(|owner| table.reads(owner, topic)) {
-                Some(owner) => table.change(owner, topic, |all| all.push(index)),
-                None => free.push((topic, index)),
+            match owners
+                .get(&(topic.as_str(), index))
+                .filter(|owner| balancer.is_subscribed(owner, topic))
+            {
+                Some(owner) => balancer.update(owner, topic, |all| all.push(index)),
+                None => unassigned.push((topic, index)),
             }
         }
     }
-    for (topic, index) in free {
-        if let Some((_, idlest)) = table.idlest(topic) {
-            table.change(idlest, topic, |all| all.push(index));
+    for (topic, index) in unassigned {
+        if let Some((_, least_loaded)) = balancer.least_loaded(topic) {
+            balancer.update(least_loaded, topic, |all| all.push(index));
         }
     }
     // Each move lowers the sum of the squared loads, so the loop terminates.
-    while let Some((from, topic, to)) = table.next_move() {
-        let index = table.change(from, &topic, Vec::pop);
-        table.change(to, &topic, |all| all.extend(index));
+    while let Some((from, topic, to)) = balancer.next_move() {
+        let index = balancer.update(from, &topic, Vec::pop);
+        balancer.update(to, &topic, |all| all.extend(index));
     }
-    for (id, share) in &mut table.shares {
-        share.retain(|topic, all| {
+    for (id, assignment) in &mut balancer.assignments {
+        assignment.retain(|topic, all| {
             all.retain(|index| {
                 owners.get(&(topic.as_str(), *index)).is_none_or(|owner| owner == id)
             });
             !all.is_empty()
         });
     }
-    table.shares.into_iter().map(|(id, share)| (id.clone(), share)).collect()
+    balancer.assignments.into_iter().map(|(id, assignment)| (id.clone(), assignment)).collect()
 }
 
-impl<'a> Table<'a> {
-    fn reads(&self, id: &str, topic: &str) -> bool {
+impl<'a> Balancer<'a> {
+    fn is_subscribed(&self, id: &str, topic: &str) -> bool {
         self.members.get(id).is_some_and(|it| it.topics.contains(topic))
     }
 
-    fn idlest(&self, topic: &str) -> Option<(usize, &'a String)> {
-        self.loads.iter().copied().find(|(_, id)| self.reads(id, topic))
+    fn least_loaded(&self, topic: &str) -> Option<(usize, &'a String)> {
+        self.loads.iter().copied().find(|(_, id)| self.is_subscribed(id, topic))
     }
 
     fn next_move(&self) -> Option<(&'a String, String, &'a String)> {
         self.loads.iter().rev().find_map(|(load, from)| {
-            self.shares.get(from)?.iter().filter(|(_, all)| !all.is_empty()).find_map(
+            self.assignments.get(from)?.iter().filter(|(_, all)| !all.is_empty()).find_map(
                 |(topic, _)| {
-                    let (_, to) = self.idlest(topic).filter(|(least, _)| least + 1 < *load)?;
+                    let (_, to) =
+                        self.least_loaded(topic).filter(|(least, _)| least + 1 < *load)?;
                     Some((*from, topic.clone(), to))
                 },
             )
         })
     }
 
-    fn change<T>(
+    fn update<T>(
         &mut self,
         id: &'a String,
         topic: &str,
-        change: impl FnOnce(&mut Vec<PartitionIndex>) -> T,
+        update: impl FnOnce(&mut Vec<PartitionIndex>) -> T,
     ) -> T {
-        let load = |share: &Share| share.values().map(Vec::len).sum();
-        let share = self.shares.entry(id).or_default();
-        self.loads.remove(&(load(share), id));
-        let result = change(share.entry(topic.to_owned()).or_default());
-        self.loads.insert((load(share), id));
+        let load = |assignment: &MemberAssignment| assignment.values().map(Vec::len).sum();
+        let assignment = self.assignments.entry(id).or_default();
+        self.loads.remove(&(load(assignment), id));
+        let result = update(assignment.entry(topic.to_owned()).or_default());
+        self.loads.insert((load(assignment), id));
         result
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::assign::flat;
+    use super::super::assign::flatten_assignment;
     use super::*;
 
     #[test]
-    fn two_rounds_balance_and_no_partition_changes_hands_in_one() {
-        let mut random = fastrand::Rng::with_seed(1);
-        let counts: BTreeMap<String, u32> = [("s".into(), 17), ("t".into(), 6)].into();
-        let fresh = Subscription { topics: counts.keys().cloned().collect(), ..Default::default() };
-        let mut members = BTreeMap::from([("stays".to_owned(), fresh.clone())]);
+    fn balances_in_two_rounds_and_revokes_before_reassigning() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let partition_counts: BTreeMap<String, u32> = [("s".into(), 17), ("t".into(), 6)].into();
+        let subscription = Subscription {
+            topics: partition_counts.keys().cloned().collect(),
+            ..Default::default()
+        };
+        let mut members = BTreeMap::from([("stays".to_owned(), subscription.clone())]);
         for _ in 0..200 {
-            let id = random.u32(..8).to_string();
+            let id = rng.u32(..8).to_string();
             let joins = members.remove(&id).is_none();
-            members.extend(joins.then(|| (id, fresh.clone())));
+            members.extend(joins.then(|| (id, subscription.clone())));
             let mut revoked = 0;
             for _ in 0..2 {
                 let before = members.clone();
-                for (id, share) in cooperative_assign(&before, &counts) {
-                    let owned = flat(share);
+                for (id, assignment) in cooperative_assign(&before, &partition_counts) {
+                    let owned = flatten_assignment(assignment);
                     assert!(
                         before
                             .iter()

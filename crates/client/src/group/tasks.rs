@@ -7,20 +7,20 @@ use ottla_types::ErrorCode;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
-use super::assign::grouped;
-use super::classic::{self, Basis};
-use super::heartbeat::{self, Beat};
-use super::member::{Known, Offsets, Partitions, is_fenced, passes};
-use super::{GroupConsumer, GroupProtocol, Stage};
+use super::assign::group_by_topic;
+use super::classic::{self, MetadataSnapshot};
+use super::heartbeat::{self, HeartbeatOutcome};
+use super::member::{Membership, Offsets, Partitions, is_fenced, is_transient};
+use super::{GroupConsumer, GroupProtocol, MemberState};
 use crate::admin::Admin;
 use crate::error::ClientError;
 
 #[derive(Debug)]
 pub(super) struct Tasks {
-    running: JoinSet<Report>,
+    running: JoinSet<TaskResult>,
     /// Each deadline is `None` while its task runs.
-    next_beat: Option<Instant>,
-    next_check: Option<Instant>,
+    next_heartbeat: Option<Instant>,
+    next_metadata_check: Option<Instant>,
     last_commit: Instant,
     commit: Option<AbortHandle>,
     lookup: Option<AbortHandle>,
@@ -28,34 +28,34 @@ pub(super) struct Tasks {
 
 /// Result of a task.
 #[derive(Debug)]
-pub(super) enum Report {
-    Joined(Result<(Partitions, Basis), ClientError>),
-    Beat(Result<Beat, ClientError>),
-    LookedUp(Result<Offsets, ClientError>),
+pub(super) enum TaskResult {
+    Joined(Result<(Partitions, MetadataSnapshot), ClientError>),
+    Heartbeat(Result<HeartbeatOutcome, ClientError>),
+    OffsetsFetched(Result<Offsets, ClientError>),
     Committed(Result<Offsets, ClientError>),
-    Checked { has_changed: bool },
+    MetadataChecked { has_changed: bool },
 }
 
-type Ended = Result<(Id, Report), JoinError>;
+type JoinedTask = Result<(Id, TaskResult), JoinError>;
 
 impl Tasks {
     pub(super) fn new() -> Self {
         let now = Instant::now();
         Self {
             running: JoinSet::new(),
-            next_beat: Some(now),
-            next_check: None,
+            next_heartbeat: Some(now),
+            next_metadata_check: None,
             last_commit: now,
             commit: None,
             lookup: None,
         }
     }
 
-    pub(super) fn ended(&mut self) -> Option<Ended> {
+    pub(super) fn try_next(&mut self) -> Option<JoinedTask> {
         self.running.try_join_next_with_id()
     }
 
-    pub(super) async fn next(&mut self) -> Option<Ended> {
+    pub(super) async fn next(&mut self) -> Option<JoinedTask> {
         self.running.join_next_with_id().await
     }
 
@@ -75,31 +75,31 @@ impl Tasks {
 
 impl GroupConsumer {
     /// Starts all tasks that are due and not running; returns when the next one is due.
-    pub(super) fn begin_tasks(&mut self) -> Option<Instant> {
+    pub(super) fn spawn_due_tasks(&mut self) -> Option<Instant> {
         let now = Instant::now();
         let is_classic = self.member.options.protocol != GroupProtocol::Consumer;
-        if is_classic && self.stage == Stage::Outside {
-            (self.stage, self.tasks) = (Stage::Joining, Tasks::new());
-            let (member, owned, unsaved) =
-                (Arc::clone(&self.member), self.owned.clone(), self.unsaved.clone());
-            self.unsaved.clear();
-            self.tasks
-                .running
-                .spawn(async move { Report::Joined(classic::join(&member, owned, unsaved).await) });
+        if is_classic && self.state == MemberState::Unjoined {
+            (self.state, self.tasks) = (MemberState::Joining, Tasks::new());
+            let (member, owned, revoked_offsets) =
+                (Arc::clone(&self.member), self.owned.clone(), self.revoked_offsets.clone());
+            self.revoked_offsets.clear();
+            self.tasks.running.spawn(async move {
+                TaskResult::Joined(classic::join(&member, owned, revoked_offsets).await)
+            });
         }
-        if self.tasks.lookup.is_none() && !self.unstarted.is_empty() {
-            self.look_up_offsets();
+        if self.tasks.lookup.is_none() && !self.awaiting_offsets.is_empty() {
+            self.spawn_offset_fetch();
         }
-        if self.stage == Stage::Joining {
+        if self.state == MemberState::Joining {
             return None;
         }
-        if self.tasks.next_beat.take_if(|due| *due <= now).is_some() {
-            self.beat(is_classic);
+        if self.tasks.next_heartbeat.take_if(|due| *due <= now).is_some() {
+            self.spawn_heartbeat(is_classic);
         }
-        if self.tasks.next_check.take_if(|due| *due <= now).is_some() {
-            let (member, basis) = (Arc::clone(&self.member), self.basis.clone());
+        if self.tasks.next_metadata_check.take_if(|due| *due <= now).is_some() {
+            let (member, snapshot) = (Arc::clone(&self.member), self.snapshot.clone());
             self.tasks.running.spawn(async move {
-                Report::Checked { has_changed: basis.has_changed(&member).await }
+                TaskResult::MetadataChecked { has_changed: snapshot.has_changed(&member).await }
             });
         }
         let interval = self.member.options.commit_interval.filter(|_| self.tasks.commit.is_none());
@@ -108,138 +108,158 @@ impl GroupConsumer {
             let (member, offsets) = (Arc::clone(&self.member), self.uncommitted());
             if !offsets.is_empty() {
                 let commit = async move {
-                    Report::Committed(member.commit(&offsets).await.map(|()| offsets))
+                    TaskResult::Committed(member.commit(&offsets).await.map(|()| offsets))
                 };
                 self.tasks.commit = Some(self.tasks.running.spawn(commit));
             }
         }
-        self.tasks.next_beat.into_iter().chain(self.tasks.next_check).min()
+        self.tasks.next_heartbeat.into_iter().chain(self.tasks.next_metadata_check).min()
     }
 
-    fn beat(&mut self, is_classic: bool) {
+    fn spawn_heartbeat(&mut self, is_classic: bool) {
         let member = Arc::clone(&self.member);
         if is_classic {
-            let beat = Beat { interval: member.options.heartbeat_interval, assigned: None };
+            let heartbeat =
+                HeartbeatOutcome { interval: member.options.heartbeat_interval, assigned: None };
             self.tasks.running.spawn(async move {
-                Report::Beat(classic::heartbeat(&member).await.map(|()| beat))
+                TaskResult::Heartbeat(classic::heartbeat(&member).await.map(|()| heartbeat))
             });
             return;
         }
-        let (owned, ids, unsaved) =
-            (self.owned.clone(), self.topic_ids.clone(), std::mem::take(&mut self.unsaved));
+        let (owned, ids, revoked_offsets) =
+            (self.owned.clone(), self.topic_ids.clone(), std::mem::take(&mut self.revoked_offsets));
         self.tasks.running.spawn(async move {
-            Report::Beat(heartbeat::beat(&member, owned, ids, unsaved).await)
+            TaskResult::Heartbeat(
+                heartbeat::send_heartbeat(&member, owned, ids, revoked_offsets).await,
+            )
         });
     }
 
-    fn look_up_offsets(&mut self) {
-        let (coordinator, share) = (self.member.coordinator.clone(), grouped(&self.unstarted));
+    fn spawn_offset_fetch(&mut self) {
+        let (coordinator, partitions) =
+            (self.member.coordinator.clone(), group_by_topic(&self.awaiting_offsets));
         self.tasks.lookup = Some(self.tasks.running.spawn(async move {
             let found = Admin::new(coordinator.client)
-                .offsets_of_group(&coordinator.key, Some(&share))
+                .fetch_group_offsets(&coordinator.key, Some(&partitions))
                 .await;
-            Report::LookedUp(
-                found.map(|all| all.into_iter().map(|(of, at)| (of, at.offset)).collect()),
-            )
+            TaskResult::OffsetsFetched(found.map(|all| {
+                all.into_iter()
+                    .map(|(partition, committed)| (partition, committed.offset))
+                    .collect()
+            }))
         }));
     }
 
     /// Handles the result of a task.
-    pub(super) fn settle(&mut self, ended: Ended) -> Result<(), ClientError> {
-        let (id, report) = match ended {
-            Ok(ended) => ended,
+    pub(super) fn handle_task_result(&mut self, joined: JoinedTask) -> Result<(), ClientError> {
+        let (id, outcome) = match joined {
+            Ok(joined) => joined,
             Err(error) => {
                 if error.is_panic() {
-                    self.lose_all();
+                    self.on_partitions_lost();
                 }
                 return Ok(());
             }
         };
         // A task may have finished just before it was cancelled.
-        let is_awaited =
+        let is_current =
             |task: &mut Option<AbortHandle>| task.take_if(|task| task.id() == id).is_some();
-        match report {
-            Report::Joined(Ok((assigned, basis))) => self.joined(assigned, basis),
-            Report::Joined(Err(error)) => {
-                self.stage = Stage::Outside;
-                return if is_fenced(&error) { self.look_at(error) } else { Err(error) };
+        match outcome {
+            TaskResult::Joined(Ok((assigned, snapshot))) => self.on_joined(assigned, snapshot),
+            TaskResult::Joined(Err(error)) => {
+                self.state = MemberState::Unjoined;
+                return if is_fenced(&error) {
+                    self.handle_coordinator_error(error)
+                } else {
+                    Err(error)
+                };
             }
-            Report::Beat(Ok(beat)) => self.heard(beat),
-            Report::Beat(Err(error)) => {
-                self.tasks.next_beat = Some(Instant::now() + SOON);
-                let has_no_place = self.stage == Stage::Outside && !passes(&error);
-                return if has_no_place { Err(error) } else { self.look_at(error) };
+            TaskResult::Heartbeat(Ok(heartbeat)) => self.on_heartbeat(heartbeat),
+            TaskResult::Heartbeat(Err(error)) => {
+                self.tasks.next_heartbeat = Some(Instant::now() + HEARTBEAT_RETRY_BACKOFF);
+                let join_failed = self.state == MemberState::Unjoined && !is_transient(&error);
+                return if join_failed { Err(error) } else { self.handle_coordinator_error(error) };
             }
-            Report::LookedUp(found) if is_awaited(&mut self.tasks.lookup) => match found {
-                // An open transaction completes eventually, at the latest when it times out.
-                Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {}
-                found => self.start(&found?),
-            },
-            Report::Committed(result) if is_awaited(&mut self.tasks.commit) => match result {
+            TaskResult::OffsetsFetched(found) if is_current(&mut self.tasks.lookup) => {
+                match found {
+                    // An open transaction completes eventually, at the latest when it times out.
+                    Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {}
+                    found => self.init_positions(&found?),
+                }
+            }
+            TaskResult::Committed(result) if is_current(&mut self.tasks.commit) => match result {
                 Ok(offsets) => self.committed.extend(offsets),
-                Err(error) => return self.look_at(error),
+                Err(error) => return self.handle_coordinator_error(error),
             },
-            Report::LookedUp(_) | Report::Committed(_) => {}
-            Report::Checked { has_changed: true } => self.join_again(),
-            Report::Checked { has_changed: false } => self.plan_check(),
+            TaskResult::OffsetsFetched(_) | TaskResult::Committed(_) => {}
+            TaskResult::MetadataChecked { has_changed: true } => self.rejoin(),
+            TaskResult::MetadataChecked { has_changed: false } => self.schedule_metadata_check(),
         }
         Ok(())
     }
 
-    fn joined(&mut self, assigned: Partitions, basis: Basis) {
+    fn on_joined(&mut self, assigned: Partitions, snapshot: MetadataSnapshot) {
         // The partitions that this member revokes are assigned to other members in a second rebalance.
-        self.stage = if self.owned.is_subset(&assigned) { Stage::Member } else { Stage::Outside };
-        self.generation = self.member.known().generation;
+        self.state = if self.owned.is_subset(&assigned) {
+            MemberState::Stable
+        } else {
+            MemberState::Unjoined
+        };
+        self.generation = self.member.membership().generation;
         self.rebalances += 1;
-        self.adopt(assigned);
-        self.basis = basis;
-        self.plan_check();
-        self.tasks.next_beat = Some(Instant::now() + self.member.options.heartbeat_interval);
+        self.apply_assignment(assigned);
+        self.snapshot = snapshot;
+        self.schedule_metadata_check();
+        self.tasks.next_heartbeat = Some(Instant::now() + self.member.options.heartbeat_interval);
     }
 
-    fn heard(&mut self, Beat { mut interval, assigned }: Beat) {
-        self.generation = self.member.known().generation;
+    fn on_heartbeat(&mut self, HeartbeatOutcome { mut interval, assigned }: HeartbeatOutcome) {
+        self.generation = self.member.membership().generation;
         if let Some((assigned, ids)) = assigned {
             self.topic_ids = ids;
-            if self.stage == Stage::Outside || assigned != self.owned {
-                self.stage = Stage::Member;
+            if self.state == MemberState::Unjoined || assigned != self.owned {
+                self.state = MemberState::Stable;
                 self.rebalances += 1;
-                self.adopt(assigned);
+                self.apply_assignment(assigned);
                 // The coordinator is waiting for the acknowledgement.
                 interval = Duration::ZERO;
             }
         }
-        self.tasks.next_beat = Some(Instant::now() + interval);
+        self.tasks.next_heartbeat = Some(Instant::now() + interval);
     }
 
-    fn plan_check(&mut self) {
-        let age = self.basis.age_max(self.consumer.client().options().metadata_max_age);
-        self.tasks.next_check = Some(Instant::now() + age);
+    fn schedule_metadata_check(&mut self) {
+        let interval =
+            self.snapshot.check_interval(self.consumer.client().options().metadata_max_age);
+        self.tasks.next_metadata_check = Some(Instant::now() + interval);
     }
 
-    fn adopt(&mut self, assigned: Partitions) {
+    fn apply_assignment(&mut self, assigned: Partitions) {
         if self.member.options.commit_interval.is_some() && !self.owned.is_subset(&assigned) {
             self.tasks.cancel_commit();
-            self.unsaved
-                .extend(self.uncommitted().into_iter().filter(|(of, _)| !assigned.contains(of)));
+            self.revoked_offsets.extend(
+                self.uncommitted()
+                    .into_iter()
+                    .filter(|(partition, _)| !assigned.contains(partition)),
+            );
         }
         for (topic, index) in self.owned.difference(&assigned) {
             self.consumer.unassign(topic, *index);
         }
-        self.committed.retain(|of, _| assigned.contains(of));
-        self.unstarted.retain(|of| assigned.contains(of));
-        self.unstarted.extend(assigned.difference(&self.owned).cloned());
+        self.committed.retain(|partition, _| assigned.contains(partition));
+        self.awaiting_offsets.retain(|partition| assigned.contains(partition));
+        self.awaiting_offsets.extend(assigned.difference(&self.owned).cloned());
         self.tasks.cancel_lookup();
         self.owned = assigned;
     }
 
-    fn start(&mut self, committed: &Offsets) {
-        for of in std::mem::take(&mut self.unstarted) {
-            match committed.get(&of) {
-                None => self.consumer.assign_from(&of.0, of.1, self.reset),
+    fn init_positions(&mut self, committed: &Offsets) {
+        for partition in std::mem::take(&mut self.awaiting_offsets) {
+            match committed.get(&partition) {
+                None => self.consumer.assign_from(&partition.0, partition.1, self.reset),
                 Some(next) => {
-                    self.consumer.assign(&of.0, of.1, *next);
-                    self.committed.insert(of, *next);
+                    self.consumer.assign(&partition.0, partition.1, *next);
+                    self.committed.insert(partition, *next);
                 }
             }
         }
@@ -249,16 +269,19 @@ impl GroupConsumer {
     ///
     /// # Errors
     /// Returns the error if it neither concerns the membership nor is transient.
-    pub(super) fn look_at(&mut self, error: ClientError) -> Result<(), ClientError> {
+    pub(super) fn handle_coordinator_error(
+        &mut self,
+        error: ClientError,
+    ) -> Result<(), ClientError> {
         match error.code() {
-            Some(ErrorCode::RebalanceInProgress) => self.join_again(),
+            Some(ErrorCode::RebalanceInProgress) => self.rejoin(),
             Some(ErrorCode::UnknownMemberId) => {
-                *self.member.known() = Known::default();
-                self.lose_all();
+                *self.member.membership() = Membership::default();
+                self.on_partitions_lost();
             }
-            _ if is_fenced(&error) => self.lose_all(),
+            _ if is_fenced(&error) => self.on_partitions_lost(),
             // The member keeps consuming until the coordinator responds again.
-            _ if passes(&error)
+            _ if is_transient(&error)
                 || error.is_retriable()
                 || matches!(error, ClientError::TimedOut { .. }) => {}
             _ => return Err(error),
@@ -266,20 +289,20 @@ impl GroupConsumer {
         Ok(())
     }
 
-    fn join_again(&mut self) {
+    fn rejoin(&mut self) {
         if self.member.options.protocol == GroupProtocol::Eager {
-            self.adopt(Partitions::new());
+            self.apply_assignment(Partitions::new());
         }
-        (self.stage, self.tasks) = (Stage::Outside, Tasks::new());
+        (self.state, self.tasks) = (MemberState::Unjoined, Tasks::new());
     }
 
-    fn lose_all(&mut self) {
-        self.adopt(Partitions::new());
-        self.unsaved.clear();
-        self.member.known().generation = 0;
-        self.join_again();
+    fn on_partitions_lost(&mut self) {
+        self.apply_assignment(Partitions::new());
+        self.revoked_offsets.clear();
+        self.member.membership().generation = 0;
+        self.rejoin();
     }
 }
 
 /// Backoff after a failed heartbeat.
-const SOON: Duration = Duration::from_millis(200);
+const HEARTBEAT_RETRY_BACKOFF: Duration = Duration::from_millis(200);

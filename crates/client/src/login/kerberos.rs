@@ -43,16 +43,16 @@ impl KerberosLogin {
 }
 
 /// The client side of the GSSAPI exchange with one broker.
-pub(super) struct Conversation {
+pub(super) struct GssapiExchange {
     login: KerberosLogin,
     /// The host-based service name, `service@host`.
     service: String,
     context: GssContext,
     /// The client principal, set once the security context is established.
-    known: Option<String>,
+    principal: Option<String>,
 }
 
-impl Conversation {
+impl GssapiExchange {
     /// Builds the first message.
     pub(super) async fn start(
         login: &KerberosLogin,
@@ -60,39 +60,39 @@ impl Conversation {
     ) -> Result<(Vec<u8>, Self), GssError> {
         let service = format!("{}@{host}", login.service);
         let (login, context) = (login.clone(), GssContext::new());
-        let conversation = Self { login, service, context, known: None };
-        conversation.show(Vec::new()).await
+        let exchange = Self { login, service, context, principal: None };
+        exchange.step(Vec::new()).await
     }
 
     /// Builds the reply to a broker message. Returns `None` instead of `self` after the last message.
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         mut self,
         message: Vec<u8>,
     ) -> Result<(Vec<u8>, Option<Self>), String> {
-        let wrong = |error: GssError| error.to_string();
-        let Some(user) = &self.known else {
-            let (answer, next) = self.show(message).await.map_err(wrong)?;
-            return Ok((answer, Some(next)));
+        let to_message = |error: GssError| error.to_string();
+        let Some(user) = &self.principal else {
+            let (response, next) = self.step(message).await.map_err(to_message)?;
+            return Ok((response, Some(next)));
         };
-        let offer = self.context.unwrap(&message).map_err(wrong)?;
+        let offer = self.context.unwrap(&message).map_err(to_message)?;
         if offer.first().is_none_or(|layers| layers & 1 == 0) {
             return Err("the broker requires a GSSAPI security layer, which is not supported; use TLS instead".into());
         }
         // No security layer, a maximum message size of zero, and the ticket's principal.
         let choice = [&[1, 0, 0, 0], user.as_bytes()].concat();
-        Ok((self.context.wrap(&choice).map_err(wrong)?, None))
+        Ok((self.context.wrap(&choice).map_err(to_message)?, None))
     }
 
     /// Advances the security context on a blocking thread, because the library may contact the KDC.
-    async fn show(mut self, message: Vec<u8>) -> Result<(Vec<u8>, Self), GssError> {
-        let made = tokio::task::spawn_blocking(move || {
+    async fn step(mut self, message: Vec<u8>) -> Result<(Vec<u8>, Self), GssError> {
+        let result = tokio::task::spawn_blocking(move || {
             let credential = self.login.credential()?;
             let step = self.context.initiate(&credential, &self.service, &message)?;
-            self.known = step.is_done.then(|| credential.user().to_owned());
+            self.principal = step.is_done.then(|| credential.user().to_owned());
             Ok((step.message, self))
         });
-        match made.await {
-            Ok(made) => made,
+        match result.await {
+            Ok(result) => result,
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
     }

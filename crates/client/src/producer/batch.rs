@@ -12,46 +12,46 @@ use super::Acknowledged;
 use crate::error::ClientError;
 
 /// Receives the result of one record.
-pub(super) type Waiter = oneshot::Sender<Result<Acknowledged, Arc<ClientError>>>;
+pub(super) type ResultSender = oneshot::Sender<Result<Acknowledged, Arc<ClientError>>>;
 
 /// The producer id and epoch of an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct ProducerIdentity {
     pub(super) id: ProducerId,
     pub(super) epoch: ProducerEpoch,
 }
 
 /// The header fields that a broker uses to detect a duplicate batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
-    pub(super) identity: Identity,
+pub(super) struct SequenceInfo {
+    pub(super) identity: ProducerIdentity,
     pub(super) sequence: Sequence,
     pub(super) is_transactional: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct ProducerBatch {
     /// Present until the batch is first sent.
     builder: Option<BatchBuilder>,
     /// The encoded batch, once it has been sent.
     pub(super) bytes: Bytes,
     codec: Compression,
-    pub(super) stamp: Option<Stamp>,
+    pub(super) sequence_info: Option<SequenceInfo>,
     pub(super) created: Instant,
     /// The bytes that the batch occupies in the producer's buffer.
-    pub(super) weight: usize,
+    pub(super) buffered_bytes: usize,
     pub(super) tags: Vec<u64>,
     /// The result channels, each with the index of its record.
-    pub(super) waiters: Vec<(usize, Waiter)>,
+    pub(super) waiters: Vec<(usize, ResultSender)>,
     /// The id of the in-flight request that carries the batch.
-    pub(super) flight: Option<u64>,
+    pub(super) request_id: Option<u64>,
     /// Whether an earlier attempt may have written the batch.
     pub(super) is_in_doubt: bool,
     /// Whether the batch accepts no more records.
     pub(super) is_closed: bool,
 }
 
-impl Pending {
+impl ProducerBatch {
     /// Creates an empty batch with capacity for the given bytes and records.
     pub(super) fn new(
         codec: Compression,
@@ -62,23 +62,23 @@ impl Pending {
             builder: Some(BatchBuilder::with_capacity(codec, bytes)),
             bytes: Bytes::new(),
             codec,
-            stamp: None,
+            sequence_info: None,
             created,
-            weight: 0,
+            buffered_bytes: 0,
             tags: Vec::with_capacity(records),
             waiters: Vec::new(),
-            flight: None,
+            request_id: None,
             is_in_doubt: false,
             is_closed: false,
         }
     }
 
-    /// Appends a record to an open batch; returns the growth of `weight`.
+    /// Appends a record to an open batch; returns the growth of `buffered_bytes`.
     pub(super) fn push(
         &mut self,
         record: &NewRecord<'_>,
         tag: u64,
-        waiter: Option<Waiter>,
+        waiter: Option<ResultSender>,
     ) -> usize {
         let builder = self.builder.as_mut().expect("an open batch has not been sent");
         builder.push(record);
@@ -86,11 +86,11 @@ impl Pending {
             self.waiters.push((self.tags.len(), waiter));
         }
         self.tags.push(tag);
-        let weight = builder.uncompressed_len();
-        weight - std::mem::replace(&mut self.weight, weight)
+        let buffered_bytes = builder.uncompressed_len();
+        buffered_bytes - std::mem::replace(&mut self.buffered_bytes, buffered_bytes)
     }
 
-    pub(super) fn count(&self) -> u32 {
+    pub(super) fn record_count(&self) -> u32 {
         u32::try_from(self.tags.len()).unwrap_or(u32::MAX)
     }
 
@@ -98,7 +98,7 @@ impl Pending {
     pub(super) fn seal(&mut self) -> Result<(), ottla_record::BuildError> {
         self.is_closed = true;
         let Some(mut builder) = self.builder.take() else { return Ok(()) };
-        if let Some(Stamp { identity, sequence, is_transactional }) = self.stamp {
+        if let Some(SequenceInfo { identity, sequence, is_transactional }) = self.sequence_info {
             builder = builder.producer(identity.id, identity.epoch, sequence);
             if is_transactional {
                 builder = builder.transactional();
@@ -109,10 +109,10 @@ impl Pending {
     }
 
     /// Clears the sequence info of a batch that no broker has written.
-    pub(super) fn unstamp(&mut self) {
-        self.stamp = None;
+    pub(super) fn clear_sequence(&mut self) {
+        self.sequence_info = None;
         if self.builder.is_none() {
-            self.builder = Some(self.rebuilt(0, self.tags.len()));
+            self.builder = Some(self.rebuild(0, self.tags.len()));
         }
     }
 
@@ -121,19 +121,21 @@ impl Pending {
     pub(super) fn split(&mut self) -> Self {
         let half = self.tags.len() / 2;
         let mut second = Self::new(self.codec, (0, 0), self.created);
-        second.builder = Some(self.rebuilt(half, self.tags.len()));
-        self.builder = Some(self.rebuilt(0, half));
+        second.builder = Some(self.rebuild(half, self.tags.len()));
+        self.builder = Some(self.rebuild(0, half));
         second.tags = self.tags.split_off(half);
         let waiters = self.waiters.split_off(self.waiters.partition_point(|(at, _)| *at < half));
         second.waiters = waiters.into_iter().map(|(at, waiter)| (at - half, waiter)).collect();
-        second.stamp =
-            self.stamp.map(|stamp| Stamp { sequence: stamp.sequence.plus(self.count()), ..stamp });
-        second.weight = self.weight / 2;
-        self.weight -= second.weight;
+        second.sequence_info = self.sequence_info.map(|sequence_info| SequenceInfo {
+            sequence: sequence_info.sequence.plus(self.record_count()),
+            ..sequence_info
+        });
+        second.buffered_bytes = self.buffered_bytes / 2;
+        self.buffered_bytes -= second.buffered_bytes;
         Self { is_closed: true, is_in_doubt: self.is_in_doubt, ..second }
     }
 
-    fn rebuilt(&self, from: usize, to: usize) -> BatchBuilder {
+    fn rebuild(&self, from: usize, to: usize) -> BatchBuilder {
         let records = Batch::parse(self.bytes.clone())
             .and_then(|it| it.records(&DecompressLimits::UNLIMITED));
         let mut builder = BatchBuilder::new(self.codec);

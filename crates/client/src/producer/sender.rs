@@ -13,88 +13,94 @@ use ottla_types::{ErrorCode, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::batch::Identity;
-use super::lane::{Finished, Lane, passes};
-use super::link::{Link, add_batch};
+use super::batch::ProducerIdentity;
+use super::broker_channel::{BrokerChannel, add_batch};
+use super::partition_queue::{CompletedBatch, PartitionQueue, is_transient};
 use super::{Acknowledged, Acks, Shared, State};
 use crate::admin::millis;
 use crate::connection::Connection;
 use crate::error::{ClientError, Refusal};
 use crate::metadata::TopicMetadata;
-use crate::waits::Wait;
+use crate::waits::WaitGuard;
 
 struct Sender {
     shared: Arc<Shared>,
-    links: BTreeMap<NodeId, Link>,
-    chores: JoinSet<Done>,
+    channels: BTreeMap<NodeId, BrokerChannel>,
+    tasks: JoinSet<TaskResult>,
     /// Topics whose metadata is being fetched.
-    asked: BTreeSet<Arc<str>>,
+    refreshing_topics: BTreeSet<Arc<str>>,
     /// Whether a producer id is being fetched, or partitions are being added to the transaction.
     is_registering: bool,
     /// The wait that is reported while a queue has an error.
-    hindered: Option<Wait>,
+    error_wait: Option<WaitGuard>,
 }
 
 /// The result of a background task.
-enum Done {
+enum TaskResult {
     Connected(NodeId, Result<Connection, ClientError>),
-    Topic(Arc<str>, Result<TopicMetadata, ClientError>),
-    Identified(Result<Identity, ClientError>),
-    Enlisted(Identity, Vec<usize>, Result<(), ClientError>),
+    MetadataRefreshed(Arc<str>, Result<TopicMetadata, ClientError>),
+    ProducerIdReceived(Result<ProducerIdentity, ClientError>),
+    PartitionsAdded(ProducerIdentity, Vec<usize>, Result<(), ClientError>),
 }
 
 pub(super) async fn run(shared: Arc<Shared>) {
     let mut sender = Sender {
         shared: Arc::clone(&shared),
-        links: BTreeMap::new(),
-        chores: JoinSet::new(),
-        asked: BTreeSet::new(),
+        channels: BTreeMap::new(),
+        tasks: JoinSet::new(),
+        refreshing_topics: BTreeSet::new(),
         is_registering: false,
-        hindered: None,
+        error_wait: None,
     };
     let mut timer = pin!(tokio::time::sleep_until(Instant::now()));
-    let mut done = None;
+    let mut finished = None;
     loop {
-        let (wake, results) = sender.step(&mut shared.state(), done.take(), Instant::now());
-        hand_out(&shared, results);
+        let (next_wake, results) =
+            sender.step(&mut shared.state(), finished.take(), Instant::now());
+        deliver_results(&shared, results);
         // A timer that fires early costs one loop iteration; resetting it may cost a system call.
-        if let Some(wake) = wake.filter(|wake| timer.is_elapsed() || *wake < timer.deadline()) {
-            timer.as_mut().reset(wake);
+        if let Some(next_wake) =
+            next_wake.filter(|next_wake| timer.is_elapsed() || *next_wake < timer.deadline())
+        {
+            timer.as_mut().reset(next_wake);
         }
-        let landed = std::future::poll_fn(|context| {
-            let any = sender.links.values_mut().fold(false, |any, link| link.poll(context) | any);
+        let completed = std::future::poll_fn(|context| {
+            let any = sender
+                .channels
+                .values_mut()
+                .fold(false, |any, channel| channel.poll(context) | any);
             if any { Poll::Ready(()) } else { Poll::Pending }
         });
         tokio::select! {
             biased;
-            Some(ended) = sender.chores.join_next() => done = ended.ok(),
-            () = landed => {}
-            () = shared.work.notified() => {}
-            () = &mut timer, if wake.is_some() => {}
+            Some(ended) = sender.tasks.join_next() => finished = ended.ok(),
+            () = completed => {}
+            () = shared.wake_sender.notified() => {}
+            () = &mut timer, if next_wake.is_some() => {}
         }
     }
 }
 
 /// Buffer space is released last, so that a flush returns only after all results are delivered.
-fn hand_out(shared: &Shared, results: Vec<Finished>) {
+fn deliver_results(shared: &Shared, results: Vec<CompletedBatch>) {
     if results.is_empty() {
         return;
     }
     let mut released = 0;
-    for Finished { receipt, waiters, weight } in results {
-        (shared.receipts)(&receipt);
+    for CompletedBatch { receipt, waiters, buffered_bytes } in results {
+        (shared.on_receipt)(&receipt);
         for (at, waiter) in waiters {
             let offset = receipt.result.clone().map(|base| base.map(|base| base.plus(at as u64)));
             // The caller may have dropped the future for the result.
             let _ = waiter
                 .send(offset.map(|offset| Acknowledged { partition: receipt.partition, offset }));
         }
-        released += weight;
+        released += buffered_bytes;
     }
     let mut state = shared.state();
-    state.ledger.stats.buffered_bytes -= released;
-    let left = state.ledger.stats.buffered_bytes;
-    if state.awaited.take_if(|awaited| left <= *awaited).is_some() {
+    state.send_state.stats.buffered_bytes -= released;
+    let remaining = state.send_state.stats.buffered_bytes;
+    if state.drain_target.take_if(|target| remaining <= *target).is_some() {
         shared.progress.notify_one();
     }
 }
@@ -104,190 +110,205 @@ impl Sender {
     fn step(
         &mut self,
         state: &mut State,
-        done: Option<Done>,
+        finished: Option<TaskResult>,
         now: Instant,
-    ) -> (Option<Instant>, Vec<Finished>) {
-        if let Some(done) = done {
-            self.settle(state, done, now);
+    ) -> (Option<Instant>, Vec<CompletedBatch>) {
+        if let Some(finished) = finished {
+            self.handle_task_result(state, finished, now);
         }
-        self.take_answers(state, now);
+        self.handle_responses(state, now);
         loop {
-            let wake = self.survey(state, now);
-            let before = (state.ledger.stats, state.ledger.identity);
-            self.launch(state);
-            if before == (state.ledger.stats, state.ledger.identity) {
-                return (wake, std::mem::take(&mut state.ledger.results));
+            let next_wake = self.find_ready_queues(state, now);
+            let before = (state.send_state.stats, state.send_state.identity);
+            self.send_requests(state);
+            if before == (state.send_state.stats, state.send_state.identity) {
+                return (next_wake, std::mem::take(&mut state.send_state.results));
             }
         }
     }
 
-    fn take_answers(&mut self, state: &mut State, now: Instant) {
-        for flight in self.links.values_mut().flat_map(|link| std::iter::from_fn(|| link.landed()))
+    fn handle_responses(&mut self, state: &mut State, now: Instant) {
+        for request in self
+            .channels
+            .values_mut()
+            .flat_map(|channel| std::iter::from_fn(|| channel.pop_completed()))
         {
-            for number in &flight.lanes {
-                let Some(lane) = state.lanes.get_mut(*number) else { continue };
-                let (answer, named) = flight.answer(lane);
-                lane.answered(flight.number, answer, now, &mut state.ledger);
+            for queue_index in &request.queues {
+                let Some(queue) = state.queues.get_mut(*queue_index) else { continue };
+                let (result, new_leader) = request.batch_result(queue);
+                queue.handle_response(request.id, result, now, &mut state.send_state);
                 // Follow the hint only once, since two brokers may name each other as leader.
-                if named.is_some() && lane.has_failed_once() {
-                    (lane.leader, lane.resume) = (named, now);
+                if new_leader.is_some() && queue.has_failed_once() {
+                    (queue.leader, queue.retry_at) = (new_leader, now);
                 }
             }
         }
     }
 
     /// Finds the queues that can send, and starts the tasks that the other queues wait for. Returns the next deadline.
-    fn survey(&mut self, state: &mut State, now: Instant) -> Option<Instant> {
-        let mut wake = None;
-        let mut wake_at = |time: Instant| wake = Some(time.min(wake.unwrap_or(time)));
-        state.each_active(|_, lane, ledger| {
-            lane.expire(now, ledger).into_iter().for_each(&mut wake_at)
+    fn find_ready_queues(&mut self, state: &mut State, now: Instant) -> Option<Instant> {
+        let mut next_wake = None;
+        let mut wake_at = |time: Instant| next_wake = Some(time.min(next_wake.unwrap_or(time)));
+        state.for_each_active(|_, queue, send_state| {
+            queue.expire(now, send_state).into_iter().for_each(&mut wake_at)
         });
-        if let Some(failure) = state.ledger.failure.clone() {
-            state.each_active(|_, lane, ledger| lane.fail(&failure, ledger));
+        if let Some(failure) = state.send_state.failure.clone() {
+            state.for_each_active(|_, queue, send_state| queue.fail_unsent(&failure, send_state));
         }
-        let (hurries, enlists) = (state.awaited.is_some(), state.enlists);
-        let lacks_id = self.shared.options.idempotent && state.ledger.identity.is_none();
-        let (mut unregistered, mut hindered) = (Vec::new(), None);
-        state.each_active(|number, lane, _| {
-            hindered = hindered.or_else(|| lane.last_error.as_ref().map(|_| number));
-            let Some(due) = lane.due(hurries) else { return };
-            match lane.leader {
-                _ if now < lane.resume => wake_at(lane.resume),
-                None => self.ask_for(&lane.topic, true),
-                Some(_) if lacks_id || (enlists && !lane.is_enlisted) => unregistered.push(number),
+        let (skip_linger, adds_partitions) = (state.drain_target.is_some(), state.adds_partitions);
+        let lacks_id = self.shared.options.idempotent && state.send_state.identity.is_none();
+        let (mut unregistered, mut failing) = (Vec::new(), None);
+        state.for_each_active(|queue_index, queue, _| {
+            failing = failing.or_else(|| queue.last_error.as_ref().map(|_| queue_index));
+            let Some(due) = queue.due_at(skip_linger) else { return };
+            match queue.leader {
+                _ if now < queue.retry_at => wake_at(queue.retry_at),
+                None => self.spawn_metadata_refresh(&queue.topic, true),
+                Some(_) if lacks_id || (adds_partitions && !queue.is_in_transaction) => {
+                    unregistered.push(queue_index)
+                }
                 Some(leader) => {
-                    let link = self.links.entry(leader).or_default();
-                    link.candidates.push(number);
-                    link.is_due |= due <= now;
+                    let channel = self.channels.entry(leader).or_default();
+                    channel.candidates.push(queue_index);
+                    channel.is_due |= due <= now;
                     if now < due {
                         wake_at(due);
                     }
                 }
             }
         });
-        state.outdated.drain(..).for_each(|topic| self.ask_for(&topic, false));
-        self.show(hindered.map(|number| &*state.lane(number)), now);
+        state.stale_topics.drain(..).for_each(|topic| self.spawn_metadata_refresh(&topic, false));
+        self.report_error(failing.map(|queue_index| &*state.queue(queue_index)), now);
         if !unregistered.is_empty() && !self.is_registering {
-            self.register(state, unregistered);
+            self.spawn_registration(state, unregistered);
         }
-        wake
+        next_wake
     }
 
-    fn show(&mut self, hindered: Option<&Lane>, now: Instant) {
-        let Some(lane) = hindered else { return self.hindered = None };
-        let wait = self
-            .hindered
-            .get_or_insert_with(|| self.shared.client.board().begin(lane.doing(), now));
-        lane.last_error.iter().for_each(|error| wait.because(error));
+    fn report_error(&mut self, failing: Option<&PartitionQueue>, now: Instant) {
+        let Some(queue) = failing else { return self.error_wait = None };
+        let wait = self.error_wait.get_or_insert_with(|| {
+            self.shared.client.wait_registry().register(queue.operation(), now)
+        });
+        queue.last_error.iter().for_each(|error| wait.set_error(error));
     }
 
-    fn ask_for(&mut self, topic: &Arc<str>, after_error: bool) {
-        if !self.asked.insert(Arc::clone(topic)) {
+    fn spawn_metadata_refresh(&mut self, topic: &Arc<str>, after_error: bool) {
+        if !self.refreshing_topics.insert(Arc::clone(topic)) {
             return;
         }
         let (client, topic) = (self.shared.client.clone(), Arc::clone(topic));
         let create = self.shared.options.create_topics;
-        self.chores.spawn(async move {
+        self.tasks.spawn(async move {
             if after_error {
-                client.ask_another();
+                client.switch_broker();
             }
-            let known = client.refreshed_topic(&topic, create).await;
-            Done::Topic(topic, known)
+            let metadata = client.refreshed_topic(&topic, create).await;
+            TaskResult::MetadataRefreshed(topic, metadata)
         });
     }
 
-    fn register(&mut self, state: &mut State, lanes: Vec<usize>) {
+    fn spawn_registration(&mut self, state: &mut State, queues: Vec<usize>) {
         self.is_registering = true;
         let shared = Arc::clone(&self.shared);
-        let Some(identity) = state.ledger.identity else {
-            self.chores.spawn(async move { Done::Identified(shared.new_identity(None).await) });
+        let Some(identity) = state.send_state.identity else {
+            self.tasks.spawn(async move {
+                TaskResult::ProducerIdReceived(shared.request_identity(None).await)
+            });
             return;
         };
         let mut topics: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for lane in lanes.iter().filter_map(|number| state.lanes.get(*number)) {
-            topics.entry(Arc::clone(&lane.topic)).or_default().push(lane.partition.to_wire());
+        for queue in queues.iter().filter_map(|queue_index| state.queues.get(*queue_index)) {
+            topics.entry(Arc::clone(&queue.topic)).or_default().push(queue.partition.to_wire());
         }
-        self.chores.spawn(async move {
-            Done::Enlisted(identity, lanes, shared.enlist(identity, topics).await)
+        self.tasks.spawn(async move {
+            TaskResult::PartitionsAdded(
+                identity,
+                queues,
+                shared.add_partitions(identity, topics).await,
+            )
         });
     }
 
     /// Sends at most one request to each leader. Batches that are still lingering are sent along with a due batch.
-    fn launch(&mut self, state: &mut State) {
+    fn send_requests(&mut self, state: &mut State) {
         let Shared { client, options, .. } = &*self.shared;
-        for (node, link) in &mut self.links {
-            if std::mem::take(&mut link.is_due)
-                && !link.is_connecting
-                && link.in_flight() < options.in_flight_max
+        for (node, channel) in &mut self.channels {
+            if std::mem::take(&mut channel.is_due)
+                && !channel.is_connecting
+                && channel.in_flight() < options.in_flight_max
             {
                 let is_usable =
-                    |open: &Connection| !open.is_closed() && open.silent_until().is_none();
-                if link.connection.as_ref().is_some_and(is_usable) {
-                    fill(link, state, &self.shared);
-                } else if link.in_flight() == 0 {
+                    |open: &Connection| !open.is_closed() && open.throttled_until().is_none();
+                if channel.connection.as_ref().is_some_and(is_usable) {
+                    send_produce_request(channel, state, &self.shared);
+                } else if channel.in_flight() == 0 {
                     // Reconnect only now, since requests on a new connection could overtake those on the old one.
-                    link.is_connecting = true;
-                    if link.connection.is_some() && options.acks == Acks::None {
+                    channel.is_connecting = true;
+                    if channel.connection.is_some() && options.acks == Acks::None {
                         // With acks=0, a broker signals that it is no longer the leader by closing the connection.
                         client.state().topics.clear();
                     }
                     let (client, node) = (client.clone(), *node);
-                    self.chores.spawn(async move {
+                    self.tasks.spawn(async move {
                         let connection = client.node(node).await;
                         if let Ok(connection) = &connection {
-                            connection.keep_silent().await;
+                            connection.wait_out_throttle().await;
                         }
-                        Done::Connected(node, connection)
+                        TaskResult::Connected(node, connection)
                     });
                 }
             }
-            link.candidates.clear();
+            channel.candidates.clear();
         }
     }
 
-    fn settle(&mut self, state: &mut State, done: Done, now: Instant) {
-        match done {
-            Done::Connected(node, result) => {
-                let link = self.links.entry(node).or_default();
-                link.is_connecting = false;
+    fn handle_task_result(&mut self, state: &mut State, finished: TaskResult, now: Instant) {
+        match finished {
+            TaskResult::Connected(node, result) => {
+                let channel = self.channels.entry(node).or_default();
+                channel.is_connecting = false;
                 match result {
-                    Ok(connection) => link.connection = Some(connection),
-                    Err(error) => set_back(state, error, now, |lane| lane.leader == Some(node)),
+                    Ok(connection) => channel.connection = Some(connection),
+                    Err(error) => {
+                        back_off_or_fail(state, error, now, |queue| queue.leader == Some(node))
+                    }
                 }
             }
-            Done::Topic(name, result) => {
-                self.asked.remove(&name);
+            TaskResult::MetadataRefreshed(name, result) => {
+                self.refreshing_topics.remove(&name);
                 match result {
-                    Ok(known) => lead(state, &known, now),
-                    Err(error) => set_back(state, error, now, |lane| {
-                        lane.topic == name && lane.leader.is_none()
+                    Ok(metadata) => update_leaders(state, &metadata, now),
+                    Err(error) => back_off_or_fail(state, error, now, |queue| {
+                        queue.topic == name && queue.leader.is_none()
                     }),
                 }
             }
-            Done::Identified(result) => {
+            TaskResult::ProducerIdReceived(result) => {
                 self.is_registering = false;
                 match result {
-                    Ok(identity) => state.ledger.identity = Some(identity),
-                    Err(error) => set_back(state, error, now, |_| true),
+                    Ok(identity) => state.send_state.identity = Some(identity),
+                    Err(error) => back_off_or_fail(state, error, now, |_| true),
                 }
             }
-            Done::Enlisted(identity, lanes, result) => {
+            TaskResult::PartitionsAdded(identity, queues, result) => {
                 self.is_registering = false;
                 match result {
                     // That transaction failed and was aborted in the meantime.
-                    _ if state.ledger.identity != Some(identity) => {}
-                    Ok(()) => {
-                        lanes.into_iter().for_each(|number| state.lane(number).is_enlisted = true)
+                    _ if state.send_state.identity != Some(identity) => {}
+                    Ok(()) => queues
+                        .into_iter()
+                        .for_each(|queue_index| state.queue(queue_index).is_in_transaction = true),
+                    Err(error) => {
+                        back_off_or_fail(state, error, now, |queue| !queue.is_in_transaction)
                     }
-                    Err(error) => set_back(state, error, now, |lane| !lane.is_enlisted),
                 }
             }
         }
     }
 }
 
-fn fill(link: &mut Link, state: &mut State, shared: &Shared) {
+fn send_produce_request(channel: &mut BrokerChannel, state: &mut State, shared: &Shared) {
     let options = &shared.options;
     let mut request = ProduceRequest {
         transactional_id: options.transactional_id.as_deref().map(Str::from),
@@ -295,35 +316,46 @@ fn fill(link: &mut Link, state: &mut State, shared: &Shared) {
         timeout_ms: millis(shared.client.options().connection.request_timeout),
         ..ProduceRequest::default()
     };
-    let (flight, mut lanes, mut bytes) = (state.ledger.stats.requests, Vec::new(), 0);
-    let served = link.candidates.partition_point(|number| *number <= link.last_lane);
-    link.candidates.rotate_left(served);
-    for number in &link.candidates {
-        let Some(lane) = state.lanes.get_mut(*number) else { continue };
-        let Some(batch) = lane.take(flight, &mut state.ledger) else { continue };
+    let (request_id, mut queues, mut bytes) = (state.send_state.stats.requests, Vec::new(), 0);
+    let served =
+        channel.candidates.partition_point(|queue_index| *queue_index <= channel.last_queue);
+    channel.candidates.rotate_left(served);
+    for queue_index in &channel.candidates {
+        let Some(queue) = state.queues.get_mut(*queue_index) else { continue };
+        let Some(batch) = queue.take_batch(request_id, &mut state.send_state) else { continue };
         bytes += batch.len();
-        add_batch(&mut request, lane, batch);
-        lanes.push(*number);
+        add_batch(&mut request, queue, batch);
+        queues.push(*queue_index);
         if options.request_bytes <= bytes {
             break;
         }
     }
-    let Some(last) = lanes.last() else { return };
-    link.last_lane = *last;
-    state.ledger.stats.requests += 1;
-    link.launch(flight, lanes, request, if state.enlists { ENLISTING_MAX } else { NAMES_MAX });
+    let Some(last) = queues.last() else { return };
+    channel.last_queue = *last;
+    state.send_state.stats.requests += 1;
+    channel.send(
+        request_id,
+        queues,
+        request,
+        if state.adds_partitions {
+            MAX_PRODUCE_VERSION_TV1
+        } else {
+            MAX_PRODUCE_VERSION_WITH_TOPIC_NAMES
+        },
+    );
 }
 
 /// Sets the leader of a topic's leaderless queues from its metadata.
-fn lead(state: &mut State, known: &TopicMetadata, now: Instant) {
-    state.each_active(|_, lane, _| {
-        if lane.leader.is_some() || *lane.topic != known.name {
+fn update_leaders(state: &mut State, metadata: &TopicMetadata, now: Instant) {
+    state.for_each_active(|_, queue, _| {
+        if queue.leader.is_some() || *queue.topic != metadata.name {
             return;
         }
-        lane.leader = known.partitions.get(lane.partition.0 as usize).and_then(|one| one.leader);
-        if lane.leader.is_none() && lane.resume <= now {
-            let what = format!("{}-{}", lane.topic, lane.partition);
-            lane.hinder(
+        queue.leader =
+            metadata.partitions.get(queue.partition.0 as usize).and_then(|one| one.leader);
+        if queue.leader.is_none() && queue.retry_at <= now {
+            let what = format!("{}-{}", queue.topic, queue.partition);
+            queue.back_off(
                 Arc::new(
                     Refusal { what, code: ErrorCode::LeaderNotAvailable, message: None }.into(),
                 ),
@@ -334,16 +366,21 @@ fn lead(state: &mut State, known: &TopicMetadata, now: Instant) {
 }
 
 /// Backs off the queues that waited for a failed task, or fails their batches if the error is permanent.
-fn set_back(state: &mut State, error: ClientError, now: Instant, waited: impl Fn(&Lane) -> bool) {
+fn back_off_or_fail(
+    state: &mut State,
+    error: ClientError,
+    now: Instant,
+    is_affected: impl Fn(&PartitionQueue) -> bool,
+) {
     let error = Arc::new(error);
-    state.each_active(|_, lane, ledger| match waited(lane) {
-        true if passes(&error) => lane.hinder(Arc::clone(&error), now),
-        true => lane.fail(&error, ledger),
+    state.for_each_active(|_, queue, send_state| match is_affected(queue) {
+        true if is_transient(&error) => queue.back_off(Arc::clone(&error), now),
+        true => queue.fail_unsent(&error, send_state),
         false => {}
     });
 }
 
 /// Highest version of Produce that uses topic names instead of ids.
-const NAMES_MAX: i16 = 12;
+const MAX_PRODUCE_VERSION_WITH_TOPIC_NAMES: i16 = 12;
 /// Highest Produce version with which the leader does not add the partition to the transaction.
-const ENLISTING_MAX: i16 = 11;
+const MAX_PRODUCE_VERSION_TV1: i16 = 11;

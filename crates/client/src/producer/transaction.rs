@@ -18,10 +18,10 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
-use super::batch::Identity;
+use super::batch::ProducerIdentity;
 use super::{Producer, Shared};
 use crate::admin::millis;
-use crate::client::Keeps;
+use crate::client::CoordinatorType;
 use crate::coordinator::Coordinator;
 use crate::error::{ClientError, Refusal};
 use crate::group::{GroupPosition, by_topic};
@@ -37,13 +37,13 @@ pub(super) struct Transaction {
 enum Phase {
     /// The coordinator has not assigned a producer id yet.
     #[default]
-    Unknown,
+    Uninitialized,
     Empty,
     /// The transaction contains records or offsets.
     Ongoing,
     /// The coordinator may have received this decision, so it can no longer be changed.
     Ending {
-        commits: bool,
+        is_commit: bool,
     },
 }
 
@@ -52,7 +52,7 @@ impl Transaction {
         matches!(self.phase, Phase::Empty | Phase::Ongoing)
     }
 
-    pub(super) fn note_part(&mut self) {
+    pub(super) fn mark_ongoing(&mut self) {
         self.phase = Phase::Ongoing;
     }
 }
@@ -69,11 +69,11 @@ impl Producer {
         if position.offsets.is_empty() {
             return Ok(());
         }
-        self.transaction.note_part();
+        self.transaction.mark_ongoing();
         let group = &mut self.transaction.group;
-        group.take_if(|known| known.key != position.group);
+        group.take_if(|cached| cached.key != position.group);
         let group = group.get_or_insert_with(|| {
-            Coordinator::new(self.shared.client.clone(), Keeps::Groups, &position.group)
+            Coordinator::new(self.shared.client.clone(), CoordinatorType::Group, &position.group)
         });
         self.shared
             .commit_offsets(group, position)
@@ -99,54 +99,58 @@ impl Producer {
         self.end(false).await
     }
 
-    async fn end(&mut self, commits: bool) -> Result<(), ClientError> {
+    async fn end(&mut self, is_commit: bool) -> Result<(), ClientError> {
         let shared = Arc::clone(&self.shared);
         shared.coordinator()?;
         match self.transaction.phase {
-            Phase::Unknown | Phase::Empty => return Ok(()),
-            Phase::Ending { commits: begun } if begun != commits => return Err(unfinished(begun)),
+            Phase::Uninitialized | Phase::Empty => return Ok(()),
+            Phase::Ending { is_commit: pending_is_commit } if pending_is_commit != is_commit => {
+                return Err(unknown_outcome_error(pending_is_commit));
+            }
             Phase::Ongoing | Phase::Ending { .. } => self.flush().await,
         }
-        let failure = shared.state().ledger.failure.clone();
-        if let Some(failure) = failure.clone().filter(|_| commits) {
+        let failure = shared.state().send_state.failure.clone();
+        if let Some(failure) = failure.clone().filter(|_| is_commit) {
             return Err(ClientError::MustAbort(failure));
         }
-        self.transaction.phase = Phase::Ending { commits };
-        let identity = match shared.end_transaction(commits, failure.is_some()).await {
-            Err(error) if commits && error.code() == Some(ErrorCode::TransactionAbortable) => {
+        self.transaction.phase = Phase::Ending { is_commit };
+        let identity = match shared.end_transaction(is_commit, failure.is_some()).await {
+            Err(error) if is_commit && error.code() == Some(ErrorCode::TransactionAbortable) => {
                 self.transaction.phase = Phase::Ongoing;
                 return Err(shared.must_abort(error));
             }
             ended => ended?,
         };
         let mut state = shared.state();
-        (state.ledger.identity, state.ledger.failure) = (Some(identity), None);
-        state.lanes.iter_mut().for_each(|lane| lane.is_enlisted = false);
+        (state.send_state.identity, state.send_state.failure) = (Some(identity), None);
+        state.queues.iter_mut().for_each(|queue| queue.is_in_transaction = false);
         self.transaction.phase = Phase::Empty;
         Ok(())
     }
 
     pub(super) async fn open_transaction(&mut self) -> Result<(), ClientError> {
         match self.transaction.phase {
-            Phase::Ending { commits } => Err(unfinished(commits)),
-            Phase::Unknown if self.shared.coordinator.is_some() => self.identify().await,
+            Phase::Ending { is_commit } => Err(unknown_outcome_error(is_commit)),
+            Phase::Uninitialized if self.shared.coordinator.is_some() => {
+                self.init_producer_id().await
+            }
             _ => Ok(()),
         }
     }
 
     /// Obtains a producer id, if one is needed and no record has been sent yet.
-    pub(super) async fn identify(&mut self) -> Result<(), ClientError> {
-        if !self.shared.options.idempotent || self.transaction.phase != Phase::Unknown {
+    pub(super) async fn init_producer_id(&mut self) -> Result<(), ClientError> {
+        if !self.shared.options.idempotent || self.transaction.phase != Phase::Uninitialized {
             return Ok(());
         }
-        let identity = self.shared.new_identity(None).await?;
+        let identity = self.shared.request_identity(None).await?;
         if let Some(coordinator) = &self.shared.coordinator {
             let connection = coordinator.connection().await?;
             let mut features = connection.offered().finalized_features.iter();
-            self.shared.state().enlists =
+            self.shared.state().adds_partitions =
                 !features.any(|it| *it.name == *"transaction.version" && 2 <= it.max_version_level);
         }
-        self.shared.state().ledger.identity = Some(identity);
+        self.shared.state().send_state.identity = Some(identity);
         self.transaction.phase = Phase::Empty;
         Ok(())
     }
@@ -154,34 +158,34 @@ impl Producer {
 
 impl Shared {
     fn coordinator(&self) -> Result<&Coordinator, ClientError> {
-        let none = || {
+        let missing = || {
             ClientError::Invalid(
                 "transactions require a producer with a transactional id".to_owned(),
             )
         };
-        self.coordinator.as_ref().ok_or_else(none)
+        self.coordinator.as_ref().ok_or_else(missing)
     }
 
     fn must_abort(&self, cause: ClientError) -> ClientError {
         ClientError::MustAbort(Arc::clone(
-            self.state().ledger.failure.get_or_insert_with(|| Arc::new(cause)),
+            self.state().send_state.failure.get_or_insert_with(|| Arc::new(cause)),
         ))
     }
 
     /// The producer identity of the open transaction, and the highest EndTxn and TxnOffsetCommit version for its
     /// protocol.
-    fn protocol(&self) -> (Identity, i16) {
+    fn identity_and_version(&self) -> (ProducerIdentity, i16) {
         let state = self.state();
         (
-            state.ledger.identity.expect("an open transaction has a producer id"),
-            if state.enlists { ENLISTING } else { IMPLICIT },
+            state.send_state.identity.expect("an open transaction has a producer id"),
+            if state.adds_partitions { TV1_REQUEST_VERSION } else { TV2_REQUEST_VERSION },
         )
     }
 
-    pub(super) async fn new_identity(
+    pub(super) async fn request_identity(
         &self,
-        old: Option<Identity>,
-    ) -> Result<Identity, ClientError> {
+        old: Option<ProducerIdentity>,
+    ) -> Result<ProducerIdentity, ClientError> {
         let request = InitProducerIdRequest {
             transactional_id: self.options.transactional_id.as_deref().map(Str::from),
             transaction_timeout_ms: millis(self.options.transaction_timeout),
@@ -190,27 +194,35 @@ impl Shared {
             ..InitProducerIdRequest::default()
         };
         let what = || "producer id".to_owned();
-        let ask_any = || async {
+        let attempt = || async {
             let timeout = self.client.options().connection.request_timeout;
-            let response =
-                self.client.bootstrap().await?.send_capped(&request, INIT_MAX, timeout).await?;
+            let response = self
+                .client
+                .bootstrap()
+                .await?
+                .send_capped(&request, MAX_INIT_PRODUCER_ID_VERSION, timeout)
+                .await?;
             Refusal::check(response.error_code, None, what)?;
             Ok(response)
         };
         let response = match &self.coordinator {
-            Some(coordinator) => coordinator.insist(&request, INIT_MAX, |it| it.error_code).await?,
-            None => self.client.retry("requesting a producer id", true, ask_any).await?,
+            Some(coordinator) => {
+                coordinator
+                    .send_with_retries(&request, MAX_INIT_PRODUCER_ID_VERSION, |it| it.error_code)
+                    .await?
+            }
+            None => self.client.retry("requesting a producer id", true, attempt).await?,
         };
-        let none = || {
+        let missing = || {
             Refusal { what: what(), code: ErrorCode::InvalidProducerIdMapping, message: None }
                 .into()
         };
-        identity(response.producer_id, response.producer_epoch).ok_or_else(none)
+        identity_from_wire(response.producer_id, response.producer_epoch).ok_or_else(missing)
     }
 
-    pub(super) async fn enlist(
+    pub(super) async fn add_partitions(
         &self,
-        identity: Identity,
+        identity: ProducerIdentity,
         topics: BTreeMap<Arc<str>, Vec<i32>>,
     ) -> Result<(), ClientError> {
         let coordinator = self.coordinator()?;
@@ -226,12 +238,12 @@ impl Shared {
             ..Default::default()
         };
         // Later versions are for brokers.
-        let added = coordinator.insist(&request, 3, |response| {
+        let added = coordinator.send_with_retries(&request, 3, |response| {
             let all = response
                 .results_by_topic_v3_and_below
                 .iter()
                 .flat_map(|it| &it.results_by_partition);
-            first_cause(all.map(|it| it.partition_error_code))
+            root_cause(all.map(|it| it.partition_error_code))
         });
         added.await.map(drop)
     }
@@ -241,15 +253,15 @@ impl Shared {
         group: &Coordinator,
         position: &GroupPosition,
     ) -> Result<(), ClientError> {
-        let (coordinator, (identity, version)) = (self.coordinator()?, self.protocol());
+        let (coordinator, (identity, version)) = (self.coordinator()?, self.identity_and_version());
         let add = AddOffsetsToTxnRequest {
             transactional_id: Str::from(&*coordinator.key),
             producer_id: identity.id.to_wire(),
             producer_epoch: identity.epoch.to_wire(),
             group_id: Str::from(&*group.key),
         };
-        if version == ENLISTING {
-            coordinator.insist(&add, i16::MAX, |it| it.error_code).await?;
+        if version == TV1_REQUEST_VERSION {
+            coordinator.send_with_retries(&add, i16::MAX, |it| it.error_code).await?;
         }
         let topics = by_topic(&position.offsets, |partition_index, committed_offset| {
             TxnOffsetCommitRequestPartition {
@@ -273,10 +285,8 @@ impl Shared {
             group_instance_id: None,
             topics: topics.collect(),
         };
-        let committed = group.insist(&request, version, |response| {
-            first_cause(
-                response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
-            )
+        let committed = group.send_with_retries(&request, version, |response| {
+            root_cause(response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code))
         });
         committed.await.map(drop)
     }
@@ -286,42 +296,46 @@ impl Shared {
         &self,
         committed: bool,
         has_failed: bool,
-    ) -> Result<Identity, ClientError> {
-        let (coordinator, (old, version)) = (self.coordinator()?, self.protocol());
+    ) -> Result<ProducerIdentity, ClientError> {
+        let (coordinator, (old, version)) = (self.coordinator()?, self.identity_and_version());
         let request = EndTxnRequest {
             transactional_id: Str::from(&*coordinator.key),
             producer_id: old.id.to_wire(),
             producer_epoch: old.epoch.to_wire(),
             committed,
         };
-        let ended = coordinator.insist(&request, version, |it| it.error_code).await;
-        if !has_failed || version == IMPLICIT {
-            return ended.map(|it| identity(it.producer_id, it.producer_epoch).unwrap_or(old));
+        let ended = coordinator.send_with_retries(&request, version, |it| it.error_code).await;
+        if !has_failed || version == TV2_REQUEST_VERSION {
+            return ended
+                .map(|it| identity_from_wire(it.producer_id, it.producer_epoch).unwrap_or(old));
         }
         match ended {
             // The coordinator has no ongoing transaction if adding the first partition failed.
             Err(error) if error.code() != Some(ErrorCode::InvalidTxnState) => Err(error),
-            _ => self.new_identity(Some(old)).await,
+            _ => self.request_identity(Some(old)).await,
         }
     }
 }
 
-fn identity(id: i64, epoch: i16) -> Option<Identity> {
-    Some(Identity { id: ProducerId::from_wire(id)?, epoch: ProducerEpoch::from_wire(epoch)? })
+fn identity_from_wire(id: i64, epoch: i16) -> Option<ProducerIdentity> {
+    Some(ProducerIdentity {
+        id: ProducerId::from_wire(id)?,
+        epoch: ProducerEpoch::from_wire(epoch)?,
+    })
 }
 
 /// The error of the partition that caused the others to fail; 0 if none failed.
-fn first_cause(codes: impl Iterator<Item = i16>) -> i16 {
+fn root_cause(codes: impl Iterator<Item = i16>) -> i16 {
     let failed = codes.filter(|code| *code != 0);
     failed.min_by_key(|code| *code == ErrorCode::OperationNotAttempted.code()).unwrap_or_default()
 }
 
-fn unfinished(commits: bool) -> ClientError {
-    let call = if commits { "commit" } else { "abort" };
+fn unknown_outcome_error(is_commit: bool) -> ClientError {
+    let call = if is_commit { "commit" } else { "abort" };
     ClientError::Invalid(format!("the outcome of the last {call} is unknown; call {call} again"))
 }
 
 /// Version 6 is for two-phase commit and not final (KIP-939).
-const INIT_MAX: i16 = 5;
-const ENLISTING: i16 = 4;
-const IMPLICIT: i16 = 5;
+const MAX_INIT_PRODUCER_ID_VERSION: i16 = 5;
+const TV1_REQUEST_VERSION: i16 = 4;
+const TV2_REQUEST_VERSION: i16 = 5;

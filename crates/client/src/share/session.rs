@@ -12,31 +12,31 @@ use ottla_protocol::{
 use ottla_record::Batches;
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Uuid};
 
-use super::{Acknowledgement, Member, PAUSE, SharedRecord, passes};
-use crate::aborted::Aborted;
+use super::{Acknowledgement, Member, RETRY_BACKOFF, SharedRecord, is_transient};
+use crate::aborted_transactions::AbortedTransactions;
 use crate::admin::millis;
+use crate::connect::ConnectionMode;
 use crate::connection::Connection;
 use crate::consumer::records::read_batch;
 use crate::error::ClientError;
-use crate::reach::Purpose;
 
-pub(super) type Place = (Uuid, PartitionIndex);
+pub(super) type TopicIdPartition = (Uuid, PartitionIndex);
 /// Offsets with their acknowledgement types.
-pub(super) type Acks = BTreeMap<Place, Vec<(Offset, i8)>>;
+pub(super) type PendingAcks = BTreeMap<TopicIdPartition, Vec<(Offset, i8)>>;
 
 /// The acknowledgement type for an acquired offset that has no record.
 const GAP: i8 = 0;
-const LAST_EPOCH: i32 = -1;
+const FINAL_EPOCH: i32 = -1;
 
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct ShareSession {
     member: Arc<Member>,
     pub(super) node: NodeId,
     /// The connection, with the epoch of the next request.
     open: Option<(Connection, i32)>,
     /// The partitions in the leader's session, with their topic names.
-    partitions: BTreeMap<Place, Arc<str>>,
-    gaps: Acks,
+    partitions: BTreeMap<TopicIdPartition, Arc<str>>,
+    gaps: PendingAcks,
 }
 
 /// The outcome of a request.
@@ -47,16 +47,16 @@ pub(super) struct Outcome {
     pub(super) failure: Option<ClientError>,
 }
 
-impl Session {
+impl ShareSession {
     pub(super) fn new(member: Arc<Member>, node: NodeId) -> Self {
-        Self { member, node, open: None, partitions: BTreeMap::new(), gaps: Acks::new() }
+        Self { member, node, open: None, partitions: BTreeMap::new(), gaps: PendingAcks::new() }
     }
 
     /// Sends acknowledgements, and fetches from the given partitions.
     pub(super) async fn exchange(
         &mut self,
-        mut acks: Acks,
-        wanted: Option<BTreeMap<Place, Arc<str>>>,
+        mut acks: PendingAcks,
+        to_fetch: Option<BTreeMap<TopicIdPartition, Arc<str>>>,
     ) -> Outcome {
         let mut outcome = Outcome::default();
         if self.open.is_none() && !std::mem::take(&mut acks).is_empty() {
@@ -66,16 +66,17 @@ impl Session {
                 .err()
                 .map(Into::into);
         }
-        let has_answers = !acks.is_empty();
-        for (place, gaps) in std::mem::take(&mut self.gaps) {
-            acks.entry(place).or_default().extend(gaps);
+        let has_acks = !acks.is_empty();
+        for (partition_id, gaps) in std::mem::take(&mut self.gaps) {
+            acks.entry(partition_id).or_default().extend(gaps);
         }
         // A request that renews locks must not fetch.
-        let renews = acks.values().flatten().any(|(_, kind)| *kind == Acknowledgement::Renew as i8);
-        let result = match wanted.filter(|wanted| !wanted.is_empty() && !renews) {
-            Some(wanted) => self.fetch(acks, wanted, &mut outcome).await,
+        let has_renewal =
+            acks.values().flatten().any(|(_, kind)| *kind == Acknowledgement::Renew as i8);
+        let result = match to_fetch.filter(|to_fetch| !to_fetch.is_empty() && !has_renewal) {
+            Some(to_fetch) => self.fetch(acks, to_fetch, &mut outcome).await,
             None if acks.is_empty() => Ok(()),
-            None => self.acknowledge(acks, renews, &mut outcome).await,
+            None => self.acknowledge(acks, has_renewal, &mut outcome).await,
         };
         if let Err(error) = result {
             let client = &self.member.coordinator.client;
@@ -84,22 +85,27 @@ impl Session {
             // The records' locks are released with the session.
             outcome.records.clear();
             // A permanent error recurs with the next fetch.
-            match has_answers {
+            match has_acks {
                 true => outcome.unconfirmed = Some(error),
-                false => outcome.failure = Some(error).filter(|error| !passes(error)),
+                false => outcome.failure = Some(error).filter(|error| !is_transient(error)),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         outcome
     }
 
     /// Returns the connection and the session epoch for the next request.
-    async fn next(&mut self) -> Result<(Connection, i32), ClientError> {
+    async fn next_epoch(&mut self) -> Result<(Connection, i32), ClientError> {
         let (connection, epoch) = match self.open.take() {
             Some(open) => open,
-            None => {
-                (self.member.coordinator.client.node_for(self.node, Purpose::Waiting).await?, 0)
-            }
+            None => (
+                self.member
+                    .coordinator
+                    .client
+                    .node_for(self.node, ConnectionMode::Dedicated)
+                    .await?,
+                0,
+            ),
         };
         self.open = Some((connection.clone(), epoch.checked_add(1).unwrap_or(1)));
         Ok((connection, epoch))
@@ -107,8 +113,8 @@ impl Session {
 
     async fn acknowledge(
         &mut self,
-        acks: Acks,
-        renews: bool,
+        acks: PendingAcks,
+        has_renewal: bool,
         outcome: &mut Outcome,
     ) -> Result<(), ClientError> {
         let batch = |(first_offset, last_offset, kind)| acknowledge::AcknowledgementBatch {
@@ -117,7 +123,7 @@ impl Session {
             acknowledge_types: vec![kind],
         };
         let partitions = acks.into_iter().map(|((id, index), all)| {
-            let acknowledgement_batches = runs(all).map(batch).collect();
+            let acknowledgement_batches = ack_ranges(all).map(batch).collect();
             (
                 id,
                 acknowledge::AcknowledgePartition {
@@ -128,40 +134,44 @@ impl Session {
         });
         let topics = by_topic(partitions)
             .map(|(topic_id, partitions)| acknowledge::AcknowledgeTopic { topic_id, partitions });
-        let (connection, epoch) = self.next().await?;
+        let (connection, epoch) = self.next_epoch().await?;
         let request = ShareAcknowledgeRequest {
-            is_renew_ack: renews,
+            is_renew_ack: has_renewal,
             topics: topics.collect(),
-            ..self.acknowledgement(epoch)
+            ..self.acknowledge_request(epoch)
         };
         let response = connection.send(&request).await?;
         self.member.check(response.error_code, response.error_message.as_ref())?;
         for it in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            if let Err(refusal) = self.member.check(it.error_code, it.error_message.as_ref()) {
-                outcome.unconfirmed = Some(refusal.into());
+            if let Err(rejection) = self.member.check(it.error_code, it.error_message.as_ref()) {
+                outcome.unconfirmed = Some(rejection.into());
             }
         }
         Ok(())
     }
 
-    fn acknowledgement(&self, share_session_epoch: i32) -> ShareAcknowledgeRequest {
+    fn acknowledge_request(&self, share_session_epoch: i32) -> ShareAcknowledgeRequest {
         let (group_id, member_id) = (Some(self.member.group()), Some(self.member.id.clone()));
         ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, ..Default::default() }
     }
 
     async fn fetch(
         &mut self,
-        mut acks: Acks,
-        wanted: BTreeMap<Place, Arc<str>>,
+        mut acks: PendingAcks,
+        to_fetch: BTreeMap<TopicIdPartition, Arc<str>>,
         outcome: &mut Outcome,
     ) -> Result<(), ClientError> {
-        let mut before = std::mem::replace(&mut self.partitions, wanted);
-        for place in self.partitions.keys().filter(|place| before.remove(place).is_none()) {
-            acks.entry(*place).or_default();
+        let mut removed = std::mem::replace(&mut self.partitions, to_fetch);
+        for partition_id in
+            self.partitions.keys().filter(|partition_id| removed.remove(partition_id).is_none())
+        {
+            acks.entry(*partition_id).or_default();
         }
         // A partition listed in a request joins the session, unless the request also lists it as forgotten.
-        let forgotten =
-            before.keys().chain(acks.keys()).filter(|place| !self.partitions.contains_key(place));
+        let forgotten = removed
+            .keys()
+            .chain(acks.keys())
+            .filter(|partition_id| !self.partitions.contains_key(partition_id));
         let forgotten = by_topic(forgotten.map(|(id, index)| (*id, index.to_wire())));
         let batch = |(first_offset, last_offset, kind)| fetch::AcknowledgementBatch {
             first_offset,
@@ -169,13 +179,13 @@ impl Session {
             acknowledge_types: vec![kind],
         };
         let partitions = acks.into_iter().map(|((id, index), all)| {
-            let acknowledgement_batches = runs(all).map(batch).collect();
+            let acknowledgement_batches = ack_ranges(all).map(batch).collect();
             (
                 id,
                 fetch::FetchPartition { partition_index: index.to_wire(), acknowledgement_batches },
             )
         });
-        let (connection, share_session_epoch) = self.next().await?;
+        let (connection, share_session_epoch) = self.next_epoch().await?;
         let (options, limit) = (&self.member.options, |it| i32::try_from(it).unwrap_or(i32::MAX));
         let request = ShareFetchRequest {
             group_id: Some(self.member.group()),
@@ -207,7 +217,7 @@ impl Session {
             }
         }
         if has_errors && outcome.records.is_empty() {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         Ok(())
     }
@@ -218,52 +228,55 @@ impl Session {
         data: PartitionData,
         outcome: &mut Outcome,
     ) -> Result<(), ClientError> {
-        if let Err(refusal) =
+        if let Err(rejection) =
             self.member.check(data.acknowledge_error_code, data.acknowledge_error_message.as_ref())
         {
-            outcome.unconfirmed = Some(refusal.into());
+            outcome.unconfirmed = Some(rejection.into());
         }
-        let place = (id, PartitionIndex::from_wire(data.partition_index).unwrap_or_default());
-        let Some(topic) = self.partitions.get(&place) else { return Ok(()) };
-        if let Err(refusal) = self.member.check(data.error_code, data.error_message.as_ref()) {
+        let partition_id =
+            (id, PartitionIndex::from_wire(data.partition_index).unwrap_or_default());
+        let Some(topic) = self.partitions.get(&partition_id) else { return Ok(()) };
+        if let Err(rejection) = self.member.check(data.error_code, data.error_message.as_ref()) {
             self.member.coordinator.client.forget_topic(topic);
-            outcome.failure =
-                outcome.failure.take().or_else(|| Some(refusal.into()).filter(|it| !passes(it)));
+            outcome.failure = outcome
+                .failure
+                .take()
+                .or_else(|| Some(rejection.into()).filter(|it| !is_transient(it)));
         }
         let invalid = |reason| ClientError::Records {
-            what: format!("records of {topic}-{}", place.1),
+            what: format!("records of {topic}-{}", partition_id.1),
             reason,
         };
-        let (mut all, of) = (Vec::new(), (topic.clone(), place.1));
+        let (mut records, key) = (Vec::new(), (topic.clone(), partition_id.1));
         let first = data.acquired_records.first().and_then(|it| Offset::from_wire(it.first_offset));
         if let (RecordData::Bytes(bytes), Some(first)) = (data.records, first) {
             for batch in Batches::new(bytes) {
                 let batch = batch.map_err(|error| invalid(error.to_string()))?;
                 // The leader has already excluded the offsets of aborted transactions.
                 read_batch(
-                    &of,
+                    &key,
                     &batch,
                     first,
-                    &mut Aborted::new(None),
+                    &mut AbortedTransactions::new(None),
                     &self.member.options.limits,
-                    &mut all,
+                    &mut records,
                 )
                 .map_err(invalid)?;
             }
         }
-        let mut all = all.into_iter().peekable();
+        let mut records = records.into_iter().peekable();
         for range in data.acquired_records {
             let deliveries = range.delivery_count.unsigned_abs();
             for offset in (range.first_offset..=range.last_offset).filter_map(Offset::from_wire) {
-                while all.next_if(|it| it.offset < offset).is_some() {}
-                match all.next_if(|it| it.offset == offset) {
+                while records.next_if(|it| it.offset < offset).is_some() {}
+                match records.next_if(|it| it.offset == offset) {
                     Some(record) => outcome.records.push(SharedRecord {
                         record,
                         deliveries,
                         leader: self.node,
-                        place,
+                        partition_id,
                     }),
-                    None => self.gaps.entry(place).or_default().push((offset, GAP)),
+                    None => self.gaps.entry(partition_id).or_default().push((offset, GAP)),
                 }
             }
         }
@@ -273,32 +286,32 @@ impl Session {
     /// If this fails, the leader releases the records when the connection closes.
     pub(super) async fn close(mut self) {
         if !self.gaps.is_empty() {
-            self.exchange(Acks::new(), None).await;
+            self.exchange(PendingAcks::new(), None).await;
         }
         if let Some((connection, _)) = &self.open {
-            let _ = connection.send(&self.acknowledgement(LAST_EPOCH)).await;
+            let _ = connection.send(&self.acknowledge_request(FINAL_EPOCH)).await;
         }
     }
 }
 
 /// Returns the first offset, last offset and type of each run. If a record was acknowledged twice, the later
 /// acknowledgement wins.
-fn runs(mut all: Vec<(Offset, i8)>) -> impl Iterator<Item = (i64, i64, i8)> {
+fn ack_ranges(mut all: Vec<(Offset, i8)>) -> impl Iterator<Item = (i64, i64, i8)> {
     all.reverse();
     all.sort_by_key(|(offset, _)| *offset);
     all.dedup_by_key(|(offset, _)| *offset);
-    let runs = all.chunk_by(|one, next| (one.0.next(), one.1) == *next);
-    let ends = |run: &[(Offset, i8)]| {
+    let ack_ranges = all.chunk_by(|one, next| (one.0.next(), one.1) == *next);
+    let to_range = |run: &[(Offset, i8)]| {
         Some((run.first()?.0.to_wire(), run.last()?.0.to_wire(), run.first()?.1))
     };
-    Vec::from_iter(runs.filter_map(ends)).into_iter()
+    Vec::from_iter(ack_ranges.filter_map(to_range)).into_iter()
 }
 
 fn by_topic<T>(
     all: impl Iterator<Item = (Uuid, T)>,
 ) -> std::collections::btree_map::IntoIter<Uuid, Vec<T>> {
     let mut topics: BTreeMap<Uuid, Vec<T>> = BTreeMap::new();
-    all.for_each(|(id, one)| topics.entry(id).or_default().push(one));
+    all.for_each(|(id, item)| topics.entry(id).or_default().push(item));
     topics.into_iter()
 }
 
@@ -307,9 +320,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_in_any_order_become_runs() {
+    fn unordered_acknowledgements_are_merged_into_ranges() {
         let all = [(3, 4), (0, 1), (2, 1), (1, 1), (7, 1), (4, 2), (3, 2)]
             .map(|(at, kind)| (Offset(at), kind));
-        assert_eq!(Vec::from_iter(runs(all.to_vec())), [(0, 2, 1), (3, 4, 2), (7, 7, 1)]);
+        assert_eq!(Vec::from_iter(ack_ranges(all.to_vec())), [(0, 2, 1), (3, 4, 2), (7, 7, 1)]);
     }
 }

@@ -15,50 +15,55 @@ use ottla_protocol::*;
 use ottla_record::{BatchBuilder, Batches, Compression};
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp};
 
-use super::{encode, fetched, latest, led_by, metadata, versions, world};
+use super::{
+    api_versions_body, encode, fetch_body, list_offsets_body, metadata_body,
+    metadata_body_with_leader, mock_broker,
+};
 
 #[tokio::test]
-async fn an_older_broker_is_asked_again_in_its_own_version() {
-    let world = world(|api, version, _| match (api, version) {
+async fn api_versions_falls_back_to_the_version_of_an_older_broker() {
+    let broker = mock_broker(|api, version, _| match (api, version) {
         (ApiKey::ApiVersions, 3..) => {
-            let own =
+            let supported =
                 api_versions_response::ApiVersion { api_key: 18, min_version: 0, max_version: 2 };
             let error_code = ErrorCode::UnsupportedVersion.code();
-            let refusal =
-                ApiVersionsResponse { error_code, api_keys: vec![own], ..Default::default() };
+            let rejection =
+                ApiVersionsResponse { error_code, api_keys: vec![supported], ..Default::default() };
             // This response is always in version 0.
-            encode(&refusal, 0)
+            encode(&rejection, 0)
         }
         (ApiKey::ApiVersions, _) => {
-            versions(version, &[(ApiKey::Metadata, 0, 5), (ApiKey::ApiVersions, 0, 2)])
+            api_versions_body(version, &[(ApiKey::Metadata, 0, 5), (ApiKey::ApiVersions, 0, 2)])
         }
-        _ => metadata(version, "127.0.0.1", 1, None),
+        _ => metadata_body(version, "127.0.0.1", 1, None),
     });
-    world.client().metadata(None, false).await.unwrap();
-    assert_eq!(world.seen(), ["ApiVersions v4", "ApiVersions v2", "Metadata v5"]);
+    broker.client().metadata(None, false).await.unwrap();
+    assert_eq!(broker.requests(), ["ApiVersions v4", "ApiVersions v2", "Metadata v5"]);
 }
 
 #[tokio::test]
-async fn an_api_that_is_not_offered_is_an_error_before_anything_is_sent() {
-    let world = world(|_, version, _| versions(version, &[(ApiKey::Metadata, 0, 1)]));
-    let admin = Admin::new(world.client());
+async fn unsupported_api_fails_without_sending_a_request() {
+    let broker =
+        mock_broker(|_, version, _| api_versions_body(version, &[(ApiKey::Metadata, 0, 1)]));
+    let admin = Admin::new(broker.client());
     let error = admin.describe_cluster().await.unwrap_err();
     assert_eq!(
         error.to_string(),
         format!(
             "127.0.0.1:{} does not support DescribeCluster; this client supports versions 0 to 2",
-            world.port
+            broker.port
         )
     );
-    assert_eq!(world.seen(), ["ApiVersions v4"]);
+    assert_eq!(broker.requests(), ["ApiVersions v4"]);
 }
 
 #[tokio::test]
-async fn controllers_are_asked_for_themselves_and_brokers_are_unregistered() {
-    let world = world(|api, version, body| match api {
-        ApiKey::ApiVersions => {
-            versions(version, &[(ApiKey::DescribeCluster, 0, 2), (ApiKey::UnregisterBroker, 0, 0)])
-        }
+async fn admin_describes_controllers_and_unregisters_brokers() {
+    let broker = mock_broker(|api, version, body| match api {
+        ApiKey::ApiVersions => api_versions_body(
+            version,
+            &[(ApiKey::DescribeCluster, 0, 2), (ApiKey::UnregisterBroker, 0, 0)],
+        ),
         ApiKey::DescribeCluster => {
             let request = DescribeClusterRequest::decode(&mut Reader::new(body), version).unwrap();
             let node = describe_cluster_response::DescribeClusterBroker {
@@ -79,58 +84,58 @@ async fn controllers_are_asked_for_themselves_and_brokers_are_unregistered() {
             encode(&UnregisterBrokerResponse { error_code, ..Default::default() }, version)
         }
     });
-    let admin = Admin::new(world.client());
+    let admin = Admin::new(broker.client());
     assert!(admin.describe_cluster().await.unwrap().brokers.is_empty());
     let controllers = admin.describe_controllers().await.unwrap().brokers;
     assert_eq!(controllers[0].id, NodeId(3000));
     admin.unregister_broker(NodeId(7)).await.unwrap();
-    let refused = admin.unregister_broker(NodeId(8)).await.unwrap_err();
-    assert_eq!(refused.code(), Some(ErrorCode::BrokerIdNotRegistered));
+    let error = admin.unregister_broker(NodeId(8)).await.unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::BrokerIdNotRegistered));
 }
 
 #[tokio::test]
-async fn a_wrong_advertised_address_is_told_from_a_broker_that_is_down() {
+async fn wrong_advertised_address_is_distinguished_from_a_stopped_broker() {
     // A port without a listener.
     let free = BoundListener::bind(ListenerOptions::new("X", "127.0.0.1", 0)).unwrap();
     let dead = free.address().port();
     drop(free);
-    let world = world(move |api, version, _| match api {
-        ApiKey::ApiVersions => versions(version, &[(ApiKey::Metadata, 0, 13)]),
-        _ => metadata(version, "127.0.0.1", dead, None),
+    let broker = mock_broker(move |api, version, _| match api {
+        ApiKey::ApiVersions => api_versions_body(version, &[(ApiKey::Metadata, 0, 13)]),
+        _ => metadata_body(version, "127.0.0.1", dead, None),
     });
-    let error = world.client().node(NodeId(1)).await.unwrap_err();
+    let error = broker.client().node(NodeId(1)).await.unwrap_err();
     let ClientError::Advertised { advertised, bootstrap, .. } = &error else {
         panic!("{error}");
     };
-    assert_eq!((advertised.port, bootstrap.port), (dead, world.port));
+    assert_eq!((advertised.port, bootstrap.port), (dead, broker.port));
     assert!(error.hint().unwrap().contains("advertised.listeners"));
 
-    let nobody = Client::new(ClientOptions::new(vec![HostPort::new("127.0.0.1", dead)]));
-    let error = nobody.metadata(None, false).await.unwrap_err();
+    let unreachable = Client::new(ClientOptions::new(vec![HostPort::new("127.0.0.1", dead)]));
+    let error = unreachable.metadata(None, false).await.unwrap_err();
     assert!(matches!(error, ClientError::NoBroker { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn something_that_is_no_broker_is_told_so() {
-    let world = world(|_, _, _| None);
-    let error = world.client().bootstrap().await.unwrap_err();
+async fn non_kafka_listener_produces_a_hint() {
+    let broker = mock_broker(|_, _, _| None);
+    let error = broker.client().bootstrap().await.unwrap_err();
     assert!(error.hint().unwrap().contains("Kafka listener"), "{error}");
 }
 
 #[tokio::test]
-async fn a_lost_answer_is_asked_for_again_with_the_same_sequence() {
-    let mut tries = 0;
+async fn batch_is_retried_with_the_same_sequence_after_a_lost_response() {
+    let mut attempts = 0;
     let sequences = Arc::new(Mutex::new(Vec::new()));
-    let noted = Arc::clone(&sequences);
+    let recorded = Arc::clone(&sequences);
     let port = Arc::new(Mutex::new(0));
-    let own_port = Arc::clone(&port);
-    let world = world(move |api, version, body| match api {
-        ApiKey::ApiVersions => versions(
+    let script_port = Arc::clone(&port);
+    let broker = mock_broker(move |api, version, body| match api {
+        ApiKey::ApiVersions => api_versions_body(
             version,
             &[(ApiKey::Metadata, 0, 13), (ApiKey::InitProducerId, 0, 5), (ApiKey::Produce, 3, 13)],
         ),
         ApiKey::Metadata => {
-            metadata(version, "127.0.0.1", *own_port.lock().unwrap(), Some(("t", 1)))
+            metadata_body(version, "127.0.0.1", *script_port.lock().unwrap(), Some(("t", 1)))
         }
         ApiKey::InitProducerId => {
             let response = InitProducerIdResponse { producer_id: 7, ..Default::default() };
@@ -144,16 +149,16 @@ async fn a_lost_answer_is_asked_for_again_with_the_same_sequence() {
                 panic!("no records");
             };
             let header = *Batches::new(records).next().unwrap().unwrap().header();
-            noted.lock().unwrap().push((header.base_sequence.unwrap().0, header.record_count));
-            tries += 1;
-            let error_code = match tries {
+            recorded.lock().unwrap().push((header.base_sequence.unwrap().0, header.record_count));
+            attempts += 1;
+            let error_code = match attempts {
                 1 => return None,
                 2 => ErrorCode::NotLeaderOrFollower.code(),
                 _ => 0,
             };
             let partition = produce_response::PartitionProduceResponse {
                 error_code,
-                base_offset: 40 + i64::from(tries),
+                base_offset: 40 + i64::from(attempts),
                 ..Default::default()
             };
             let topic = produce_response::TopicProduceResponse {
@@ -164,8 +169,8 @@ async fn a_lost_answer_is_asked_for_again_with_the_same_sequence() {
             encode(&ProduceResponse { responses: [topic].into(), ..Default::default() }, version)
         }
     });
-    *port.lock().unwrap() = world.port;
-    let mut producer = Producer::new(world.client(), ProducerOptions::default());
+    *port.lock().unwrap() = broker.port;
+    let mut producer = Producer::new(broker.client(), ProducerOptions::default());
     let record =
         |value| OutgoingRecord { value: Some(Bytes::from_static(value)), ..Default::default() };
     let first = producer.send("t", record(b"a")).await.unwrap().await.unwrap().unwrap();
@@ -177,7 +182,7 @@ async fn a_lost_answer_is_asked_for_again_with_the_same_sequence() {
 }
 
 #[tokio::test]
-async fn records_before_the_asked_offset_and_control_batches_are_not_shown() {
+async fn consumer_skips_control_batches_and_records_before_the_fetch_offset() {
     let mut data = BatchBuilder::new(Compression::Lz4).base_offset(Offset(10));
     for value in [b"a", b"b", b"c"] {
         data.push_pair(Timestamp(1), None, Some(value));
@@ -186,31 +191,36 @@ async fn records_before_the_asked_offset_and_control_batches_are_not_shown() {
     control.push_pair(Timestamp(2), Some(b"\0\0\0\0"), Some(b""));
     let records = [data.build().unwrap(), control.build().unwrap()].concat();
     // The last batch is incomplete, as it may be in a real response.
-    let whole = Bytes::from([records.clone(), records[..30].to_vec()].concat());
+    let fetch_bytes = Bytes::from([records.clone(), records[..30].to_vec()].concat());
     let port = Arc::new(Mutex::new(0));
-    let own_port = Arc::clone(&port);
-    let world = world(move |api, version, body| match api {
-        ApiKey::ApiVersions => versions(
+    let script_port = Arc::clone(&port);
+    let broker = mock_broker(move |api, version, body| match api {
+        ApiKey::ApiVersions => api_versions_body(
             version,
             &[(ApiKey::Metadata, 0, 13), (ApiKey::Fetch, 4, 17), (ApiKey::ListOffsets, 1, 9)],
         ),
         ApiKey::Metadata => {
-            metadata(version, "127.0.0.1", *own_port.lock().unwrap(), Some(("t", 1)))
+            metadata_body(version, "127.0.0.1", *script_port.lock().unwrap(), Some(("t", 1)))
         }
-        ApiKey::ListOffsets => latest(version, 11),
+        ApiKey::ListOffsets => list_offsets_body(version, 11),
         _ => {
             let request = FetchRequest::decode(&mut Reader::new(body), version).unwrap();
             // The first fetch is out of range, to test the reset.
             let offset = request.topics[0].partitions[0].fetch_offset;
             let out_of_range = ErrorCode::OffsetOutOfRange.code();
             let code = if offset == 5 { out_of_range } else { 0 };
-            fetched(version, code, 14, (offset == 11).then(|| RecordData::Bytes(whole.clone())))
+            fetch_body(
+                version,
+                code,
+                14,
+                (offset == 11).then(|| RecordData::Bytes(fetch_bytes.clone())),
+            )
         }
     });
-    *port.lock().unwrap() = world.port;
+    *port.lock().unwrap() = broker.port;
     let options = ConsumerOptions::default();
     assert_eq!(options.reset, Some(OffsetSpec::Latest));
-    let mut consumer = Consumer::new(world.client(), options);
+    let mut consumer = Consumer::new(broker.client(), options);
     consumer.assign("t", PartitionIndex(0), Offset(5));
     let mut seen = Vec::new();
     let bounded = async {
@@ -225,34 +235,34 @@ async fn records_before_the_asked_offset_and_control_batches_are_not_shown() {
 }
 
 #[tokio::test]
-async fn an_acknowledged_record_that_is_not_shown_yet_is_before_the_end() {
+async fn end_offsets_cover_acknowledged_records_that_are_not_visible_yet() {
     let mut data = BatchBuilder::new(Compression::None).base_offset(Offset(5));
     data.push_pair(Timestamp(1), None, Some(b"a"));
     let batch = data.build().unwrap();
     let port = Arc::new(Mutex::new(0));
-    let own_port = Arc::clone(&port);
-    let mut asked = false;
-    let world = world(move |api, version, body| match api {
-        ApiKey::ApiVersions => versions(
+    let script_port = Arc::clone(&port);
+    let mut end_requested = false;
+    let broker = mock_broker(move |api, version, body| match api {
+        ApiKey::ApiVersions => api_versions_body(
             version,
             &[(ApiKey::Metadata, 0, 13), (ApiKey::Fetch, 4, 17), (ApiKey::ListOffsets, 1, 9)],
         ),
         ApiKey::Metadata => {
-            metadata(version, "127.0.0.1", *own_port.lock().unwrap(), Some(("t", 1)))
+            metadata_body(version, "127.0.0.1", *script_port.lock().unwrap(), Some(("t", 1)))
         }
         ApiKey::ListOffsets => {
-            asked = true;
-            latest(version, 6)
+            end_requested = true;
+            list_offsets_body(version, 6)
         }
         _ => {
             let request = FetchRequest::decode(&mut Reader::new(body), version).unwrap();
             let offset = request.topics[0].partitions[0].fetch_offset;
-            let shown = (asked && offset == 5).then(|| RecordData::Bytes(batch.clone()));
-            fetched(version, 0, if asked { 6 } else { 5 }, shown)
+            let visible = (end_requested && offset == 5).then(|| RecordData::Bytes(batch.clone()));
+            fetch_body(version, 0, if end_requested { 6 } else { 5 }, visible)
         }
     });
-    *port.lock().unwrap() = world.port;
-    let mut consumer = Consumer::new(world.client(), ConsumerOptions::default());
+    *port.lock().unwrap() = broker.port;
+    let mut consumer = Consumer::new(broker.client(), ConsumerOptions::default());
     consumer.assign("t", PartitionIndex(0), Offset(5));
     let bounded = async {
         while !consumer.is_at_end() {
@@ -270,22 +280,27 @@ async fn an_acknowledged_record_that_is_not_shown_yet_is_before_the_end() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_elected_while_a_request_waits_is_found() {
+async fn offset_lookup_finds_a_leader_elected_during_retries() {
     let port = Arc::new(Mutex::new(0));
-    let own_port = Arc::clone(&port);
+    let script_port = Arc::clone(&port);
     let mut leader = -1;
-    let world = world(move |api, version, _| match api {
+    let broker = mock_broker(move |api, version, _| match api {
         ApiKey::ApiVersions => {
-            versions(version, &[(ApiKey::Metadata, 0, 13), (ApiKey::ListOffsets, 1, 9)])
+            api_versions_body(version, &[(ApiKey::Metadata, 0, 13), (ApiKey::ListOffsets, 1, 9)])
         }
         ApiKey::Metadata => {
             let before = std::mem::replace(&mut leader, 1);
-            led_by(before, version, ("127.0.0.1", *own_port.lock().unwrap()), Some(("t", 1)))
+            metadata_body_with_leader(
+                before,
+                version,
+                ("127.0.0.1", *script_port.lock().unwrap()),
+                Some(("t", 1)),
+            )
         }
-        _ => latest(version, 6),
+        _ => list_offsets_body(version, 6),
     });
-    *port.lock().unwrap() = world.port;
-    let mut consumer = Consumer::new(world.client(), ConsumerOptions::default());
+    *port.lock().unwrap() = broker.port;
+    let mut consumer = Consumer::new(broker.client(), ConsumerOptions::default());
     let found = consumer.assign_at("t", PartitionIndex(0), OffsetSpec::Latest).await;
     assert_eq!(found.unwrap(), Offset(6));
 }

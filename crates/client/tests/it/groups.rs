@@ -12,39 +12,41 @@ use ottla_protocol::*;
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::{ErrorCode, PartitionIndex, Timestamp};
 
-use super::{LIMIT, encode, fetched, in_time, read, usual, world_at};
+use super::{
+    TIMEOUT, decode, default_response, encode, fetch_body, mock_broker_with_port, with_timeout,
+};
 
-const SHORT: Duration = Duration::from_millis(20);
+const SHORT_POLL: Duration = Duration::from_millis(20);
 
 fn member(client: Client, options: GroupOptions) -> GroupConsumer {
-    let mut reading = ConsumerOptions::default();
-    reading.reset = Some(OffsetSpec::Earliest);
-    GroupConsumer::new(client, "g", vec!["t".to_owned()], reading, options)
+    let mut consumer_options = ConsumerOptions::default();
+    consumer_options.reset = Some(OffsetSpec::Earliest);
+    GroupConsumer::new(client, "g", vec!["t".to_owned()], consumer_options, options)
 }
 
 #[tokio::test]
-async fn without_a_coordinator_polls_end_in_time_and_then_say_why() {
-    let world = world_at(|port| {
+async fn poll_without_a_coordinator_returns_on_time_then_reports_the_error() {
+    let broker = mock_broker_with_port(|port| {
         move |api, version, body| match api {
             ApiKey::FindCoordinator => {
                 let error_code = ErrorCode::CoordinatorNotAvailable.code();
                 encode(&FindCoordinatorResponse { error_code, ..Default::default() }, version)
             }
-            _ => usual(port, 1, api, version, body),
+            _ => default_response(port, 1, api, version, body),
         }
     });
-    let mut options = world.options();
+    let mut options = broker.options();
     options.api_timeout = Duration::from_millis(400);
     let client = Client::new(options);
     let mut waits = client.waits();
     let mut member = member(client, GroupOptions::default());
-    assert_eq!(member.poll(SHORT).await.unwrap(), []);
-    let told = in_time(waits.next(Duration::from_millis(100))).await.unwrap().to_string();
-    assert!(told.contains("finding the coordinator of group g"), "{told}");
-    assert!(told.contains("COORDINATOR_NOT_AVAILABLE"), "{told}");
-    let error = in_time(async {
+    assert_eq!(member.poll(SHORT_POLL).await.unwrap(), []);
+    let reported = with_timeout(waits.next(Duration::from_millis(100))).await.unwrap().to_string();
+    assert!(reported.contains("finding the coordinator of group g"), "{reported}");
+    assert!(reported.contains("COORDINATOR_NOT_AVAILABLE"), "{reported}");
+    let error = with_timeout(async {
         loop {
-            if let Err(error) = member.poll(SHORT).await {
+            if let Err(error) = member.poll(SHORT_POLL).await {
                 break error;
             }
         }
@@ -58,19 +60,19 @@ async fn without_a_coordinator_polls_end_in_time_and_then_say_why() {
 
 /// The coordinator goes down between two responses, so the client looks for a new one.
 #[tokio::test]
-async fn a_coordinator_that_is_no_broker_any_more_is_looked_for_again() {
-    let mut asked = 0;
-    let world = world_at(|port| {
+async fn coordinator_is_rediscovered_if_its_broker_is_gone() {
+    let mut requests = 0;
+    let broker = mock_broker_with_port(|port| {
         move |api, version, body| match api {
-            ApiKey::FindCoordinator if asked == 0 => {
-                asked += 1;
+            ApiKey::FindCoordinator if requests == 0 => {
+                requests += 1;
                 encode(&FindCoordinatorResponse { node_id: 9, ..Default::default() }, version)
             }
-            _ => usual(port, 1, api, version, body),
+            _ => default_response(port, 1, api, version, body),
         }
     });
-    in_time(world.client().coordinator("g")).await.unwrap();
-    assert_eq!(world.count(ApiKey::FindCoordinator), 2);
+    with_timeout(broker.client().coordinator("g")).await.unwrap();
+    assert_eq!(broker.count(ApiKey::FindCoordinator), 2);
 }
 
 /// One record in partition 0 of `t`, at offset 0.
@@ -81,18 +83,18 @@ fn record() -> Bytes {
 }
 
 #[tokio::test]
-async fn the_last_commit_is_repeated_until_it_arrives() {
-    let mut tries = 0;
-    let world = world_at(|port| {
+async fn final_commit_is_retried_until_it_succeeds() {
+    let mut attempts = 0;
+    let broker = mock_broker_with_port(|port| {
         move |api, version, body: Bytes| match api {
             ApiKey::Fetch => {
-                let request: FetchRequest = read(version, body);
+                let request: FetchRequest = decode(version, body);
                 let first = request.topics[0].partitions[0].fetch_offset == 0;
-                fetched(version, 0, 1, first.then(|| RecordData::Bytes(record())))
+                fetch_body(version, 0, 1, first.then(|| RecordData::Bytes(record())))
             }
             ApiKey::OffsetCommit => {
-                tries += 1;
-                let error_code = match tries {
+                attempts += 1;
+                let error_code = match attempts {
                     1 => return None,
                     2 => ErrorCode::NotCoordinator.code(),
                     3 => ErrorCode::CoordinatorLoadInProgress.code(),
@@ -109,26 +111,26 @@ async fn the_last_commit_is_repeated_until_it_arrives() {
                 };
                 encode(&OffsetCommitResponse { topics: vec![topic], ..Default::default() }, version)
             }
-            _ => usual(port, 1, api, version, body),
+            _ => default_response(port, 1, api, version, body),
         }
     });
-    let mut member = member(world.client(), GroupOptions::default());
-    in_time(async { while member.poll(LIMIT).await.unwrap().is_empty() {} }).await;
-    in_time(member.leave()).await.unwrap();
-    assert_eq!(world.count(ApiKey::OffsetCommit), 4);
-    assert_eq!(world.count(ApiKey::LeaveGroup), 1);
+    let mut member = member(broker.client(), GroupOptions::default());
+    with_timeout(async { while member.poll(TIMEOUT).await.unwrap().is_empty() {} }).await;
+    with_timeout(member.leave()).await.unwrap();
+    assert_eq!(broker.count(ApiKey::OffsetCommit), 4);
+    assert_eq!(broker.count(ApiKey::LeaveGroup), 1);
 }
 
 #[tokio::test]
-async fn new_partitions_are_noticed_by_the_leader_of_a_group_and_by_producers() {
-    let mut asked = 0;
-    let world = world_at(|port| {
+async fn group_leader_and_producer_discover_new_partitions() {
+    let mut requests = 0;
+    let broker = mock_broker_with_port(|port| {
         move |api, version, body: Bytes| {
-            asked += i32::from(api == ApiKey::Metadata);
+            requests += i32::from(api == ApiKey::Metadata);
             match api {
-                ApiKey::Fetch => fetched(version, 0, 0, None),
+                ApiKey::Fetch => fetch_body(version, 0, 0, None),
                 ApiKey::Produce => {
-                    let request: ProduceRequest = read(version, body);
+                    let request: ProduceRequest = decode(version, body);
                     let index = request.topic_data[0].partition_data[0].index;
                     let partition =
                         produce_response::PartitionProduceResponse { index, ..Default::default() };
@@ -140,25 +142,25 @@ async fn new_partitions_are_noticed_by_the_leader_of_a_group_and_by_producers() 
                     let responses = [topic].into();
                     encode(&ProduceResponse { responses, ..Default::default() }, version)
                 }
-                _ => usual(port, if asked < 6 { 1 } else { 3 }, api, version, body),
+                _ => default_response(port, if requests < 6 { 1 } else { 3 }, api, version, body),
             }
         }
     });
-    let mut options = world.options();
+    let mut options = broker.options();
     options.metadata_max_age = Duration::from_millis(30);
     let client = Client::new(options);
     let mut member = member(client.clone(), GroupOptions::default());
-    in_time(async {
+    with_timeout(async {
         while member.positions().count() < 3 {
-            member.poll(SHORT).await.unwrap();
+            member.poll(SHORT_POLL).await.unwrap();
         }
     })
     .await;
-    assert_eq!(world.count(ApiKey::JoinGroup), 2);
+    assert_eq!(broker.count(ApiKey::JoinGroup), 2);
 
     let mut producer = Producer::new(client, ProducerOptions::default());
     let partition = Some(PartitionIndex(2));
     let record = OutgoingRecord { value: Some(record()), partition, ..Default::default() };
     let sent = producer.send("t", record).await.unwrap();
-    assert_eq!(in_time(sent).await.unwrap().unwrap().partition, PartitionIndex(2));
+    assert_eq!(with_timeout(sent).await.unwrap().unwrap().partition, PartitionIndex(2));
 }

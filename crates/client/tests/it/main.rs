@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
+mod admin;
 mod calls;
-mod changes;
+mod consumer;
 mod groups;
 mod outages;
-mod reading;
-mod sending;
+mod producer;
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};
@@ -23,14 +23,14 @@ use ottla_net::{
 use ottla_protocol::*;
 
 /// The broker's request handler; it receives the API, the version and the request body.
-type Reply = Box<dyn FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send>;
+type Handler = Box<dyn FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send>;
 
-struct Fake {
-    reply: Mutex<Reply>,
-    seen: Arc<Mutex<Vec<String>>>,
+struct MockService {
+    handler: Mutex<Handler>,
+    requests: Arc<Mutex<Vec<String>>>,
 }
 
-impl Service for Fake {
+impl Service for MockService {
     type Session = ();
 
     fn open(&self, _: &Arc<ConnectionContext>) {}
@@ -38,11 +38,11 @@ impl Service for Fake {
     fn call(&self, (): &mut (), _: &Arc<ConnectionContext>, frame: Bytes) -> Handled {
         let api = ApiKey::from_key(i16::from_be_bytes([frame[0], frame[1]])).unwrap();
         let version = i16::from_be_bytes([frame[2], frame[3]]);
-        self.seen.lock().unwrap().push(format!("{} v{version}", api.name()));
+        self.requests.lock().unwrap().push(format!("{} v{version}", api.name()));
         let mut reader = Reader::new(frame);
         let header =
             RequestHeader::decode(&mut reader, api.request_header_version(version)).unwrap();
-        let Some(body) = (self.reply.lock().unwrap())(api, version, reader.rest()) else {
+        let Some(body) = (self.handler.lock().unwrap())(api, version, reader.rest()) else {
             return Answer::Close("closed by the test script".into()).into();
         };
         let mut writer = Writer::default();
@@ -52,39 +52,42 @@ impl Service for Fake {
     }
 }
 
-struct World {
+struct MockBroker {
     server: Server,
     port: u16,
-    seen: Arc<Mutex<Vec<String>>>,
+    requests: Arc<Mutex<Vec<String>>>,
 }
 
-fn world(reply: impl FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send + 'static) -> World {
-    world_at(|_| reply)
+fn mock_broker(
+    handler: impl FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send + 'static,
+) -> MockBroker {
+    mock_broker_with_port(|_| handler)
 }
 
-/// Like [`world`], with a script that receives the broker's port.
-fn world_at<R>(script: impl FnOnce(u16) -> R) -> World
+/// Like [`mock_broker`], with a script that receives the broker's port.
+fn mock_broker_with_port<R>(script: impl FnOnce(u16) -> R) -> MockBroker
 where
     R: FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send + 'static,
 {
-    world_on(0, script)
+    mock_broker_on_port(0, script)
 }
 
-/// Like [`world_at`], on a given free port.
-fn world_on<R>(port: u16, script: impl FnOnce(u16) -> R) -> World
+/// Like [`mock_broker_with_port`], on a given free port.
+fn mock_broker_on_port<R>(port: u16, script: impl FnOnce(u16) -> R) -> MockBroker
 where
     R: FnMut(ApiKey, i16, Bytes) -> Option<Bytes> + Send + 'static,
 {
     let listener = BoundListener::bind(ListenerOptions::new("FAKE", "127.0.0.1", port)).unwrap();
     let port = listener.address().port();
-    let reply = script(port);
-    let seen = Arc::new(Mutex::new(Vec::new()));
-    let fake = Fake { reply: Mutex::new(Box::new(reply)), seen: Arc::clone(&seen) };
-    let server = Server::start(vec![listener], Arc::new(fake), ServerOptions::default());
-    World { server, port, seen }
+    let handler = script(port);
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let service =
+        MockService { handler: Mutex::new(Box::new(handler)), requests: Arc::clone(&requests) };
+    let server = Server::start(vec![listener], Arc::new(service), ServerOptions::default());
+    MockBroker { server, port, requests }
 }
 
-impl World {
+impl MockBroker {
     fn client(&self) -> Client {
         Client::new(self.options())
     }
@@ -98,11 +101,14 @@ impl World {
 
     /// The number of requests received for an API.
     fn count(&self, api: ApiKey) -> usize {
-        self.seen().iter().filter(|seen| seen.split(' ').next() == Some(api.name())).count()
+        self.requests()
+            .iter()
+            .filter(|requests| requests.split(' ').next() == Some(api.name()))
+            .count()
     }
 
-    fn seen(&self) -> Vec<String> {
-        self.seen.lock().unwrap().clone()
+    fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
     }
 }
 
@@ -111,21 +117,21 @@ fn encode<M: Message>(message: &M, version: i16) -> Option<Bytes> {
 }
 
 /// An ApiVersions response with these APIs and versions.
-fn versions(version: i16, offered: &[(ApiKey, i16, i16)]) -> Option<Bytes> {
+fn api_versions_body(version: i16, apis: &[(ApiKey, i16, i16)]) -> Option<Bytes> {
     let api = |(api, min, max): &(ApiKey, i16, i16)| api_versions_response::ApiVersion {
         api_key: api.key(),
         min_version: *min,
         max_version: *max,
     };
-    let api_keys = offered.iter().map(api).collect();
+    let api_keys = apis.iter().map(api).collect();
     encode(&ApiVersionsResponse { api_keys, ..Default::default() }, version)
 }
 
-fn metadata(version: i16, host: &str, port: u16, topic: Option<(&str, i32)>) -> Option<Bytes> {
-    led_by(1, version, (host, port), topic)
+fn metadata_body(version: i16, host: &str, port: u16, topic: Option<(&str, i32)>) -> Option<Bytes> {
+    metadata_body_with_leader(1, version, (host, port), topic)
 }
 
-fn led_by(
+fn metadata_body_with_leader(
     leader_id: i32,
     version: i16,
     (host, port): (&str, u16),
@@ -154,7 +160,7 @@ fn led_by(
     encode(&MetadataResponse { brokers: vec![broker], topics, ..Default::default() }, version)
 }
 
-fn latest(version: i16, offset: i64) -> Option<Bytes> {
+fn list_offsets_body(version: i16, offset: i64) -> Option<Bytes> {
     let partition =
         list_offsets_response::ListOffsetsPartitionResponse { offset, ..Default::default() };
     let topic = list_offsets_response::ListOffsetsTopicResponse {
@@ -164,7 +170,7 @@ fn latest(version: i16, offset: i64) -> Option<Bytes> {
     encode(&ListOffsetsResponse { topics: [topic].into(), ..Default::default() }, version)
 }
 
-fn fetched(
+fn fetch_body(
     version: i16,
     error_code: i16,
     high_watermark: i64,
@@ -181,26 +187,32 @@ fn fetched(
 }
 
 /// Decodes a request's body.
-fn read<M: Message>(version: i16, body: Bytes) -> M {
+fn decode<M: Message>(version: i16, body: Bytes) -> M {
     M::decode(&mut Reader::new(body), version).unwrap()
 }
 
 /// The default responses: the broker leads the empty topic `t`, and coordinates every group as a single-member group.
-fn usual(port: u16, partitions: i32, api: ApiKey, version: i16, body: Bytes) -> Option<Bytes> {
+fn default_response(
+    port: u16,
+    partitions: i32,
+    api: ApiKey,
+    version: i16,
+    body: Bytes,
+) -> Option<Bytes> {
     match api {
-        ApiKey::ApiVersions => versions(version, &OFFERED),
-        ApiKey::Metadata => metadata(version, "127.0.0.1", port, Some(("t", partitions))),
+        ApiKey::ApiVersions => api_versions_body(version, &SUPPORTED_APIS),
+        ApiKey::Metadata => metadata_body(version, "127.0.0.1", port, Some(("t", partitions))),
         ApiKey::InitProducerId => {
             encode(&InitProducerIdResponse { producer_id: 7, ..Default::default() }, version)
         }
-        ApiKey::ListOffsets => latest(version, 0),
+        ApiKey::ListOffsets => list_offsets_body(version, 0),
         ApiKey::FindCoordinator => {
             let (host, port) = (Str::from_static("127.0.0.1"), i32::from(port));
             let found = FindCoordinatorResponse { node_id: 1, host, port, ..Default::default() };
             encode(&found, version)
         }
         ApiKey::JoinGroup => {
-            let request: JoinGroupRequest = read(version, body);
+            let request: JoinGroupRequest = decode(version, body);
             let member = join_group_response::JoinGroupResponseMember {
                 member_id: Str::from_static("m"),
                 metadata: request.protocols[0].metadata.clone(),
@@ -217,7 +229,7 @@ fn usual(port: u16, partitions: i32, api: ApiKey, version: i16, body: Bytes) -> 
             encode(&joined, version)
         }
         ApiKey::SyncGroup => {
-            let request: SyncGroupRequest = read(version, body);
+            let request: SyncGroupRequest = decode(version, body);
             let assignment = request.assignments[0].assignment.clone();
             encode(&SyncGroupResponse { assignment, ..Default::default() }, version)
         }
@@ -229,7 +241,7 @@ fn usual(port: u16, partitions: i32, api: ApiKey, version: i16, body: Bytes) -> 
     }
 }
 
-const OFFERED: [(ApiKey, i16, i16); 16] = [
+const SUPPORTED_APIS: [(ApiKey, i16, i16); 16] = [
     (ApiKey::Metadata, 0, 13),
     (ApiKey::Produce, 3, 12),
     (ApiKey::Fetch, 4, 17),
@@ -249,8 +261,8 @@ const OFFERED: [(ApiKey, i16, i16); 16] = [
 ];
 
 /// Timeout of every test.
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn in_time<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LIMIT, work).await.unwrap()
+async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, work).await.unwrap()
 }

@@ -9,7 +9,10 @@ use ottla_net::{BoundListener, ListenerOptions};
 use ottla_protocol::*;
 use tokio::net::TcpListener;
 
-use super::{World, encode, in_time, usual, versions, world_at, world_on};
+use super::{
+    MockBroker, api_versions_body, default_response, encode, mock_broker_on_port,
+    mock_broker_with_port, with_timeout,
+};
 
 /// A port without a listener.
 fn free_port() -> u16 {
@@ -17,11 +20,11 @@ fn free_port() -> u16 {
 }
 
 /// A broker in a cluster without topics whose other brokers have these ports.
-fn one_of(others: Vec<u16>) -> World {
-    world_at(|own| {
+fn broker_with_peers(others: Vec<u16>) -> MockBroker {
+    mock_broker_with_port(|own_port| {
         move |api, version, body: Bytes| match api {
             ApiKey::Metadata => {
-                let ports = std::iter::once(own).chain(others.iter().copied());
+                let ports = std::iter::once(own_port).chain(others.iter().copied());
                 let brokers = ports.zip(1..).map(|(port, node_id)| {
                     metadata_response::MetadataResponseBroker {
                         node_id,
@@ -33,21 +36,21 @@ fn one_of(others: Vec<u16>) -> World {
                 let brokers = brokers.collect();
                 encode(&MetadataResponse { brokers, ..Default::default() }, version)
             }
-            _ => usual(own, 1, api, version, body),
+            _ => default_response(own_port, 1, api, version, body),
         }
     })
 }
 
 #[tokio::test]
-async fn any_broker_that_is_known_is_asked_and_then_the_bootstrap_addresses() {
-    let (last, known) = (one_of(Vec::new()), one_of(Vec::new()));
-    let first = one_of(vec![known.port]);
+async fn client_tries_known_brokers_before_bootstrap_addresses() {
+    let (last, discovered) = (broker_with_peers(Vec::new()), broker_with_peers(Vec::new()));
+    let first = broker_with_peers(vec![discovered.port]);
     let at = |port| HostPort::new("127.0.0.1", port);
     let mut options = ClientOptions::new(vec![at(first.port), at(last.port)]);
     options.api_timeout = Duration::from_secs(5);
     let client = Client::new(options);
     let brokers = async || {
-        let answer = async {
+        let fetch_metadata = async {
             loop {
                 // The first call after a broker stops may find its connection closed.
                 match client.metadata(Some(&[]), false).await {
@@ -57,38 +60,43 @@ async fn any_broker_that_is_known_is_asked_and_then_the_bootstrap_addresses() {
                 }
             }
         };
-        in_time(answer).await.brokers.iter().map(|node| node.address.port).collect::<Vec<_>>()
+        with_timeout(fetch_metadata)
+            .await
+            .brokers
+            .iter()
+            .map(|node| node.address.port)
+            .collect::<Vec<_>>()
     };
-    assert_eq!(brokers().await, [first.port, known.port]);
+    assert_eq!(brokers().await, [first.port, discovered.port]);
     drop(first.server);
-    assert_eq!(brokers().await, [known.port]);
+    assert_eq!(brokers().await, [discovered.port]);
     // No known broker responds any more, so the client falls back to the bootstrap addresses.
-    drop(known.server);
+    drop(discovered.server);
     assert_eq!(brokers().await, [last.port]);
 }
 
 #[tokio::test]
-async fn a_broker_that_accepts_and_keeps_silent_does_not_use_up_the_time() {
+async fn unresponsive_broker_does_not_exhaust_the_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let world = one_of(Vec::new());
-    let mut options = world.options();
+    let broker = broker_with_peers(Vec::new());
+    let mut options = broker.options();
     options.bootstrap.insert(0, HostPort::from(silent.local_addr().unwrap()));
-    in_time(Client::new(options.clone()).metadata(Some(&[]), false)).await.unwrap();
+    with_timeout(Client::new(options.clone()).metadata(Some(&[]), false)).await.unwrap();
 
     // With only this address, the call fails after the request timeout, and the client reports what it was waiting for.
     options.bootstrap.truncate(1);
     options.connection.request_timeout = Duration::from_millis(300);
     let client = Client::new(options);
     let mut waits = client.waits();
-    let (failed, told) =
+    let (failed, reported) =
         tokio::join!(client.metadata(Some(&[]), false), waits.next(Duration::from_millis(50)));
     assert!(failed.unwrap_err().is_outage());
-    let told = told.unwrap().to_string();
-    assert!(told.starts_with("waiting for 127.0.0.1:"), "{told}");
+    let reported = reported.unwrap().to_string();
+    assert!(reported.starts_with("waiting for 127.0.0.1:"), "{reported}");
 }
 
 #[tokio::test]
-async fn a_node_that_is_being_started_is_waited_for() {
+async fn client_waits_for_a_starting_node() {
     let port = free_port();
     let mut options = ClientOptions::new(vec![HostPort::new("127.0.0.1", port)]);
     assert!(Client::new(options.clone()).bootstrap().await.is_err());
@@ -96,29 +104,34 @@ async fn a_node_that_is_being_started_is_waited_for() {
     let client = Client::new(options);
     let mut waits = client.waits();
     let start = async {
-        let told = waits.next(Duration::from_millis(1)).await.unwrap();
-        (told, world_on(port, |port| move |api, version, body| usual(port, 1, api, version, body)))
+        let reported = waits.next(Duration::from_millis(1)).await.unwrap();
+        (
+            reported,
+            mock_broker_on_port(port, |port| {
+                move |api, version, body| default_response(port, 1, api, version, body)
+            }),
+        )
     };
-    let (reached, (told, _world)) =
-        in_time(async { tokio::join!(client.bootstrap(), start) }).await;
-    assert_eq!(reached.unwrap().address().port, port);
-    assert!(told.to_string().starts_with("connecting to "), "{told}");
+    let (connected, (reported, _broker)) =
+        with_timeout(async { tokio::join!(client.bootstrap(), start) }).await;
+    assert_eq!(connected.unwrap().address().port, port);
+    assert!(reported.to_string().starts_with("connecting to "), "{reported}");
 }
 
 #[tokio::test]
-async fn a_client_keeps_silent_for_as_long_as_a_quota_asks() {
-    let world = world_at(|port| {
+async fn client_waits_for_the_throttle_time() {
+    let broker = mock_broker_with_port(|port| {
         move |api, version, body: Bytes| match api {
             ApiKey::Metadata => {
                 encode(&MetadataResponse { throttle_time_ms: 200, ..Default::default() }, version)
             }
-            ApiKey::ApiVersions => versions(version, &super::OFFERED),
-            _ => usual(port, 1, api, version, body),
+            ApiKey::ApiVersions => api_versions_body(version, &super::SUPPORTED_APIS),
+            _ => default_response(port, 1, api, version, body),
         }
     });
-    let client = world.client();
+    let client = broker.client();
     client.metadata(Some(&[]), false).await.unwrap();
-    let answered = Instant::now();
+    let responded_at = Instant::now();
     client.metadata(Some(&[]), false).await.unwrap();
-    assert!(Duration::from_millis(190) <= answered.elapsed(), "{:?}", answered.elapsed());
+    assert!(Duration::from_millis(190) <= responded_at.elapsed(), "{:?}", responded_at.elapsed());
 }

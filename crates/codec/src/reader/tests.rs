@@ -11,13 +11,14 @@ fn reader(bytes: &'static [u8]) -> Reader {
 }
 
 #[test]
-fn varints_stop_at_their_width() {
+fn overlong_varints_are_rejected() {
     assert_eq!(reader(&[0xff, 0xff, 0xff, 0xff, 0x0f]).uvarint("f"), Ok(u32::MAX));
     let too_long = Err(DecodeError { field: "f", kind: DecodeErrorKind::VarintTooLong });
     assert_eq!(reader(&[0xff, 0xff, 0xff, 0xff, 0x1f]).uvarint("f"), too_long);
     assert_eq!(reader(&[0xff, 0xff, 0xff, 0xff, 0xff, 0x00]).uvarint("f"), too_long);
-    let eleven = reader(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02]).varlong("f");
-    assert_eq!(eleven, Err(DecodeError { field: "f", kind: DecodeErrorKind::VarintTooLong }));
+    let overflowing =
+        reader(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02]).varlong("f");
+    assert_eq!(overflowing, Err(DecodeError { field: "f", kind: DecodeErrorKind::VarintTooLong }));
 }
 
 #[test]
@@ -34,7 +35,7 @@ fn counts_are_checked_before_anything_is_allocated() {
 }
 
 #[test]
-fn text_in_another_encoding_is_read() {
+fn non_utf8_strings_are_decoded_lossily() {
     let text = "B\u{fffd}ro";
     assert_eq!(reader(b"\x00\x04B\xfcro").string("f").unwrap(), text);
     assert_eq!(reader(b"\x05B\xfcro").compact_string("f").unwrap(), text);
@@ -48,7 +49,7 @@ fn text_in_another_encoding_is_read() {
 }
 
 #[test]
-fn unknown_tags_are_passed_over_and_known_ones_must_fit() {
+fn unknown_tags_are_skipped_and_known_tags_must_be_fully_read() {
     // Tag 1 of 2 bytes, tag 7 of 1 byte.
     let section = &[2, 1, 2, 0, 5, 7, 1, 9];
     let mut seen = Vec::new();
@@ -65,8 +66,8 @@ fn unknown_tags_are_passed_over_and_known_ones_must_fit() {
     assert_eq!((seen, input.remaining()), (vec![1, 7], 0));
     let short = reader(section).tags("f", |_, _| Ok(true)).unwrap_err();
     assert_eq!(short.kind, DecodeErrorKind::TrailingBytes(2));
-    let twice = reader(&[2, 1, 0, 1, 0]).tags("f", |_, _| Ok(false)).unwrap_err();
-    assert_eq!(twice.kind, DecodeErrorKind::TagOrder(1));
+    let duplicate = reader(&[2, 1, 0, 1, 0]).tags("f", |_, _| Ok(false)).unwrap_err();
+    assert_eq!(duplicate.kind, DecodeErrorKind::TagOrder(1));
 }
 
 #[test]
@@ -78,7 +79,7 @@ fn budget_is_shared_with_tagged_fields() {
 
 proptest! {
     #[test]
-    fn integers_come_back(a: i32, b: i64, c: u32, d: i16, e: f64) {
+    fn integers_round_trip(a: i32, b: i64, c: u32, d: i16, e: f64) {
         let mut writer = Writer::default();
         writer.put_varint(a);
         writer.put_varlong(b);
@@ -95,7 +96,7 @@ proptest! {
     }
 
     #[test]
-    fn no_input_panics(bytes: Vec<u8>, calls in prop::collection::vec(0_u8..12, 1..20)) {
+    fn arbitrary_input_never_panics(bytes: Vec<u8>, calls in prop::collection::vec(0_u8..12, 1..20)) {
         let mut input = Reader::new(Bytes::from(bytes));
         for call in calls {
             match call {

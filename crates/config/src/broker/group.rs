@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{protection::kafkas_own, reader::Reader};
+use crate::{reader::Reader, security_checks::kafka_class_name};
 
 /// Configuration of the group coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,29 +62,29 @@ pub struct Bounded {
 }
 
 impl Bounded {
-    pub(super) fn read(r: &Reader<'_>, kind: &str, what: &str) -> Self {
+    pub(super) fn read(r: &Reader<'_>, group_type: &str, setting: &str) -> Self {
         Self {
-            value: r.millis(&format!("group.{kind}.{what}.ms")),
-            min: r.millis(&format!("group.{kind}.min.{what}.ms")),
-            max: r.millis(&format!("group.{kind}.max.{what}.ms")),
+            value: r.millis(&format!("group.{group_type}.{setting}.ms")),
+            min: r.millis(&format!("group.{group_type}.min.{setting}.ms")),
+            max: r.millis(&format!("group.{group_type}.max.{setting}.ms")),
         }
     }
 
     /// Clamps a group's override to the bounds.
-    pub fn within(&self, own: Duration) -> Duration {
-        own.min(self.max).max(self.min)
+    pub fn within(&self, group_override: Duration) -> Duration {
+        group_override.min(self.max).max(self.min)
     }
 
     /// The effective duration, given a group's optional override in milliseconds.
-    pub fn or_own(&self, own: Option<&str>) -> Duration {
-        let millis = own.and_then(|text| text.trim().parse().ok());
+    pub fn or_own(&self, group_override: Option<&str>) -> Duration {
+        let millis = group_override.and_then(|text| text.trim().parse().ok());
         millis.map_or(self.value, |millis| self.within(Duration::from_millis(millis)))
     }
 }
 
 /// Resolves an assignor by name or by class name, which was the only form before Kafka 4.0.
-fn assignor(name: &str) -> Option<&'static str> {
-    match kafkas_own(name).unwrap_or(name) {
+fn resolve_assignor(name: &str) -> Option<&'static str> {
+    match kafka_class_name(name).unwrap_or(name) {
         "uniform" | "UniformAssignor" => Some("uniform"),
         "range" | "RangeAssignor" => Some("range"),
         _ => None,
@@ -93,14 +93,14 @@ fn assignor(name: &str) -> Option<&'static str> {
 
 impl ConsumerGroups {
     fn read(r: &mut Reader<'_>) -> Self {
-        let listed = r.list("group.consumer.assignors");
+        let configured = r.list("group.consumer.assignors");
         let mut assignors: Vec<String> = Vec::new();
-        for name in listed.iter().filter_map(|name| assignor(name)) {
-            if !assignors.iter().any(|known| known == name) {
+        for name in configured.iter().filter_map(|name| resolve_assignor(name)) {
+            if !assignors.iter().any(|existing| existing == name) {
                 assignors.push(name.to_owned());
             }
         }
-        let all_known = listed.iter().all(|name| assignor(name).is_some());
+        let all_known = configured.iter().all(|name| resolve_assignor(name).is_some());
         r.require(!assignors.is_empty() && all_known, || {
             "group.consumer.assignors must list one or more of the supported assignors: uniform, range".to_owned()
         });

@@ -33,9 +33,9 @@ impl HttpConfig {
     pub(super) fn read(r: &mut Reader<'_>) -> Self {
         Self {
             user: r.text("ottla.http.user").unwrap_or_default(),
-            password: secret(r, "ottla.http.password"),
-            token: secret(r, "ottla.http.token"),
-            tls: tls(r),
+            password: read_secret_source(r, "ottla.http.password"),
+            token: read_secret_source(r, "ottla.http.token"),
+            tls: read_tls_config(r),
         }
     }
 
@@ -46,17 +46,17 @@ impl HttpConfig {
 }
 
 /// Reads the source of a secret from the key `name` or from `{name}.file`.
-fn secret(r: &mut Reader<'_>, name: &str) -> Option<SecretSource> {
-    let key_of_file = format!("{name}.file");
-    let file = r.text(&key_of_file).filter(|path| !path.trim().is_empty());
-    let given = secret_of(r.value(name));
-    r.require(file.is_none() || given.is_none(), || {
-        format!("{name} and {key_of_file} are mutually exclusive: set only one of them")
+fn read_secret_source(r: &mut Reader<'_>, name: &str) -> Option<SecretSource> {
+    let file_key = format!("{name}.file");
+    let file = r.text(&file_key).filter(|path| !path.trim().is_empty());
+    let inline = secret_of(r.value(name));
+    r.require(file.is_none() || inline.is_none(), || {
+        format!("{name} and {file_key} are mutually exclusive: set only one of them")
     });
-    given.map(SecretSource::Given).or_else(|| file.map(SecretSource::File))
+    inline.map(SecretSource::Given).or_else(|| file.map(SecretSource::File))
 }
 
-fn tls(r: &mut Reader<'_>) -> Option<TlsConfig> {
+fn read_tls_config(r: &mut Reader<'_>) -> Option<TlsConfig> {
     let location = r.text("ottla.http.ssl.keystore.location").filter(|path| !path.is_empty());
     let kind = r.text("ottla.http.ssl.keystore.type").unwrap_or_default().to_uppercase();
     let password =

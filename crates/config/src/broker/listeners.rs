@@ -25,8 +25,8 @@ pub struct Roles {
 impl Roles {
     pub(super) fn read(r: &Reader<'_>) -> Self {
         let roles = r.list("process.roles");
-        let has = |role: &str| roles.iter().any(|other| other == role);
-        Self { broker: has("broker"), controller: has("controller") }
+        let has_role = |role: &str| roles.iter().any(|other| other == role);
+        Self { broker: has_role("broker"), controller: has_role("controller") }
     }
 
     /// Whether the node runs in combined mode, as both broker and controller.
@@ -71,28 +71,28 @@ impl Listeners {
     pub(super) fn read(r: &mut Reader<'_>, roles: Roles, id: NodeId, voters: &[Voter]) -> Self {
         let controller_names: Vec<String> =
             r.list("controller.listener.names").iter().map(|name| name.to_uppercase()).collect();
-        let listed = r.list("listeners");
-        let protocols = protocols(r, &controller_names, &listed);
-        let all = endpoints(r, "listeners", &listed, &protocols);
-        distinct_ports(r, &all);
-        let given = r.is_set("advertised.listeners").then(|| {
-            let listed = r.list("advertised.listeners");
-            endpoints(r, "advertised.listeners", &listed, &protocols)
+        let entries = r.list("listeners");
+        let protocols = protocols(r, &controller_names, &entries);
+        let all = parse_listeners(r, "listeners", &entries, &protocols);
+        check_distinct_ports(r, &all);
+        let explicit = r.is_set("advertised.listeners").then(|| {
+            let entries = r.list("advertised.listeners");
+            parse_listeners(r, "advertised.listeners", &entries, &protocols)
         });
         let is_controller = |name: &str| controller_names.iter().any(|other| other == name);
-        let (controller_given, broker_given) = match &given {
-            Some(given) => given.iter().cloned().partition(|l| is_controller(&l.name)),
+        let (controller_advertised, broker_advertised) = match &explicit {
+            Some(explicit) => explicit.iter().cloned().partition(|l| is_controller(&l.name)),
             None => {
                 let broker = all.iter().filter(|l| !is_controller(&l.name)).cloned();
                 (Vec::new(), broker.map(without_wildcard).collect())
             }
         };
         let advertised_controller =
-            advertised_controller(&controller_names, &controller_given, &all, id, voters);
+            advertised_controller(&controller_names, &controller_advertised, &all, id, voters);
         let inter_broker = inter_broker(r, roles, &protocols);
         Self {
             all,
-            advertised: broker_given,
+            advertised: broker_advertised,
             advertised_controller,
             controller_names,
             inter_broker,
@@ -106,7 +106,7 @@ impl Listeners {
 fn protocols(
     r: &mut Reader<'_>,
     controller_names: &[String],
-    listed: &[String],
+    entries: &[String],
 ) -> BTreeMap<String, SecurityProtocol> {
     let name = "listener.security.protocol.map";
     let text = r.text(name).unwrap_or_default();
@@ -121,12 +121,16 @@ fn protocols(
             ))),
         }
     }
-    let secure = |name: &str| {
+    let is_secure = |name: &str| {
         let protocol = SecurityProtocol::parse(name);
         protocol.is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
     };
-    let listed_secure = listed.iter().any(|entry| entry.split(':').next().is_some_and(secure));
-    if !r.is_set(name) && !listed_secure && !controller_names.iter().any(|name| secure(name)) {
+    let has_secure_listener =
+        entries.iter().any(|entry| entry.split(':').next().is_some_and(is_secure));
+    if !r.is_set(name)
+        && !has_secure_listener
+        && !controller_names.iter().any(|name| is_secure(name))
+    {
         for name in controller_names {
             map.entry(name.clone()).or_insert(SecurityProtocol::Plaintext);
         }
@@ -134,14 +138,14 @@ fn protocols(
     map
 }
 
-fn endpoints(
+fn parse_listeners(
     r: &mut Reader<'_>,
     key: &str,
-    listed: &[String],
+    entries: &[String],
     protocols: &BTreeMap<String, SecurityProtocol>,
 ) -> Vec<Listener> {
-    let mut found: Vec<Listener> = Vec::new();
-    for entry in listed {
+    let mut listeners: Vec<Listener> = Vec::new();
+    for entry in entries {
         let Some((name, host, port)) = endpoint(entry) else {
             let reason = "expected NAME://host:port";
             r.problems.push(ConfigError::value(key, entry, reason));
@@ -153,19 +157,19 @@ fn endpoints(
             r.problems.push(ConfigError::value(key, entry, reason));
             continue;
         };
-        r.require(!found.iter().any(|other| other.name == name), || {
-            format!("Each listener must have a different name, {key}: {}", listed.join(","))
+        r.require(!listeners.iter().any(|other| other.name == name), || {
+            format!("Each listener must have a different name, {key}: {}", entries.join(","))
         });
-        found.push(Listener { name, protocol, host, port });
+        listeners.push(Listener { name, protocol, host, port });
     }
-    found
+    listeners
 }
 
 /// Two listeners may share a port only when one is bound to an IPv4 and the other to an IPv6
 /// address. Port 0 may repeat.
-fn distinct_ports(r: &mut Reader<'_>, all: &[Listener]) {
+fn check_distinct_ports(r: &mut Reader<'_>, all: &[Listener]) {
     for (at, listener) in all.iter().enumerate() {
-        let same = |other: &&Listener| other.port == listener.port && other.port != 0;
+        let has_same_port = |other: &&Listener| other.port == listener.port && other.port != 0;
         let families_differ = |other: &Listener| {
             let ip = |l: &Listener| l.host.as_deref().and_then(|host| host.parse::<IpAddr>().ok());
             match (ip(listener), ip(other)) {
@@ -173,8 +177,9 @@ fn distinct_ports(r: &mut Reader<'_>, all: &[Listener]) {
                 _ => false,
             }
         };
-        let clash = all.iter().take(at).filter(same).any(|other| !families_differ(other));
-        r.require(!clash, || {
+        let has_conflict =
+            all.iter().take(at).filter(has_same_port).any(|other| !families_differ(other));
+        r.require(!has_conflict, || {
             format!(
                 "Each listener must have a different port unless exactly one listener has an \
                  IPv4 address and the other IPv6 address, port: {}",
@@ -195,15 +200,15 @@ fn without_wildcard(mut listener: Listener) -> Listener {
 /// is bound to a wildcard address, it advertises this node's address from `controller.quorum.voters`.
 fn advertised_controller(
     names: &[String],
-    given: &[Listener],
+    explicit: &[Listener],
     all: &[Listener],
     id: NodeId,
     voters: &[Voter],
 ) -> Vec<Listener> {
-    let mut found = Vec::new();
+    let mut listeners = Vec::new();
     for (at, name) in names.iter().enumerate() {
-        if let Some(listener) = given.iter().find(|listener| listener.name == *name) {
-            found.push(listener.clone());
+        if let Some(listener) = explicit.iter().find(|listener| listener.name == *name) {
+            listeners.push(listener.clone());
             continue;
         }
         let Some(listener) = all.iter().find(|listener| listener.name == *name) else { continue };
@@ -215,9 +220,9 @@ fn advertised_controller(
                 listener.port = voter.address.port;
             }
         }
-        found.push(listener);
+        listeners.push(listener);
     }
-    found
+    listeners
 }
 
 fn inter_broker(

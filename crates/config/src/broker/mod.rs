@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use ottla_types::{HostPort, NodeId};
 
-pub(crate) use topic::inherited;
+pub(crate) use topic::inherited_value;
 
 pub use group::{Bounded, ConsumerGroups, GroupConfig, OffsetsTopic};
 pub use http::{HttpConfig, SecretSource};
@@ -323,7 +323,7 @@ impl BrokerConfig {
         let node_id = i32::try_from(r.number("node.id")).ok().and_then(NodeId::from_wire);
         let node_id = node_id.unwrap_or(NodeId(0));
         let (topic_defaults, _) = TopicConfig::resolve(texts, &Texts::new());
-        let idle = Duration::from_millis(1);
+        let min_interval = Duration::from_millis(1);
         let validation = match r.text("ottla.produce.validation").as_deref() {
             Some("records") => ProduceValidation::Records,
             _ => ProduceValidation::Header,
@@ -351,7 +351,7 @@ impl BrokerConfig {
                 describe_partitions_max: r.count("max.request.partition.size.limit"),
             },
             lifecycle: LifecycleConfig {
-                heartbeat_interval: r.millis("broker.heartbeat.interval.ms").max(idle),
+                heartbeat_interval: r.millis("broker.heartbeat.interval.ms").max(min_interval),
                 directory_failure_timeout: r.millis("log.dir.failure.timeout.ms"),
                 session_timeout: r.millis("broker.session.timeout.ms"),
                 registration_timeout: r.millis("initial.broker.registration.timeout.ms"),
@@ -512,7 +512,7 @@ impl TopicPolicy {
 
 impl ControllerConfig {
     fn read(r: &Reader<'_>) -> Self {
-        let nonzero = |time: Duration| (!time.is_zero()).then_some(time);
+        let nonzero = |duration: Duration| (!duration.is_zero()).then_some(duration);
         let segment_bytes = if r.number_or_null("internal.metadata.log.segment.bytes").is_some() {
             r.count("internal.metadata.log.segment.bytes")
         } else {

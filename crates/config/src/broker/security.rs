@@ -10,9 +10,9 @@ use ottla_types::Secret;
 use super::{Listeners, Roles};
 use crate::{
     address::SecurityProtocol,
-    protection::{UNSECURED_TOKENS, kafkas_own},
     reader::Reader,
     revocation::RevocationConfig,
+    security_checks::{UNSECURED_TOKEN_HANDLER, kafka_class_name},
     table,
     value::Value,
 };
@@ -170,14 +170,14 @@ impl SecurityConfig {
         // A controller never connects to a broker.
         let inter_broker = roles.broker.then_some(&listeners.inter_broker);
         let others = listeners.controller_names.iter().chain(inter_broker);
-        let protected = own.chain(others).filter_map(|name| {
+        let secured = own.chain(others).filter_map(|name| {
             let protocol = *listeners.protocols.get(name)?;
-            let keys = Keys { r, listener: name.to_lowercase() };
+            let keys = ListenerKeys { r, listener: name.to_lowercase() };
             (protocol != SecurityProtocol::Plaintext)
                 .then(|| (name.clone(), ListenerSecurity::read(&keys, protocol)))
         });
         Self {
-            listeners: protected.collect(),
+            listeners: secured.collect(),
             inter_broker_mechanism: r
                 .text("sasl.mechanism.inter.broker.protocol")
                 .unwrap_or_default(),
@@ -195,18 +195,18 @@ impl SecurityConfig {
 }
 
 /// Reads configs with one listener's overrides applied.
-struct Keys<'a> {
+struct ListenerKeys<'a> {
     r: &'a Reader<'a>,
     /// The listener name in lower case.
     listener: String,
 }
 
-impl Keys<'_> {
+impl ListenerKeys<'_> {
     /// The value of `listener.name.X.KEY`, or of `KEY`.
     fn value(&self, name: &str) -> Value {
-        let own = format!("listener.name.{}.{name}", self.listener);
-        let set = self.r.texts().get(&own);
-        let parsed = set.and_then(|text| table::broker_key(name)?.parse(text).ok());
+        let listener_key = format!("listener.name.{}.{name}", self.listener);
+        let raw = self.r.texts().get(&listener_key);
+        let parsed = raw.and_then(|text| table::broker_key(name)?.parse(text).ok());
         parsed.unwrap_or_else(|| self.r.value(name))
     }
 
@@ -240,23 +240,23 @@ impl Keys<'_> {
     }
 
     /// Like [`Self::value`], but an override for the OAUTHBEARER mechanism takes precedence.
-    fn of_tokens(&self, name: &str) -> Value {
+    fn oauth_value(&self, name: &str) -> Value {
         let key = table::broker_key(name);
-        let set = self.of_mechanism("OAUTHBEARER", name);
-        set.and_then(|text| key?.parse(text).ok()).unwrap_or_else(|| self.value(name))
+        let raw = self.mechanism_value("OAUTHBEARER", name);
+        raw.and_then(|text| key?.parse(text).ok()).unwrap_or_else(|| self.value(name))
     }
 
     /// The raw value of a per-mechanism key, falling back to the listener's value and then the unprefixed key.
-    fn of_mechanism(&self, mechanism: &str, name: &str) -> Option<&str> {
+    fn mechanism_value(&self, mechanism: &str, name: &str) -> Option<&str> {
         let (listener, mechanism) = (&self.listener, mechanism.to_lowercase());
-        let own = format!("listener.name.{listener}.{mechanism}.{name}");
-        let names = [own, format!("listener.name.{listener}.{name}"), name.to_owned()];
+        let mechanism_key = format!("listener.name.{listener}.{mechanism}.{name}");
+        let names = [mechanism_key, format!("listener.name.{listener}.{name}"), name.to_owned()];
         names.iter().find_map(|name| self.r.texts().get(name)).map(String::as_str)
     }
 }
 
 impl ListenerSecurity {
-    fn read(keys: &Keys<'_>, protocol: SecurityProtocol) -> Self {
+    fn read(keys: &ListenerKeys<'_>, protocol: SecurityProtocol) -> Self {
         let mut tls = TlsConfig::read(keys);
         // KIP-684: the key without a prefix is for SSL listeners only.
         let own = format!("listener.name.{}.ssl.client.auth", keys.listener);
@@ -268,7 +268,7 @@ impl ListenerSecurity {
 }
 
 impl TlsConfig {
-    fn read(keys: &Keys<'_>) -> Self {
+    fn read(keys: &ListenerKeys<'_>) -> Self {
         let store = |part: &str, certificates: &str| {
             let location = keys.text(&format!("ssl.{part}.location"));
             let kind = keys.text(&format!("ssl.{part}.type")).unwrap_or_default().to_uppercase();
@@ -300,7 +300,7 @@ impl TlsConfig {
 }
 
 impl SaslConfig {
-    fn read(keys: &Keys<'_>) -> Self {
+    fn read(keys: &ListenerKeys<'_>) -> Self {
         let mechanisms = keys.list("sasl.enabled.mechanisms");
         let mechanisms: Vec<String> = mechanisms.iter().map(|name| name.to_uppercase()).collect();
         // Outbound connections may use mechanisms that this node does not enable on its own listeners.
@@ -308,11 +308,11 @@ impl SaslConfig {
         let used = own.iter().filter_map(|name| Some(keys.r.text(name)?.to_uppercase()));
         let all: Vec<String> = mechanisms.iter().cloned().chain(used).collect();
         let jaas = all.iter().filter_map(|mechanism| {
-            let text = keys.of_mechanism(mechanism, "sasl.jaas.config")?;
+            let text = keys.mechanism_value(mechanism, "sasl.jaas.config")?;
             Some((mechanism.clone(), Secret::from(text)))
         });
         let max_reauth = mechanisms.iter().filter_map(|mechanism| {
-            let text = keys.of_mechanism(mechanism, "connections.max.reauth.ms")?;
+            let text = keys.mechanism_value(mechanism, "connections.max.reauth.ms")?;
             let time = text.trim().parse().ok().filter(|time| 0 < *time)?;
             Some((mechanism.clone(), Duration::from_millis(time)))
         });
@@ -335,12 +335,12 @@ impl SaslConfig {
 }
 
 /// The settings with which a node obtains its own OAuth tokens.
-fn own_tokens(keys: &Keys<'_>) -> BTreeMap<String, Secret> {
-    let is_meant =
+fn own_tokens(keys: &ListenerKeys<'_>) -> BTreeMap<String, Secret> {
+    let is_oauth_key =
         |name: &str| name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.");
     let names = keys.r.texts().keys().map(|name| table::listener_base(name).unwrap_or(name));
-    let found = names.filter(|name| is_meant(name)).filter_map(|name| {
-        let text = keys.of_mechanism("OAUTHBEARER", name)?.trim();
+    let found = names.filter(|name| is_oauth_key(name)).filter_map(|name| {
+        let text = keys.mechanism_value("OAUTHBEARER", name)?.trim();
         (!text.is_empty()).then(|| (name.to_owned(), Secret::from(text)))
     });
     let fetches = RevocationConfig::of_listener(keys.r.texts(), &keys.listener).fetches;
@@ -350,28 +350,28 @@ fn own_tokens(keys: &Keys<'_>) -> BTreeMap<String, Secret> {
 impl IssuerConfig {
     /// Returns the provider if Kafka's validator class for signed tokens or a JWKS URL is configured. An explicit
     /// unsecured validator class overrides the URL, which may be intended for other listeners.
-    fn read(keys: &Keys<'_>) -> Option<Self> {
-        let text = |name: &str| match keys.of_tokens(name) {
+    fn read(keys: &ListenerKeys<'_>) -> Option<Self> {
+        let text = |name: &str| match keys.oauth_value(name) {
             Value::Text(text) => Some(text.trim().to_owned()).filter(|text| !text.is_empty()),
             _ => None,
         };
-        let number = |name: &str| match keys.of_tokens(name) {
+        let number = |name: &str| match keys.oauth_value(name) {
             Value::Number(number) => u64::try_from(number).unwrap_or(0),
             _ => 0,
         };
         let millis = |name: &str| Duration::from_millis(number(name));
         let keys_url = text("sasl.oauthbearer.jwks.endpoint.url");
         let class = text("sasl.server.callback.handler.class");
-        let is_wanted = match class.as_deref().and_then(kafkas_own) {
-            Some(class) => class != UNSECURED_TOKENS,
+        let is_enabled = match class.as_deref().and_then(kafka_class_name) {
+            Some(class) => class != UNSECURED_TOKEN_HANDLER,
             None => keys_url.is_some(),
         };
-        is_wanted.then(|| Self {
+        is_enabled.then(|| Self {
             keys_url: keys_url.unwrap_or_default(),
             refresh: millis("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
             retry_first: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms"),
             retry_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms"),
-            audiences: match keys.of_tokens("sasl.oauthbearer.expected.audience") {
+            audiences: match keys.oauth_value("sasl.oauthbearer.expected.audience") {
                 Value::List(entries) => entries,
                 _ => Vec::new(),
             },
@@ -428,12 +428,12 @@ mod tests {
     use super::*;
     use crate::settings::Texts;
 
-    fn read(more: &str) -> SecurityConfig {
+    fn read(extra_props: &str) -> SecurityConfig {
         let base = "process.roles=broker\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
                     controller.quorum.voters=2@c:9093\nlisteners=SASL_SSL://:9092,IN://:9094\n\
                     inter.broker.listener.name=IN\n\
                     listener.security.protocol.map=SASL_SSL:SASL_SSL,IN:SSL,CONTROLLER:PLAINTEXT\n";
-        let texts: Texts = format!("{base}{more}")
+        let texts: Texts = format!("{base}{extra_props}")
             .lines()
             .filter_map(|line| line.split_once('='))
             .map(|(name, text)| (name.to_owned(), text.to_owned()))
@@ -447,29 +447,29 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_has_its_own_keys_before_the_common_ones() {
+    fn listener_prefixed_keys_override_unprefixed_keys() {
         let config = read(
             "ssl.keystore.location=/all.p12\nssl.keystore.type=pkcs12\nssl.client.auth=required\n\
              listener.name.sasl_ssl.ssl.keystore.location=/clients.pem\n\
              listener.name.sasl_ssl.ssl.keystore.type=PEM\nssl.endpoint.identification.algorithm=",
         );
         assert_eq!(config.listeners.keys().collect::<Vec<_>>(), ["IN", "SASL_SSL"]);
-        let (inner, outer) = (&config.listeners["IN"].tls, &config.listeners["SASL_SSL"].tls);
-        assert_eq!(inner.key_store.location.as_deref(), Some("/all.p12"));
+        let (internal, external) = (&config.listeners["IN"].tls, &config.listeners["SASL_SSL"].tls);
+        assert_eq!(internal.key_store.location.as_deref(), Some("/all.p12"));
         assert_eq!(
-            (inner.key_store.kind.as_str(), inner.client_auth),
+            (internal.key_store.kind.as_str(), internal.client_auth),
             ("PKCS12", ClientAuth::Required)
         );
-        assert_eq!(outer.key_store.location.as_deref(), Some("/clients.pem"));
-        assert_eq!((outer.key_store.kind.as_str(), outer.checks_host), ("PEM", false));
-        assert_eq!(outer.client_auth, ClientAuth::None, "KIP-684");
-        let own = read("listener.name.sasl_ssl.ssl.client.auth=required");
-        assert_eq!(own.listeners["SASL_SSL"].tls.client_auth, ClientAuth::Required);
+        assert_eq!(external.key_store.location.as_deref(), Some("/clients.pem"));
+        assert_eq!((external.key_store.kind.as_str(), external.checks_host), ("PEM", false));
+        assert_eq!(external.client_auth, ClientAuth::None, "KIP-684");
+        let overridden = read("listener.name.sasl_ssl.ssl.client.auth=required");
+        assert_eq!(overridden.listeners["SASL_SSL"].tls.client_auth, ClientAuth::Required);
         assert_eq!(config.protocol("CONTROLLER"), SecurityProtocol::Plaintext);
     }
 
     #[test]
-    fn a_mechanism_has_its_own_login_lines() {
+    fn jaas_config_is_read_per_mechanism() {
         let config = read(
             "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512\nsasl.jaas.config=common\n\
              sasl.mechanism.inter.broker.protocol=PLAIN\n\
@@ -485,11 +485,11 @@ mod tests {
     }
 
     #[test]
-    fn signed_tokens_are_wanted_where_keys_or_kafkas_class_are_set() {
+    fn jwks_url_or_validator_class_enables_signed_tokens() {
         let handler = "listener.name.sasl_ssl.oauthbearer.sasl.server.callback.handler.class=\
                        org.apache.kafka.common.security.oauthbearer";
-        let issuer = |more: &str| {
-            let config = read(&format!("sasl.enabled.mechanisms=OAUTHBEARER\n{more}"));
+        let issuer = |extra_props: &str| {
+            let config = read(&format!("sasl.enabled.mechanisms=OAUTHBEARER\n{extra_props}"));
             config.listeners["SASL_SSL"].sasl.issuer.clone()
         };
         assert_eq!(issuer(""), None);
@@ -516,14 +516,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_settings_for_its_own_tokens() {
+    fn oauth_login_settings_are_read_per_listener() {
         let config = read(
             "sasl.oauthbearer.client.credentials.client.secret=hush\n\
              sasl.login.retry.backoff.ms=5\nsasl.oauthbearer.scope=\n\
              listener.name.in.oauthbearer.sasl.oauthbearer.token.endpoint.url=https://login/token",
         );
-        let own = &config.listeners["IN"].sasl.own_tokens;
-        let names: Vec<&str> = own.keys().map(String::as_str).collect();
+        let settings = &config.listeners["IN"].sasl.own_tokens;
+        let names: Vec<&str> = settings.keys().map(String::as_str).collect();
         let secret = "sasl.oauthbearer.client.credentials.client.secret";
         let url = "sasl.oauthbearer.token.endpoint.url";
         assert_eq!(names, ["sasl.login.retry.backoff.ms", secret, url]);
@@ -532,24 +532,24 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_read_and_not_shown() {
+    fn passwords_are_read_but_hidden_in_debug_output() {
         let config = read(
             "ssl.keystore.password=hush1\nssl.key.password=hush2\nssl.truststore.password=\n\
              delegation.token.secret.key=hush3",
         );
         let tls = &config.listeners["IN"].tls;
-        let told =
+        let exposed =
             |secret: &Option<Secret>| secret.as_ref().map(|secret| secret.expose().to_owned());
-        assert_eq!(told(&tls.key_store.password).as_deref(), Some("hush1"));
-        assert_eq!(told(&tls.key_password).as_deref(), Some("hush2"));
-        assert_eq!(told(&tls.trust_store.password), None);
+        assert_eq!(exposed(&tls.key_store.password).as_deref(), Some("hush1"));
+        assert_eq!(exposed(&tls.key_password).as_deref(), Some("hush2"));
+        assert_eq!(exposed(&tls.trust_store.password), None);
         assert_eq!(config.tokens.as_ref().unwrap().secret.expose(), "hush3");
         assert!(!format!("{config:?}").contains("hush"));
         assert_eq!(read("").tokens, None);
     }
 
     #[test]
-    fn there_are_no_rules_without_an_authorizer() {
+    fn authorizer_settings_require_an_authorizer_class() {
         assert_eq!(read("super.users=User:admin").authorizer, None);
         let config =
             read("authorizer.class.name=x.StandardAuthorizer\nsuper.users=User:a;User:b, c");

@@ -30,8 +30,8 @@ pub struct ShareConfig {
     pub dead_letter_prefix: String,
     /// Whether a missing dead letter topic is created.
     pub creates_dead_letter_topics: bool,
-    /// The default, minimum and maximum of each key in [`BOUNDED`].
-    bounded: [[u64; 3]; BOUNDED.len()],
+    /// The default, minimum and maximum of each key in [`BOUNDED_KEYS`].
+    bounded: [[u64; 3]; BOUNDED_KEYS.len()],
 }
 
 /// The settings of one share group.
@@ -75,7 +75,7 @@ pub enum ShareStart {
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Group config keys, without the `share.` prefix, for which the broker defines a default and bounds.
-const BOUNDED: [&str; 6] = [
+const BOUNDED_KEYS: [&str; 6] = [
     "session.timeout.ms",
     "heartbeat.interval.ms",
     "assignment.interval.ms",
@@ -106,19 +106,24 @@ impl ShareConfig {
                 .text("errors.deadletterqueue.topic.name.prefix")
                 .unwrap_or_default(),
             creates_dead_letter_topics: r.flag("errors.deadletterqueue.auto.create.topics.enable"),
-            bounded: BOUNDED.map(bounds),
+            bounded: BOUNDED_KEYS.map(bounds),
         }
     }
 
-    /// The effective settings of a group. `own` looks up the group's override for a key.
-    pub fn of_group<'a>(&self, own: impl Fn(&str) -> Option<&'a str>) -> ShareGroupConfig {
-        let has_dead_letters = own(DEAD_LETTER_TOPIC).is_some_and(|name| !name.trim().is_empty());
-        let own = |key: &str| own(&format!("share.{key}")).map(str::trim);
-        let mut numbers = [0; BOUNDED.len()];
-        for ((number, key), [value, min, max]) in numbers.iter_mut().zip(BOUNDED).zip(self.bounded)
+    /// The effective settings of a group. `group_override` looks up the group's override for a key.
+    pub fn of_group<'a>(
+        &self,
+        group_override: impl Fn(&str) -> Option<&'a str>,
+    ) -> ShareGroupConfig {
+        let has_dead_letters =
+            group_override(DEAD_LETTER_TOPIC).is_some_and(|name| !name.trim().is_empty());
+        let group_override = |key: &str| group_override(&format!("share.{key}")).map(str::trim);
+        let mut numbers = [0; BOUNDED_KEYS.len()];
+        for ((number, key), [value, min, max]) in
+            numbers.iter_mut().zip(BOUNDED_KEYS).zip(self.bounded)
         {
-            let set = own(key).and_then(|text| text.parse().ok());
-            *number = set.map_or(value, |set: u64| set.min(max).max(min));
+            let configured = group_override(key).and_then(|text| text.parse().ok());
+            *number = configured.map_or(value, |configured: u64| configured.min(max).max(min));
         }
         let [session, heartbeat, assignment, lock, deliveries, in_flight] = numbers;
         ShareGroupConfig {
@@ -128,11 +133,11 @@ impl ShareConfig {
             lock: Duration::from_millis(lock),
             deliveries_max: u16::try_from(deliveries).unwrap_or(u16::MAX),
             in_flight_max: u32::try_from(in_flight).unwrap_or(u32::MAX),
-            renews: own("renew.acknowledge.enable")
+            renews: group_override("renew.acknowledge.enable")
                 .is_none_or(|text| text.eq_ignore_ascii_case("true")),
-            read_committed: own("isolation.level") == Some("read_committed"),
+            read_committed: group_override("isolation.level") == Some("read_committed"),
             has_dead_letters,
-            start: own("auto.offset.reset")
+            start: group_override("auto.offset.reset")
                 .and_then(ShareStart::parse)
                 .unwrap_or(ShareStart::Latest),
         }
@@ -163,9 +168,9 @@ fn iso_duration(text: &str) -> Option<Duration> {
         }
     }
     let last = if time.is_empty() { "0" } else { time.strip_suffix('S')? };
-    let (whole, part) = last.split_once('.').unwrap_or((last, "0"));
-    let nanos = number(part)?
-        .checked_mul(10_u64.pow(u32::try_from(9_usize.checked_sub(part.len())?).ok()?))?;
+    let (whole, fraction) = last.split_once('.').unwrap_or((last, "0"));
+    let nanos = number(fraction)?
+        .checked_mul(10_u64.pow(u32::try_from(9_usize.checked_sub(fraction.len())?).ok()?))?;
     Duration::from_secs(seconds.checked_add(number(whole)?)?)
         .checked_add(Duration::from_nanos(nanos))
 }
@@ -175,11 +180,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_add_up_their_parts() {
+    fn iso_durations_sum_their_components() {
         assert_eq!(iso_duration("P1DT2H3M4.5S"), Some(Duration::from_millis(93_784_500)));
         assert_eq!(iso_duration("pt90m"), Some(Duration::from_secs(5400)));
-        for wrong in ["P", "PT", "P1H", "PT1S1M", "PT-1S", "PT1.S", "P999999999999999999D"] {
-            assert_eq!(iso_duration(wrong), None, "{wrong}");
+        for invalid in ["P", "PT", "P1H", "PT1S1M", "PT-1S", "PT1.S", "P999999999999999999D"] {
+            assert_eq!(iso_duration(invalid), None, "{invalid}");
         }
     }
 }

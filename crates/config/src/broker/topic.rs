@@ -141,61 +141,61 @@ impl TopicConfig {
     /// Never fails, because a stored config must not stop a broker: an invalid override is ignored and its error
     /// returned.
     pub fn resolve(broker: &Texts, overrides: &Texts) -> (Self, Vec<ConfigError>) {
-        let mut left_out = Vec::new();
+        let mut ignored = Vec::new();
         let mut value = |name: &str| {
             let Some(key) = table::topic_key(name) else {
                 unreachable!("{name} is not in the table");
             };
             match overrides.get(name).map(|text| key.parse(text)) {
                 Some(Ok(value)) => return value,
-                Some(Err(error)) => left_out.push(error),
+                Some(Err(error)) => ignored.push(error),
                 None => {}
             }
-            let inherited = inherited(key, broker).and_then(|text| key.parse(&text).ok());
+            let inherited = inherited_value(key, broker).and_then(|text| key.parse(&text).ok());
             inherited.unwrap_or_else(|| key.default_value())
         };
-        let config = Self::build(&mut Fields { value: &mut value });
-        (config, left_out)
+        let config = Self::build(&mut TopicValues { value: &mut value });
+        (config, ignored)
     }
 
-    fn build(f: &mut Fields<'_>) -> Self {
+    fn build(f: &mut TopicValues<'_>) -> Self {
         let internal_bytes = f.optional("internal.segment.bytes");
         Self {
             cleanup: f.cleanup(),
             compression: f.compression(),
-            durability: if f.is("ottla.durability", "os") {
+            durability: if f.equals("ottla.durability", "os") {
                 Durability::Os
             } else {
                 Durability::Fsync
             },
-            segment_bytes: internal_bytes.unwrap_or_else(|| f.amount("segment.bytes")),
+            segment_bytes: internal_bytes.unwrap_or_else(|| f.number("segment.bytes")),
             segment_age: f.millis("segment.ms"),
             segment_jitter: f.millis("segment.jitter.ms"),
-            index_bytes: f.amount("segment.index.bytes"),
-            index_interval_bytes: f.amount("index.interval.bytes"),
+            index_bytes: f.number("segment.index.bytes"),
+            index_interval_bytes: f.number("index.interval.bytes"),
             preallocate: f.flag("preallocate"),
-            flush_messages: f.unless_never("flush.messages"),
-            flush_age: f.unless_never("flush.ms").map(Duration::from_millis),
+            flush_messages: f.limit("flush.messages"),
+            flush_age: f.limit("flush.ms").map(Duration::from_millis),
             retention_age: f.optional("retention.ms").map(Duration::from_millis),
             retention_bytes: f.optional("retention.bytes"),
             file_delete_delay: f.millis("file.delete.delay.ms"),
-            message_bytes_max: f.amount("max.message.bytes"),
-            timestamp_type: if f.is("message.timestamp.type", "LogAppendTime") {
+            message_bytes_max: f.number("max.message.bytes"),
+            timestamp_type: if f.equals("message.timestamp.type", "LogAppendTime") {
                 TimestampType::LogAppendTime
             } else {
                 TimestampType::CreateTime
             },
             timestamp_before_max: f
-                .unless_never("message.timestamp.before.max.ms")
+                .limit("message.timestamp.before.max.ms")
                 .map(Duration::from_millis),
             timestamp_after_max: f
-                .unless_never("message.timestamp.after.max.ms")
+                .limit("message.timestamp.after.max.ms")
                 .map(Duration::from_millis),
-            min_insync_replicas: u32::try_from(f.amount("min.insync.replicas")).unwrap_or(1),
+            min_insync_replicas: u32::try_from(f.number("min.insync.replicas")).unwrap_or(1),
             unclean_leader_election: f.flag("unclean.leader.election.enable"),
             tombstone_retention: f.millis("delete.retention.ms"),
             compaction_lag_min: f.millis("min.compaction.lag.ms"),
-            compaction_lag_max: f.unless_never("max.compaction.lag.ms").map(Duration::from_millis),
+            compaction_lag_max: f.limit("max.compaction.lag.ms").map(Duration::from_millis),
             cleanable_ratio_min: f.ratio("min.cleanable.dirty.ratio"),
             leader_throttled: f.throttled("leader.replication.throttled.replicas"),
             follower_throttled: f.throttled("follower.replication.throttled.replicas"),
@@ -215,7 +215,7 @@ impl TopicConfig {
 pub fn effective_topic_texts(broker: &Texts, overrides: &Texts) -> Texts {
     let mut texts = Texts::new();
     for key in table::TOPIC {
-        let text = overrides.get(key.name).cloned().or_else(|| inherited(key, broker));
+        let text = overrides.get(key.name).cloned().or_else(|| inherited_value(key, broker));
         if let Some(text) = text.or_else(|| key.default_text().map(str::to_owned)) {
             texts.insert(key.name.to_owned(), text);
         }
@@ -224,11 +224,12 @@ pub fn effective_topic_texts(broker: &Texts, overrides: &Texts) -> Texts {
 }
 
 /// The raw value that a topic or group config inherits from the broker, converted to that config's unit.
-pub(crate) fn inherited(key: &Key, broker: &Texts) -> Option<String> {
-    let set = |synonym: &crate::key::Synonym| Some((broker.get(synonym.name)?, synonym.convert));
-    let (text, convert) = key.synonyms.iter().find_map(set)?;
+pub(crate) fn inherited_value(key: &Key, broker: &Texts) -> Option<String> {
+    let lookup_synonym =
+        |synonym: &crate::key::Synonym| Some((broker.get(synonym.name)?, synonym.convert));
+    let (text, convert) = key.synonyms.iter().find_map(lookup_synonym)?;
     let unit = match convert {
-        Convert::Same => return Some(at_least_unlimited(key.name, text)),
+        Convert::Same => return Some(normalize_negative_retention(key.name, text)),
         Convert::Hours => 3_600_000,
         Convert::Minutes => 60_000,
     };
@@ -238,18 +239,18 @@ pub(crate) fn inherited(key: &Key, broker: &Texts) -> Option<String> {
 }
 
 /// Any negative `log.retention.ms` means unlimited, but `retention.ms` allows only -1.
-fn at_least_unlimited(name: &str, text: &str) -> String {
+fn normalize_negative_retention(name: &str, text: &str) -> String {
     match text.trim().parse::<i64>() {
         Ok(number) if number < 0 && name == "retention.ms" => "-1".to_owned(),
         _ => text.to_owned(),
     }
 }
 
-struct Fields<'a> {
+struct TopicValues<'a> {
     value: &'a mut dyn FnMut(&str) -> Value,
 }
 
-impl Fields<'_> {
+impl TopicValues<'_> {
     /// Reads a number; `None` if it is negative or null.
     fn optional(&mut self, name: &str) -> Option<u64> {
         match (self.value)(name) {
@@ -258,16 +259,16 @@ impl Fields<'_> {
         }
     }
 
-    fn amount(&mut self, name: &str) -> u64 {
+    fn number(&mut self, name: &str) -> u64 {
         self.optional(name).unwrap_or(0)
     }
 
     fn millis(&mut self, name: &str) -> Duration {
-        Duration::from_millis(self.amount(name))
+        Duration::from_millis(self.number(name))
     }
 
     /// Reads a number; `None` if it is `i64::MAX`, which Kafka uses for "never".
-    fn unless_never(&mut self, name: &str) -> Option<u64> {
+    fn limit(&mut self, name: &str) -> Option<u64> {
         self.optional(name).filter(|number| *number < i64::MAX.unsigned_abs())
     }
 
@@ -275,8 +276,8 @@ impl Fields<'_> {
         matches!((self.value)(name), Value::Bool(true))
     }
 
-    fn is(&mut self, name: &str, word: &str) -> bool {
-        matches!((self.value)(name), Value::Text(text) if text == word)
+    fn equals(&mut self, name: &str, expected: &str) -> bool {
+        matches!((self.value)(name), Value::Text(text) if text == expected)
     }
 
     fn ratio(&mut self, name: &str) -> f64 {
@@ -297,8 +298,8 @@ impl Fields<'_> {
         let Value::List(policies) = (self.value)("cleanup.policy") else {
             return CleanupPolicy { delete: true, compact: false };
         };
-        let has = |word: &str| policies.iter().any(|policy| policy == word);
-        CleanupPolicy { delete: has("delete"), compact: has("compact") }
+        let has_policy = |name: &str| policies.iter().any(|policy| policy == name);
+        CleanupPolicy { delete: has_policy("delete"), compact: has_policy("compact") }
     }
 
     fn throttled(&mut self, name: &str) -> ThrottledReplicas {
@@ -334,31 +335,31 @@ impl Fields<'_> {
 mod tests {
     use super::*;
 
-    fn texts(script: &str) -> Texts {
+    fn texts(properties: &str) -> Texts {
         let pair = |line: &str| line.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
-        script.lines().filter_map(pair).collect()
+        properties.lines().filter_map(pair).collect()
     }
 
-    fn check(broker: &str, topic: &str, name: &str) -> String {
+    fn effective_value(broker: &str, topic: &str, name: &str) -> String {
         effective_topic_texts(&texts(broker), &texts(topic)).remove(name).unwrap_or_default()
     }
 
     #[test]
-    fn the_first_synonym_that_is_set_counts() {
-        assert_eq!(check("", "", "retention.ms"), "604800000");
-        assert_eq!(check("log.retention.hours=1", "", "retention.ms"), "3600000");
+    fn first_configured_synonym_takes_precedence() {
+        assert_eq!(effective_value("", "", "retention.ms"), "604800000");
+        assert_eq!(effective_value("log.retention.hours=1", "", "retention.ms"), "3600000");
         let two = "log.retention.hours=1\nlog.retention.minutes=2";
-        assert_eq!(check(two, "", "retention.ms"), "120000");
-        assert_eq!(check("log.retention.ms=-5", "", "retention.ms"), "-1");
-        assert_eq!(check("log.retention.hours=-1", "", "retention.ms"), "-1");
-        assert_eq!(check("log.retention.hours=1", "retention.ms=9", "retention.ms"), "9");
-        assert_eq!(check("log.flush.scheduler.interval.ms=7", "", "flush.ms"), "7");
-        assert_eq!(check("message.max.bytes=10", "", "max.message.bytes"), "10");
-        assert_eq!(check("log.roll.hours=2", "", "segment.ms"), "7200000");
+        assert_eq!(effective_value(two, "", "retention.ms"), "120000");
+        assert_eq!(effective_value("log.retention.ms=-5", "", "retention.ms"), "-1");
+        assert_eq!(effective_value("log.retention.hours=-1", "", "retention.ms"), "-1");
+        assert_eq!(effective_value("log.retention.hours=1", "retention.ms=9", "retention.ms"), "9");
+        assert_eq!(effective_value("log.flush.scheduler.interval.ms=7", "", "flush.ms"), "7");
+        assert_eq!(effective_value("message.max.bytes=10", "", "max.message.bytes"), "10");
+        assert_eq!(effective_value("log.roll.hours=2", "", "segment.ms"), "7200000");
     }
 
     #[test]
-    fn no_limit_is_none() {
+    fn unlimited_values_resolve_to_none() {
         let (config, _) = TopicConfig::resolve(&Texts::new(), &Texts::new());
         assert_eq!(config.flush_messages, None);
         assert_eq!(config.flush_age, None);
@@ -371,11 +372,11 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_override_is_left_out() {
+    fn invalid_override_is_ignored() {
         let overrides =
             texts("retention.ms=soon\ncompression.type=zstd\ninternal.segment.bytes=99");
-        let (config, left_out) = TopicConfig::resolve(&Texts::new(), &overrides);
-        assert_eq!(left_out.len(), 1);
+        let (config, ignored) = TopicConfig::resolve(&Texts::new(), &overrides);
+        assert_eq!(ignored.len(), 1);
         assert_eq!(config.retention_age, Some(Duration::from_secs(7 * 24 * 3600)));
         assert_eq!(config.compression, Compression::Zstd(3));
         assert_eq!(config.segment_bytes, 99);

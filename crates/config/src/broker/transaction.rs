@@ -30,7 +30,7 @@ pub struct TransactionConfig {
 
 impl TransactionConfig {
     pub(super) fn read(r: &Reader<'_>) -> Self {
-        let interval = |what: &str| r.millis(&format!("transaction.{what}.cleanup.interval.ms"));
+        let interval = |task: &str| r.millis(&format!("transaction.{task}.cleanup.interval.ms"));
         Self {
             timeout_max: r.millis("transaction.max.timeout.ms"),
             id_expiration: r.millis("transactional.id.expiration.ms"),

@@ -9,20 +9,20 @@ use crate::key::{Key, boolean, int, list, long, short, string};
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
     list("group.coordinator.rebalance.protocols").or("classic,consumer,streams").list(&["consumer", "classic", "share", "streams"], false)
-        .meaningless("all implemented group protocols are available, and feature flags enable them")
+        .no_effect("all implemented group protocols are available, and feature flags enable them")
         .doc("The rebalance protocols that are enabled."),
     int("group.coordinator.threads").or("4").at_least(1).high()
-        .meaningless("each partition of the offsets topic has its own driver task")
+        .no_effect("each partition of the offsets topic has its own driver task")
         .doc("The number of group coordinator threads."),
     int("group.coordinator.background.threads").or("2").at_least(1).high()
-        .meaningless("background work runs on the async runtime")
+        .no_effect("background work runs on the async runtime")
         .doc("The number of threads for the group coordinator's background work."),
     int("group.coordinator.append.linger.ms").or("-1").at_least(-1)
-        .meaningless("the records of all pending requests are appended together, without a linger timer")
+        .no_effect("the records of all pending requests are appended together, without a linger timer")
         .doc("The time the group coordinator waits to batch records before writing them; -1 uses an adaptive \
              linger time."),
     int("group.coordinator.cached.buffer.max.bytes").or("1048588").at_least(524_288).cluster_wide()
-        .meaningless("write buffers are not cached")
+        .no_effect("write buffers are not cached")
         .doc("The maximum size of a write buffer that the group coordinator caches for reuse."),
     int("group.initial.rebalance.delay.ms").or("3000")
         .doc("The time an empty classic group waits for more members to join before its first rebalance."),
@@ -100,7 +100,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The maximum number of members in a share group."),
     int("group.share.max.share.sessions").or("2000").at_least(1)
         .doc("The maximum number of share sessions on a broker."),
-    list("group.share.assignors").or("simple").list(&[], false).meaningless("simple is the only assignor")
+    list("group.share.assignors").or("simple").list(&[], false).no_effect("simple is the only assignor")
         .doc("The assignor for share groups."),
     int("group.share.delivery.count.limit").or("5").between(2, 10)
         .doc("The maximum number of delivery attempts for a record before it is archived."),
@@ -123,16 +123,16 @@ pub(super) const KEYS: &[Key] = &[
     int("group.share.initialize.retry.interval.ms").or("30000").at_least(1).low().internal()
         .doc("The time to wait before retrying a failed initialization of share group state."),
     string("group.share.persister.class.name").or("org.apache.kafka.server.share.persister.DefaultStatePersister").internal()
-        .meaningless("share state is always stored in the share state topic")
+        .no_effect("share state is always stored in the share state topic")
         .doc("The Java class that persists share group state."),
-    int("share.coordinator.threads").or("1").at_least(1).meaningless("each request is handled on its connection's thread")
+    int("share.coordinator.threads").or("1").at_least(1).no_effect("each request is handled on its connection's thread")
         .doc("The number of share coordinator threads."),
     int("share.coordinator.append.linger.ms").or("-1").at_least(-1)
-        .meaningless("pending records are written together, without a linger timer")
+        .no_effect("pending records are written together, without a linger timer")
         .doc("The time the share coordinator waits to batch records before writing them; -1 uses an adaptive \
              linger time."),
     int("share.coordinator.cached.buffer.max.bytes").or("1048588").at_least(524_288).cluster_wide()
-        .meaningless("write buffers are not cached")
+        .no_effect("write buffers are not cached")
         .doc("The maximum size of a write buffer that the share coordinator caches for reuse."),
     int("share.coordinator.load.buffer.size").or("5242880").at_least(1).high()
         .doc("The read buffer size, in bytes, for loading state from the share state topic."),

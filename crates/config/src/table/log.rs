@@ -20,7 +20,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The number of threads per log directory that recover partitions, and the segments within a \
              partition, at startup."),
     int("num.replica.alter.log.dirs.threads").null().high()
-        .meaningless("a single thread moves replicas one at a time, throttled by replica.alter.log.dirs.io.max.bytes.per.second")
+        .no_effect("a single thread moves replicas one at a time, throttled by replica.alter.log.dirs.io.max.bytes.per.second")
         .doc("The number of threads that move replicas between log directories. If not set, one per directory."),
     boolean("auto.create.topics.enable").or("true").high()
         .doc("Whether a topic is created automatically when a client requests one that does not exist."),
@@ -30,9 +30,9 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The default number of partitions for a new topic."),
     int("default.replication.factor").or("1")
         .doc("The default replication factor for a new topic."),
-    class("create.topic.policy.class.name").null().low().refused("policy plug-ins")
+    class("create.topic.policy.class.name").null().low().unsupported("policy plug-ins")
         .doc("The Java class that validates topic creation requests."),
-    class("alter.config.policy.class.name").null().low().refused("policy plug-ins")
+    class("alter.config.policy.class.name").null().low().unsupported("policy plug-ins")
         .doc("The Java class that validates config changes."),
     int("message.max.bytes").or("1048588").at_least(0).high().cluster_wide()
         .doc("The maximum size of a record batch, after compression, that the broker accepts."),
@@ -41,7 +41,7 @@ pub(super) const KEYS: &[Key] = &[
     int("compression.gzip.level").or("-1").check(Check::GzipLevel).cluster_wide()
         .doc("The gzip level used when the broker compresses batches; -1 uses the library default."),
     int("compression.lz4.level").or("9").between(1, 17).cluster_wide()
-        .meaningless("lz4 always uses its fast compression level")
+        .no_effect("lz4 always uses its fast compression level")
         .doc("The lz4 level used when the broker compresses batches."),
     int("compression.zstd.level").or("3").between(-131_072, 22).cluster_wide()
         .doc("The zstd level used when the broker compresses batches."),
@@ -85,7 +85,7 @@ pub(super) const KEYS: &[Key] = &[
     int("log.flush.offset.checkpoint.interval.ms").or("60000").at_least(0).high()
         .doc("The interval at which each log directory's recovery points are checkpointed."),
     int("log.flush.start.offset.checkpoint.interval.ms").or("60000").at_least(0).high()
-        .meaningless("log start offsets are checkpointed with the recovery points; see log.flush.offset.checkpoint.interval.ms")
+        .no_effect("log start offsets are checkpointed with the recovery points; see log.flush.offset.checkpoint.interval.ms")
         .doc("The interval at which each log directory's log start offsets are checkpointed."),
     long("log.segment.delete.delay.ms").or("60000").at_least(0).high().cluster_wide()
         .doc("The time a deleted segment remains on disk, with the .deleted suffix, before its files are removed."),
@@ -135,6 +135,6 @@ pub(super) const KEYS: &[Key] = &[
     int("producer.id.expiration.ms").or("86400000").at_least(1).low().cluster_wide()
         .doc("The idle time after which a producer id and its sequence state expire."),
     int("producer.id.expiration.check.interval.ms").or("600000").at_least(1).low().internal()
-        .meaningless("producer ids are expired during the retention check; see log.retention.check.interval.ms")
+        .no_effect("producer ids are expired during the retention check; see log.retention.check.interval.ms")
         .doc("The interval between checks for expired producer ids."),
 ];

@@ -8,7 +8,7 @@ mod group;
 mod log;
 mod network;
 mod node;
-mod own;
+mod ottla;
 mod quota;
 mod remote;
 mod replication;
@@ -30,7 +30,7 @@ pub struct Area {
 
 /// Broker and controller keys by area.
 pub const BROKER: &[Area] = &[
-    Area { title: "Ottla-specific configs", keys: own::KEYS },
+    Area { title: "Ottla-specific configs", keys: ottla::KEYS },
     Area { title: "Node, quorum and metadata log", keys: node::KEYS },
     Area { title: "Listeners and connections", keys: network::KEYS },
     Area { title: "Directories, topics and logs", keys: log::KEYS },
@@ -43,7 +43,7 @@ pub const BROKER: &[Area] = &[
 ];
 
 /// Broker keys that can only be set dynamically.
-pub const BROKER_DYNAMIC_ONLY: &[Key] = own::DYNAMIC_ONLY;
+pub const BROKER_DYNAMIC_ONLY: &[Key] = ottla::DYNAMIC_ONLY;
 
 /// Topic configs, sorted by name.
 pub const TOPIC: &[Key] = topic::KEYS;
@@ -82,7 +82,7 @@ pub fn client_metrics_key(name: &str) -> Option<&'static Key> {
 /// Returns `name` and its synonyms in other units, in order of precedence: the first one that is set applies. For
 /// `listener.name.X.KEY`, the unprefixed key comes second.
 pub fn broker_synonyms(name: &str) -> Vec<String> {
-    for family in FAMILIES {
+    for family in UNIT_SYNONYMS {
         if family.contains(&name) {
             return family.iter().map(|member| (*member).to_owned()).collect();
         }
@@ -101,17 +101,17 @@ pub fn listener_base(name: &str) -> Option<&str> {
     let (_, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
     // Only OAUTHBEARER has this many keys; they are valid with or without the mechanism prefix.
     let rest = rest.strip_prefix("oauthbearer.").unwrap_or(rest);
-    let with_mechanism = PER_MECHANISM.iter().find(|key| rest.ends_with(*key));
+    let with_mechanism = PER_MECHANISM_KEYS.iter().find(|key| rest.ends_with(*key));
     Some(with_mechanism.copied().unwrap_or(rest))
 }
 
-pub(crate) const FAMILIES: &[&[&str]] = &[
+pub(crate) const UNIT_SYNONYMS: &[&[&str]] = &[
     &["log.roll.ms", "log.roll.hours"],
     &["log.roll.jitter.ms", "log.roll.jitter.hours"],
     &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
 ];
 
-const PER_MECHANISM: &[&str] = &[
+const PER_MECHANISM_KEYS: &[&str] = &[
     "sasl.jaas.config",
     "sasl.login.callback.handler.class",
     "sasl.login.class",

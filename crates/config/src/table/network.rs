@@ -23,10 +23,10 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The controller listeners that accept super users before ACLs are loaded; all by default. Broker \
              listeners always wait."),
     int("num.network.threads").or("3").at_least(1).high().cluster_wide()
-        .meaningless("each connection is a task on the async runtime")
+        .no_effect("each connection is a task on the async runtime")
         .doc("The number of threads per listener that read requests and write responses."),
     int("queued.max.requests").or("500").at_least(1).high()
-        .meaningless("queued requests are limited by their total size across all connections, not by their number")
+        .no_effect("queued requests are limited by their total size across all connections, not by their number")
         .doc("The number of requests that may be queued before the broker stops reading from sockets."),
     long("queued.max.request.bytes").or("-1")
         .doc("The maximum total size of queued requests on all connections; -1 uses 512 MiB or a quarter of \
@@ -42,7 +42,7 @@ pub(super) const KEYS: &[Key] = &[
     long("socket.connection.setup.timeout.ms").or("10000")
         .doc("The timeout for establishing a connection to another node."),
     long("socket.connection.setup.timeout.max.ms").or("30000")
-        .meaningless("every attempt uses socket.connection.setup.timeout.ms")
+        .no_effect("every attempt uses socket.connection.setup.timeout.ms")
         .doc("The upper limit for the connection setup timeout, which grows after each failed attempt."),
     int("max.connections").or("2147483647").at_least(0).cluster_wide()
         .doc("The maximum number of connections to the broker or, with the listener.name prefix, to one listener."),
@@ -66,15 +66,15 @@ pub(super) const KEYS: &[Key] = &[
     int("max.request.partition.size.limit").or("2000").at_least(1)
         .doc("The maximum number of partitions in one DescribeTopicPartitions response."),
     int("fetch.purgatory.purge.interval.requests").or("1000")
-        .meaningless("completed requests are removed from the purgatory immediately")
+        .no_effect("completed requests are removed from the purgatory immediately")
         .doc("The number of completed Fetch requests after which the purgatory is purged."),
     int("producer.purgatory.purge.interval.requests").or("1000")
-        .meaningless("completed requests are removed from the purgatory immediately")
+        .no_effect("completed requests are removed from the purgatory immediately")
         .doc("The number of completed Produce requests after which the purgatory is purged."),
     int("delete.records.purgatory.purge.interval.requests").or("1")
-        .meaningless("completed requests are removed from the purgatory immediately")
+        .no_effect("completed requests are removed from the purgatory immediately")
         .doc("The number of completed DeleteRecords requests after which the purgatory is purged."),
     int("share.fetch.purgatory.purge.interval.requests").or("1000")
-        .meaningless("completed requests are removed from the purgatory immediately")
+        .no_effect("completed requests are removed from the purgatory immediately")
         .doc("The number of completed ShareFetch requests after which the purgatory is purged."),
 ];

@@ -34,10 +34,10 @@ pub(super) const KEYS: &[Key] = &[
     boolean("controller.quorum.auto.join.enable").or("false").low()
         .doc("Whether a controller that starts as an observer automatically requests to become a voter."),
     int("controller.quorum.append.linger.ms").or("25").at_least(0)
-        .meaningless("the controller proposes one batch for all pending requests, without a linger timer")
+        .no_effect("the controller proposes one batch for all pending requests, without a linger timer")
         .doc("The time the quorum leader waits to batch metadata records before writing them."),
     int("controller.quorum.election.backoff.max.ms").or("1000").at_least(0).high()
-        .meaningless("elections use the raft crate, which retries after a randomized election timeout")
+        .no_effect("elections use the raft crate, which retries after a randomized election timeout")
         .doc("The maximum backoff before a candidate starts a new election after losing one."),
     int("controller.quorum.election.timeout.ms").or("1000").at_least(0).high()
         .doc("The time a candidate waits for votes before it starts a new election."),
@@ -49,18 +49,18 @@ pub(super) const KEYS: &[Key] = &[
     int("controller.quorum.fetch.snapshot.max.bytes").or("1048576").at_least(1).low()
         .doc("The maximum number of bytes of a metadata snapshot in one FetchSnapshot response."),
     int("controller.quorum.request.timeout.ms").or("2000").at_least(0)
-        .meaningless("controllers push updates to each other without waiting for responses, and resend whatever is lost")
+        .no_effect("controllers push updates to each other without waiting for responses, and resend whatever is lost")
         .doc("The time to wait for the response to a quorum request before resending it."),
     int("controller.quorum.retry.backoff.ms").or("20").at_least(0).low()
-        .meaningless("controllers push updates to each other without waiting for responses, and resend whatever is lost")
+        .no_effect("controllers push updates to each other without waiting for responses, and resend whatever is lost")
         .doc("The backoff before retrying a failed quorum request."),
     int("controller.socket.timeout.ms").or("30000")
         .doc("The timeout for a broker's connections to the active controller."),
     long("controller.performance.sample.period.ms").or("60000").at_least(100).internal()
-        .meaningless("event processing times are exported as histograms at /metrics, so there is no periodic report")
+        .no_effect("event processing times are exported as histograms at /metrics, so there is no periodic report")
         .doc("The interval at which the controller logs a report on slow events."),
     long("controller.performance.always.log.threshold.ms").or("2000").at_least(0).internal()
-        .meaningless("event processing times are exported as histograms at /metrics, so there is no periodic report")
+        .no_effect("event processing times are exported as histograms at /metrics, so there is no periodic report")
         .doc("The processing time above which a controller event is always logged."),
     string("metadata.log.dir").null().high()
         .doc("The directory in which the metadata log is stored. If not set, the first directory in log.dirs is used."),
@@ -81,15 +81,15 @@ pub(super) const KEYS: &[Key] = &[
     long("metadata.max.retention.ms").or("604800000").high()
         .doc("How long metadata log segments and snapshots are retained before they are deleted."),
     long("internal.metadata.delete.delay.millis").or("60000").low().internal()
-        .meaningless("obsolete metadata segments and snapshots are unlinked immediately; open files remain readable")
+        .no_effect("obsolete metadata segments and snapshots are unlinked immediately; open files remain readable")
         .doc("The delay before an obsolete metadata log file is removed."),
     int("internal.metadata.log.segment.bytes").null().low().internal()
         .doc("For testing only: overrides metadata.log.segment.bytes without its lower bound."),
     int("internal.metadata.max.batch.size.in.bytes").or("8388608").low().internal()
-        .meaningless("each proposal is one batch, whose size is bounded by the request limits")
+        .no_effect("each proposal is one batch, whose size is bounded by the request limits")
         .doc("The maximum size of a batch in the metadata log."),
     long("server.max.startup.time.ms").or("9223372036854775807").at_least(0).internal()
-        .meaningless("startup takes as long as recovery requires")
+        .no_effect("startup takes as long as recovery requires")
         .doc("The maximum time that startup may take before the process exits."),
     long("leader.imbalance.check.interval.seconds").or("300").at_least(1).high()
         .doc("The interval at which the active controller checks for partitions that are not led by their \
@@ -100,18 +100,18 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The interval at which the active controller checks for leaderless partitions that allow unclean \
              leader election."),
     boolean("unstable.api.versions.enable").or("false").high().internal()
-        .meaningless("only stable API versions are advertised")
+        .no_effect("only stable API versions are advertised")
         .doc("Whether to enable API versions that are still in development."),
     boolean("unstable.feature.versions.enable").or("false").high().internal()
-        .meaningless("only stable feature levels are advertised")
+        .no_effect("only stable feature levels are advertised")
         .doc("Whether to enable feature levels that are still in development."),
     int("request.timeout.ms").or("30000").high()
         .doc("The maximum time this node waits for the response to a request that it sends."),
     int("background.threads").or("10").at_least(1).high().cluster_wide()
-        .meaningless("background work runs on the async runtime, with one task per type of work")
+        .no_effect("background work runs on the async runtime, with one task per type of work")
         .doc("The number of threads for background tasks."),
     int("num.io.threads").or("8").at_least(1).high().cluster_wide()
-        .meaningless("requests are processed on the async runtime's worker threads, one per core")
+        .no_effect("requests are processed on the async runtime's worker threads, one per core")
         .doc("The number of threads that process requests."),
     list("config.providers").or("").list(&[], true).low().cluster_wide()
         .doc("The names of the config providers that references in values may use. The env and file providers \

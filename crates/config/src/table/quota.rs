@@ -17,34 +17,34 @@ pub(super) const KEYS: &[Key] = &[
     int("replication.quota.window.size.seconds").or("1").at_least(1).low()
         .doc("The duration of each sample for replication quotas."),
     int("alter.log.dirs.replication.quota.window.num").or("11").at_least(1).low()
-        .meaningless("moves between log directories are throttled at a steady rate, without sampling")
+        .no_effect("moves between log directories are throttled at a steady rate, without sampling")
         .doc("The number of samples retained for the quota on moves between log directories."),
     int("alter.log.dirs.replication.quota.window.size.seconds").or("1").at_least(1).low()
-        .meaningless("moves between log directories are throttled at a steady rate, without sampling")
+        .no_effect("moves between log directories are throttled at a steady rate, without sampling")
         .doc("The duration of each sample for the quota on moves between log directories."),
     int("controller.quota.window.num").or("11").at_least(1).low()
         .doc("The number of samples retained for controller mutation quotas."),
     int("controller.quota.window.size.seconds").or("1").at_least(1).low()
         .doc("The duration of each sample for controller mutation quotas."),
-    class("client.quota.callback.class").null().low().refused("policy plug-ins")
+    class("client.quota.callback.class").null().low().unsupported("policy plug-ins")
         .doc("The Java class that determines client quotas."),
     list("metric.reporters").or("org.apache.kafka.common.metrics.JmxReporter").list(&[], true).low().cluster_wide()
-        .meaningless("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
+        .no_effect("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
         .doc("The Java classes used as metrics reporters."),
     list("kafka.metrics.reporters").or("").list(&[], true).low()
-        .meaningless("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
+        .no_effect("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
         .doc("The Java classes used as reporters for server (Yammer) metrics."),
     int("kafka.metrics.polling.interval.secs").or("10").at_least(1).low()
-        .meaningless("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
+        .no_effect("Java reporters cannot be loaded; metrics are exposed in Prometheus format")
         .doc("The interval at which Java metrics reporters poll the metrics."),
     int("metrics.num.samples").or("2").at_least(1).low()
-        .meaningless("rates are moving averages over 1, 5 and 15 minutes")
+        .no_effect("rates are moving averages over 1, 5 and 15 minutes")
         .doc("The number of samples retained for computing rates."),
     long("metrics.sample.window.ms").or("30000").at_least(1).low()
-        .meaningless("rates are moving averages over 1, 5 and 15 minutes")
+        .no_effect("rates are moving averages over 1, 5 and 15 minutes")
         .doc("The duration of each sample for computing rates."),
     string("metrics.recording.level").or("INFO").low()
-        .meaningless("all metrics are always recorded, at the cost of one atomic add each")
+        .no_effect("all metrics are always recorded, at the cost of one atomic add each")
         .doc("The level of detail at which metrics are recorded."),
     int("telemetry.max.bytes").or("1048576").at_least(1).low()
         .doc("The maximum size of a telemetry push that the broker accepts from a client."),

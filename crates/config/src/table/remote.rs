@@ -8,7 +8,7 @@ use crate::key::{Check, Key, boolean, double, int, long, string};
 /// Tiered storage.
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
-    boolean("remote.log.storage.system.enable").or("false").refused("tiered storage")
+    boolean("remote.log.storage.system.enable").or("false").unsupported("tiered storage")
         .doc("Whether tiered storage is enabled on this broker."),
     string("remote.log.storage.manager.class.name").null().check(Check::NonEmpty)
         .not_yet("tiered storage")

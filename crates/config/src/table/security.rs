@@ -6,10 +6,10 @@
 use crate::key::{Key, boolean, class, double, int, list, long, password, short, string};
 
 /// The reason the keys of Kafka's ticket renewal thread have no effect.
-const TICKETS: &str = "the system's Kerberos library obtains tickets on demand";
+const NO_TICKET_RENEWAL: &str = "the system's Kerberos library obtains tickets on demand";
 
 /// The unsupported feature that a key requires if it names a class other than Kafka's built-in ones.
-const JAVA_CLASS: &str = "loading Java classes";
+const JAVA_CLASS_LOADING: &str = "loading Java classes";
 
 /// Authorization, TLS, SASL and delegation tokens.
 #[rustfmt::skip] // keep one entry per key
@@ -18,9 +18,9 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The authorizer class that enforces ACLs. If empty, authorization is disabled and all operations \
              are allowed."),
     class("principal.builder.class").or("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder").per_broker()
-        .refused(JAVA_CLASS)
+        .unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that builds a principal from a connection's authenticated identity."),
-    string("security.providers").null().low().refused(JAVA_CLASS)
+    string("security.providers").null().low().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java classes that supply security providers."),
     password("delegation.token.secret.key").null()
         .doc("The secret key used to generate and verify delegation tokens."),
@@ -41,18 +41,18 @@ pub(super) const KEYS: &[Key] = &[
              the listener.name prefix."),
     list("ssl.enabled.protocols").or("TLSv1.2,TLSv1.3").list(&[], true).per_broker()
         .doc("The enabled TLS protocol versions."),
-    string("ssl.protocol").or("TLSv1.3").per_broker().meaningless("it configures Java's TLS implementation")
+    string("ssl.protocol").or("TLSv1.3").per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The preferred TLS protocol version."),
-    string("ssl.provider").null().per_broker().meaningless("TLS always uses rustls with ring and OpenSSL, and is not FIPS-validated")
+    string("ssl.provider").null().per_broker().no_effect("TLS always uses rustls with ring and OpenSSL, and is not FIPS-validated")
         .doc("The Java security provider used for TLS."),
     string("ssl.endpoint.identification.algorithm").or("https").low().per_broker()
         .doc("The algorithm for verifying a server's hostname against its certificate. An empty value disables \
              hostname verification."),
-    class("ssl.engine.factory.class").null().low().per_broker().refused(JAVA_CLASS)
+    class("ssl.engine.factory.class").null().low().per_broker().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that creates TLS engines."),
     password("ssl.key.password").null().per_broker()
         .doc("The password of the private key."),
-    string("ssl.keymanager.algorithm").or("SunX509").per_broker().meaningless("it configures Java's TLS implementation")
+    string("ssl.keymanager.algorithm").or("SunX509").per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The key manager algorithm for TLS connections."),
     password("ssl.keystore.certificate.chain").null().per_broker()
         .doc("The certificate chain in PEM format."),
@@ -66,9 +66,9 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The file format of the key store."),
     string("ssl.principal.mapping.rules").or("DEFAULT").low()
         .doc("The rules that map a client certificate's distinguished name to a principal name."),
-    string("ssl.secure.random.implementation").null().low().per_broker().meaningless("it configures Java's TLS implementation")
+    string("ssl.secure.random.implementation").null().low().per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The random number generator used for TLS."),
-    string("ssl.trustmanager.algorithm").or("PKIX").per_broker().meaningless("it configures Java's TLS implementation")
+    string("ssl.trustmanager.algorithm").or("PKIX").per_broker().no_effect("it configures Java's TLS implementation")
         .doc("The trust manager algorithm for TLS connections."),
     password("ssl.truststore.certificates").null().per_broker()
         .doc("The trusted certificates in PEM format."),
@@ -86,15 +86,15 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The SASL mechanism used for communication with controllers."),
     password("sasl.jaas.config").null().per_broker()
         .doc("The JAAS login module and its options."),
-    class("sasl.client.callback.handler.class").null().refused(JAVA_CLASS)
+    class("sasl.client.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that handles client-side SASL callbacks."),
-    class("sasl.server.callback.handler.class").null().refused(JAVA_CLASS)
+    class("sasl.server.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that handles server-side SASL callbacks. Kafka's OAUTHBEARER handlers are built in."),
     int("sasl.server.max.receive.size").or("524288")
         .doc("The maximum size of a SASL message that the broker accepts."),
-    class("sasl.login.callback.handler.class").null().refused(JAVA_CLASS)
+    class("sasl.login.callback.handler.class").null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that handles SASL login callbacks. Kafka's OAUTHBEARER handlers are built in."),
-    class("sasl.login.class").null().refused(JAVA_CLASS)
+    class("sasl.login.class").null().unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that performs the SASL login."),
     int("sasl.login.connect.timeout.ms").null().low()
         .doc("The timeout for connecting to the identity provider."),
@@ -113,17 +113,17 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The initial backoff between login attempts to the identity provider. It doubles after each failure."),
     long("sasl.login.retry.backoff.max.ms").or("10000").low()
         .doc("The total time allowed for login attempts to the identity provider, which also caps the backoff."),
-    string("sasl.kerberos.kinit.cmd").or("/usr/bin/kinit").per_broker().meaningless(TICKETS)
+    string("sasl.kerberos.kinit.cmd").or("/usr/bin/kinit").per_broker().no_effect(NO_TICKET_RENEWAL)
         .doc("The path of the Kerberos kinit command."),
-    long("sasl.kerberos.min.time.before.relogin").or("60000").per_broker().meaningless(TICKETS)
+    long("sasl.kerberos.min.time.before.relogin").or("60000").per_broker().no_effect(NO_TICKET_RENEWAL)
         .doc("The minimum time between Kerberos login attempts."),
     list("sasl.kerberos.principal.to.local.rules").or("DEFAULT").list(&[], true).per_broker()
         .doc("The rules that map a Kerberos principal to a short name."),
     string("sasl.kerberos.service.name").null().per_broker()
         .doc("The service name in the broker's Kerberos principal."),
-    double("sasl.kerberos.ticket.renew.jitter").or("0.05").per_broker().meaningless(TICKETS)
+    double("sasl.kerberos.ticket.renew.jitter").or("0.05").per_broker().no_effect(NO_TICKET_RENEWAL)
         .doc("The random jitter, as a fraction, added to a Kerberos ticket's renewal time."),
-    double("sasl.kerberos.ticket.renew.window.factor").or("0.8").per_broker().meaningless(TICKETS)
+    double("sasl.kerberos.ticket.renew.window.factor").or("0.8").per_broker().no_effect(NO_TICKET_RENEWAL)
         .doc("The fraction of a Kerberos ticket's lifetime after which it is renewed."),
     string("sasl.oauthbearer.assertion.algorithm").or("RS256").one_of_any_case(&["ES256", "RS256"])
         .doc("The algorithm used to sign the client assertion."),
@@ -167,10 +167,10 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The https:, http: or file: URL of the key set (JWKS) used to verify the identity provider's token \
              signatures."),
     class("sasl.oauthbearer.jwt.retriever.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
-        .refused(JAVA_CLASS)
+        .unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that retrieves tokens."),
     class("sasl.oauthbearer.jwt.validator.class").or("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
-        .refused(JAVA_CLASS)
+        .unsupported(JAVA_CLASS_LOADING)
         .doc("The Java class that validates tokens."),
     string("sasl.oauthbearer.scope").null()
         .doc("The scope to request from the identity provider."),

@@ -15,7 +15,7 @@ pub(super) const KEYS: &[Key] = &[
         .from(&[same("compression.gzip.level")])
         .doc("The gzip level used when the broker compresses batches; -1 uses the library default."),
     int("compression.lz4.level").or("9").between(1, 17).from(&[same("compression.lz4.level")])
-        .meaningless("lz4 always uses its fast compression level")
+        .no_effect("lz4 always uses its fast compression level")
         .doc("The lz4 level used when the broker compresses batches."),
     string("compression.type").or("producer").one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])
         .from(&[same("compression.type")])

@@ -16,16 +16,16 @@ const LENGTH_AT: usize = 8;
 const LENGTH_COUNTS_FROM: usize = 12;
 /// The position of the checksum, and of the first byte that it covers.
 const CRC_AT: usize = 17;
-const COVERED_FROM: usize = 21;
+const CRC_COVERS_FROM: usize = 21;
 
 /// Replaces every batch spec with the hex-encoded batch.
-pub(super) fn fill_in(json: &mut Json) -> Result<()> {
+pub(super) fn expand_specs(json: &mut Json) -> Result<()> {
     match json {
-        Json::Array(items) => items.iter_mut().try_for_each(fill_in),
-        Json::Object(fields) => fields.values_mut().try_for_each(fill_in),
+        Json::Array(items) => items.iter_mut().try_for_each(expand_specs),
+        Json::Object(fields) => fields.values_mut().try_for_each(expand_specs),
         Json::String(text) => {
-            if let Some(words) = text.strip_prefix("batch:") {
-                *text = to_hex(&build(words).with_context(|| format!("batch:{words}"))?);
+            if let Some(spec) = text.strip_prefix("batch:") {
+                *text = to_hex(&build(spec).with_context(|| format!("batch:{spec}"))?);
             }
             Ok(())
         }
@@ -33,13 +33,13 @@ pub(super) fn fill_in(json: &mut Json) -> Result<()> {
     }
 }
 
-fn build(words: &str) -> Result<Vec<u8>> {
-    let words: Vec<(&str, &str)> = words
+fn build(spec: &str) -> Result<Vec<u8>> {
+    let spec: Vec<(&str, &str)> = spec
         .split(',')
         .filter(|w| !w.is_empty())
         .map(|w| w.split_once('=').unwrap_or((w, "")))
         .collect();
-    let get = |name: &str| words.iter().find(|w| w.0 == name).map(|w| w.1);
+    let get = |name: &str| spec.iter().find(|w| w.0 == name).map(|w| w.1);
     let codec = match get("codec") {
         None => Compression::None,
         Some("gzip") => Compression::Gzip,
@@ -75,8 +75,8 @@ fn build(words: &str) -> Result<Vec<u8>> {
         );
     }
     let mut bytes = builder.build()?.to_vec();
-    for (_, patch) in words.iter().filter(|w| w.0 == "set") {
-        set(&mut bytes, patch)?;
+    for (_, patch) in spec.iter().filter(|w| w.0 == "set") {
+        apply_patch(&mut bytes, patch)?;
     }
     if let Some(cut) = get("cut") {
         bytes.truncate(bytes.len() - cut.parse::<usize>()?);
@@ -87,7 +87,7 @@ fn build(words: &str) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn set(bytes: &mut [u8], patch: &str) -> Result<()> {
+fn apply_patch(bytes: &mut [u8], patch: &str) -> Result<()> {
     let (at, hex) = patch.split_once(':').context("set=AT:HEX")?;
     let (at, new) = (at.parse::<usize>()?, from_hex(hex));
     bytes
@@ -95,8 +95,8 @@ fn set(bytes: &mut [u8], patch: &str) -> Result<()> {
         .context("the patch is outside the batch")?
         .copy_from_slice(&new);
     if at != CRC_AT {
-        let crc = crc32c(&bytes[COVERED_FROM..]);
-        bytes[CRC_AT..COVERED_FROM].copy_from_slice(&crc.to_be_bytes());
+        let crc = crc32c(&bytes[CRC_COVERS_FROM..]);
+        bytes[CRC_AT..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
     }
     Ok(())
 }
@@ -105,11 +105,11 @@ fn set(bytes: &mut [u8], patch: &str) -> Result<()> {
 ///
 /// # Errors
 /// Fails if the batch is too long for its length field.
-pub fn repacked(header: &[u8], codec: u8, packed: &[u8]) -> Result<Vec<u8>> {
-    let mut bytes = [header, packed].concat();
+pub fn with_compressed_records(header: &[u8], codec: u8, compressed: &[u8]) -> Result<Vec<u8>> {
+    let mut bytes = [header, compressed].concat();
     let length = i32::try_from(bytes.len() - LENGTH_COUNTS_FROM)?;
     bytes[LENGTH_AT..LENGTH_COUNTS_FROM].copy_from_slice(&length.to_be_bytes());
-    set(&mut bytes, &format!("22:{codec:02x}"))?;
+    apply_patch(&mut bytes, &format!("22:{codec:02x}"))?;
     Ok(bytes)
 }
 
@@ -130,12 +130,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checksum_is_castagnolis() {
+    fn checksum_is_crc32c() {
         assert_eq!(crc32c(b"123456789"), 0xe306_9283);
     }
 
     #[test]
-    fn a_patched_batch_has_a_right_checksum_again() {
+    fn patching_a_batch_recomputes_its_checksum() {
         let plain = build("count=2").unwrap();
         let patched = build("count=2,set=57:00000002").unwrap();
         assert_eq!(plain, patched);

@@ -6,10 +6,10 @@ use ottla_testkit::{NodeOptions, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const SETTLE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn topics_are_created_described_grown_and_deleted() -> Result<()> {
+fn topics_are_created_described_expanded_and_deleted() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::with(NodeOptions::default().with("num.partitions", "3"))?;
     let created = setup.call(json!({"do": "createTopics", "topic": "defaults"}))?;
@@ -44,19 +44,19 @@ fn topics_are_created_described_grown_and_deleted() -> Result<()> {
     let described = setup.call(json!({"do": "describeTopics", "topics": ["assigned"]}))?;
     assert_eq!(described["assigned"]["partitions"].as_array().map(Vec::len), Some(5));
     setup.call(json!({"do": "deleteTopics", "topics": ["assigned"]}))?;
-    wait_until("the topic to be deleted", SETTLE, || {
-        setup.driver.refused(&json!({"do": "describeTopics", "topics": ["assigned"]})).is_ok()
+    wait_until("the topic to be deleted", TIMEOUT, || {
+        setup.driver.expect_error(&json!({"do": "describeTopics", "topics": ["assigned"]})).is_ok()
     })?;
     wait_until("the partition directories to be deleted", Duration::from_secs(90), || {
-        !setup.node.data().join("assigned-0").exists()
+        !setup.node.data_dir().join("assigned-0").exists()
     })
 }
 
 #[test]
-fn wrong_requests_get_kafkas_errors() -> Result<()> {
+fn invalid_requests_return_kafka_errors() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("there", 2)?;
+    setup.create_topic("there", 2)?;
     for (command, error) in [
         (json!({"do": "createTopics", "topic": "there"}), "TopicExistsException"),
         (json!({"do": "createTopics", "topic": "bad name"}), "InvalidTopicException"),
@@ -108,8 +108,8 @@ fn wrong_requests_get_kafkas_errors() -> Result<()> {
         ),
         (json!({"do": "unregisterBroker", "broker": 77}), "BrokerIdNotRegisteredException"),
     ] {
-        let refused = setup.driver.refused(&command)?;
-        assert_eq!(refused.error, error, "{command}: {}", refused.message);
+        let rejected = setup.driver.expect_error(&command)?;
+        assert_eq!(rejected.error, error, "{command}: {}", rejected.message);
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ fn wrong_requests_get_kafkas_errors() -> Result<()> {
 fn configs_have_values_sources_and_synonyms() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::with(NodeOptions::default().with("log.retention.hours", "48"))?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     let describe = json!({"do": "describeConfigs", "type": "TOPIC", "name": "t"});
     let configs = setup.call(describe.clone())?;
     let retention = &configs["retention.ms"];
@@ -163,8 +163,8 @@ fn broker_configs_change_without_a_restart() -> Result<()> {
     }
     // Set a cluster-wide default, then override it with a per-broker value.
     setup.call(json!({"do": "incrementalAlterConfigs", "type": "BROKER", "name": "", "ops": [["SET", "log.retention.ms", "500000"]]}))?;
-    setup.topic("t", 1)?;
-    wait_until("the cluster-wide default", SETTLE, || {
+    setup.create_topic("t", 1)?;
+    wait_until("the cluster-wide default", TIMEOUT, || {
         let configs = setup
             .call(json!({"do": "describeConfigs", "type": "TOPIC", "name": "t"}))
             .unwrap_or_default();
@@ -172,7 +172,7 @@ fn broker_configs_change_without_a_restart() -> Result<()> {
             && configs["retention.ms"]["source"] == json!("DYNAMIC_DEFAULT_BROKER_CONFIG")
     })?;
     setup.call(json!({"do": "incrementalAlterConfigs", "type": "BROKER", "name": "1", "ops": [["SET", "log.retention.ms", "600000"]]}))?;
-    wait_until("the per-broker value", SETTLE, || {
+    wait_until("the per-broker value", TIMEOUT, || {
         let configs = setup.call(describe("1")).unwrap_or_default();
         configs["log.retention.ms"]["value"] == json!("600000")
     })?;
@@ -183,8 +183,8 @@ fn broker_configs_change_without_a_restart() -> Result<()> {
             && synonyms.contains("500000 DYNAMIC_DEFAULT_BROKER_CONFIG"),
         "{synonyms}"
     );
-    let refused = setup.driver.refused(&json!({"do": "incrementalAlterConfigs", "type": "BROKER", "name": "1", "ops": [["SET", "node.id", "9"]]}))?;
-    assert_eq!(refused.error, "InvalidRequestException", "{}", refused.message);
+    let rejected = setup.driver.expect_error(&json!({"do": "incrementalAlterConfigs", "type": "BROKER", "name": "1", "ops": [["SET", "node.id", "9"]]}))?;
+    assert_eq!(rejected.error, "InvalidRequestException", "{}", rejected.message);
     let loggers =
         setup.call(json!({"do": "describeConfigs", "type": "BROKER_LOGGER", "name": "1"}))?;
     ensure!(loggers.as_object().is_some_and(|l| !l.is_empty()), "{loggers}");
@@ -195,7 +195,7 @@ fn broker_configs_change_without_a_restart() -> Result<()> {
 fn group_configs_and_resources_are_listed() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     setup.call(json!({"do": "incrementalAlterConfigs", "type": "GROUP", "name": "g", "ops": [["SET", "consumer.session.timeout.ms", "50000"]]}))?;
     let configs = setup.call(json!({"do": "describeConfigs", "type": "GROUP", "name": "g"}))?;
     assert_eq!(configs["consumer.session.timeout.ms"]["value"], json!("50000"));
@@ -214,7 +214,7 @@ fn quotas_are_stored() -> Result<()> {
     )?;
     setup.call(json!({"do": "alterClientQuotas", "entity": {"client-id": null}, "ops": {"consumer_byte_rate": 2048.0}}))?;
     let mut stored = Value::Null;
-    wait_until("the quotas", SETTLE, || {
+    wait_until("the quotas", TIMEOUT, || {
         stored = setup.call(json!({"do": "describeClientQuotas"})).unwrap_or_default();
         stored.as_object().is_some_and(|s| s.len() == 2)
     })?;
@@ -223,22 +223,22 @@ fn quotas_are_stored() -> Result<()> {
     setup.call(
         json!({"do": "alterClientQuotas", "entity": entity, "ops": {"producer_byte_rate": null}}),
     )?;
-    wait_until("the quota to be removed", SETTLE, || {
+    wait_until("the quota to be removed", TIMEOUT, || {
         let stored = setup.call(json!({"do": "describeClientQuotas"})).unwrap_or_default();
         stored.as_object().is_some_and(|s| s.len() == 1)
     })?;
-    let refused = setup.driver.refused(
+    let rejected = setup.driver.expect_error(
         &json!({"do": "alterClientQuotas", "entity": entity, "ops": {"no_such_quota": 1.0}}),
     )?;
-    assert_eq!(refused.error, "InvalidRequestException");
+    assert_eq!(rejected.error, "InvalidRequestException");
     Ok(())
 }
 
 #[test]
-fn offsets_are_found_by_time_and_by_name() -> Result<()> {
+fn offsets_are_listed_by_timestamp_and_by_spec() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     let records = json!([{"value": "a", "timestamp": 1000}, {"value": "b", "timestamp": 5000}, {"value": "c", "timestamp": 3000}]);
     setup.call(
         json!({"do": "produce", "topic": "t", "records": records, "config": {"linger.ms": "100"}}),
@@ -273,7 +273,7 @@ fn offsets_are_found_by_time_and_by_name() -> Result<()> {
 }
 
 #[test]
-fn the_cluster_describes_itself() -> Result<()> {
+fn cluster_quorum_and_features_are_described() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
     let cluster = setup.call(json!({"do": "describeCluster"}))?;
@@ -295,12 +295,13 @@ fn the_cluster_describes_itself() -> Result<()> {
         (&finalized["group.version"], &finalized["transaction.version"]),
         (&json!(1), &json!(2))
     );
-    let refused = setup
+    let rejected = setup.driver.expect_error(
+        &json!({"do": "updateFeatures", "feature": "metadata.version", "level": 300}),
+    )?;
+    assert_eq!(rejected.error, "InvalidUpdateVersionException", "{}", rejected.message);
+    let leaders = setup
         .driver
-        .refused(&json!({"do": "updateFeatures", "feature": "metadata.version", "level": 300}))?;
-    assert_eq!(refused.error, "InvalidUpdateVersionException", "{}", refused.message);
-    let leaders =
-        setup.driver.attempt(&json!({"do": "electLeaders", "topic": "nothing", "partition": 0}))?;
+        .try_call(&json!({"do": "electLeaders", "topic": "nothing", "partition": 0}))?;
     assert_eq!(
         leaders.map_err(|r| r.error),
         Ok(json!({"nothing-0": "UnknownTopicOrPartitionException"}))
@@ -309,10 +310,10 @@ fn the_cluster_describes_itself() -> Result<()> {
 }
 
 #[test]
-fn a_leader_that_is_preferred_needs_no_election() -> Result<()> {
+fn preferred_leader_needs_no_election() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     for kind in ["PREFERRED", "UNCLEAN"] {
         let elected = setup
             .call(json!({"do": "electLeaders", "topic": "t", "partition": 0, "type": kind}))?;
@@ -325,7 +326,7 @@ fn a_leader_that_is_preferred_needs_no_election() -> Result<()> {
 fn producers_of_a_partition_are_listed() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     for _ in 0..2 {
         setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 3, "size": 10}}))?;
     }
@@ -343,29 +344,31 @@ fn producers_of_a_partition_are_listed() -> Result<()> {
 }
 
 #[test]
-fn directories_are_described() -> Result<()> {
+fn log_dirs_are_described() -> Result<()> {
     ensure_java!();
-    let folder = ottla_testkit::Folder::new("dirs")?;
+    let dir = ottla_testkit::TempDir::new("dirs")?;
     let dirs = [
-        folder.path().join("one").display().to_string(),
-        folder.path().join("two").display().to_string(),
+        dir.path().join("one").display().to_string(),
+        dir.path().join("two").display().to_string(),
     ];
     let mut setup = Setup::with(NodeOptions::default().with("log.dirs", &dirs.join(",")))?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 100, "size": 100}}))?;
-    let home = |setup: &mut Setup| -> Result<Vec<String>> {
+    let replica_dirs = |setup: &mut Setup| -> Result<Vec<String>> {
         let described = setup.call(json!({"do": "describeLogDirs"}))?;
         let list = described.as_array().cloned().unwrap_or_default();
         assert_eq!(list.len(), 2);
-        let with = list.iter().filter(|d| d["replicas"]["t-0"].as_i64() > Some(0));
-        Ok(with.map(|d| d["path"].as_str().unwrap_or_default().to_string()).collect())
+        let hosting = list.iter().filter(|d| d["replicas"]["t-0"].as_i64() > Some(0));
+        Ok(hosting.map(|d| d["path"].as_str().unwrap_or_default().to_string()).collect())
     };
-    let before = home(&mut setup)?;
+    let before = replica_dirs(&mut setup)?;
     assert_eq!(before.len(), 1);
     // Moving a replica to the directory it is already in is a no-op, not an error.
-    let stay = before[0].clone();
-    setup.call(json!({"do": "alterReplicaLogDirs", "topic": "t", "partition": 0, "path": stay}))?;
-    assert_eq!(home(&mut setup)?, before);
+    let current_dir = before[0].clone();
+    setup.call(
+        json!({"do": "alterReplicaLogDirs", "topic": "t", "partition": 0, "path": current_dir}),
+    )?;
+    assert_eq!(replica_dirs(&mut setup)?, before);
     let seen = setup.call(json!({"do": "consume", "topic": "t", "count": 100, "brief": true}))?;
     assert_eq!(seen["count"], json!(100));
     Ok(())

@@ -12,16 +12,16 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use ottla_codec::{Message, decode_exact, encode_to_bytes};
 use ottla_conformance::ensure_java;
-use ottla_testkit::codec::{Codec, Recoded, Table, to_hex};
-use ottla_testkit::wire::{Shape, Value};
-use ottla_testkit::{Java, Random, Replay, cases, seed};
+use ottla_testkit::codec::{Codec, CodecTable, Recoded, to_hex};
+use ottla_testkit::wire::{MessageVersion, Value};
+use ottla_testkit::{Java, Random, ReplayHint, cases, seed};
 use serde_json::Value as Json;
 
 const ORACLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/java/codec-oracle/CodecOracle.java");
-const LIMIT: Duration = Duration::from_secs(300);
+const ORACLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Fields that Kafka 4.4 added to existing versions; 4.3.1 skips them.
-const NEWER: &[(&str, &[&str])] = &[
+const NEWER_FIELDS: &[(&str, &[&str])] = &[
     ("ConsumerGroupCurrentMemberAssignmentValue", &["AssignmentEpochs"]),
     ("StreamsGroupCurrentMemberAssignmentValue", &["AssignmentEpochs"]),
     (
@@ -35,13 +35,13 @@ const NEWER: &[(&str, &[&str])] = &[
 ];
 
 /// Fields of old versions that Kafka 4.4 renamed: message, new name, name in 4.3.1.
-const RENAMED: &[(&str, &str, &str)] = &[
+const RENAMED_FIELDS: &[(&str, &str, &str)] = &[
     ("StreamsGroupHeartbeatResponse", "acceptableRecoveryLagLegacy", "acceptableRecoveryLag"),
     ("TxnOffsetCommitRequest", "generationIdOrMemberEpoch", "generationId"),
 ];
 
 /// Messages that Kafka 4.3.1 does not have in any version.
-const ABSENT: &[&str] = &[
+const ABSENT_MESSAGES: &[&str] = &[
     "AbortedTxn",
     "StreamsGroupTopologyDescriptionUpdateRequest",
     "StreamsGroupTopologyDescriptionUpdateResponse",
@@ -62,18 +62,18 @@ fn codec<M: Message + std::fmt::Debug>() -> Codec {
 }
 
 /// A crate with generated code.
-struct Owner {
+struct CodecCrate {
     name: &'static str,
     /// The Java package of the crate's messages.
     package: &'static str,
-    table: Table,
+    table: CodecTable,
 }
 
-fn owners() -> [Owner; 5] {
+fn codec_crates() -> [CodecCrate; 5] {
     macro_rules! owner {
         ($name:literal, $messages:path, $package:literal, $($table:literal)*) => {{
             let tables = [$(include_str!(concat!("../../../", $name, "/schemas/", $table)),)*];
-            Owner { name: $name, package: $package, table: Table::new(&tables, &$messages()) }
+            CodecCrate { name: $name, package: $package, table: CodecTable::new(&tables, &$messages()) }
         }};
     }
     [
@@ -116,10 +116,10 @@ codecs_of!(log, ottla_log);
 
 /// A value, encoded by our codec.
 struct Case<'a> {
-    owner: &'a Owner,
-    shape: Shape<'a>,
+    krate: &'a CodecCrate,
+    shape: MessageVersion<'a>,
     json: Json,
-    ours: String,
+    encoded: String,
 }
 
 impl Case<'_> {
@@ -130,65 +130,70 @@ impl Case<'_> {
             "request" | "response" | "header" => "Data",
             _ => "",
         };
-        format!("{}.{}{suffix}", self.owner.package, message.name)
+        format!("{}.{}{suffix}", self.krate.package, message.name)
     }
 
     fn line(&self) -> String {
-        format!("{}\t{}\t{}\t{}\n", self.class(), self.shape.version, self.json, self.ours)
+        format!("{}\t{}\t{}\t{}\n", self.class(), self.shape.version, self.json, self.encoded)
     }
 }
 
 #[test]
-fn every_message_has_kafkas_bytes() -> Result<()> {
+fn every_message_encodes_like_kafka() -> Result<()> {
     ensure_java!();
-    let owners = owners();
+    let crates = codec_crates();
     let (seed, values) = (seed(3), cases(20));
-    let _replay = Replay::with(format!(
+    let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p ottla-conformance --test it codec_oracle"
     ));
-    let cases = random_cases(&owners, seed, values)?;
-    let answers = ask(&cases)?;
+    let cases = random_cases(&crates, seed, values)?;
+    let responses = run_oracle(&cases)?;
     let mut compared: BTreeMap<&str, u64> = BTreeMap::new();
     let mut differences: BTreeMap<&str, String> = BTreeMap::new();
-    for (case, answer) in cases.iter().zip(answers.lines()) {
+    for (case, response) in cases.iter().zip(responses.lines()) {
         let name = case.shape.message.name.as_str();
-        match check(case, answer) {
+        match check(case, response) {
             Ok(present) => *compared.entry(name).or_default() += u64::from(present),
-            Err(why) => {
-                let text = || format!("{name} v{}: {why:#}\n{}", case.shape.version, case.json);
+            Err(error) => {
+                let text = || format!("{name} v{}: {error:#}\n{}", case.shape.version, case.json);
                 differences.entry(name).or_insert_with(text);
             }
         }
     }
-    let first: Vec<String> = differences.into_values().collect();
-    ensure!(first.is_empty(), "{} messages differ:\n{}", first.len(), first.join("\n"));
+    let mismatches: Vec<String> = differences.into_values().collect();
+    ensure!(
+        mismatches.is_empty(),
+        "{} messages differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
     let missing: Vec<&str> =
         compared.iter().filter(|(_, count)| **count < values).map(|(name, _)| *name).collect();
-    ensure!(missing == ABSENT, "messages that were never compared: {missing:?}");
+    ensure!(missing == ABSENT_MESSAGES, "messages that were never compared: {missing:?}");
     eprintln!("{} values of {} messages", compared.values().sum::<u64>(), compared.len());
     match std::env::var_os("OTTLA_GOLDEN") {
-        Some(_) => write_golden(&cases, &answers),
+        Some(_) => write_golden(&cases, &responses),
         None => Ok(()),
     }
 }
 
-fn random_cases(owners: &[Owner], seed: u64, values: u64) -> Result<Vec<Case<'_>>> {
+fn random_cases(crates: &[CodecCrate], seed: u64, values: u64) -> Result<Vec<Case<'_>>> {
     let mut random = Random::new(seed);
     let mut cases = Vec::new();
-    for owner in owners {
-        for (shape, codec) in owner.table.shapes() {
+    for krate in crates {
+        for (shape, codec) in krate.table.message_versions() {
             for at in 0..=values {
                 let value = if at == 0 { shape.default() } else { shape.random(&mut random) };
-                let value = without_newer(shape, value);
+                let value = without_newer_fields(shape, value);
                 let recoded = (codec.recode)(shape.bytes(&value), shape.version);
                 let recoded =
                     recoded.map_err(|error| anyhow::anyhow!("{}: {error}", codec.name))?;
                 ensure!(recoded.debug == shape.debug(&value), "{} v{}", codec.name, shape.version);
                 cases.push(Case {
-                    owner,
+                    krate,
                     shape,
-                    json: as_in_4_3(shape, shape.json(&value)),
-                    ours: to_hex(&recoded.bytes),
+                    json: with_4_3_field_names(shape, shape.json(&value)),
+                    encoded: to_hex(&recoded.bytes),
                 });
             }
         }
@@ -196,15 +201,15 @@ fn random_cases(owners: &[Owner], seed: u64, values: u64) -> Result<Vec<Case<'_>
     Ok(cases)
 }
 
-fn without_newer(shape: Shape<'_>, value: Value) -> Value {
-    match NEWER.iter().find(|(message, _)| *message == shape.message.name) {
-        Some((_, fields)) => shape.without(&value, fields),
+fn without_newer_fields(shape: MessageVersion<'_>, value: Value) -> Value {
+    match NEWER_FIELDS.iter().find(|(message, _)| *message == shape.message.name) {
+        Some((_, fields)) => shape.reset_fields(&value, fields),
         None => value,
     }
 }
 
-fn as_in_4_3(shape: Shape<'_>, mut json: Json) -> Json {
-    let renamed = RENAMED.iter().filter(|(message, ..)| *message == shape.message.name);
+fn with_4_3_field_names(shape: MessageVersion<'_>, mut json: Json) -> Json {
+    let renamed = RENAMED_FIELDS.iter().filter(|(message, ..)| *message == shape.message.name);
     for (_, new, old) in renamed {
         let Some(fields) = json.as_object_mut() else { continue };
         if let Some(value) = fields.remove(*new) {
@@ -214,69 +219,69 @@ fn as_in_4_3(shape: Shape<'_>, mut json: Json) -> Json {
     json
 }
 
-fn ask(cases: &[Case<'_>]) -> Result<String> {
+fn run_oracle(cases: &[Case<'_>]) -> Result<String> {
     let mut input = String::new();
     cases.iter().for_each(|case| input.push_str(&case.line()));
-    let ran = Java::find()?.run(ORACLE, &[], &input, LIMIT)?;
-    ensure!(ran.code == Some(0), "the oracle exited with {:?}\n{}", ran.code, ran.stderr);
+    let output = Java::find()?.run(ORACLE, &[], &input, ORACLE_TIMEOUT)?;
+    ensure!(output.code == Some(0), "the oracle exited with {:?}\n{}", output.code, output.stderr);
     ensure!(
-        ran.stdout.lines().count() == cases.len(),
+        output.stdout.lines().count() == cases.len(),
         "the oracle returned {} responses\n{}",
-        ran.stdout.lines().count(),
-        ran.stderr
+        output.stdout.lines().count(),
+        output.stderr
     );
-    Ok(ran.stdout)
+    Ok(output.stdout)
 }
 
 /// Returns whether Kafka supports this message version. Fails if the encodings differ.
-fn check(case: &Case<'_>, answer: &str) -> Result<bool> {
-    match answer.split('\t').collect::<Vec<_>>()[..] {
+fn check(case: &Case<'_>, response: &str) -> Result<bool> {
+    match response.split('\t').collect::<Vec<_>>()[..] {
         ["absent"] => Ok(false),
         ["ok", bytes, json] => {
-            ensure!(bytes == case.ours, "Kafka writes {bytes}\nwe write     {}", case.ours);
-            let theirs: Json = serde_json::from_str(json)?;
-            same(case.shape, &case.json, &theirs)?;
+            ensure!(bytes == case.encoded, "Kafka writes {bytes}\nwe write     {}", case.encoded);
+            let decoded: Json = serde_json::from_str(json)?;
+            check_decoded(case.shape, &case.json, &decoded)?;
             Ok(true)
         }
-        _ => bail!("{answer}"),
+        _ => bail!("{response}"),
     }
 }
 
 /// Checks that Kafka decodes our bytes to the original value. Kafka prints no record data.
-fn same(shape: Shape<'_>, ours: &Json, theirs: &Json) -> Result<()> {
-    let ours = shape.without_records(ours);
-    ensure!(ours == *theirs, "Kafka decodes our bytes as {theirs}");
+fn check_decoded(shape: MessageVersion<'_>, original: &Json, decoded: &Json) -> Result<()> {
+    let original = shape.without_records(original);
+    ensure!(original == *decoded, "Kafka decodes our bytes as {decoded}");
     Ok(())
 }
 
 /// Writes one short random value per message and version, as encoded by Kafka.
-fn write_golden(cases: &[Case<'_>], answers: &str) -> Result<()> {
+fn write_golden(cases: &[Case<'_>], responses: &str) -> Result<()> {
     let mut shortest: BTreeMap<(&str, &str, i16), &str> = BTreeMap::new();
-    for (case, answer) in cases.iter().zip(answers.lines()) {
-        let mut words = answer.split('\t');
-        let (Some("ok"), Some(bytes)) = (words.next(), words.next()) else { continue };
-        let key = (case.owner.name, case.shape.message.name.as_str(), case.shape.version);
-        let enough = 40..240;
-        let kept = shortest.entry(key).or_insert(bytes);
-        if !enough.contains(&kept.len()) && kept.len() < bytes.len().min(enough.end) {
-            *kept = bytes;
+    for (case, response) in cases.iter().zip(responses.lines()) {
+        let mut fields = response.split('\t');
+        let (Some("ok"), Some(bytes)) = (fields.next(), fields.next()) else { continue };
+        let key = (case.krate.name, case.shape.message.name.as_str(), case.shape.version);
+        let preferred_len = 40..240;
+        let best = shortest.entry(key).or_insert(bytes);
+        if !preferred_len.contains(&best.len()) && best.len() < bytes.len().min(preferred_len.end) {
+            *best = bytes;
         }
     }
     let mut texts: BTreeMap<&str, String> = BTreeMap::new();
-    for ((owner, name, version), bytes) in shortest {
-        let text = texts.entry(owner).or_insert_with(|| GOLDEN_HEAD.to_owned());
+    for ((crate_name, name, version), bytes) in shortest {
+        let text = texts.entry(crate_name).or_insert_with(|| GOLDEN_HEADER.to_owned());
         writeln!(text, "{name} {version} {bytes}")?;
     }
-    for (owner, text) in texts {
+    for (crate_name, text) in texts {
         let path =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(owner).join("tests/golden");
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(crate_name).join("tests/golden");
         std::fs::create_dir_all(&path)?;
         std::fs::write(path.join("generated.txt"), text)?;
     }
     Ok(())
 }
 
-const GOLDEN_HEAD: &str = "\
+const GOLDEN_HEADER: &str = "\
 # message version bytes, written by Apache Kafka 4.3.1. Renewed by:
 # OTTLA_GOLDEN=1 cargo test -p ottla-conformance --test it codec_oracle
 ";

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ottla_conformance::{Driver, ensure_java, run_tool};
 use ottla_record::{Batch, Batches, Compression, DecompressLimits};
-use ottla_testkit::{Folder, Kind, Node, NodeOptions, Random, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, Random, TempDir, wait_until};
 use ottla_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -21,46 +21,48 @@ use serde_json::{Value, json};
 const PLAIN: &str = "plain";
 /// A topic with every codec, tombstones and transactions.
 const MIXED: &str = "mixed";
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn both_cleaners_leave_the_same() -> Result<()> {
+fn both_cleaners_retain_the_same_records() -> Result<()> {
     ensure_java!();
-    let written = Folder::new("written")?;
+    let written = TempDir::new("written")?;
     let mut node = Node::prepare(with_cleaner(false))?;
-    node.format(Kind::Kafka)?;
-    node.start_as(Kind::Kafka)?;
-    let newest = write(&mut Driver::start(node.bootstrap())?)?;
+    node.format(NodeKind::Kafka)?;
+    node.start_as(NodeKind::Kafka)?;
+    let latest = fill_topics(&mut Driver::start(node.bootstrap())?)?;
     node.stop()?;
-    copy(&node.data(), written.path())?;
+    copy_dir(&node.data_dir(), written.path())?;
 
-    let [kafka, ottla] = [Kind::Kafka, Kind::target()].map(|kind| compacted(written.path(), kind));
+    let [kafka, ottla] =
+        [NodeKind::Kafka, NodeKind::target()].map(|kind| compact_copy(written.path(), kind));
     let (kafka, mut ottla) = (kafka?, ottla?);
-    same_files(&kafka.data(), &ottla.data())?;
+    check_same_files(&kafka.data_dir(), &ottla.data_dir())?;
     for topic in [PLAIN, MIXED] {
         let dir = format!("{topic}-0");
-        let [left, right] = [&kafka, &ottla].map(|node| batches(&node.data().join(&dir)));
+        let [left, right] =
+            [&kafka, &ottla].map(|node| describe_batches(&node.data_dir().join(&dir)));
         let (left, right) = (left?, right?);
         assert!(left.len() > 10, "{topic}: {} batches", left.len());
         for (left, right) in left.iter().zip(&right) {
             assert_eq!(left, right, "{topic}: Kafka's batch differs from Ottla's");
         }
         assert_eq!(left.len(), right.len(), "{topic}: number of batches");
-        sound(&ottla.data().join(&dir))?;
+        check_with_dump_log(&ottla.data_dir().join(&dir))?;
     }
 
-    ottla.start_as(Kind::Kafka)?;
+    ottla.start_as(NodeKind::Kafka)?;
     let mut driver = Driver::start(ottla.bootstrap())?;
-    for (topic, newest) in [PLAIN, MIXED].iter().zip(&newest) {
-        let seen = everything(&mut driver, topic)?;
-        assert_eq!(&seen, newest, "{topic}: records that Kafka serves from Ottla's files");
+    for (topic, latest) in [PLAIN, MIXED].iter().zip(&latest) {
+        let seen = consume_latest_values(&mut driver, topic)?;
+        assert_eq!(&seen, latest, "{topic}: records that Kafka serves from Ottla's files");
     }
     Ok(())
 }
 
-fn with_cleaner(on: bool) -> NodeOptions {
+fn with_cleaner(enabled: bool) -> NodeOptions {
     NodeOptions::default()
-        .with("log.cleaner.enable", if on { "true" } else { "false" })
+        .with("log.cleaner.enable", if enabled { "true" } else { "false" })
         .with("log.cleaner.backoff.ms", "50")
         .with("log.cleaner.threads", "1")
         .with("transaction.state.log.replication.factor", "1")
@@ -68,10 +70,10 @@ fn with_cleaner(on: bool) -> NodeOptions {
 }
 
 /// The latest value of each key.
-type Newest = BTreeMap<String, Option<String>>;
+type LatestValues = BTreeMap<String, Option<String>>;
 
 /// Fills both topics and returns, for each, the values that a `read_committed` consumer must see.
-fn write(driver: &mut Driver) -> Result<[Newest; 2]> {
+fn fill_topics(driver: &mut Driver) -> Result<[LatestValues; 2]> {
     let mut random = Random::new(7);
     let configs = json!({"cleanup.policy": "compact", "segment.bytes": "1048576",
         "min.cleanable.dirty.ratio": "0.01", "index.interval.bytes": "1000"});
@@ -79,27 +81,32 @@ fn write(driver: &mut Driver) -> Result<[Newest; 2]> {
         driver.call(&json!({"do": "createTopics", "topic": topic, "partitions": 1, "factor": 1,
             "configs": configs}))?;
     }
-    let mut plain = Newest::new();
-    let mut mixed = Newest::new();
+    let mut plain = LatestValues::new();
+    let mut mixed = LatestValues::new();
     for round in 0..5 {
         let config = json!({"compression.type": "none", "batch.size": "8000"});
-        produce(driver, PLAIN, &config, records(&mut random, round, 0, &mut plain))?;
+        produce(driver, PLAIN, &config, random_records(&mut random, round, 0, &mut plain))?;
         let codec = ["none", "gzip", "snappy", "lz4", "zstd"][round];
         let config = json!({"compression.type": codec, "batch.size": "8000"});
-        produce(driver, MIXED, &config, records(&mut random, round, 10, &mut mixed))?;
-        transact(driver, &mut random, round, &mut mixed)?;
+        produce(driver, MIXED, &config, random_records(&mut random, round, 10, &mut mixed))?;
+        write_transactions(driver, &mut random, round, &mut mixed)?;
     }
     // These records fill more than a segment. The cleaner skips only the active segment, so it compacts all earlier
     // records.
-    for (topic, newest) in [(PLAIN, &mut plain), (MIXED, &mut mixed)] {
+    for (topic, latest) in [(PLAIN, &mut plain), (MIXED, &mut mixed)] {
         let config = json!({"compression.type": "none"});
-        produce(driver, topic, &config, records(&mut random, 9, 0, newest))?;
+        produce(driver, topic, &config, random_records(&mut random, 9, 0, latest))?;
     }
     Ok([plain, mixed])
 }
 
 /// Generates about 2 MiB of records, of which `tombstones` percent are tombstones.
-fn records(random: &mut Random, round: usize, tombstones: u64, newest: &mut Newest) -> Vec<Value> {
+fn random_records(
+    random: &mut Random,
+    round: usize,
+    tombstones: u64,
+    latest: &mut LatestValues,
+) -> Vec<Value> {
     (0..2000)
         .map(|number| {
             let key = format!("key {}", random.below(300 + 100 * round as u64));
@@ -108,7 +115,7 @@ fn records(random: &mut Random, round: usize, tombstones: u64, newest: &mut Newe
             let value = (random.below(100) >= tombstones).then_some(value);
             let record = json!({"partition": 0, "key": key, "value": value,
                 "headers": [["round", round.to_string()]]});
-            newest.insert(key, value);
+            latest.insert(key, value);
             record
         })
         .collect()
@@ -121,11 +128,11 @@ fn produce(driver: &mut Driver, topic: &str, config: &Value, records: Vec<Value>
 }
 
 /// Writes committed and aborted transactions whose keys overlap with those of other records.
-fn transact(
+fn write_transactions(
     driver: &mut Driver,
     random: &mut Random,
     round: usize,
-    newest: &mut Newest,
+    latest: &mut LatestValues,
 ) -> Result<()> {
     let transactions: Vec<Value> = ["commit", "abort", "abort", "commit"]
         .iter()
@@ -137,7 +144,7 @@ fn transact(
                 let value = format!("{round}/{number}/{record} {end}");
                 transaction.push(json!({"partition": 0, "key": key, "value": value}));
                 if *end == "commit" {
-                    newest.insert(key, Some(value));
+                    latest.insert(key, Some(value));
                 }
             }
             Value::Array(transaction)
@@ -150,21 +157,21 @@ fn transact(
 }
 
 /// Starts a node on a copy of `written`, and stops it once its cleaner has compacted both topics.
-fn compacted(written: &Path, kind: Kind) -> Result<Node> {
+fn compact_copy(written: &Path, kind: NodeKind) -> Result<Node> {
     let mut node = Node::prepare(with_cleaner(true))?;
-    copy(written, &node.data())?;
+    copy_dir(written, &node.data_dir())?;
     let active = |topic: &str| -> Result<String> {
-        let names = logs(&written.join(format!("{topic}-0")))?;
-        let newest =
+        let names = segment_files(&written.join(format!("{topic}-0")))?;
+        let last_segment =
             names.last().context("segments")?.file_stem().context("no file name")?.to_owned();
-        let offset: u64 = newest.to_str().context("digits")?.parse()?;
+        let offset: u64 = last_segment.to_str().context("digits")?.parse()?;
         Ok(format!("{topic} 0 {offset}"))
     };
     let expected = [active(PLAIN)?, active(MIXED)?];
     node.start_as(kind)?;
-    let checkpoint = node.data().join("cleaner-offset-checkpoint");
+    let checkpoint = node.data_dir().join("cleaner-offset-checkpoint");
     let mut text = String::new();
-    wait_until("the cleaner's checkpoint", LIMIT, || {
+    wait_until("the cleaner's checkpoint", TIMEOUT, || {
         text = std::fs::read_to_string(&checkpoint).unwrap_or_default();
         expected.iter().all(|line| text.lines().any(|found| found == line))
     })
@@ -173,13 +180,13 @@ fn compacted(written: &Path, kind: Kind) -> Result<Node> {
     Ok(node)
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?;
+            copy_dir(&entry.path(), &target)?;
         } else {
             std::fs::copy(entry.path(), target)?;
         }
@@ -188,7 +195,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// Returns the segment files of a partition, in order.
-fn logs(dir: &Path) -> Result<Vec<PathBuf>> {
+fn segment_files(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
@@ -201,7 +208,7 @@ fn logs(dir: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Checks that the files of the plain topic are identical, ignoring files that are pending deletion.
-fn same_files(kafka: &Path, ottla: &Path) -> Result<()> {
+fn check_same_files(kafka: &Path, ottla: &Path) -> Result<()> {
     let files = |data: &Path| -> Result<BTreeMap<String, Vec<u8>>> {
         let mut files = BTreeMap::new();
         for entry in std::fs::read_dir(data.join(format!("{PLAIN}-0")))? {
@@ -226,9 +233,9 @@ fn same_files(kafka: &Path, ottla: &Path) -> Result<()> {
 
 /// Returns each batch as a string, omitting the fields that depend on a codec's implementation or on the time of
 /// compaction.
-fn batches(dir: &Path) -> Result<Vec<String>> {
+fn describe_batches(dir: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
-    for path in logs(dir)? {
+    for path in segment_files(dir)? {
         for batch in Batches::new(Bytes::from(std::fs::read(&path)?)) {
             let batch = Batch::parse_checked(batch?.into_bytes())?;
             let mut header = *batch.header();
@@ -250,8 +257,9 @@ fn batches(dir: &Path) -> Result<Vec<String>> {
 }
 
 /// Checks with `kafka-dump-log` that the batches and indexes are valid.
-fn sound(dir: &Path) -> Result<()> {
-    let logs: Vec<String> = logs(dir)?.iter().map(|path| path.display().to_string()).collect();
+fn check_with_dump_log(dir: &Path) -> Result<()> {
+    let logs: Vec<String> =
+        segment_files(dir)?.iter().map(|path| path.display().to_string()).collect();
     let files: Vec<String> = logs
         .iter()
         .flat_map(|log| {
@@ -259,9 +267,9 @@ fn sound(dir: &Path) -> Result<()> {
         })
         .collect();
     let arguments = ["--deep-iteration", "--index-sanity-check", "--files", &files.join(",")];
-    let ran = run_tool("kafka-dump-log", &arguments, "")?;
-    let output = format!("{}{}", ran.stdout, ran.stderr);
-    ensure!(ran.code == Some(0), "{output}");
+    let result = run_tool("kafka-dump-log", &arguments, "")?;
+    let output = format!("{}{}", result.stdout, result.stderr);
+    ensure!(result.code == Some(0), "{output}");
     for bad in ["ismatch", "isvalid: false", "corrupt", "Exception"] {
         ensure!(!output.contains(bad), "{bad} in\n{output}");
     }
@@ -273,7 +281,7 @@ fn sound(dir: &Path) -> Result<()> {
 }
 
 /// Consumes the topic and returns the latest committed value of each key.
-fn everything(driver: &mut Driver, topic: &str) -> Result<Newest> {
+fn consume_latest_values(driver: &mut Driver, topic: &str) -> Result<LatestValues> {
     let end = driver
         .call(&json!({"do": "listOffsets", "topic": topic, "partition": 0, "spec": "latest"}))?;
     let config = json!({"isolation.level": "read_committed"});

@@ -5,9 +5,9 @@ use ottla_conformance::{Setup, ensure_java, tool_class};
 use serde_json::json;
 
 /// Writes three records, of which the second has the largest timestamp, and deletes the first.
-fn with_times() -> Result<Setup> {
+fn setup_with_timestamps() -> Result<Setup> {
     let mut setup = Setup::start()?;
-    setup.topic("times", 2)?;
+    setup.create_topic("times", 2)?;
     let records = json!([
         {"partition": 0, "value": "a", "timestamp": 1000},
         {"partition": 0, "value": "b", "timestamp": 5000},
@@ -19,9 +19,9 @@ fn with_times() -> Result<Setup> {
 }
 
 #[test]
-fn offsets_by_every_name_of_a_time() -> Result<()> {
+fn get_offsets_accepts_every_time_spec() -> Result<()> {
     ensure_java!();
-    let mut setup = with_times()?;
+    let mut setup = setup_with_timestamps()?;
     let (tool, bootstrap) = (tool_class("kafka-get-offsets")?, setup.node.bootstrap().to_owned());
     for (time, expected) in [
         ("-1", "times:0:3\ntimes:1:0"),
@@ -49,25 +49,25 @@ fn offsets_by_every_name_of_a_time() -> Result<()> {
 }
 
 #[test]
-fn offsets_of_chosen_partitions() -> Result<()> {
+fn get_offsets_filters_partitions() -> Result<()> {
     ensure_java!();
-    let setup = with_times()?;
-    for (chosen, expected) in [
+    let setup = setup_with_timestamps()?;
+    for (filter, expected) in [
         (["--topic", "tim.*", "--partitions", "1"].as_slice(), "times:1:0"),
         (&["--topic-partitions", "times:0"], "times:0:3"),
         (&["--topic-partitions", "t.*:0-2"], "times:0:3\ntimes:1:0"),
     ] {
-        assert_eq!(setup.online("kafka-get-offsets", chosen)?.trim(), expected, "{chosen:?}");
+        assert_eq!(setup.tool_stdout("kafka-get-offsets", filter)?.trim(), expected, "{filter:?}");
     }
     Ok(())
 }
 
 #[test]
-fn the_console_consumer_prints_what_it_is_asked_for() -> Result<()> {
+fn console_consumer_prints_the_requested_fields() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("lines", 1)?;
-    let write = [
+    setup.create_topic("lines", 1)?;
+    let producer_args = [
         "--topic",
         "lines",
         "--reader-property",
@@ -80,7 +80,7 @@ fn the_console_consumer_prints_what_it_is_asked_for() -> Result<()> {
         "compression.type=zstd",
     ];
     let lines = "h1:v1,h2:v2\tk1\tone\nh1:v1\tNIL\ttwo\nNIL\tk3\tNIL\n";
-    setup.online_with("kafka-console-producer", &write, lines)?;
+    setup.tool_stdout_with_input("kafka-console-producer", &producer_args, lines)?;
     let properties = [
         "print.key=true",
         "print.offset=true",
@@ -91,10 +91,10 @@ fn the_console_consumer_prints_what_it_is_asked_for() -> Result<()> {
         "headers.separator=;",
         "null.literal=nil",
     ];
-    let mut read = vec!["--topic", "lines", "--from-beginning", "--max-messages", "3"];
-    read.extend(["--group", "readers"]);
-    read.extend(properties.iter().flat_map(|p| ["--formatter-property", p]));
-    let out = setup.online("kafka-console-consumer", &read)?;
+    let mut consumer_args = vec!["--topic", "lines", "--from-beginning", "--max-messages", "3"];
+    consumer_args.extend(["--group", "readers"]);
+    consumer_args.extend(properties.iter().flat_map(|p| ["--formatter-property", p]));
+    let out = setup.tool_stdout("kafka-console-consumer", &consumer_args)?;
     let rows: Vec<Vec<&str>> = out.lines().map(|l| l.split('|').collect()).collect();
     ensure!(rows.iter().all(|r| r[0].starts_with("CreateTime:")), "{out}");
     let rest: Vec<&[&str]> = rows.iter().map(|r| &r[1..]).collect();
@@ -107,12 +107,16 @@ fn the_console_consumer_prints_what_it_is_asked_for() -> Result<()> {
         ]
     );
     // The group has committed its offsets, so it only reads records produced after that.
-    setup.online_with("kafka-console-producer", &["--topic", "lines"], "four\nfive\n")?;
+    setup.tool_stdout_with_input(
+        "kafka-console-producer",
+        &["--topic", "lines"],
+        "four\nfive\n",
+    )?;
     let next = ["--topic", "lines", "--group", "readers", "--max-messages", "1"];
-    assert_eq!(setup.online("kafka-console-consumer", &next)?, "four\n");
+    assert_eq!(setup.tool_stdout("kafka-console-consumer", &next)?, "four\n");
     // The group committed after one record, so it resumes at the second.
-    assert_eq!(setup.online("kafka-console-consumer", &next)?, "five\n");
+    assert_eq!(setup.tool_stdout("kafka-console-consumer", &next)?, "five\n");
     let at = ["--topic", "lines", "--partition", "0", "--offset", "1", "--max-messages", "2"];
-    assert_eq!(setup.online("kafka-console-consumer", &at)?, "two\nnull\n");
+    assert_eq!(setup.tool_stdout("kafka-console-consumer", &at)?, "two\nnull\n");
     Ok(())
 }

@@ -8,53 +8,54 @@ use ottla_conformance::{Setup, ensure_java};
 use ottla_testkit::{NodeOptions, ottla_binary, wait_until};
 use serde_json::{Value, json};
 
-const SETTLE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a node with short heartbeat intervals and this session timeout.
 fn start(session_ms: &str) -> Result<Setup> {
-    let times = [
+    let overrides = [
         ("group.consumer.heartbeat.interval.ms", "300"),
         ("group.consumer.min.heartbeat.interval.ms", "300"),
         ("group.consumer.session.timeout.ms", session_ms),
         ("group.consumer.min.session.timeout.ms", "3000"),
         ("group.consumer.assignment.interval.ms", "0"),
     ];
-    let options = times.into_iter().fold(NodeOptions::default(), |all, (k, v)| all.with(k, v));
+    let options = overrides.into_iter().fold(NodeOptions::default(), |all, (k, v)| all.with(k, v));
     Setup::with(options)
 }
 
-/// Starts a member of group `g`. `wishes` is a list of topics or a pattern.
-fn join(setup: &mut Setup, member: &str, wishes: &Value, config: &Value) -> Result<()> {
-    let mut all = json!({"group.protocol": "consumer", "retry.backoff.ms": "50", "reconnect.backoff.max.ms": "200"});
+/// Starts a member of group `g`. `subscription` is a list of topics or a pattern.
+fn join(setup: &mut Setup, member: &str, subscription: &Value, config: &Value) -> Result<()> {
+    let mut merged = json!({"group.protocol": "consumer", "retry.backoff.ms": "50", "reconnect.backoff.max.ms": "200"});
     for (name, value) in config.as_object().into_iter().flatten() {
-        all[name] = value.clone();
+        merged[name] = value.clone();
     }
-    let mut command = json!({"do": "member.start", "member": member, "group": "g", "config": all});
-    let key = if wishes.is_array() { "topics" } else { "pattern" };
-    command[key] = wishes.clone();
+    let mut command =
+        json!({"do": "member.start", "member": member, "group": "g", "config": merged});
+    let key = if subscription.is_array() { "topics" } else { "pattern" };
+    command[key] = subscription.clone();
     setup.call(command)?;
     Ok(())
 }
 
-fn group(setup: &mut Setup) -> Result<Value> {
+fn describe_group(setup: &mut Setup) -> Result<Value> {
     let groups = setup.call(json!({"do": "describeConsumerGroups", "groups": ["g"]}))?;
     Ok(groups["g"].clone())
 }
 
 fn wait_for_state(setup: &mut Setup, state: &str) -> Result<Value> {
-    wait_until("the group state", SETTLE, || {
-        group(setup).is_ok_and(|g| g["state"] == json!(state))
+    wait_until("the group state", TIMEOUT, || {
+        describe_group(setup).is_ok_and(|g| g["state"] == json!(state))
     })
-    .map_err(|e| e.context(format!("{state}: {:?}", group(setup))))?;
-    group(setup)
+    .map_err(|e| e.context(format!("{state}: {:?}", describe_group(setup))))?;
+    describe_group(setup)
 }
 
-fn seen(setup: &mut Setup) -> Result<i64> {
-    let seen = setup.call(json!({"do": "group.seen", "group": "g"}))?;
-    Ok(seen["records"].as_i64().unwrap_or(-1))
+fn consumed_count(setup: &mut Setup) -> Result<i64> {
+    let consumed_count = setup.call(json!({"do": "group.seen", "group": "g"}))?;
+    Ok(consumed_count["records"].as_i64().unwrap_or(-1))
 }
 
-fn stop(setup: &mut Setup, member: &str) -> Result<()> {
+fn stop_member(setup: &mut Setup, member: &str) -> Result<()> {
     let state = setup.call(json!({"do": "member.stop", "member": member}))?;
     ensure!(state["error"] == Value::Null, "{member}: {state}");
     Ok(())
@@ -62,14 +63,14 @@ fn stop(setup: &mut Setup, member: &str) -> Result<()> {
 
 /// Members join and leave, and the broker is killed in between; every acknowledged record is delivered.
 #[test]
-fn members_rebalance_under_load_and_over_kills() -> Result<()> {
+fn members_rebalance_under_load_and_broker_kills() -> Result<()> {
     ensure_java!();
     for assignor in ["uniform", "range"] {
         let mut setup = start("40000")?;
-        setup.topic("load", 6)?;
-        let quick =
+        setup.create_topic("load", 6)?;
+        let producer_config =
             json!({"linger.ms": "5", "retry.backoff.ms": "10", "reconnect.backoff.max.ms": "50"});
-        setup.call(json!({"do": "load.start", "load": "l", "topic": "load", "partitions": 6, "per_second": 1000, "config": quick}))?;
+        setup.call(json!({"do": "load.start", "load": "l", "topic": "load", "partitions": 6, "per_second": 1000, "config": producer_config}))?;
         let (topic, config) = (json!(["load"]), json!({"group.remote.assignor": assignor}));
         join(&mut setup, "a", &topic, &config)?;
         setup.wait_for_balance(&["a"], 6)?;
@@ -84,22 +85,24 @@ fn members_rebalance_under_load_and_over_kills() -> Result<()> {
         // No member has to rejoin after the kill: epochs and assignments are unchanged.
         setup.node.kill9()?;
         setup.node.restart()?;
-        assert_eq!(group(&mut setup)?, before);
-        stop(&mut setup, "a")?;
+        assert_eq!(describe_group(&mut setup)?, before);
+        stop_member(&mut setup, "a")?;
         setup.wait_for_balance(&["b", "c"], 6)?;
         let load = setup.call(json!({"do": "load.stop", "load": "l"}))?;
         assert_eq!(load["failures"], json!({}));
         let written = setup.call(json!({"do": "load.verify", "load": "l"}))?;
-        let all = written["found"].as_i64().unwrap_or(-1);
-        ensure!(all > 1000, "{written}");
-        wait_until("every record", SETTLE, || seen(&mut setup).is_ok_and(|seen| seen == all))
-            .map_err(|e| e.context(format!("{:?} of {all}", seen(&mut setup))))?;
-        stop(&mut setup, "b")?;
-        stop(&mut setup, "c")?;
-        assert_eq!(group(&mut setup)?["state"], json!("Empty"));
+        let total = written["found"].as_i64().unwrap_or(-1);
+        ensure!(total > 1000, "{written}");
+        wait_until("every record", TIMEOUT, || {
+            consumed_count(&mut setup).is_ok_and(|count| count == total)
+        })
+        .map_err(|e| e.context(format!("{:?} of {total}", consumed_count(&mut setup))))?;
+        stop_member(&mut setup, "b")?;
+        stop_member(&mut setup, "c")?;
+        assert_eq!(describe_group(&mut setup)?["state"], json!("Empty"));
         setup.node.stop()?;
         setup.node.restart()?;
-        assert_eq!(group(&mut setup)?["state"], json!("Empty"));
+        assert_eq!(describe_group(&mut setup)?["state"], json!("Empty"));
         setup.call(json!({"do": "deleteConsumerGroups", "groups": ["g"]}))?;
         assert_eq!(setup.call(json!({"do": "listGroups"}))?, json!({}));
     }
@@ -107,19 +110,19 @@ fn members_rebalance_under_load_and_over_kills() -> Result<()> {
 }
 
 #[test]
-fn a_static_member_comes_back_to_what_it_had() -> Result<()> {
+fn static_member_rejoins_with_its_assignment() -> Result<()> {
     ensure_java!();
     let mut setup = start("6000")?;
-    setup.topic("static", 4)?;
+    setup.create_topic("static", 4)?;
     let topic = json!(["static"]);
     join(&mut setup, "a", &topic, &json!({"group.instance.id": "one"}))?;
     join(&mut setup, "b", &topic, &json!({"group.instance.id": "two"}))?;
     setup.wait_for_balance(&["a", "b"], 4)?;
     let before = wait_for_state(&mut setup, "Stable")?;
-    let kept = setup.assigned("b");
-    stop(&mut setup, "b")?;
+    let old_assignment = setup.assignment("b");
+    stop_member(&mut setup, "b")?;
     // A static member that leaves keeps its assignment until its session times out.
-    let away = group(&mut setup)?;
+    let after_leave = describe_group(&mut setup)?;
     let epochs = |group: &Value| {
         let members = group["members"].as_array().cloned().unwrap_or_default();
         let mut all: Vec<(String, i64)> = members
@@ -129,40 +132,40 @@ fn a_static_member_comes_back_to_what_it_had() -> Result<()> {
         all.sort();
         all
     };
-    assert_eq!(epochs(&away)[1], ("\"two\"".to_owned(), -2));
+    assert_eq!(epochs(&after_leave)[1], ("\"two\"".to_owned(), -2));
     join(&mut setup, "b2", &topic, &json!({"group.instance.id": "two"}))?;
-    wait_until("the old assignment", SETTLE, || setup.assigned("b2") == kept)?;
+    wait_until("the old assignment", TIMEOUT, || setup.assignment("b2") == old_assignment)?;
     let after = wait_for_state(&mut setup, "Stable")?;
     assert_eq!((&before["epoch"], epochs(&before)), (&after["epoch"], epochs(&after)));
     // A second member with the same instance id is rejected while the first is active.
     let config = json!({"group.protocol": "consumer", "group.instance.id": "two"});
     setup.call(json!({"do": "member.start", "member": "x", "group": "g", "topics": ["static"], "config": config}))?;
-    wait_until("the member to be rejected", SETTLE, || {
+    wait_until("the member to be rejected", TIMEOUT, || {
         let state = setup.call(json!({"do": "member.state", "member": "x"})).unwrap_or_default();
         state["error"].as_str().is_some_and(|e| e.starts_with("UnreleasedInstanceIdException"))
     })?;
     // A static member that does not return loses its partitions after its session timeout.
-    stop(&mut setup, "b2")?;
+    stop_member(&mut setup, "b2")?;
     setup.wait_for_balance(&["a"], 4)
 }
 
 #[test]
-fn a_dead_member_loses_its_partitions_after_its_session() -> Result<()> {
+fn dead_member_loses_partitions_after_session_timeout() -> Result<()> {
     ensure_java!();
     let mut setup = start("6000")?;
-    setup.topic("dead", 2)?;
-    let own = json!([["SET", "consumer.session.timeout.ms", "3000"]]);
+    setup.create_topic("dead", 2)?;
+    let ops = json!([["SET", "consumer.session.timeout.ms", "3000"]]);
     setup
-        .call(json!({"do": "incrementalAlterConfigs", "type": "GROUP", "name": "g", "ops": own}))?;
+        .call(json!({"do": "incrementalAlterConfigs", "type": "GROUP", "name": "g", "ops": ops}))?;
     let mut other = ottla_conformance::Driver::start(setup.node.bootstrap())?;
     let config = json!({"group.protocol": "consumer"});
     other.call(&json!({"do": "member.start", "member": "x", "group": "g", "topics": ["dead"], "config": config}))?;
-    wait_until("the first member", SETTLE, || {
+    wait_until("the first member", TIMEOUT, || {
         let state = other.call(&json!({"do": "member.state", "member": "x"})).unwrap_or_default();
         state["assigned"].as_array().is_some_and(|a| a.len() == 2)
     })?;
     join(&mut setup, "a", &json!(["dead"]), &json!({}))?;
-    wait_until("a partition to be assigned", SETTLE, || setup.assigned("a").len() == 1)?;
+    wait_until("a partition to be assigned", TIMEOUT, || setup.assignment("a").len() == 1)?;
     // Kill the driver's JVM, so that the member cannot leave the group.
     drop(other);
     setup.wait_for_balance(&["a"], 2)
@@ -170,18 +173,18 @@ fn a_dead_member_loses_its_partitions_after_its_session() -> Result<()> {
 
 /// Topics are created, expanded and deleted while members subscribe to them by pattern and by name.
 #[test]
-fn topics_that_change_are_assigned_anew() -> Result<()> {
+fn topic_changes_trigger_a_new_assignment() -> Result<()> {
     ensure_java!();
     let mut setup = start("6000")?;
-    setup.topic("logs-a", 2)?;
-    setup.topic("other", 1)?;
+    setup.create_topic("logs-a", 2)?;
+    setup.create_topic("other", 1)?;
     // With auto-commit, a client would keep retrying commits for the deleted topic for a long time.
     let config = json!({"enable.auto.commit": "false"});
     join(&mut setup, "a", &json!("logs-[a-c]+"), &config)?;
     setup.wait_for_balance(&["a"], 2)?;
-    setup.topic("logs-b", 3)?;
+    setup.create_topic("logs-b", 3)?;
     setup.wait_for_balance(&["a"], 5)?;
-    setup.topic("logs-z", 3)?;
+    setup.create_topic("logs-z", 3)?;
     setup.call(json!({"do": "createPartitions", "topic": "logs-a", "count": 4}))?;
     setup.wait_for_balance(&["a"], 7)?;
     join(&mut setup, "b", &json!(["logs-a", "other"]), &config)?;
@@ -194,20 +197,22 @@ fn topics_that_change_are_assigned_anew() -> Result<()> {
     setup.call(
         json!({"do": "member.start", "member": "x", "group": "g", "pattern": "a(b", "config": bad}),
     )?;
-    wait_until("the pattern to be rejected", SETTLE, || {
+    wait_until("the pattern to be rejected", TIMEOUT, || {
         let state = setup.call(json!({"do": "member.state", "member": "x"})).unwrap_or_default();
         state["error"].as_str().is_some_and(|e| e.starts_with("InvalidRegularExpression"))
     })
 }
 
 #[test]
-fn the_tools_show_the_group() -> Result<()> {
+fn tools_describe_the_group() -> Result<()> {
     ensure_java!();
     let mut setup = start("6000")?;
-    setup.topic("shown", 2)?;
+    setup.create_topic("shown", 2)?;
     setup.call(json!({"do": "produce", "topic": "shown", "generate": {"count": 20, "size": 10, "partitions": 2}}))?;
     join(&mut setup, "a", &json!(["shown"]), &json!({"client.id": "someone"}))?;
-    wait_until("all records", SETTLE, || seen(&mut setup).is_ok_and(|seen| seen == 20))?;
+    wait_until("all records", TIMEOUT, || {
+        consumed_count(&mut setup).is_ok_and(|count| count == 20)
+    })?;
     let described = wait_for_state(&mut setup, "Stable")?;
     let member = &described["members"][0];
     assert_eq!(
@@ -217,12 +222,12 @@ fn the_tools_show_the_group() -> Result<()> {
     assert_eq!(member["assigned"], json!(["shown-0", "shown-1"]));
     let listed = json!({"type": "Consumer", "protocol": "consumer", "state": "Stable"});
     assert_eq!(setup.call(json!({"do": "listGroups"}))?["g"], listed);
-    let rows = |setup: &Setup, more: &[&str]| -> Result<Vec<Vec<String>>> {
-        let all = [&["--describe", "--group", "g"], more].concat();
-        let out = setup.online("kafka-consumer-groups", &all)?;
+    let rows = |setup: &Setup, extra_args: &[&str]| -> Result<Vec<Vec<String>>> {
+        let all = [&["--describe", "--group", "g"], extra_args].concat();
+        let out = setup.tool_stdout("kafka-consumer-groups", &all)?;
         let lines = out.lines().skip(1).filter(|line| line.starts_with('g'));
-        let words = |line: &str| line.split_whitespace().map(str::to_owned).collect();
-        Ok(lines.map(words).collect())
+        let columns = |line: &str| line.split_whitespace().map(str::to_owned).collect();
+        Ok(lines.map(columns).collect())
     };
     let state = rows(&setup, &["--state", "--verbose"])?;
     let (epoch, target) = (described["epoch"].to_string(), described["target_epoch"].to_string());
@@ -237,24 +242,25 @@ fn the_tools_show_the_group() -> Result<()> {
         offsets.len() == 2 && offsets.iter().all(|r| r[3..6] == ["10", "10", "0"]),
         "{offsets:?}"
     );
-    let ours = ottla_describes(&setup)?;
+    let ottla_view = describe_with_ottla(&setup)?;
     assert_eq!(
-        (&ours["state"], &ours["assignor"]),
+        (&ottla_view["state"], &ottla_view["assignor"]),
         (&json!("Stable"), &json!("uniform")),
-        "{ours}"
+        "{ottla_view}"
     );
-    assert_eq!(ours["members"][0]["client_id"], json!("someone"), "{ours}");
-    let busy = setup.driver.refused(&json!({"do": "deleteConsumerGroups", "groups": ["g"]}))?;
+    assert_eq!(ottla_view["members"][0]["client_id"], json!("someone"), "{ottla_view}");
+    let busy =
+        setup.driver.expect_error(&json!({"do": "deleteConsumerGroups", "groups": ["g"]}))?;
     assert_eq!(busy.error, "GroupNotEmptyException");
-    stop(&mut setup, "a")?;
-    assert_eq!(ottla_describes(&setup)?["state"], json!("Empty"));
+    stop_member(&mut setup, "a")?;
+    assert_eq!(describe_with_ottla(&setup)?["state"], json!("Empty"));
     setup.call(json!({"do": "deleteConsumerGroups", "groups": ["g"]}))?;
     assert_eq!(setup.call(json!({"do": "listGroups"}))?, json!({}));
     Ok(())
 }
 
 /// Returns the output of `ottla group describe` for group `g`.
-fn ottla_describes(setup: &Setup) -> Result<Value> {
+fn describe_with_ottla(setup: &Setup) -> Result<Value> {
     let out = std::process::Command::new(ottla_binary()?)
         .args(["group", "describe", "g", "--output", "json", "--brokers", setup.node.bootstrap()])
         .output()?;
@@ -264,15 +270,15 @@ fn ottla_describes(setup: &Setup) -> Result<Value> {
 
 /// Under load, a group with members of both protocols is upgraded to the consumer protocol and downgraded again.
 #[test]
-fn a_group_changes_its_protocol_and_back() -> Result<()> {
+fn group_upgrades_and_downgrades_its_protocol() -> Result<()> {
     ensure_java!();
-    let classics = [
+    let assignors = [
         "org.apache.kafka.clients.consumer.RangeAssignor",
         "org.apache.kafka.clients.consumer.CooperativeStickyAssignor",
     ];
-    for assignor in classics {
+    for assignor in assignors {
         let mut setup = start("40000")?;
-        setup.topic("load", 6)?;
+        setup.create_topic("load", 6)?;
         setup.call(json!({"do": "load.start", "load": "l", "topic": "load", "partitions": 6, "per_second": 500, "config": {"linger.ms": "5"}}))?;
         let topic = json!(["load"]);
         let classic = json!({
@@ -282,14 +288,14 @@ fn a_group_changes_its_protocol_and_back() -> Result<()> {
         join(&mut setup, "a", &topic, &classic)?;
         join(&mut setup, "b", &topic, &classic)?;
         setup.wait_for_balance(&["a", "b"], 6)?;
-        assert_eq!(group(&mut setup)?["type"], json!("Classic"));
+        assert_eq!(describe_group(&mut setup)?["type"], json!("Classic"));
         join(&mut setup, "new", &topic, &json!({}))?;
         setup.wait_for_balance(&["a", "b", "new"], 6)?;
         assert_eq!(wait_for_state(&mut setup, "Stable")?["type"], json!("Consumer"));
         setup.node.kill9()?;
         setup.node.restart()?;
         join(&mut setup, "c", &topic, &classic)?;
-        stop(&mut setup, "b")?;
+        stop_member(&mut setup, "b")?;
         setup.wait_for_balance(&["a", "c", "new"], 6)?;
         let mixed = wait_for_state(&mut setup, "Stable")?;
         let mut upgraded: Vec<String> = mixed["members"]
@@ -300,17 +306,19 @@ fn a_group_changes_its_protocol_and_back() -> Result<()> {
             .collect();
         upgraded.sort();
         assert_eq!(upgraded, ["false", "false", "true"]);
-        stop(&mut setup, "new")?;
+        stop_member(&mut setup, "new")?;
         setup.wait_for_balance(&["a", "c"], 6)?;
         assert_eq!(wait_for_state(&mut setup, "Stable")?["type"], json!("Classic"));
         let load = setup.call(json!({"do": "load.stop", "load": "l"}))?;
         assert_eq!(load["failures"], json!({}));
         let written = setup.call(json!({"do": "load.verify", "load": "l"}))?;
-        let all = written["found"].as_i64().unwrap_or(-1);
-        wait_until("every record", SETTLE, || seen(&mut setup).is_ok_and(|seen| seen == all))
-            .map_err(|e| e.context(format!("{:?} of {all}", seen(&mut setup))))?;
-        stop(&mut setup, "a")?;
-        stop(&mut setup, "c")?;
+        let total = written["found"].as_i64().unwrap_or(-1);
+        wait_until("every record", TIMEOUT, || {
+            consumed_count(&mut setup).is_ok_and(|count| count == total)
+        })
+        .map_err(|e| e.context(format!("{:?} of {total}", consumed_count(&mut setup))))?;
+        stop_member(&mut setup, "a")?;
+        stop_member(&mut setup, "c")?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use ottla_protocol::{
 use ottla_testkit::{Cluster, wait_for};
 
 /// The timeout for a group's coordinator to become available, allowing for a loaded machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const TOPIC: &str = "read-by-groups";
 
@@ -25,7 +25,7 @@ const LOADING: i16 = 14;
 const NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;
 
-fn three() -> Result<Cluster> {
+fn start_cluster() -> Result<Cluster> {
     let overrides = [
         "offsets.topic.replication.factor=3",
         "offsets.topic.num.partitions=3",
@@ -40,48 +40,48 @@ fn three() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Returns the coordinator of a group, as reported by node `asked`.
-fn coordinator(cluster: &Cluster, asked: u64, group: &str) -> Result<u64> {
+/// Returns the coordinator of a group, as reported by node `via_node`.
+fn find_coordinator(cluster: &Cluster, via_node: u64, group: &str) -> Result<u64> {
     let request = FindCoordinatorRequest {
         coordinator_keys: vec![Str::from(group)],
         ..FindCoordinatorRequest::default()
     };
-    let mut client = RawClient::connect(cluster.bootstrap_of(asked))?;
-    let found: FindCoordinatorResponse = client.call(ApiKey::FindCoordinator, 4, &request)?;
-    let found = found.coordinators.first().context("no coordinator in the response")?;
-    ensure!(found.error_code == 0, "error {}", found.error_code);
-    Ok(u64::try_from(found.node_id)?)
+    let mut client = RawClient::connect(cluster.bootstrap_of(via_node))?;
+    let response: FindCoordinatorResponse = client.call(ApiKey::FindCoordinator, 4, &request)?;
+    let response = response.coordinators.first().context("no coordinator in the response")?;
+    ensure!(response.error_code == 0, "error {}", response.error_code);
+    Ok(u64::try_from(response.node_id)?)
 }
 
 /// Sends a request to the group's coordinator, retrying until it responds with something other than the three errors
 /// above.
-fn ask<Q: Message, A: Message>(
+fn call_coordinator<Q: Message, A: Message>(
     cluster: &Cluster,
-    asked: u64,
+    via_node: u64,
     group: &str,
     (api, version): (ApiKey, i16),
     request: &Q,
     code: impl Fn(&A) -> i16,
 ) -> Result<A> {
-    wait_for("the coordinator", LIMIT, || {
-        let node = coordinator(cluster, asked, group).ok()?;
+    wait_for("the coordinator", TIMEOUT, || {
+        let node = find_coordinator(cluster, via_node, group).ok()?;
         // The response may still name a node that has just died.
         let mut client = RawClient::connect(cluster.bootstrap_of(node)).ok()?;
-        let answer: A = client.call(api, version, request).ok()?;
-        let again = [LOADING, NOT_AVAILABLE, NOT_COORDINATOR].contains(&code(&answer));
-        (!again).then_some(answer)
+        let response: A = client.call(api, version, request).ok()?;
+        let should_retry = [LOADING, NOT_AVAILABLE, NOT_COORDINATOR].contains(&code(&response));
+        (!should_retry).then_some(response)
     })
 }
 
 /// The only member of a classic group.
-struct Classic<'a> {
+struct ClassicMember<'a> {
     group: &'a str,
-    member: Str,
+    member_id: Str,
     generation: i32,
 }
 
-impl<'a> Classic<'a> {
-    fn join(cluster: &Cluster, asked: u64, group: &'a str) -> Result<Self> {
+impl<'a> ClassicMember<'a> {
+    fn join(cluster: &Cluster, via_node: u64, group: &'a str) -> Result<Self> {
         let mut request = JoinGroupRequest {
             group_id: Str::from(group),
             session_timeout_ms: 30_000,
@@ -96,8 +96,9 @@ impl<'a> Classic<'a> {
         let api = (ApiKey::JoinGroup, 5);
         let code = |joined: &JoinGroupResponse| joined.error_code;
         // The first response only assigns a member id (KIP-394).
-        request.member_id = ask(cluster, asked, group, api, &request, code)?.member_id;
-        let joined = ask(cluster, asked, group, api, &request, code)?;
+        request.member_id =
+            call_coordinator(cluster, via_node, group, api, &request, code)?.member_id;
+        let joined = call_coordinator(cluster, via_node, group, api, &request, code)?;
         ensure!(joined.error_code == 0, "join: {}", joined.error_code);
         let (member, generation) = (joined.member_id, joined.generation_id);
         let request = SyncGroupRequest {
@@ -110,34 +111,41 @@ impl<'a> Classic<'a> {
             }],
             ..SyncGroupRequest::default()
         };
-        let synced: SyncGroupResponse = ask(
+        let synced: SyncGroupResponse = call_coordinator(
             cluster,
-            asked,
+            via_node,
             group,
             (ApiKey::SyncGroup, 3),
             &request,
             |it: &SyncGroupResponse| it.error_code,
         )?;
         ensure!(synced.error_code == 0 && synced.assignment == b"mine"[..], "{synced:?}");
-        Ok(Self { group, member, generation })
+        Ok(Self { group, member_id: member, generation })
     }
 
     /// Sends a heartbeat, which fails after a rebalance or if the coordinator lost the member.
-    fn beat(&self, cluster: &Cluster, asked: u64) -> Result<()> {
+    fn heartbeat(&self, cluster: &Cluster, via_node: u64) -> Result<()> {
         let request = HeartbeatRequest {
             group_id: Str::from(self.group),
             generation_id: self.generation,
-            member_id: self.member.clone(),
+            member_id: self.member_id.clone(),
             ..HeartbeatRequest::default()
         };
-        let code = |beat: &HeartbeatResponse| beat.error_code;
-        let beat = ask(cluster, asked, self.group, (ApiKey::Heartbeat, 3), &request, code)?;
-        ensure!(beat.error_code == 0, "heartbeat: {}", beat.error_code);
+        let code = |heartbeat: &HeartbeatResponse| heartbeat.error_code;
+        let heartbeat = call_coordinator(
+            cluster,
+            via_node,
+            self.group,
+            (ApiKey::Heartbeat, 3),
+            &request,
+            code,
+        )?;
+        ensure!(heartbeat.error_code == 0, "heartbeat: {}", heartbeat.error_code);
         Ok(())
     }
 }
 
-fn commit(cluster: &Cluster, asked: u64, member: &Classic<'_>, offset: i64) -> Result<()> {
+fn commit(cluster: &Cluster, via_node: u64, member: &ClassicMember<'_>, offset: i64) -> Result<()> {
     let partition = offset_commit_request::OffsetCommitRequestPartition {
         partition_index: 1,
         committed_offset: offset,
@@ -147,7 +155,7 @@ fn commit(cluster: &Cluster, asked: u64, member: &Classic<'_>, offset: i64) -> R
     let request = OffsetCommitRequest {
         group_id: Str::from(member.group),
         generation_id_or_member_epoch: member.generation,
-        member_id: member.member.clone(),
+        member_id: member.member_id.clone(),
         topics: vec![offset_commit_request::OffsetCommitRequestTopic {
             name: Str::from_static(TOPIC),
             partitions: vec![partition],
@@ -155,19 +163,27 @@ fn commit(cluster: &Cluster, asked: u64, member: &Classic<'_>, offset: i64) -> R
         }],
         ..OffsetCommitRequest::default()
     };
-    let code = |done: &OffsetCommitResponse| {
-        done.topics
+    let code = |response: &OffsetCommitResponse| {
+        response
+            .topics
             .first()
             .and_then(|topic| topic.partitions.first())
             .map_or(-1, |it| it.error_code)
     };
-    let done = ask(cluster, asked, member.group, (ApiKey::OffsetCommit, 8), &request, code)?;
-    ensure!(code(&done) == 0, "commit: {}", code(&done));
+    let response = call_coordinator(
+        cluster,
+        via_node,
+        member.group,
+        (ApiKey::OffsetCommit, 8),
+        &request,
+        code,
+    )?;
+    ensure!(code(&response) == 0, "commit: {}", code(&response));
     Ok(())
 }
 
 /// Builds a request for all offsets of a group. With `stable`, offsets pending in an open transaction are not returned.
-fn offsets_of(group: &str, stable: bool) -> OffsetFetchRequest {
+fn offset_fetch_request_for(group: &str, stable: bool) -> OffsetFetchRequest {
     OffsetFetchRequest {
         groups: vec![offset_fetch_request::OffsetFetchRequestGroup {
             group_id: Str::from(group),
@@ -179,22 +195,29 @@ fn offsets_of(group: &str, stable: bool) -> OffsetFetchRequest {
     }
 }
 
-fn error_of(found: &OffsetFetchResponse) -> i16 {
-    found.groups.first().map_or(-1, |group| group.error_code)
+fn group_error(response: &OffsetFetchResponse) -> i16 {
+    response.groups.first().map_or(-1, |group| group.error_code)
 }
 
-fn committed(cluster: &Cluster, asked: u64, group: &str) -> Result<i64> {
-    let request = offsets_of(group, false);
-    let found = ask(cluster, asked, group, (ApiKey::OffsetFetch, 8), &request, error_of)?;
-    let topics = found.groups.iter().flat_map(|group| &group.topics);
+fn committed_offset(cluster: &Cluster, via_node: u64, group: &str) -> Result<i64> {
+    let request = offset_fetch_request_for(group, false);
+    let response = call_coordinator(
+        cluster,
+        via_node,
+        group,
+        (ApiKey::OffsetFetch, 8),
+        &request,
+        group_error,
+    )?;
+    let topics = response.groups.iter().flat_map(|group| &group.topics);
     let partition = topics.flat_map(|topic| &topic.partitions).next();
     partition.map(|it| it.committed_offset).context("no committed offset")
 }
 
 /// Sends a ConsumerGroupHeartbeat (KIP-848). Epoch 0 joins the group.
-fn beat(
+fn heartbeat(
     cluster: &Cluster,
-    asked: u64,
+    via_node: u64,
     group: &str,
     epoch: i32,
 ) -> Result<ConsumerGroupHeartbeatResponse> {
@@ -208,20 +231,27 @@ fn beat(
         topic_partitions: joins.then(Vec::new),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let code = |beat: &ConsumerGroupHeartbeatResponse| beat.error_code;
-    let done = ask(cluster, asked, group, (ApiKey::ConsumerGroupHeartbeat, 1), &request, code)?;
-    ensure!(done.error_code == 0, "heartbeat: {done:?}");
-    Ok(done)
+    let code = |heartbeat: &ConsumerGroupHeartbeatResponse| heartbeat.error_code;
+    let response = call_coordinator(
+        cluster,
+        via_node,
+        group,
+        (ApiKey::ConsumerGroupHeartbeat, 1),
+        &request,
+        code,
+    )?;
+    ensure!(response.error_code == 0, "heartbeat: {response:?}");
+    Ok(response)
 }
 
 #[test]
-fn members_and_offsets_outlive_their_coordinators() -> Result<()> {
-    let cluster = three()?;
-    let (old, new) = ("classic-group", "consumer-group");
-    let member = Classic::join(&cluster, 1, old)?;
+fn members_and_offsets_survive_coordinator_failover() -> Result<()> {
+    let cluster = start_cluster()?;
+    let (classic_group, consumer_group) = ("classic-group", "consumer-group");
+    let member = ClassicMember::join(&cluster, 1, classic_group)?;
     commit(&cluster, 1, &member, 1)?;
-    let joined = wait_for("an assignment", LIMIT, || {
-        let joined = beat(&cluster, 1, new, 0).ok()?;
+    let joined = wait_for("an assignment", TIMEOUT, || {
+        let joined = heartbeat(&cluster, 1, consumer_group, 0).ok()?;
         joined
             .assignment
             .as_ref()
@@ -231,31 +261,31 @@ fn members_and_offsets_outlive_their_coordinators() -> Result<()> {
     for round in 0..2 {
         cluster.wait_in_sync("__consumer_offsets")?;
         // Take down the coordinator of one group, then that of the other. One node may coordinate both.
-        let group = if round % 2 == 0 { old } else { new };
-        let led = coordinator(&cluster, 1, group)?;
-        let other = led % 3 + 1;
+        let group = if round % 2 == 0 { classic_group } else { consumer_group };
+        let victim = find_coordinator(&cluster, 1, group)?;
+        let other = victim % 3 + 1;
         let pauses = round == 1;
         if pauses {
-            cluster.pause(led)?
+            cluster.pause(victim)?
         } else {
-            cluster.kill9(led)?
+            cluster.kill9(victim)?
         }
-        wait_for("another coordinator", LIMIT, || {
-            coordinator(&cluster, other, group).ok().filter(|now| *now != led)
+        wait_for("another coordinator", TIMEOUT, || {
+            find_coordinator(&cluster, other, group).ok().filter(|now| *now != victim)
         })?;
         // No member has to rejoin, and no offset is lost.
-        member.beat(&cluster, other)?;
+        member.heartbeat(&cluster, other)?;
         ensure!(
-            committed(&cluster, other, old)? == i64::from(round) + 1,
+            committed_offset(&cluster, other, classic_group)? == i64::from(round) + 1,
             "the committed offset regressed"
         );
         commit(&cluster, other, &member, i64::from(round) + 2)?;
-        let now = beat(&cluster, other, new, joined.member_epoch)?;
+        let now = heartbeat(&cluster, other, consumer_group, joined.member_epoch)?;
         ensure!(now.member_epoch == joined.member_epoch, "{now:?} after {joined:?}");
         if pauses {
-            cluster.cont(led)?
+            cluster.resume(victim)?
         } else {
-            cluster.start_node(led)?
+            cluster.start_node(victim)?
         }
         cluster.wait_ready()?;
     }
@@ -265,24 +295,30 @@ fn members_and_offsets_outlive_their_coordinators() -> Result<()> {
 /// Another broker may have become the coordinator and hold newer offsets. With stale offsets, a
 /// consume-transform-produce client would process records twice.
 #[test]
-fn a_coordinator_without_a_controller_tells_no_stable_offsets() -> Result<()> {
+fn coordinator_cut_off_from_controller_serves_no_stable_offsets() -> Result<()> {
     let overrides = ["broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300"];
-    let cluster = Cluster::start_apart(1, 1, &overrides)?;
+    let cluster = Cluster::start_with_separate_roles(1, 1, &overrides)?;
     let fetch = |stable| {
-        let request = offsets_of("g", stable);
-        ask(&cluster, 1, "g", (ApiKey::OffsetFetch, 8), &request, error_of)
+        let request = offset_fetch_request_for("g", stable);
+        call_coordinator(&cluster, 1, "g", (ApiKey::OffsetFetch, 8), &request, group_error)
     };
-    ensure!(error_of(&fetch(true)?) == 0);
+    ensure!(group_error(&fetch(true)?) == 0);
     cluster.pause(2)?;
     let mut client = RawClient::connect(cluster.bootstrap_of(1))?;
-    let mut told = |stable| -> Result<i16> {
-        Ok(error_of(&client.call(ApiKey::OffsetFetch, 8, &offsets_of("g", stable))?))
+    let mut fetch_error = |stable| -> Result<i16> {
+        Ok(group_error(&client.call(
+            ApiKey::OffsetFetch,
+            8,
+            &offset_fetch_request_for("g", stable),
+        )?))
     };
-    wait_for("NOT_COORDINATOR", LIMIT, || (told(true).ok()? == NOT_COORDINATOR).then_some(()))?;
+    wait_for("NOT_COORDINATOR", TIMEOUT, || {
+        (fetch_error(true).ok()? == NOT_COORDINATOR).then_some(())
+    })?;
     // As in Kafka, a request without `require_stable` still returns the cached offsets.
-    ensure!(told(false)? == 0);
-    cluster.cont(2)?;
-    wait_for("the coordinator to serve stable offsets again", LIMIT, || {
-        (told(true).ok()? == 0).then_some(())
+    ensure!(fetch_error(false)? == 0);
+    cluster.resume(2)?;
+    wait_for("the coordinator to serve stable offsets again", TIMEOUT, || {
+        (fetch_error(true).ok()? == 0).then_some(())
     })
 }

@@ -5,78 +5,82 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Setup, ensure_java, repeat};
-use ottla_testkit::{Kind, Random, Replay, seed, wait_until};
+use ottla_conformance::{Setup, ensure_java, repetitions};
+use ottla_testkit::{NodeKind, Random, ReplayHint, seed, wait_until};
 use serde_json::{Value, json};
 
 /// The upper bound for the median time from restarting a killed node until it accepts records.
-const WRITABLE_MAX: Duration = Duration::from_secs(1);
+const MAX_RECOVERY_TIME: Duration = Duration::from_secs(1);
 
 #[test]
 fn acknowledged_records_survive_kills() -> Result<()> {
     ensure_java!();
     // Kafka takes seconds for each start, and then waits for its previous broker session to expire.
-    let own = if Kind::target() == Kind::Kafka { 2 } else { 10 };
-    let kills = repeat("OTTLA_KILLS", own);
+    let default_kills = if NodeKind::target() == NodeKind::Kafka { 2 } else { 10 };
+    let kills = repetitions("OTTLA_KILLS", default_kills);
     let seed = seed(0x6b69_6c6c);
-    let _replay = Replay::with(format!(
+    let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} cargo xtask conformance --only crash --kills {kills}"
     ));
     let mut random = Random::new(seed);
     let mut setup = Setup::start()?;
-    setup.topic("crash", 3)?;
+    setup.create_topic("crash", 3)?;
     start_load(&mut setup)?;
-    let mut pauses = Vec::new();
+    let mut recovery_times = Vec::new();
     for kill in 0..kills {
-        let quota = 200 + random.below(2000);
-        wait_for_more(&mut setup, quota).with_context(|| format!("before kill {kill}"))?;
+        let records_before_kill = 200 + random.below(2000);
+        wait_for_more_acks(&mut setup, records_before_kill)
+            .with_context(|| format!("before kill {kill}"))?;
         setup.node.kill9()?;
-        let begun = Instant::now();
+        let started = Instant::now();
         setup.node.restart()?;
-        wait_for_more(&mut setup, 1).with_context(|| format!("after kill {kill}"))?;
-        pauses.push(begun.elapsed());
+        wait_for_more_acks(&mut setup, 1).with_context(|| format!("after kill {kill}"))?;
+        recovery_times.push(started.elapsed());
     }
     let load = setup.call(json!({"do": "load.stop", "load": "l"}))?;
-    let verdict = setup.call(json!({"do": "load.verify", "load": "l"}))?;
-    pauses.sort_unstable();
-    let median = pauses[pauses.len() / 2];
+    let report = setup.call(json!({"do": "load.verify", "load": "l"}))?;
+    recovery_times.sort_unstable();
+    let median = recovery_times[recovery_times.len() / 2];
     println!(
-        "{kills} kills, {verdict}, {}, writable after {median:?} (slowest {:?})",
+        "{kills} kills, {report}, {}, writable after {median:?} (slowest {:?})",
         load["failures"],
-        pauses[pauses.len() - 1]
+        recovery_times[recovery_times.len() - 1]
     );
-    for sin in ["lost", "duplicated", "reordered", "misplaced"] {
-        assert_eq!(verdict[sin], json!(0), "{sin} of {verdict}");
+    for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
+        assert_eq!(report[anomaly], json!(0), "{anomaly} of {report}");
     }
-    assert_eq!(verdict["found"], verdict["acknowledged"], "{verdict}");
-    if setup.node.kind() == Kind::Ottla {
-        ensure!(median <= WRITABLE_MAX, "writable after {median:?}");
+    assert_eq!(report["found"], report["acknowledged"], "{report}");
+    if setup.node.kind() == NodeKind::Ottla {
+        ensure!(median <= MAX_RECOVERY_TIME, "writable after {median:?}");
     }
     Ok(())
 }
 
 #[test]
-fn a_clean_stop_is_quick_and_keeps_everything() -> Result<()> {
+fn clean_shutdown_is_fast_and_loses_no_records() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("crash", 3)?;
+    setup.create_topic("crash", 3)?;
     start_load(&mut setup)?;
-    wait_for_more(&mut setup, 2000)?;
-    let took = setup.node.stop()?;
+    wait_for_more_acks(&mut setup, 2000)?;
+    let elapsed = setup.node.stop()?;
     ensure!(
-        setup.node.kind() == Kind::Kafka || took < Duration::from_secs(5),
-        "shutdown took {took:?}"
+        setup.node.kind() == NodeKind::Kafka || elapsed < Duration::from_secs(5),
+        "shutdown took {elapsed:?}"
     );
-    for folder in ["crash-0", "crash-1", "crash-2"] {
-        ensure!(setup.node.data().join(folder).is_dir(), "{folder}");
+    for dir in ["crash-0", "crash-1", "crash-2"] {
+        ensure!(setup.node.data_dir().join(dir).is_dir(), "{dir}");
     }
-    ensure!(setup.node.data().join(".kafka_cleanshutdown").is_file(), "no clean-shutdown marker");
+    ensure!(
+        setup.node.data_dir().join(".kafka_cleanshutdown").is_file(),
+        "no clean-shutdown marker"
+    );
     setup.node.restart()?;
-    wait_for_more(&mut setup, 500)?;
+    wait_for_more_acks(&mut setup, 500)?;
     setup.call(json!({"do": "load.stop", "load": "l"}))?;
-    let verdict = setup.call(json!({"do": "load.verify", "load": "l"}))?;
-    for sin in ["lost", "duplicated", "reordered", "misplaced"] {
-        assert_eq!(verdict[sin], json!(0), "{sin} of {verdict}");
+    let report = setup.call(json!({"do": "load.verify", "load": "l"}))?;
+    for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
+        assert_eq!(report[anomaly], json!(0), "{anomaly} of {report}");
     }
     Ok(())
 }
@@ -100,8 +104,8 @@ fn acknowledged(setup: &mut Setup) -> u64 {
     state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
 }
 
-fn wait_for_more(setup: &mut Setup, more: u64) -> Result<()> {
-    let goal = acknowledged(setup) + more;
+fn wait_for_more_acks(setup: &mut Setup, count: u64) -> Result<()> {
+    let goal = acknowledged(setup) + count;
     let waited =
         wait_until("acknowledged records", Duration::from_secs(90), || acknowledged(setup) >= goal);
     waited.with_context(|| {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
-use ottla_conformance::script::{self, Side, Step, differences};
-use ottla_testkit::{Kind, Node, NodeOptions, wait_for};
+use ottla_conformance::script::{self, ScriptRunner, Step, differences};
+use ottla_testkit::{Node, NodeKind, NodeOptions, wait_for};
 
 const SCRIPTS: [(&str, &str); 6] = [
     ("script.txt", include_str!("differential/script.txt")),
@@ -21,19 +21,19 @@ const SCRIPTS: [(&str, &str); 6] = [
 ];
 const ALLOWED: &str = include_str!("differential/allowed.txt");
 /// The timeout for a group to reach the same state on both brokers.
-const SETTLING: Duration = Duration::from_secs(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A field that may differ.
-struct Allowed {
+struct AllowedDifference {
     api: &'static str,
     path: &'static str,
     /// Whether the values may also be equal by chance, as clocks and machine-specific counters can.
-    by_chance: bool,
+    may_be_equal: bool,
     used: bool,
 }
 
 #[test]
-fn answers_are_kafkas() -> Result<()> {
+fn responses_match_kafka() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()
         .with("ottla.produce.validation", "records")
@@ -45,77 +45,84 @@ fn answers_are_kafkas() -> Result<()> {
         // Retention first runs this long after startup. The nodes start one after the other, so with a short delay only
         // one of them would have deleted the records with old timestamps.
         .with("log.initial.task.delay.ms", "3600000");
-    let kafka = Node::start(Kind::Kafka, options.clone())?;
-    let ottla = Node::start(Kind::target(), options)?;
-    let mut sides = (Side::connect(&kafka)?, Side::connect(&ottla)?);
-    let offered = [
-        offered_versions(&mut sides.0, "ApiVersions 0")?,
-        offered_versions(&mut sides.0, "@ApiVersions 0")?,
+    let kafka = Node::start(NodeKind::Kafka, options.clone())?;
+    let ottla = Node::start(NodeKind::target(), options)?;
+    let mut runners = (ScriptRunner::connect(&kafka)?, ScriptRunner::connect(&ottla)?);
+    let supported = [
+        supported_versions(&mut runners.0, "ApiVersions 0")?,
+        supported_versions(&mut runners.0, "@ApiVersions 0")?,
     ];
     let mut allowed = parse_allowed()?;
     // For each step and difference, the versions that show it.
     let mut found: BTreeMap<(&str, usize, String), Vec<i16>> = BTreeMap::new();
     let mut compared = 0;
     for (file, step) in steps()? {
-        let offered = offered[usize::from(step.at_controller)].get(&step.api.key());
+        let supported = supported[usize::from(step.at_controller)].get(&step.api.key());
         for version in step.versions.clone() {
-            if !offered.is_some_and(|(low, high)| (*low..=*high).contains(&version)) {
+            if !supported.is_some_and(|(low, high)| (*low..=*high).contains(&version)) {
                 continue;
             }
             let context = || format!("{file} line {}: {} version {version}", step.line, step.api);
-            let left =
-                sides.0.execute(&step, version).with_context(|| format!("Kafka, {}", context()))?;
-            let right = sides.1.execute(&step, version);
+            let left = runners
+                .0
+                .execute(&step, version)
+                .with_context(|| format!("Kafka, {}", context()))?;
+            let right = runners.1.execute(&step, version);
             let right = right.with_context(|| format!("Ottla, {}\n{}", context(), ottla.tail()))?;
             compared += 1;
-            let mut different = differences(&left, &right);
-            if in_passing(&step, &different) {
-                let settled = wait_for("a group to settle", SETTLING, || {
-                    let answers =
-                        (sides.0.execute(&step, version), sides.1.execute(&step, version));
-                    let (Ok(left), Ok(right)) = answers else { return None };
-                    Some(differences(&left, &right)).filter(|again| !in_passing(&step, again))
+            let mut diffs = differences(&left, &right);
+            if is_transient(&step, &diffs) {
+                let settled = wait_for("a group to settle", SETTLE_TIMEOUT, || {
+                    let responses =
+                        (runners.0.execute(&step, version), runners.1.execute(&step, version));
+                    let (Ok(left), Ok(right)) = responses else { return None };
+                    Some(differences(&left, &right)).filter(|again| !is_transient(&step, again))
                 });
-                different = settled.unwrap_or(different);
+                diffs = settled.unwrap_or(diffs);
             }
             if step.differs.is_some() {
-                if different.is_empty() {
-                    let place =
+                if diffs.is_empty() {
+                    let description =
                         format!("{} is marked `differs`, but the responses are equal", step.api);
-                    found.entry((file, step.line, place)).or_default().push(version);
+                    found.entry((file, step.line, description)).or_default().push(version);
                 }
                 continue;
             }
-            for (path, left, right) in different {
-                if !allow(&mut allowed, step.api.name(), &path) {
-                    let place = format!("{} {path}: Kafka {left}, Ottla {right}", step.api);
-                    found.entry((file, step.line, place)).or_default().push(version);
+            for (path, left, right) in diffs {
+                if !mark_if_allowed(&mut allowed, step.api.name(), &path) {
+                    let description = format!("{} {path}: Kafka {left}, Ottla {right}", step.api);
+                    found.entry((file, step.line, description)).or_default().push(version);
                 }
             }
         }
     }
     println!("{compared} responses compared");
-    let shown: Vec<String> = found
+    let report: Vec<String> = found
         .iter()
-        .map(|((file, line, place), versions)| format!("{file}:{line} {versions:?} {place}"))
+        .map(|((file, line, description), versions)| {
+            format!("{file}:{line} {versions:?} {description}")
+        })
         .collect();
-    ensure!(found.is_empty(), "{} differences:\n{}", found.len(), shown.join("\n"));
-    let idle: Vec<String> = allowed
+    ensure!(found.is_empty(), "{} differences:\n{}", found.len(), report.join("\n"));
+    let unused: Vec<String> = allowed
         .iter()
-        .filter(|a| !a.used && !a.by_chance)
+        .filter(|a| !a.used && !a.may_be_equal)
         .map(|a| format!("{} {}", a.api, a.path))
         .collect();
-    let all = std::env::var_os("OTTLA_SCRIPT").is_none() && Kind::target() == Kind::Ottla;
-    ensure!(idle.is_empty() || !all, "unused entries in allowed.txt: {idle:?}");
+    let is_full_run =
+        std::env::var_os("OTTLA_SCRIPT").is_none() && NodeKind::target() == NodeKind::Ottla;
+    ensure!(unused.is_empty() || !is_full_run, "unused entries in allowed.txt: {unused:?}");
     Ok(())
 }
 
 /// Returns whether a difference may be transient. Kafka updates a group's state after responding, so an early request
 /// may see an intermediate state. A group list filtered by state also differs while a session has expired on only one
 /// broker.
-fn in_passing(step: &Step, different: &[(String, String, String)]) -> bool {
-    let lists = step.api.name() == "ListGroups";
-    different.iter().any(|(path, ..)| path.ends_with("groupState") || lists && path == "groups.len")
+fn is_transient(step: &Step, diffs: &[(String, String, String)]) -> bool {
+    let is_list_groups = step.api.name() == "ListGroups";
+    diffs
+        .iter()
+        .any(|(path, ..)| path.ends_with("groupState") || is_list_groups && path == "groups.len")
 }
 
 /// Returns every step with the name of its file. `OTTLA_SCRIPT` selects a single file.
@@ -129,37 +136,41 @@ fn steps() -> Result<Vec<(&'static str, Step)>> {
 }
 
 /// Returns the API versions that Kafka supports. Only these are sent to both brokers; Ottla may support newer ones.
-fn offered_versions(kafka: &mut Side, question: &str) -> Result<BTreeMap<i16, (i16, i16)>> {
-    let steps = script::parse(question)?;
-    let answer = kafka.execute(&steps[0], 0)?;
-    let mut offered = BTreeMap::new();
-    for api in answer["apiKeys"].as_array().into_iter().flatten() {
+fn supported_versions(
+    kafka: &mut ScriptRunner,
+    request: &str,
+) -> Result<BTreeMap<i16, (i16, i16)>> {
+    let steps = script::parse(request)?;
+    let response = kafka.execute(&steps[0], 0)?;
+    let mut supported = BTreeMap::new();
+    for api in response["apiKeys"].as_array().into_iter().flatten() {
         let number =
             |name: &str| api[name].as_i64().and_then(|n| i16::try_from(n).ok()).context("number");
-        offered.insert(number("apiKey")?, (number("minVersion")?, number("maxVersion")?));
+        supported.insert(number("apiKey")?, (number("minVersion")?, number("maxVersion")?));
     }
-    Ok(offered)
+    Ok(supported)
 }
 
 /// Parses `API PATH: REASON` lines. `*` matches anything, and a leading `~` means that the values may be equal by
 /// chance.
-fn parse_allowed() -> Result<Vec<Allowed>> {
+fn parse_allowed() -> Result<Vec<AllowedDifference>> {
     let lines = ALLOWED.lines().filter(|l| !l.trim().is_empty() && !l.starts_with('#'));
     lines
         .map(|line| {
             let (field, reason) = line.split_once(": ").with_context(|| line.to_string())?;
-            let by_chance = field.starts_with('~');
+            let may_be_equal = field.starts_with('~');
             let field = field.trim_start_matches('~');
             let (api, path) = field.split_once(' ').with_context(|| line.to_string())?;
             ensure!(reason.len() > 10, "no reason: {line}");
-            Ok(Allowed { api, path, by_chance, used: false })
+            Ok(AllowedDifference { api, path, may_be_equal, used: false })
         })
         .collect()
 }
 
-fn allow(allowed: &mut [Allowed], api: &str, path: &str) -> bool {
-    let fits = allowed.iter_mut().find(|a| (a.api == "*" || a.api == api) && matches(a.path, path));
-    fits.is_some_and(|a| {
+fn mark_if_allowed(allowed: &mut [AllowedDifference], api: &str, path: &str) -> bool {
+    let entry =
+        allowed.iter_mut().find(|a| (a.api == "*" || a.api == api) && matches(a.path, path));
+    entry.is_some_and(|a| {
         a.used = true;
         true
     })
@@ -181,7 +192,7 @@ fn matches(pattern: &str, path: &str) -> bool {
 }
 
 #[test]
-fn a_star_stands_for_anything() {
+fn wildcard_matches_anything() {
     assert!(matches("a[*].b", "a[x].b") && matches("*.len", "topics.len") && matches("a", "a"));
     assert!(!matches("a[*].b", "a[x].c") && !matches("a", "ab") && matches("a*", "ab"));
 }

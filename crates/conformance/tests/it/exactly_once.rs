@@ -2,7 +2,7 @@
 
 mod bank;
 mod copy;
-mod late;
+mod delayed_requests;
 mod matrix;
 mod streams;
 mod workers;
@@ -13,10 +13,10 @@ use anyhow::Result;
 use ottla_testkit::Cluster;
 
 /// The timeout for every wait.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts three nodes with short timeouts for detecting unresponsive nodes.
-fn three() -> Result<Cluster> {
+fn start_cluster() -> Result<Cluster> {
     let overrides = [
         "min.insync.replicas=2",
         "offsets.topic.num.partitions=3",
@@ -34,8 +34,8 @@ fn three() -> Result<Cluster> {
     Cluster::start(3, &overrides)
 }
 
-fn create(cluster: &Cluster, topic: &str, partitions: &str) -> Result<()> {
-    let create =
+fn create_topic(cluster: &Cluster, topic: &str, partitions: &str) -> Result<()> {
+    let create_topic =
         ["topic", "create", topic, "--partitions", partitions, "--replication-factor", "3"];
-    cluster.ottla(&create, "").map(drop)
+    cluster.ottla(&create_topic, "").map(drop)
 }

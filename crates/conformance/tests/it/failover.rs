@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
-use ottla_testkit::{Cluster, note_skip, peers_folder, wait_until};
+use ottla_testkit::{Cluster, peers_dir, report_skip, wait_until};
 use serde_json::{Value, json};
 
 const TOPIC: &str = "kept";
@@ -17,12 +17,12 @@ const PARTITIONS: u64 = 3;
 const KILLS: u32 = 2;
 
 /// The number of new records that shows that the clients are making progress.
-const SOME: u64 = 200;
+const PROGRESS_RECORDS: u64 = 200;
 
 /// The timeout for the clients to resume, allowing for a loaded machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn three() -> Result<Cluster> {
+fn start_cluster() -> Result<Cluster> {
     let overrides = [
         "min.insync.replicas=2",
         "offsets.topic.num.partitions=3",
@@ -37,45 +37,46 @@ fn three() -> Result<Cluster> {
 }
 
 /// Returns how many distinct records the group has read.
-fn seen(driver: &mut Driver) -> Result<u64> {
-    let seen = driver.call(&json!({"do": "group.seen", "group": "g"}))?;
-    seen["records"].as_u64().with_context(|| seen.to_string())
+fn consumed_count(driver: &mut Driver) -> Result<u64> {
+    let consumed_count = driver.call(&json!({"do": "group.seen", "group": "g"}))?;
+    consumed_count["records"].as_u64().with_context(|| consumed_count.to_string())
 }
 
-fn wait_for_more(driver: &mut Driver) -> Result<()> {
-    let goal = seen(driver)? + SOME;
-    wait_until("more records", LIMIT, || seen(driver).is_ok_and(|seen| goal <= seen))
+fn wait_for_progress(driver: &mut Driver) -> Result<()> {
+    let goal = consumed_count(driver)? + PROGRESS_RECORDS;
+    wait_until("more records", TIMEOUT, || consumed_count(driver).is_ok_and(|count| goal <= count))
 }
 
 /// Kills leaders while a producer writes and a group member consumes. Returns the producer's final report.
 fn kill_leaders(cluster: &Cluster, driver: &mut Driver) -> Result<Value> {
     for _ in 0..KILLS {
-        wait_for_more(driver)?;
-        let led = cluster.wait_in_sync(TOPIC)?[0].leader.context("the partition has no leader")?;
-        cluster.kill9(led)?;
-        cluster.wait_other_leader(led % 3 + 1, TOPIC, led)?;
-        wait_for_more(driver)?;
-        cluster.start_node(led)?;
+        wait_for_progress(driver)?;
+        let leader =
+            cluster.wait_in_sync(TOPIC)?[0].leader.context("the partition has no leader")?;
+        cluster.kill9(leader)?;
+        cluster.wait_for_new_leader(leader % 3 + 1, TOPIC, leader)?;
+        wait_for_progress(driver)?;
+        cluster.start_node(leader)?;
         cluster.wait_ready()?;
     }
-    wait_for_more(driver)?;
+    wait_for_progress(driver)?;
     let load = driver.call(&json!({"do": "load.stop", "load": "l"}))?;
     let sent = load["acknowledged"].as_u64().with_context(|| load.to_string())?;
-    wait_until("all records to be consumed", LIMIT, || {
-        seen(driver).is_ok_and(|seen| sent <= seen)
+    wait_until("all records to be consumed", TIMEOUT, || {
+        consumed_count(driver).is_ok_and(|count| sent <= count)
     })?;
     ensure!(
-        seen(driver)? == sent,
+        consumed_count(driver)? == sent,
         "consumed {} records, but the producer reported {load}",
-        seen(driver)?
+        consumed_count(driver)?
     );
     Ok(load)
 }
 
 #[test]
-fn kafka_clients_go_on_over_the_death_of_leaders() -> Result<()> {
+fn kafka_clients_survive_leader_failover() -> Result<()> {
     ensure_java!();
-    let cluster = three()?;
+    let cluster = start_cluster()?;
     let mut driver = Driver::start(cluster.bootstrap())?;
     let member = json!({"do": "member.start", "member": "m", "group": "g", "topics": [TOPIC]});
     driver.call(&member)?;
@@ -87,26 +88,26 @@ fn kafka_clients_go_on_over_the_death_of_leaders() -> Result<()> {
     }))?;
     let load = kill_leaders(&cluster, &mut driver)?;
     ensure!(load["failures"] == json!({}), "{load}");
-    let verdict = driver.call(&json!({"do": "load.verify", "load": "l"}))?;
-    for sin in ["lost", "duplicated", "reordered", "misplaced"] {
-        ensure!(verdict[sin] == json!(0), "{sin} of {verdict}");
+    let report = driver.call(&json!({"do": "load.verify", "load": "l"}))?;
+    for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
+        ensure!(report[anomaly] == json!(0), "{anomaly} of {report}");
     }
-    ensure!(verdict["found"] == load["acknowledged"], "{verdict} after {load}");
+    ensure!(report["found"] == load["acknowledged"], "{report} after {load}");
     cluster.stop()
 }
 
 #[test]
-fn librdkafka_goes_on_over_the_death_of_leaders() -> Result<()> {
-    let fetched = peers_folder().join("python/fetched.lock");
+fn librdkafka_survives_leader_failover() -> Result<()> {
+    let fetched = peers_dir().join("python/fetched.lock");
     if !fetched.exists() {
-        let why =
+        let reason =
             format!("{} does not exist; download it with cargo xtask peers", fetched.display());
-        note_skip("confluent-kafka", "python", &why);
+        report_skip("confluent-kafka", "python", &reason);
         return Ok(());
     }
-    let cluster = three()?;
+    let cluster = start_cluster()?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python/driver.py");
-    let mut command = Command::new(peers_folder().join("python/bin/python"));
+    let mut command = Command::new(peers_dir().join("python/bin/python"));
     command.arg(script).args(["confluent-kafka", cluster.bootstrap()]);
     let mut driver = Driver::spawn(&mut command)?;
     driver.call(&json!({

@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
-use ottla_testkit::{Folder, Kind, Node, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, wait_until};
 use serde_json::{Value, json};
 
 /// Runs each broker in turn on the same directories. Each reads everything that its predecessors wrote and writes more.
-fn hand_over(owners: &[Kind]) -> Result<()> {
-    let disks = Folder::new("disks")?;
+fn hand_over(brokers: &[NodeKind]) -> Result<()> {
+    let disks = TempDir::new("disks")?;
     let dirs = ["a", "b", "c"].map(|name| disks.path().join(name).display().to_string());
     let options = NodeOptions::default()
         .with("log.dirs", &dirs.join(","))
         .with("log.cleaner.backoff.ms", "50");
     let mut node = Node::prepare(options)?;
-    node.format(owners[0])?;
-    let mut compacted = Compacted::default();
+    node.format(brokers[0])?;
+    let mut compacted = CompactedTopic::default();
     let (mut records, mut committed) = (0, Vec::new());
-    for (turn, owner) in owners.iter().enumerate() {
-        let taken = take_turn(&mut node, *owner, turn, records).and_then(|mut driver| {
-            compacted.takes_turn(&mut driver, disks.path(), turn)?;
-            transactions(&mut driver, turn, &mut committed)
+    for (turn, broker) in brokers.iter().enumerate() {
+        let result = take_turn(&mut node, *broker, turn, records).and_then(|mut driver| {
+            compacted.take_turn(&mut driver, disks.path(), turn)?;
+            check_transactions(&mut driver, turn, &mut committed)
         });
-        taken.with_context(|| format!("turn {turn}, {owner:?}\n{}", node.tail()))?;
+        result.with_context(|| format!("turn {turn}, {broker:?}\n{}", node.tail()))?;
         records += RECORDS;
         node.stop()?;
     }
@@ -35,27 +35,27 @@ fn hand_over(owners: &[Kind]) -> Result<()> {
 /// The number of records that each turn adds to the shared topic.
 const RECORDS: usize = 500;
 
-fn take_turn(node: &mut Node, owner: Kind, turn: usize, records: usize) -> Result<Driver> {
-    node.start_as(owner)?;
+fn take_turn(node: &mut Node, broker: NodeKind, turn: usize, records: usize) -> Result<Driver> {
+    node.start_as(broker)?;
     // Use a new client, which has no state from the previous turn.
     let mut driver = Driver::start(node.bootstrap())?;
     if turn > 0 {
-        everything_is_there(&mut driver, turn, records)?;
+        check_all_data(&mut driver, turn, records)?;
     }
     write_more(&mut driver, turn)?;
-    everything_is_there(&mut driver, turn + 1, records + RECORDS)?;
+    check_all_data(&mut driver, turn + 1, records + RECORDS)?;
     Ok(driver)
 }
 
 /// Takes over a transactional id whose last transaction is still open, and leaves a transaction open for the next
 /// broker.
-fn transactions(driver: &mut Driver, turn: usize, committed: &mut Vec<String>) -> Result<()> {
+fn check_transactions(driver: &mut Driver, turn: usize, committed: &mut Vec<String>) -> Result<()> {
     if turn == 0 {
         let create =
             json!({"do": "createTopics", "topic": "exactly", "partitions": 1, "factor": 1});
         driver.call(&create)?;
     }
-    let all: Vec<Vec<String>> = ["commit", "abort", "commit", "abort", "leave open"]
+    let transactions: Vec<Vec<String>> = ["commit", "abort", "commit", "abort", "leave open"]
         .iter()
         .enumerate()
         .map(|(at, end)| {
@@ -64,17 +64,16 @@ fn transactions(driver: &mut Driver, turn: usize, committed: &mut Vec<String>) -
         })
         .collect();
     let config = json!({"transactional.id": "handed-over"});
-    let transact =
-        json!({"do": "transact", "topic": "exactly", "transactions": all, "config": config});
+    let transact = json!({"do": "transact", "topic": "exactly", "transactions": transactions, "config": config});
     driver.call(&transact)?;
-    let kept = all.iter().filter(|one| one[0] == "commit");
-    committed.extend(kept.flat_map(|one| one[1..].to_vec()));
+    let committing = transactions.iter().filter(|entry| entry[0] == "commit");
+    committed.extend(committing.flat_map(|entry| entry[1..].to_vec()));
     let isolated = json!({"isolation.level": "read_committed"});
     let count = committed.len();
     let seen = driver
         .call(&json!({"do": "consume", "topic": "exactly", "count": count, "config": isolated}))?;
     let seen: Vec<&str> =
-        seen.as_array().into_iter().flatten().filter_map(|one| one["value"].as_str()).collect();
+        seen.as_array().into_iter().flatten().filter_map(|entry| entry["value"].as_str()).collect();
     assert_eq!(seen, *committed, "read_committed in turn {turn}");
     let everything =
         driver.call(&json!({"do": "consume", "topic": "exactly", "count": 15, "brief": true}))?;
@@ -95,20 +94,20 @@ fn transactions(driver: &mut Driver, turn: usize, committed: &mut Vec<String>) -
 
 /// A topic that every broker writes to and compacts.
 #[derive(Default)]
-struct Compacted {
-    newest: BTreeMap<String, String>,
+struct CompactedTopic {
+    latest: BTreeMap<String, String>,
     cleaned: u64,
 }
 
-impl Compacted {
-    fn takes_turn(&mut self, driver: &mut Driver, disks: &Path, turn: usize) -> Result<()> {
+impl CompactedTopic {
+    fn take_turn(&mut self, driver: &mut Driver, disks: &Path, turn: usize) -> Result<()> {
         if turn == 0 {
             let configs = json!({"cleanup.policy": "compact", "segment.bytes": "1048576",
                 "min.cleanable.dirty.ratio": "0.01"});
             driver.call(&json!({"do": "createTopics", "topic": "compacted", "partitions": 1,
                 "factor": 1, "configs": configs}))?;
         } else {
-            self.is_there(driver)?;
+            self.check_contents(driver)?;
         }
         let filler = "x".repeat(1000);
         let mut records = Vec::new();
@@ -120,7 +119,7 @@ impl Compacted {
                 (format!("key {}", number % 50), format!("{turn} {number} {filler}"))
             };
             records.push(json!({"partition": 0, "key": key, "value": value}));
-            self.newest.insert(key, value);
+            self.latest.insert(key, value);
         }
         driver.call(&json!({"do": "produce", "topic": "compacted", "records": records}))?;
         let mut cleaned = None;
@@ -129,18 +128,18 @@ impl Compacted {
             cleaned > Some(self.cleaned)
         })?;
         self.cleaned = cleaned.context("no cleaner checkpoint")?;
-        self.is_there(driver)
+        self.check_contents(driver)
     }
 
-    fn is_there(&self, driver: &mut Driver) -> Result<()> {
-        let ask = |spec: &str| json!({"do": "listOffsets", "topic": "compacted", "partition": 0, "spec": spec});
-        let end = driver.call(&ask("latest"))?["offset"].clone();
+    fn check_contents(&self, driver: &mut Driver) -> Result<()> {
+        let list_offsets = |spec: &str| json!({"do": "listOffsets", "topic": "compacted", "partition": 0, "spec": spec});
+        let end = driver.call(&list_offsets("latest"))?["offset"].clone();
         let seen = driver.call(&json!({"do": "consume", "topic": "compacted", "until": end}))?;
         let seen = seen.as_array().context("records")?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let newest: BTreeMap<String, String> =
+        let latest: BTreeMap<String, String> =
             seen.iter().map(|record| (text(&record["key"]), text(&record["value"]))).collect();
-        ensure!(newest == self.newest, "got {} keys, expected {}", newest.len(), self.newest.len());
+        ensure!(latest == self.latest, "got {} keys, expected {}", latest.len(), self.latest.len());
         Ok(())
     }
 }
@@ -192,7 +191,7 @@ fn write_more(driver: &mut Driver, turn: usize) -> Result<()> {
     Ok(())
 }
 
-fn everything_is_there(driver: &mut Driver, turns: usize, records: usize) -> Result<()> {
+fn check_all_data(driver: &mut Driver, turns: usize, records: usize) -> Result<()> {
     let seen = driver.call(&json!({"do": "consume", "topic": "all", "count": records, "brief": true, "timeout_ms": 60_000}))?;
     assert_eq!(seen["count"], json!(records), "after {turns} turns");
     let end = driver
@@ -231,30 +230,30 @@ fn everything_is_there(driver: &mut Driver, turns: usize, records: usize) -> Res
 #[test]
 fn ottla_writes_kafka_takes_over_and_hands_back() -> Result<()> {
     ensure_java!();
-    let ours = Kind::target();
-    hand_over(&[ours, Kind::Kafka, ours])
+    let target = NodeKind::target();
+    hand_over(&[target, NodeKind::Kafka, target])
 }
 
 #[test]
 fn kafka_writes_ottla_takes_over_and_hands_back() -> Result<()> {
     ensure_java!();
-    hand_over(&[Kind::Kafka, Kind::target(), Kind::Kafka])
+    hand_over(&[NodeKind::Kafka, NodeKind::target(), NodeKind::Kafka])
 }
 
 /// After a kill, acknowledged records of many partitions may exist only in Ottla's journal. Kafka refuses to start
 /// until Ottla has recovered them, and then serves all records.
 #[test]
-fn after_a_kill_kafka_waits_for_ottla() -> Result<()> {
+fn kafka_refuses_to_start_until_ottla_recovers_its_journal() -> Result<()> {
     ensure_java!();
-    if Kind::target() == Kind::Kafka {
+    if NodeKind::target() == NodeKind::Kafka {
         return Ok(());
     }
     let mut node = Node::prepare(NodeOptions::default().with("ottla.durability", "fsync"))?;
-    node.format(Kind::Ottla)?;
-    node.start_as(Kind::Ottla)?;
+    node.format(NodeKind::Ottla)?;
+    node.start_as(NodeKind::Ottla)?;
     let mut driver = Driver::start(node.bootstrap())?;
     driver.call(&json!({"do": "createTopics", "topic": "many", "partitions": 30, "factor": 1}))?;
-    let journal = node.data().join("ottla-journal");
+    let journal = node.data_dir().join("ottla-journal");
     let mut records = 0;
     wait_until("a group commit to create the journal", Duration::from_secs(60), || {
         let generate = json!({"count": 300, "size": 100, "partitions": 30});
@@ -263,14 +262,16 @@ fn after_a_kill_kafka_waits_for_ottla() -> Result<()> {
         journal.exists()
     })?;
     node.kill9()?;
-    let refused =
-        format!("{:#}", node.start_as(Kind::Kafka).err().context("Kafka started unexpectedly")?);
-    let said = format!("{refused}\n{}", node.tail());
-    ensure!(said.contains("ottla-journal"), "{said}");
-    node.start_as(Kind::Ottla)?;
+    let error = format!(
+        "{:#}",
+        node.start_as(NodeKind::Kafka).err().context("Kafka started unexpectedly")?
+    );
+    let output = format!("{error}\n{}", node.tail());
+    ensure!(output.contains("ottla-journal"), "{output}");
+    node.start_as(NodeKind::Ottla)?;
     node.stop()?;
     ensure!(!journal.exists(), "a clean shutdown should remove the journal");
-    node.start_as(Kind::Kafka)?;
+    node.start_as(NodeKind::Kafka)?;
     let mut driver = Driver::start(node.bootstrap())?;
     let seen = driver
         .call(&json!({"do": "consume", "topic": "many", "count": records, "brief": true, "timeout_ms": 60_000}))?;

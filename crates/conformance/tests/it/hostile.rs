@@ -7,79 +7,81 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Honest, RawClient, frame, repeat, stuck};
+use ottla_conformance::{RawClient, WellBehavedClient, frame, repetitions, stuck};
 use ottla_protocol::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
-use ottla_testkit::wire::Shape;
-use ottla_testkit::{Kind, Node, NodeOptions, Random, Replay, seed};
+use ottla_testkit::wire::MessageVersion;
+use ottla_testkit::{Node, NodeKind, NodeOptions, Random, ReplayHint, seed};
 
 /// The maximum growth in resident memory that these frames may cause.
-const GROWTH_MAX: u64 = 64 << 20;
+const MAX_MEMORY_GROWTH: u64 = 64 << 20;
 
 /// How long to wait for a response. Longer polls are abandoned.
-const ANSWER: Duration = Duration::from_millis(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Requests that would take the node out of service by design.
-const FATAL: [ApiKey; 4] = [
+const FATAL_APIS: [ApiKey; 4] = [
     ApiKey::UnregisterBroker,
     ApiKey::UpdateFeatures,
     ApiKey::AddRaftVoter,
     ApiKey::RemoveRaftVoter,
 ];
 
-const TABLE: &str = include_str!("../../../protocol/schemas/rpc.schema");
+const SCHEMA_TABLE: &str = include_str!("../../../protocol/schemas/rpc.schema");
 
 #[test]
-fn mutated_frames_neither_crash_nor_bloat() -> Result<()> {
-    if Kind::target() == Kind::Kafka {
+fn mutated_frames_cause_no_crash_or_memory_growth() -> Result<()> {
+    if NodeKind::target() == NodeKind::Kafka {
         // A JVM's heap hides memory growth, and Kafka's robustness is not under test.
         return Ok(());
     }
-    let frames = repeat("OTTLA_FRAMES", 5000);
+    let frames = repetitions("OTTLA_FRAMES", 5000);
     let seed = seed(0x0066_7265_6173);
     let _replay =
-        Replay::with(format!("cargo xtask fuzz --frames {frames} --cases 0 --seed {seed}"));
+        ReplayHint::new(format!("cargo xtask fuzz --frames {frames} --cases 0 --seed {seed}"));
     let mut random = Random::new(seed);
-    let mut node = Node::start(Kind::Ottla, NodeOptions::default())?;
-    let mut honest = Honest::start(&node)?;
-    let messages = offered(&mut honest.client)?;
+    let mut node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
+    let mut well_behaved = WellBehavedClient::start(&node)?;
+    let messages = supported_requests(&mut well_behaved.client)?;
     // Warm up with ordinary requests, so that only growth caused by hostile frames is measured.
-    for turn in 0..50 {
-        honest.work(turn)?;
+    for round in 0..50 {
+        well_behaved.produce_and_fetch(round)?;
     }
     let before = node.usage()?.resident;
-    let (mut sent, mut answered) = (0, 0);
-    let mut turn = 50;
+    let (mut sent, mut response_count) = (0, 0);
+    let mut round = 50;
     while sent < frames {
-        let together = 1 + random.below(4);
+        let batch_size = 1 + random.below(4);
         let mut bytes = Vec::new();
-        for _ in 0..together {
+        for _ in 0..batch_size {
             bytes.extend(hostile_frame(&messages, &mut random)?);
         }
         let client = RawClient::connect(node.bootstrap())
             .context("the broker no longer accepts connections")?;
-        answered += client.blurt(&bytes, ANSWER);
-        sent += u32::try_from(together)?;
+        response_count += client.send_bytes(&bytes, RESPONSE_TIMEOUT);
+        sent += u32::try_from(batch_size)?;
         if random.once_in(50) {
             ensure!(
-                node.process()?.ended().is_none(),
+                node.process()?.exit_status().is_none(),
                 "the broker exited after {sent} frames\n{}",
                 node.tail()
             );
-            honest.work(turn).with_context(|| format!("after {sent} frames\n{}", node.tail()))?;
-            turn += 1;
+            well_behaved
+                .produce_and_fetch(round)
+                .with_context(|| format!("after {sent} frames\n{}", node.tail()))?;
+            round += 1;
         }
     }
-    honest.work(turn).with_context(|| node.tail())?;
+    well_behaved.produce_and_fetch(round).with_context(|| node.tail())?;
     let after = node.usage()?.resident;
     println!(
-        "{sent} frames, {answered} responses: resident {} KiB before, {} KiB after",
+        "{sent} frames, {response_count} responses: resident {} KiB before, {} KiB after",
         before >> 10,
         after >> 10
     );
     // If nearly every frame were rejected immediately, only the first validation steps would be tested.
-    ensure!(answered > sent / 10, "only {answered} of {sent} frames got a response");
+    ensure!(response_count > sent / 10, "only {response_count} of {sent} frames got a response");
     ensure!(
-        after.saturating_sub(before) <= GROWTH_MAX,
+        after.saturating_sub(before) <= MAX_MEMORY_GROWTH,
         "resident memory grew from {before} to {after} bytes"
     );
     let output = node.process()?.output();
@@ -90,43 +92,43 @@ fn mutated_frames_neither_crash_nor_bloat() -> Result<()> {
 
 /// Opens a thousand connections of each kind, whose requests together exceed the request memory limit.
 #[test]
-fn connections_that_never_get_on_cost_little_and_stop_nobody() -> Result<()> {
-    if Kind::target() == Kind::Kafka {
+fn stuck_connections_use_bounded_memory_and_block_no_clients() -> Result<()> {
+    if NodeKind::target() == NodeKind::Kafka {
         return Ok(());
     }
     let options = NodeOptions::default()
         .with("queued.max.request.bytes", "8388608")
         .with("socket.request.max.bytes", "2097152");
-    let mut node = Node::start(Kind::Ottla, options)?;
-    let mut honest = Honest::start(&node)?;
-    honest.fill(32, 1_000_000)?;
-    honest.work(0)?;
+    let mut node = Node::start(NodeKind::Ottla, options)?;
+    let mut well_behaved = WellBehavedClient::start(&node)?;
+    well_behaved.fill(32, 1_000_000)?;
+    well_behaved.produce_and_fetch(0)?;
     let before = node.usage()?.resident;
-    let stalled = stuck::stalled(node.bootstrap(), "honest", 1000)?;
-    let half_open = stuck::half_open(node.bootstrap(), 1000)?;
-    for turn in 1..=50 {
-        honest.work(turn).with_context(|| node.tail())?;
+    let stalled = stuck::connect_stalled(node.bootstrap(), "honest", 1000)?;
+    let half_open = stuck::connect_half_open(node.bootstrap(), 1000)?;
+    for round in 1..=50 {
+        well_behaved.produce_and_fetch(round).with_context(|| node.tail())?;
     }
     // A new client is served as well.
-    let mut late = Honest { client: RawClient::connect(node.bootstrap())? };
-    late.work(51).with_context(|| node.tail())?;
+    let mut late = WellBehavedClient { client: RawClient::connect(node.bootstrap())? };
+    late.produce_and_fetch(51).with_context(|| node.tail())?;
     let after = node.usage()?.resident;
     ensure!(
-        after.saturating_sub(before) <= GROWTH_MAX,
+        after.saturating_sub(before) <= MAX_MEMORY_GROWTH,
         "resident memory grew from {before} to {after} bytes"
     );
     drop((stalled, half_open));
-    honest.work(52)?;
+    well_behaved.produce_and_fetch(52)?;
     node.stop()?;
     Ok(())
 }
 
 /// Returns the request types that the broker supports. It rejects all others without decoding them.
-fn offered(client: &mut RawClient) -> Result<Vec<ottla_schema::Message>> {
+fn supported_requests(client: &mut RawClient) -> Result<Vec<ottla_schema::Message>> {
     let request = ApiVersionsRequest::default();
-    let answer: ApiVersionsResponse = client.call(ApiKey::ApiVersions, 0, &request)?;
-    let keys: Vec<i16> = answer.api_keys.iter().map(|a| a.api_key).collect();
-    let mut messages = ottla_schema::parse(TABLE)?;
+    let response: ApiVersionsResponse = client.call(ApiKey::ApiVersions, 0, &request)?;
+    let keys: Vec<i16> = response.api_keys.iter().map(|a| a.api_key).collect();
+    let mut messages = ottla_schema::parse(SCHEMA_TABLE)?;
     messages.retain(|m| m.kind == "request" && m.key.is_some_and(|k| keys.contains(&k)));
     ensure!(messages.len() > 30, "{keys:?}");
     Ok(messages)
@@ -136,22 +138,22 @@ fn offered(client: &mut RawClient) -> Result<Vec<ottla_schema::Message>> {
 fn hostile_frame(requests: &[ottla_schema::Message], random: &mut Random) -> Result<Vec<u8>> {
     let message = random.choose(requests);
     let api = message.key.and_then(ApiKey::from_key).context("the request has no API key")?;
-    if random.once_in(30) || FATAL.contains(&api) {
+    if random.once_in(30) || FATAL_APIS.contains(&api) {
         let len = random.index(300);
         return Ok(random.bytes(len));
     }
     let versions: Vec<i16> = (0..=20).filter(|v| message.versions.contains(*v)).collect();
     let version = *random.choose(&versions);
-    let shape = Shape { message, version };
+    let shape = MessageVersion { message, version };
     let body = shape.bytes(&shape.random(random));
     let mut frame = frame(api, version, 1, &body)?;
     for _ in 0..random.below(3) {
-        damage(&mut frame, random);
+        mutate(&mut frame, random);
     }
     Ok(frame)
 }
 
-fn damage(frame: &mut Vec<u8>, random: &mut Random) {
+fn mutate(frame: &mut Vec<u8>, random: &mut Random) {
     if frame.is_empty() {
         return;
     }

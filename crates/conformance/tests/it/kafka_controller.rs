@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::ensure_java;
-use ottla_conformance::script::{self, Side};
+use ottla_conformance::script::{self, ScriptRunner};
 use ottla_testkit::{
-    Ballast, Folder, Kind, Node, NodeOptions, Signal, SmallDisk, ottla_at, wait_until,
+    Ballast, Node, NodeKind, NodeOptions, Signal, SmallDisk, TempDir, ottla_at, wait_until,
 };
 use serde_json::Value;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const RECORDS: &str = "one\ntwo\n";
 
-struct Mixed {
+struct MixedCluster {
     // Fields are dropped in declaration order. The brokers come first because they hold files on the disks.
     brokers: Vec<Node>,
     controller: Node,
     disks: Vec<SmallDisk>,
     log_dirs: Vec<PathBuf>,
-    _folder: Folder,
+    _dir: TempDir,
 }
 
-impl Mixed {
+impl MixedCluster {
     /// Starts the nodes. Both partitions of topic `t` are on both brokers, and partition 0 has [`RECORDS`].
     fn start(min_isr: u32) -> Result<Self> {
         // Even after a clean shutdown, Kafka accepts a registration only once the session has expired.
@@ -37,10 +37,10 @@ impl Mixed {
             .with("process.roles", "controller")
             .with("remote.log.storage.system.enable", "true")
             .with("broker.session.timeout.ms", timeout_ms);
-        let (controller, folder) = (Node::start(Kind::Kafka, options)?, Folder::new("disks")?);
+        let (controller, dir) = (Node::start(NodeKind::Kafka, options)?, TempDir::new("disks")?);
         let (mut brokers, mut disks, mut log_dirs) = (Vec::new(), Vec::new(), Vec::new());
         for id in ["2", "3"] {
-            let mount_point = folder.path().join(id);
+            let mount_point = dir.path().join(id);
             std::fs::create_dir(&mount_point)?;
             disks.extend(SmallDisk::mount(&mount_point, 32));
             let [data, metadata] =
@@ -51,15 +51,15 @@ impl Mixed {
                 .with("replica.fetch.wait.max.ms", "100")
                 .with("log.dirs", &data.display().to_string())
                 .with("metadata.log.dir", &metadata.display().to_string());
-            brokers.push(Node::start_broker(Kind::Ottla, &controller, options)?);
+            brokers.push(Node::start_broker(NodeKind::Ottla, &controller, options)?);
             log_dirs.push(data);
         }
-        let mixed = Self { brokers, controller, disks, log_dirs, _folder: folder };
+        let cluster = Self { brokers, controller, disks, log_dirs, _dir: dir };
         let create = format!("topic create t -p 2 -r 2 -c min.insync.replicas={min_isr}");
-        wait_until("both brokers", LIMIT, || mixed.ottla(&create, "").is_ok())?;
-        mixed.await_in_sync()?;
-        mixed.ottla("produce t --partition 0 --acks all", RECORDS)?;
-        Ok(mixed)
+        wait_until("both brokers", TIMEOUT, || cluster.ottla(&create, "").is_ok())?;
+        cluster.await_in_sync()?;
+        cluster.ottla("produce t --partition 0 --acks all", RECORDS)?;
+        Ok(cluster)
     }
 
     fn ottla(&self, line: &str, input: &str) -> Result<String> {
@@ -74,7 +74,7 @@ impl Mixed {
 
     fn await_partitions(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {
         let mut seen = Vec::new();
-        wait_until(what, LIMIT, || {
+        wait_until(what, TIMEOUT, || {
             seen = self.partitions();
             seen.len() == 2 && seen.iter().all(&condition)
         })
@@ -91,7 +91,8 @@ impl Mixed {
 
     fn await_log(&mut self, broker: usize, text: &str) -> Result<()> {
         let process = self.brokers[broker].process()?;
-        wait_until(text, LIMIT, || process.output().contains(text)).with_context(|| process.tail())
+        wait_until(text, TIMEOUT, || process.output().contains(text))
+            .with_context(|| process.tail())
     }
 
     fn check_records(&self) -> Result<()> {
@@ -109,11 +110,11 @@ fn only_second_has_leader(partition: &Value) -> bool {
 #[test]
 fn an_eligible_replica_with_a_missing_or_corrupt_log_does_not_lead_and_rejoins() -> Result<()> {
     ensure_java!();
-    let mut mixed = Mixed::start(2)?;
+    let mut cluster = MixedCluster::start(2)?;
     for (is_removed, is_other_down) in [(true, false), (false, false), (true, true), (false, true)]
     {
-        mixed.brokers[0].stop()?;
-        let directory = mixed.log_dirs[0].join("t-0");
+        cluster.brokers[0].stop()?;
+        let directory = cluster.log_dirs[0].join("t-0");
         if is_removed {
             std::fs::remove_dir_all(directory)?;
         } else {
@@ -121,121 +122,121 @@ fn an_eligible_replica_with_a_missing_or_corrupt_log_does_not_lead_and_rejoins()
             std::fs::File::options().write(true).open(segment)?.set_len(30)?;
         }
         if is_other_down {
-            mixed.brokers[1].stop()?;
+            cluster.brokers[1].stop()?;
         }
-        mixed.brokers[0].restart()?;
+        cluster.brokers[0].restart()?;
         if is_other_down {
             // The intact partition gets a leader once the broker is unfenced.
-            mixed.await_partitions("only the intact replica to lead", only_second_has_leader)?;
-            mixed.brokers[1].restart()?;
+            cluster.await_partitions("only the intact replica to lead", only_second_has_leader)?;
+            cluster.brokers[1].restart()?;
         }
-        mixed.await_in_sync()?;
-        mixed.check_records()?;
+        cluster.await_in_sync()?;
+        cluster.check_records()?;
     }
-    mixed.brokers[1].stop()?;
-    mixed.await_partitions("a new leader", |partition| partition["leader"] == 2)?;
-    mixed.check_records()
+    cluster.brokers[1].stop()?;
+    cluster.await_partitions("a new leader", |partition| partition["leader"] == 2)?;
+    cluster.check_records()
 }
 
 #[test]
 fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
     ensure_java!();
-    let mut mixed = Mixed::start(2)?;
+    let mut cluster = MixedCluster::start(2)?;
     let has_leader = |partition: &Value| partition["leader"].is_u64();
-    let directory = mixed.log_dirs[0].join("t-0");
-    let backup = mixed.log_dirs[0].with_file_name("backup");
-    mixed.brokers.iter_mut().rev().try_for_each(|broker| broker.stop().map(drop))?;
+    let directory = cluster.log_dirs[0].join("t-0");
+    let backup = cluster.log_dirs[0].with_file_name("backup");
+    cluster.brokers.iter_mut().rev().try_for_each(|broker| broker.stop().map(drop))?;
     std::fs::rename(&directory, &backup)?;
-    mixed.brokers[0].restart()?;
-    mixed.await_partitions("only the intact replica to lead", only_second_has_leader)?;
-    mixed.brokers[0].stop()?;
+    cluster.brokers[0].restart()?;
+    cluster.await_partitions("only the intact replica to lead", only_second_has_leader)?;
+    cluster.brokers[0].stop()?;
     std::fs::rename(&backup, &directory)?;
-    mixed.brokers[0].restart()?;
-    mixed.await_partitions("the restored replica to lead", has_leader)?;
-    mixed.check_records()?;
-    mixed.brokers[1].restart()?;
-    mixed.await_in_sync()?;
+    cluster.brokers[0].restart()?;
+    cluster.await_partitions("the restored replica to lead", has_leader)?;
+    cluster.check_records()?;
+    cluster.brokers[1].restart()?;
+    cluster.await_in_sync()?;
 
     // The replica is recreated, and its first fetch gets no response before the shutdown.
-    mixed.brokers[0].stop()?;
+    cluster.brokers[0].stop()?;
     std::fs::remove_dir_all(&directory)?;
-    let file = mixed.brokers[0].properties_file();
+    let file = cluster.brokers[0].properties_file();
     let properties = std::fs::read_to_string(&file)?;
     let slow = "replica.fetch.min.bytes=1000000\nreplica.fetch.wait.max.ms=29000\n";
     std::fs::write(&file, format!("{properties}{slow}"))?;
-    mixed.brokers[0].restart()?;
-    wait_until("an empty replica", LIMIT, || directory.exists())?;
-    mixed.brokers[0].stop()?;
-    let marker = std::fs::read_to_string(mixed.log_dirs[0].join(".kafka_cleanshutdown"))?;
+    cluster.brokers[0].restart()?;
+    wait_until("an empty replica", TIMEOUT, || directory.exists())?;
+    cluster.brokers[0].stop()?;
+    let marker = std::fs::read_to_string(cluster.log_dirs[0].join(".kafka_cleanshutdown"))?;
     ensure!(marker.contains("-1"), "the broker would stay in the ELR: {marker}");
     std::fs::write(&file, properties)?;
-    mixed.brokers[0].restart()?;
-    mixed.await_in_sync()?;
-    mixed.check_records()
+    cluster.brokers[0].restart()?;
+    cluster.await_in_sync()?;
+    cluster.check_records()
 }
 
 /// With `min.insync.replicas=1` the first broker is not eligible, but it is the first in the assignment.
 #[test]
 fn an_unclean_election_skips_a_missing_log() -> Result<()> {
     ensure_java!();
-    let mut mixed = Mixed::start(1)?;
-    mixed.ottla("partition move t --to 2,3 --partition 0", "")?;
-    mixed.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
-    std::fs::remove_dir_all(mixed.log_dirs[0].join("t-0"))?;
-    mixed.brokers[0].restart()?;
-    wait_until("an election", LIMIT, || {
+    let mut cluster = MixedCluster::start(1)?;
+    cluster.ottla("partition move t --to 2,3 --partition 0", "")?;
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
+    std::fs::remove_dir_all(cluster.log_dirs[0].join("t-0"))?;
+    cluster.brokers[0].restart()?;
+    wait_until("an election", TIMEOUT, || {
         // The election fails for the first partition.
-        drop(mixed.ottla("partition elect --unclean t --yes", ""));
-        mixed.partitions().iter().any(|partition| partition["leader"].is_u64())
+        drop(cluster.ottla("partition elect --unclean t --yes", ""));
+        cluster.partitions().iter().any(|partition| partition["leader"].is_u64())
     })?;
-    mixed.await_partitions("only the intact replica to lead", only_second_has_leader)?;
-    mixed.brokers[1].restart()?;
-    mixed.await_in_sync()?;
-    mixed.check_records()
+    cluster.await_partitions("only the intact replica to lead", only_second_has_leader)?;
+    cluster.brokers[1].restart()?;
+    cluster.await_in_sync()?;
+    cluster.check_records()
 }
 
 /// Follows the steps in docs/runbook/OttlaPartitionsOffline.md.
 #[test]
-fn the_operator_can_keep_one_of_several_short_logs() -> Result<()> {
+fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
     ensure_java!();
-    let mut mixed = Mixed::start(2)?;
+    let mut cluster = MixedCluster::start(2)?;
     let segment = |log_dir: &PathBuf| log_dir.join("t-0/00000000000000000000.log");
-    mixed.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
-    let kept = segment(&mixed.log_dirs[0]).metadata()?.len();
-    mixed.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
-    mixed.await_in_sync()?;
-    mixed.ottla("produce t --partition 0 --acks all", "lost\n")?;
-    mixed.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
-    for log_dir in &mixed.log_dirs {
-        std::fs::File::options().write(true).open(segment(log_dir))?.set_len(kept)?;
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
+    let original_len = segment(&cluster.log_dirs[0]).metadata()?.len();
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
+    cluster.await_in_sync()?;
+    cluster.ottla("produce t --partition 0 --acks all", "lost\n")?;
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
+    for log_dir in &cluster.log_dirs {
+        std::fs::File::options().write(true).open(segment(log_dir))?.set_len(original_len)?;
     }
-    mixed.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
-    (0..2).try_for_each(|broker| mixed.await_log(broker, "the replica has less than it had"))?;
-    mixed.await_partitions("only the intact replicas to lead", only_second_has_leader)?;
-    mixed.brokers[0].stop()?;
+    cluster.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
+    (0..2).try_for_each(|broker| cluster.await_log(broker, "the replica has less than it had"))?;
+    cluster.await_partitions("only the intact replicas to lead", only_second_has_leader)?;
+    cluster.brokers[0].stop()?;
     for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
-        std::fs::write(mixed.log_dirs[0].join(name), "0\n1\nt 1 0\n")?;
+        std::fs::write(cluster.log_dirs[0].join(name), "0\n1\nt 1 0\n")?;
     }
-    mixed.brokers[0].restart()?;
-    wait_until("an election", LIMIT, || {
-        mixed.ottla("partition elect --unclean t --yes", "").is_ok()
+    cluster.brokers[0].restart()?;
+    wait_until("an election", TIMEOUT, || {
+        cluster.ottla("partition elect --unclean t --yes", "").is_ok()
     })?;
-    mixed.await_in_sync()?;
-    mixed.check_records()
+    cluster.await_in_sync()?;
+    cluster.check_records()
 }
 
 /// Each broker hands its partitions over to the other before it learns that the other's disk is full too.
 #[test]
 fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     ensure_java!();
-    let mut mixed = Mixed::with_session_timeout(1, "60000")?;
-    if mixed.disks.len() < 2 {
+    let mut cluster = MixedCluster::with_session_timeout(1, "60000")?;
+    if cluster.disks.len() < 2 {
         eprintln!("SKIPPED full disks under Kafka's controller: a tmpfs cannot be mounted here");
         return Ok(());
     }
-    mixed.controller.process()?.signal(Signal::STOP)?;
+    cluster.controller.process()?.signal(Signal::STOP)?;
     let mut ballasts = Vec::new();
-    for disk in &mixed.disks {
+    for disk in &cluster.disks {
         ballasts.push(Ballast::create(disk.path())?);
         ballasts.iter().try_for_each(|ballast| ballast.fill(0))?;
     }
@@ -243,41 +244,44 @@ fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     for partition in 0..2 {
         let produce = format!("--timeout 1 produce t --partition {partition} --acks 1");
         ensure!(
-            mixed.ottla(&produce, &large).is_err(),
+            cluster.ottla(&produce, &large).is_err(),
             "the write to partition {partition} succeeded on a full disk"
         );
     }
-    (0..2).try_for_each(|broker| mixed.await_log(broker, "No space left on device"))?;
-    mixed.controller.process()?.signal(Signal::CONT)?;
-    mixed.await_partitions("a leader after the handover", |partition| {
+    (0..2).try_for_each(|broker| cluster.await_log(broker, "No space left on device"))?;
+    cluster.controller.process()?.signal(Signal::CONT)?;
+    cluster.await_partitions("a leader after the handover", |partition| {
         partition["leader"].is_u64() && partition["isr"][1].is_null()
     })?;
-    mixed.check_records()?;
+    cluster.check_records()?;
     drop(ballasts);
-    mixed.await_in_sync()?;
-    mixed.ottla("produce t --acks all", &large).map(drop)
+    cluster.await_in_sync()?;
+    cluster.ottla("produce t --acks all", &large).map(drop)
 }
 
 #[test]
 fn a_broker_with_the_log_of_a_tiered_topic_refuses_to_start_and_changes_nothing() -> Result<()> {
     ensure_java!();
-    let mut mixed = Mixed::start(1)?;
-    mixed.brokers[0].stop()?;
+    let mut cluster = MixedCluster::start(1)?;
+    cluster.brokers[0].stop()?;
     let enable = r#"IncrementalAlterConfigs 1 {"resources": [{"resourceType": 2, "resourceName": "t", "configs": [{"name": "remote.storage.enable", "configOperation": 0, "value": "true"}]}]}"#;
-    let response = Side::connect(&mixed.controller)?.execute(&script::parse(enable)?[0], 1)?;
+    let response =
+        ScriptRunner::connect(&cluster.controller)?.execute(&script::parse(enable)?[0], 1)?;
     ensure!(response["responses"][0]["errorCode"] == 0, "{response}");
     let files = ["t-0/00000000000000000000.log", "log-start-offset-checkpoint"];
-    let read = |mixed: &Mixed| files.map(|name| std::fs::read(mixed.log_dirs[0].join(name)).ok());
-    let before = read(&mixed);
-    let output = match mixed.brokers[0].restart() {
+    let read = |cluster: &MixedCluster| {
+        files.map(|name| std::fs::read(cluster.log_dirs[0].join(name)).ok())
+    };
+    let before = read(&cluster);
+    let output = match cluster.brokers[0].restart() {
         Ok(_) => {
-            let process = mixed.brokers[0].process()?;
-            ensure!(!process.wait(LIMIT)?.success());
+            let process = cluster.brokers[0].process()?;
+            ensure!(!process.wait(TIMEOUT)?.success());
             process.output()
         }
         Err(error) => format!("{error:#}"),
     };
     ensure!(output.contains("topic t has remote.storage.enable=true"), "{output}");
-    ensure!(before[0].is_some() && before == read(&mixed));
+    ensure!(before[0].is_some() && before == read(&cluster));
     Ok(())
 }

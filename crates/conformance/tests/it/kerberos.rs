@@ -10,88 +10,93 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::ensure_java;
 use ottla_sys::{GssContext, GssCredential, GssSource};
 use ottla_testkit::{
-    Java, Kind, Node, NodeOptions, Process, Ran, free_port, note_skip, ottla_binary, peers_folder,
-    run_bounded, wait_until,
+    Java, Node, NodeKind, NodeOptions, Process, ProgramOutput, free_port, ottla_binary, peers_dir,
+    report_skip, run_with_timeout, wait_until,
 };
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const REALM: &str = "OTTLA.TEST";
-const MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true";
+const LOGIN_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true";
 
 /// A private Kerberos realm with keytabs for the service `kafka/localhost` and two users.
 struct Realm {
-    folder: PathBuf,
-    _centre: Process,
+    dir: PathBuf,
+    _kdc: Process,
 }
 
 impl Realm {
     /// Returns `None` if the Kerberos binaries have not been downloaded.
-    fn start(test: &str, folder: &Path) -> Result<Option<Self>> {
-        let programs = peers_folder().join("kerberos/usr/sbin");
+    fn start(test: &str, dir: &Path) -> Result<Option<Self>> {
+        let programs = peers_dir().join("kerberos/usr/sbin");
         if !programs.join("krb5kdc").is_file() {
-            note_skip(test, "kerberos", &format!("{} does not exist", programs.display()));
+            report_skip(test, "kerberos", &format!("{} does not exist", programs.display()));
             return Ok(None);
         }
-        fs::create_dir_all(folder)?;
-        let (port, here) = (free_port()?, folder.display());
+        fs::create_dir_all(dir)?;
+        let (port, dir_name) = (free_port()?, dir.display());
         let plugins = libraries()?.join("krb5/plugins/kdb");
         fs::write(
-            folder.join("krb5.conf"),
+            dir.join("krb5.conf"),
             format!(
                 "[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\ndns_lookup_realm = false\n\
                  dns_canonicalize_hostname = false\nrdns = false\nudp_preference_limit = 1\n\
                  [realms]\n{REALM} = {{\nkdc = 127.0.0.1:{port}\n}}\n\
-                 [dbmodules]\ndb_module_dir = {}\n{REALM} = {{\ndb_library = db2\ndatabase_name = {here}/keys\n}}\n",
+                 [dbmodules]\ndb_module_dir = {}\n{REALM} = {{\ndb_library = db2\ndatabase_name = {dir_name}/keys\n}}\n",
                 plugins.display()
             ),
         )?;
         fs::write(
-            folder.join("kdc.conf"),
+            dir.join("kdc.conf"),
             format!(
                 "[kdcdefaults]\nkdc_listen = 127.0.0.1:{port}\nkdc_tcp_listen = 127.0.0.1:{port}\n\
-                 [realms]\n{REALM} = {{\nkey_stash_file = {here}/stash\nacl_file = {here}/acl\n}}\n"
+                 [realms]\n{REALM} = {{\nkey_stash_file = {dir_name}/stash\nacl_file = {dir_name}/acl\n}}\n"
             ),
         )?;
         let command = |program: &str| -> Result<Command> {
             let mut command = Command::new(programs.join(program));
-            command.envs(environment(folder)?);
+            command.envs(environment(dir)?);
             Ok(command)
         };
         let run = |program: &str, arguments: &[&str]| -> Result<()> {
-            let ran = run_bounded(command(program)?.args(arguments), "", LIMIT)?;
-            ensure!(ran.code == Some(0), "{program} {arguments:?}: {}{}", ran.stdout, ran.stderr);
+            let output = run_with_timeout(command(program)?.args(arguments), "", TIMEOUT)?;
+            ensure!(
+                output.code == Some(0),
+                "{program} {arguments:?}: {}{}",
+                output.stdout,
+                output.stderr
+            );
             Ok(())
         };
         run("kdb5_util", &["create", "-s", "-r", REALM, "-P", "master"])?;
         for user in ["kafka/localhost", "ada", "eve"] {
-            let file = keytab(folder, user);
+            let file = keytab(dir, user);
             run("kadmin.local", &["-r", REALM, "-q", &format!("addprinc -randkey {user}")])?;
-            let keep = format!("ktadd -k {} {user}", file.display());
-            run("kadmin.local", &["-r", REALM, "-q", &keep])?;
+            let export_keytab = format!("ktadd -k {} {user}", file.display());
+            run("kadmin.local", &["-r", REALM, "-q", &export_keytab])?;
             ensure!(file.is_file(), "no keytab for {user}");
         }
         // Change this user's keys, which makes the keytab stale.
         run("kadmin.local", &["-r", REALM, "-q", "change_password -randkey eve"])?;
-        let mut centre = Process::start(command("krb5kdc")?.arg("-n"), &folder.join("centre.log"))?;
-        wait_until("the KDC to listen", LIMIT, || {
-            centre.ended().is_some() || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
+        let mut kdc = Process::start(command("krb5kdc")?.arg("-n"), &dir.join("centre.log"))?;
+        wait_until("the KDC to listen", TIMEOUT, || {
+            kdc.exit_status().is_some() || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
         })?;
-        ensure!(centre.ended().is_none(), "{}", centre.tail());
-        Ok(Some(Self { folder: folder.to_path_buf(), _centre: centre }))
+        ensure!(kdc.exit_status().is_none(), "{}", kdc.tail());
+        Ok(Some(Self { dir: dir.to_path_buf(), _kdc: kdc }))
     }
 
     /// Returns the JVM flag that points to the realm's `krb5.conf`.
-    fn flag(&self) -> String {
-        format!("-Djava.security.krb5.conf={}", self.folder.join("krb5.conf").display())
+    fn jvm_flag(&self) -> String {
+        format!("-Djava.security.krb5.conf={}", self.dir.join("krb5.conf").display())
     }
 
     /// Writes a client config that uses this user's keytab, and returns its path.
-    fn client(&self, user: &str) -> Result<String> {
-        let path = self.folder.join(format!("{user}.properties"));
-        let keytab = keytab(&self.folder, user);
+    fn client_config(&self, user: &str) -> Result<String> {
+        let path = self.dir.join(format!("{user}.properties"));
+        let keytab = keytab(&self.dir, user);
         let text = format!(
             "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI\nsasl.kerberos.service.name=kafka\n\
-             sasl.jaas.config={MODULE} storeKey=true keyTab=\"{}\" principal=\"{user}@{REALM}\";\n",
+             sasl.jaas.config={LOGIN_MODULE} storeKey=true keyTab=\"{}\" principal=\"{user}@{REALM}\";\n",
             keytab.display()
         );
         fs::write(&path, text)?;
@@ -99,36 +104,36 @@ impl Realm {
     }
 }
 
-fn keytab(folder: &Path, user: &str) -> PathBuf {
-    folder.join(format!("{}.keytab", user.replace('/', "-")))
+fn keytab(dir: &Path, user: &str) -> PathBuf {
+    dir.join(format!("{}.keytab", user.replace('/', "-")))
 }
 
 /// Returns the directory of the downloaded libraries, whose name depends on the CPU architecture.
 fn libraries() -> Result<PathBuf> {
-    let all = peers_folder().join("kerberos/usr/lib");
-    let found = fs::read_dir(&all)?.filter_map(|entry| Some(entry.ok()?.path()));
+    let lib_root = peers_dir().join("kerberos/usr/lib");
+    let found = fs::read_dir(&lib_root)?.filter_map(|entry| Some(entry.ok()?.path()));
     let mut found = found.filter(|path| path.join("krb5/plugins/kdb").is_dir());
-    found.next().with_context(|| format!("no libraries in {}", all.display()))
+    found.next().with_context(|| format!("no libraries in {}", lib_root.display()))
 }
 
-fn environment(folder: &Path) -> Result<Vec<(String, String)>> {
+fn environment(dir: &Path) -> Result<Vec<(String, String)>> {
     let text = |path: PathBuf| path.display().to_string();
     // Some packages install their libraries in /lib, others in /usr/lib.
-    let (own, name) = (libraries()?, libraries()?);
+    let (usr_lib, name) = (libraries()?, libraries()?);
     let name = name.file_name().context("the library directory has no name")?;
-    let other = peers_folder().join("kerberos/lib").join(name);
+    let lib = peers_dir().join("kerberos/lib").join(name);
     Ok(vec![
-        ("LD_LIBRARY_PATH".into(), format!("{}:{}", text(own), text(other))),
-        ("KRB5_CONFIG".into(), text(folder.join("krb5.conf"))),
-        ("KRB5_KDC_PROFILE".into(), text(folder.join("kdc.conf"))),
+        ("LD_LIBRARY_PATH".into(), format!("{}:{}", text(usr_lib), text(lib))),
+        ("KRB5_CONFIG".into(), text(dir.join("krb5.conf"))),
+        ("KRB5_KDC_PROFILE".into(), text(dir.join("kdc.conf"))),
     ])
 }
 
 /// Starts a node on which `ada` is the only authorized user. Returns it with the address of its GSSAPI listener.
-fn start(kind: Kind, realm: &Realm) -> Result<(Node, String)> {
-    let keytab = keytab(&realm.folder, "kafka/localhost");
+fn start(kind: NodeKind, realm: &Realm) -> Result<(Node, String)> {
+    let keytab = keytab(&realm.dir, "kafka/localhost");
     let module = format!(
-        "{MODULE} storeKey=true keyTab=\"{}\" principal=\"kafka/localhost@{REALM}\";",
+        "{LOGIN_MODULE} storeKey=true keyTab=\"{}\" principal=\"kafka/localhost@{REALM}\";",
         keytab.display()
     );
     let mut options = NodeOptions::default()
@@ -141,8 +146,8 @@ fn start(kind: Kind, realm: &Realm) -> Result<(Node, String)> {
         .with("listener.name.tickets.gssapi.sasl.jaas.config", &module)
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .with("super.users", "User:ANONYMOUS;User:ada");
-    options.jvm = vec!["-Xmx512m".into(), realm.flag()];
-    options.environment = environment(&realm.folder)?;
+    options.jvm = vec!["-Xmx512m".into(), realm.jvm_flag()];
+    options.environment = environment(&realm.dir)?;
     options.listeners = vec!["TICKETS"];
     let node = Node::start(kind, options)?;
     let address = node.listener("TICKETS")?.to_owned();
@@ -150,41 +155,47 @@ fn start(kind: Kind, realm: &Realm) -> Result<(Node, String)> {
 }
 
 /// Creates a topic with Kafka's tool, or with Ottla's.
-fn create(realm: &Realm, with: Kind, address: &str, user: &str, topic: &str) -> Result<Ran> {
-    let settings = realm.client(user)?;
-    let words = ["--bootstrap-server", address, "--command-config", &settings];
-    let mut command = match with {
-        Kind::Kafka => {
-            let java = Java::find()?.with_flags(&["-Xmx256m", &realm.flag()]);
+fn create_topic(
+    realm: &Realm,
+    client_kind: NodeKind,
+    address: &str,
+    user: &str,
+    topic: &str,
+) -> Result<ProgramOutput> {
+    let settings = realm.client_config(user)?;
+    let args = ["--bootstrap-server", address, "--command-config", &settings];
+    let mut command = match client_kind {
+        NodeKind::Kafka => {
+            let java = Java::find()?.with_flags(&["-Xmx256m", &realm.jvm_flag()]);
             let mut command = java.command(&[], "org.apache.kafka.tools.TopicCommand");
-            command.args(words).args(["--create", "--topic", topic]);
+            command.args(args).args(["--create", "--topic", topic]);
             command
         }
-        Kind::Ottla => {
+        NodeKind::Ottla => {
             let mut command = Command::new(ottla_binary()?);
-            command.args(words).args(["topic", "create", topic]);
-            command.envs(environment(&realm.folder)?);
+            command.args(args).args(["topic", "create", topic]);
+            command.envs(environment(&realm.dir)?);
             command
         }
     };
-    run_bounded(&mut command, "", LIMIT)
+    run_with_timeout(&mut command, "", TIMEOUT)
 }
 
 /// Re-executes itself with environment variables that point the GSSAPI library to the realm.
 #[test]
 fn one_program_has_several_users() -> Result<()> {
     let test = "kerberos::one_program_has_several_users";
-    let Some(folder) = std::env::var_os("OTTLA_REALM").map(PathBuf::from) else {
-        let folder = ottla_testkit::Folder::new("realm")?;
-        let Some(realm) = Realm::start(test, folder.path())? else { return Ok(()) };
-        let mut again = Command::new(std::env::current_exe()?);
-        again.args(["--exact", test]).envs(environment(&realm.folder)?);
-        let ran = run_bounded(again.env("OTTLA_REALM", &realm.folder), "", LIMIT)?;
-        ensure!(ran.stdout.contains("1 passed"), "{}{}", ran.stdout, ran.stderr);
+    let Some(dir) = std::env::var_os("OTTLA_REALM").map(PathBuf::from) else {
+        let dir = ottla_testkit::TempDir::new("realm")?;
+        let Some(realm) = Realm::start(test, dir.path())? else { return Ok(()) };
+        let mut child = Command::new(std::env::current_exe()?);
+        child.args(["--exact", test]).envs(environment(&realm.dir)?);
+        let output = run_with_timeout(child.env("OTTLA_REALM", &realm.dir), "", TIMEOUT)?;
+        ensure!(output.stdout.contains("1 passed"), "{}{}", output.stdout, output.stderr);
         return Ok(());
     };
     for user in ["ada", "kafka/localhost", "ada"] {
-        let (keytab, name) = (keytab(&folder, user), format!("{user}@{REALM}"));
+        let (keytab, name) = (keytab(&dir, user), format!("{user}@{REALM}"));
         let credential = GssCredential::client(Some(&name), GssSource::Keytab(&keytab))?;
         assert_eq!(credential.user(), name);
         let step = GssContext::new().initiate(&credential, "kafka@localhost", &[])?;
@@ -194,21 +205,27 @@ fn one_program_has_several_users() -> Result<()> {
 }
 
 #[test]
-fn tickets_open_the_door_in_all_combinations() -> Result<()> {
+fn gssapi_authenticates_every_client_and_server_pair() -> Result<()> {
     ensure_java!();
-    let folder = ottla_testkit::Folder::new("realm")?;
+    let dir = ottla_testkit::TempDir::new("realm")?;
     let test = "kerberos::tickets_open_the_door_in_all_combinations";
-    let Some(realm) = Realm::start(test, folder.path())? else { return Ok(()) };
-    for server in [Kind::Ottla, Kind::Kafka] {
+    let Some(realm) = Realm::start(test, dir.path())? else { return Ok(()) };
+    for server in [NodeKind::Ottla, NodeKind::Kafka] {
         let (node, address) = start(server, &realm)?;
-        for client in [Kind::Ottla, Kind::Kafka] {
+        for client in [NodeKind::Ottla, NodeKind::Kafka] {
             let pair = format!("{client:?} client against {server:?}");
-            let ran = create(&realm, client, &address, "ada", &format!("{client:?}"))?;
-            ensure!(ran.code == Some(0), "{pair}: {}{}\n{}", ran.stdout, ran.stderr, node.tail());
-            let ran = create(&realm, client, &address, "eve", "other")?;
-            let said = format!("{}{}", ran.stdout, ran.stderr);
-            ensure!(ran.code != Some(0) && !said.contains("Created"), "{pair}: {said}");
-            println!("{pair} with a stale keytab: {said}");
+            let output = create_topic(&realm, client, &address, "ada", &format!("{client:?}"))?;
+            ensure!(
+                output.code == Some(0),
+                "{pair}: {}{}\n{}",
+                output.stdout,
+                output.stderr,
+                node.tail()
+            );
+            let output = create_topic(&realm, client, &address, "eve", "other")?;
+            let text = format!("{}{}", output.stdout, output.stderr);
+            ensure!(output.code != Some(0) && !text.contains("Created"), "{pair}: {text}");
+            println!("{pair} with a stale keytab: {text}");
         }
     }
     Ok(())

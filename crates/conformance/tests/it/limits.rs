@@ -8,65 +8,65 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Honest, frame};
+use ottla_conformance::{WellBehavedClient, frame};
 use ottla_protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_protocol::{ApiKey, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use ottla_testkit::{Kind, Node, NodeOptions};
+use ottla_testkit::{Node, NodeKind, NodeOptions};
 
 /// How much resident memory hostile clients may add on top of the request memory budget.
-const SLACK: u64 = 48 << 20;
-const LIMIT: Duration = Duration::from_secs(30);
+const MEMORY_SLACK: u64 = 48 << 20;
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node, a well-behaved client, and the node's baseline resident memory with only that client.
-struct World {
+struct Fixture {
     node: Node,
-    honest: Honest,
-    turn: i64,
-    before: u64,
+    well_behaved: WellBehavedClient,
+    round: i64,
+    baseline_memory: u64,
 }
 
-impl World {
+impl Fixture {
     fn start(options: NodeOptions) -> Result<Self> {
-        let node = Node::start(Kind::Ottla, options)?;
-        let honest = Honest::start(&node)?;
-        let mut world = Self { node, honest, turn: 0, before: 0 };
+        let node = Node::start(NodeKind::Ottla, options)?;
+        let well_behaved = WellBehavedClient::start(&node)?;
+        let mut fixture = Self { node, well_behaved, round: 0, baseline_memory: 0 };
         for _ in 0..30 {
-            world.serves()?;
+            fixture.check_serving()?;
         }
-        world.before = world.node.usage()?.resident;
-        Ok(world)
+        fixture.baseline_memory = fixture.node.usage()?.resident;
+        Ok(fixture)
     }
 
     /// Checks that the well-behaved client can produce and fetch.
-    fn serves(&mut self) -> Result<()> {
-        self.turn += 1;
-        self.honest.work(self.turn).with_context(|| self.node.tail())
+    fn check_serving(&mut self) -> Result<()> {
+        self.round += 1;
+        self.well_behaved.produce_and_fetch(self.round).with_context(|| self.node.tail())
     }
 
     fn connect(&self) -> Result<TcpStream> {
         let stream = TcpStream::connect(self.node.bootstrap())?;
-        stream.set_read_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         Ok(stream)
     }
 
-    fn growth(&self) -> Result<u64> {
-        Ok(self.node.usage()?.resident.saturating_sub(self.before))
+    fn memory_growth(&self) -> Result<u64> {
+        Ok(self.node.usage()?.resident.saturating_sub(self.baseline_memory))
     }
 
-    /// Checks that resident memory has grown by at most `growth_max` bytes, and that the node shuts down cleanly.
-    fn ends_within(mut self, growth_max: u64) -> Result<()> {
-        self.serves()?;
-        let growth = self.growth()?;
+    /// Checks that resident memory has grown by at most `max_growth` bytes, and that the node shuts down cleanly.
+    fn check_memory_and_stop(mut self, max_growth: u64) -> Result<()> {
+        self.check_serving()?;
+        let growth = self.memory_growth()?;
         ensure!(
-            growth <= growth_max,
-            "resident memory grew by {growth} bytes, but the limit is {growth_max}"
+            growth <= max_growth,
+            "resident memory grew by {growth} bytes, but the limit is {max_growth}"
         );
         let output = self.node.process()?.output();
         ensure!(!output.contains("panicked"), "{}", self.node.tail());
         self.node.stop().map(drop)
     }
 
-    fn set(&mut self, configs: &[(&str, &str)]) -> Result<()> {
+    fn set_configs(&mut self, configs: &[(&str, &str)]) -> Result<()> {
         let configs = configs.iter().map(|(name, value)| AlterableConfig {
             name: (*name).into(),
             config_operation: 0,
@@ -82,10 +82,10 @@ impl World {
             resources: vec![resource],
             ..IncrementalAlterConfigsRequest::default()
         };
-        let answer: IncrementalAlterConfigsResponse =
-            self.honest.client.call(ApiKey::IncrementalAlterConfigs, 1, &request)?;
-        let of_all = answer.responses.first().context("the response is empty")?;
-        ensure!(of_all.error_code == 0, "{:?}", of_all.error_message);
+        let response: IncrementalAlterConfigsResponse =
+            self.well_behaved.client.call(ApiKey::IncrementalAlterConfigs, 1, &request)?;
+        let result = response.responses.first().context("the response is empty")?;
+        ensure!(result.error_code == 0, "{:?}", result.error_message);
         Ok(())
     }
 }
@@ -95,7 +95,7 @@ fn api_versions() -> Result<Vec<u8>> {
     frame(ApiKey::ApiVersions, 0, 1, &[])
 }
 
-fn is_answered(stream: &mut TcpStream) -> Result<bool> {
+fn receives_response(stream: &mut TcpStream) -> Result<bool> {
     let mut byte = [0];
     match stream.read(&mut byte) {
         Ok(read) => Ok(read == 1),
@@ -105,12 +105,12 @@ fn is_answered(stream: &mut TcpStream) -> Result<bool> {
 }
 
 /// Writes until the node stops reading or all bytes are written.
-fn push(stream: &mut TcpStream, bytes: &[u8]) -> Result<()> {
+fn write_until_blocked(stream: &mut TcpStream, bytes: &[u8]) -> Result<()> {
     stream.set_nonblocking(true)?;
-    let mut left = bytes;
-    while !left.is_empty() {
-        match stream.write(left) {
-            Ok(written) => left = left.get(written..).unwrap_or_default(),
+    let mut remaining = bytes;
+    while !remaining.is_empty() {
+        match stream.write(remaining) {
+            Ok(written) => remaining = remaining.get(written..).unwrap_or_default(),
             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
             Err(error) => return Err(error.into()),
         }
@@ -120,101 +120,105 @@ fn push(stream: &mut TcpStream, bytes: &[u8]) -> Result<()> {
 }
 
 #[test]
-fn requests_that_arrive_byte_by_byte_hold_nobody_up() -> Result<()> {
-    let mut world = World::start(NodeOptions::default())?;
+fn byte_by_byte_requests_do_not_block_other_clients() -> Result<()> {
+    let mut fixture = Fixture::start(NodeOptions::default())?;
     let request = api_versions()?;
-    let mut slow: Vec<_> = (0..300).map(|_| world.connect()).collect::<Result<_>>()?;
+    let mut slow: Vec<_> = (0..300).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for byte in &request {
         for stream in &mut slow {
             stream.write_all(std::slice::from_ref(byte))?;
         }
-        world.serves()?;
+        fixture.check_serving()?;
     }
     for stream in &mut slow {
-        ensure!(is_answered(stream)?, "a slow request got no response");
+        ensure!(receives_response(stream)?, "a slow request got no response");
     }
-    world.ends_within(SLACK)
+    fixture.check_memory_and_stop(MEMORY_SLACK)
 }
 
 #[test]
-fn half_frames_of_thousands_of_connections_cost_little() -> Result<()> {
-    let mut world = World::start(NodeOptions::default())?;
+fn thousands_of_partial_frames_use_little_memory() -> Result<()> {
+    let mut fixture = Fixture::start(NodeOptions::default())?;
     let request = api_versions()?;
     let half = request.get(..9).context("the frame is too short")?;
     let mut open = Vec::new();
-    for turn in 0..3000 {
-        let mut stream = world.connect()?;
+    for round in 0..3000 {
+        let mut stream = fixture.connect()?;
         stream.write_all(half)?;
         open.push(stream);
-        if turn % 500 == 0 {
-            world.serves()?;
+        if round % 500 == 0 {
+            fixture.check_serving()?;
         }
     }
-    world.serves()?;
-    println!("3000 half-open connections: {} KiB", world.growth()? >> 10);
-    let held = world.growth()?;
+    fixture.check_serving()?;
+    println!("3000 half-open connections: {} KiB", fixture.memory_growth()? >> 10);
+    let held = fixture.memory_growth()?;
     ensure!(held <= 3000 * (16 << 10), "{held} bytes for 3000 connections");
     drop(open);
-    world.ends_within(3000 * (24 << 10))
+    fixture.check_memory_and_stop(3000 * (24 << 10))
 }
 
 #[test]
-fn giant_lengths_cost_what_has_arrived_and_not_more_than_the_budget() -> Result<()> {
+fn huge_frames_allocate_only_received_bytes_within_the_budget() -> Result<()> {
     const BUDGET: u64 = 16 << 20;
     let options = NodeOptions::default()
         .with("queued.max.request.bytes", &BUDGET.to_string())
         .with("socket.request.max.bytes", &BUDGET.to_string());
-    let mut world = World::start(options)?;
+    let mut fixture = Fixture::start(options)?;
     let mut open = Vec::new();
-    for turn in 0..500 {
-        let mut stream = world.connect()?;
+    for round in 0..500 {
+        let mut stream = fixture.connect()?;
         stream.write_all(&16_000_000_i32.to_be_bytes())?;
         open.push(stream);
-        if turn % 100 == 0 {
-            world.serves()?;
+        if round % 100 == 0 {
+            fixture.check_serving()?;
         }
     }
     // Then each client sends as much of its frame as the node reads. In total, that would be ten times the budget.
     let part = vec![0; 320 << 10];
-    for (turn, stream) in open.iter_mut().enumerate() {
-        push(stream, &part)?;
-        if turn % 50 == 0 {
-            world.serves()?;
+    for (round, stream) in open.iter_mut().enumerate() {
+        write_until_blocked(stream, &part)?;
+        if round % 50 == 0 {
+            fixture.check_serving()?;
         }
     }
     for _ in 0..50 {
-        world.serves()?;
+        fixture.check_serving()?;
     }
-    println!("500 giant frames: {} KiB", world.growth()? >> 10);
-    ensure!(world.growth()? <= BUDGET + SLACK, "{} bytes", world.growth()?);
+    println!("500 giant frames: {} KiB", fixture.memory_growth()? >> 10);
+    ensure!(
+        fixture.memory_growth()? <= BUDGET + MEMORY_SLACK,
+        "{} bytes",
+        fixture.memory_growth()?
+    );
     drop(open);
-    world.ends_within(BUDGET + SLACK)
+    fixture.check_memory_and_stop(BUDGET + MEMORY_SLACK)
 }
 
 #[test]
-fn clients_that_never_read_their_answers_are_not_read_either() -> Result<()> {
-    let mut world = World::start(NodeOptions::default())?;
+fn clients_that_never_read_responses_are_muted() -> Result<()> {
+    let mut fixture = Fixture::start(NodeOptions::default())?;
     let requests = api_versions()?.repeat(20_000);
-    let mut deaf: Vec<_> = (0..50).map(|_| world.connect()).collect::<Result<_>>()?;
+    let mut non_reading: Vec<_> = (0..50).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for _ in 0..5 {
-        for stream in &mut deaf {
-            push(stream, &requests)?;
+        for stream in &mut non_reading {
+            write_until_blocked(stream, &requests)?;
         }
-        world.serves()?;
+        fixture.check_serving()?;
     }
     // The node has stopped reading from these clients, so further requests stay in the socket buffers.
-    let stuck = |stream: &mut TcpStream| push(stream, &requests).is_ok();
-    ensure!(deaf.iter_mut().all(stuck), "the node closed a connection");
-    println!("50 non-reading clients: {} KiB", world.growth()? >> 10);
-    ensure!(world.growth()? <= SLACK, "{} bytes", world.growth()?);
-    drop(deaf);
-    world.ends_within(SLACK)
+    let stuck = |stream: &mut TcpStream| write_until_blocked(stream, &requests).is_ok();
+    ensure!(non_reading.iter_mut().all(stuck), "the node closed a connection");
+    println!("50 non-reading clients: {} KiB", fixture.memory_growth()? >> 10);
+    ensure!(fixture.memory_growth()? <= MEMORY_SLACK, "{} bytes", fixture.memory_growth()?);
+    drop(non_reading);
+    fixture.check_memory_and_stop(MEMORY_SLACK)
 }
 
 #[test]
-fn a_malformed_request_is_one_line_in_the_log() -> Result<()> {
-    const EACH: usize = 20;
-    let mut world = World::start(NodeOptions::default())?;
+fn malformed_request_logs_one_line() -> Result<()> {
+    const REPEATS: usize = 20;
+    let mut fixture = Fixture::start(NodeOptions::default())?;
     let malformed: [&[u8]; 5] = [
         &0_i32.to_be_bytes(),
         &(-1_i32).to_be_bytes(),
@@ -224,150 +228,166 @@ fn a_malformed_request_is_one_line_in_the_log() -> Result<()> {
         &[0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff, 0x7f, 0xff, 0xff, 0xff],
     ];
     for bytes in malformed {
-        for _ in 0..EACH {
-            let mut stream = world.connect()?;
+        for _ in 0..REPEATS {
+            let mut stream = fixture.connect()?;
             stream.write_all(bytes)?;
-            ensure!(!is_answered(&mut stream)?, "{bytes:?} got a response");
+            ensure!(!receives_response(&mut stream)?, "{bytes:?} got a response");
         }
-        world.serves()?;
+        fixture.check_serving()?;
     }
-    let output = world.node.process()?.output();
+    let output = fixture.node.process()?.output();
     let lines = output.lines().filter(|line| line.contains("connection closed")).count();
-    ensure!(lines == EACH * malformed.len(), "{lines} lines\n{}", world.node.tail());
-    world.ends_within(SLACK)
+    ensure!(lines == REPEATS * malformed.len(), "{lines} lines\n{}", fixture.node.tail());
+    fixture.check_memory_and_stop(MEMORY_SLACK)
 }
 
 #[test]
-fn a_flood_of_connections_waits_until_others_close() -> Result<()> {
-    let mut world = World::start(NodeOptions::default().with("max.connections", "20"))?;
+fn connections_over_the_limit_wait_until_others_close() -> Result<()> {
+    let mut fixture = Fixture::start(NodeOptions::default().with("max.connections", "20"))?;
     let request = api_versions()?;
-    let mut open: Vec<_> = (0..60).map(|_| world.connect()).collect::<Result<_>>()?;
+    let mut open: Vec<_> = (0..60).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for stream in &mut open {
         stream.write_all(&request)?;
     }
-    world.serves()?;
+    fixture.check_serving()?;
     // The well-behaved client uses one connection. The others are served in the order in which they connected.
     for (at, stream) in open.iter_mut().enumerate().take(19) {
-        ensure!(is_answered(stream)?, "connection {at}");
+        ensure!(receives_response(stream)?, "connection {at}");
     }
     let next = open.get_mut(19).context("fewer than 20 connections")?;
     next.set_read_timeout(Some(Duration::from_millis(20)))?;
-    ensure!(is_answered(next).is_err(), "the node served more than 20 connections");
-    next.set_read_timeout(Some(LIMIT))?;
+    ensure!(receives_response(next).is_err(), "the node served more than 20 connections");
+    next.set_read_timeout(Some(TIMEOUT))?;
     for stream in open.drain(..19).collect::<Vec<_>>() {
         drop(stream);
-        world.serves()?;
+        fixture.check_serving()?;
     }
     for (at, stream) in open.iter_mut().enumerate().take(19) {
-        ensure!(is_answered(stream)?, "waiting connection {at}");
+        ensure!(receives_response(stream)?, "waiting connection {at}");
     }
     // A higher limit takes effect immediately.
-    world.set(&[("max.connections", "200")])?;
+    fixture.set_configs(&[("max.connections", "200")])?;
     for stream in open.iter_mut().skip(19) {
-        ensure!(is_answered(stream)?, "a connection was not served after the limit was raised");
+        ensure!(
+            receives_response(stream)?,
+            "a connection was not served after the limit was raised"
+        );
     }
-    world.ends_within(SLACK)
+    fixture.check_memory_and_stop(MEMORY_SLACK)
 }
 
 #[test]
-fn an_address_has_its_share_and_no_more() -> Result<()> {
-    let mut world = World::start(NodeOptions::default().with("max.connections.per.ip", "5"))?;
+fn connections_over_the_per_ip_limit_are_rejected() -> Result<()> {
+    let mut fixture = Fixture::start(NodeOptions::default().with("max.connections.per.ip", "5"))?;
     let request = api_versions()?;
-    let served = |world: &World, count: usize| -> Result<(Vec<TcpStream>, usize)> {
-        let (mut open, mut refused) = (Vec::new(), 0);
+    let open_connections = |fixture: &Fixture, count: usize| -> Result<(Vec<TcpStream>, usize)> {
+        let (mut open, mut rejected) = (Vec::new(), 0);
         for _ in 0..count {
-            let mut stream = world.connect()?;
+            let mut stream = fixture.connect()?;
             // The node may close the connection before the request is written.
             let sent = stream.write_all(&request);
-            match sent.is_ok() && is_answered(&mut stream)? {
+            match sent.is_ok() && receives_response(&mut stream)? {
                 true => open.push(stream),
-                false => refused += 1,
+                false => rejected += 1,
             }
         }
-        Ok((open, refused))
+        Ok((open, rejected))
     };
-    let (open, refused) = served(&world, 10)?;
-    ensure!((open.len(), refused) == (4, 6), "{} open, {refused} rejected", open.len());
-    world.serves()?;
-    world.set(&[("max.connections.per.ip.overrides", "127.0.0.1:8")])?;
-    let (more, refused) = served(&world, 4)?;
-    ensure!((more.len(), refused) == (3, 1), "{} more, {refused} rejected", more.len());
+    let (open, rejected) = open_connections(&fixture, 10)?;
+    ensure!((open.len(), rejected) == (4, 6), "{} open, {rejected} rejected", open.len());
+    fixture.check_serving()?;
+    fixture.set_configs(&[("max.connections.per.ip.overrides", "127.0.0.1:8")])?;
+    let (more, rejected) = open_connections(&fixture, 4)?;
+    ensure!((more.len(), rejected) == (3, 1), "{} more, {rejected} rejected", more.len());
     // Lowering the limit does not close open connections.
-    world.set(&[("max.connections.per.ip.overrides", "")])?;
+    fixture.set_configs(&[("max.connections.per.ip.overrides", "")])?;
     for mut stream in open.into_iter().chain(more) {
         stream.write_all(&request)?;
-        ensure!(is_answered(&mut stream)?, "the node closed an open connection");
+        ensure!(receives_response(&mut stream)?, "the node closed an open connection");
     }
-    world.ends_within(SLACK)
+    fixture.check_memory_and_stop(MEMORY_SLACK)
 }
 
 #[test]
-fn a_listener_has_limits_of_its_own_that_take_effect_at_once() -> Result<()> {
+fn listener_connection_limit_applies_immediately() -> Result<()> {
     let name = "listener.name.plaintext.max.connections";
-    let mut world = World::start(NodeOptions::default().with(name, "3"))?;
+    let mut fixture = Fixture::start(NodeOptions::default().with(name, "3"))?;
     let request = api_versions()?;
-    let mut open: Vec<_> = (0..3).map(|_| world.connect()).collect::<Result<_>>()?;
+    let mut open: Vec<_> = (0..3).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for stream in &mut open {
         stream.write_all(&request)?;
     }
     let mut last = open.pop().context("no connections")?;
     ensure!(
-        open.iter_mut().all(|stream| is_answered(stream).unwrap_or(false)),
+        open.iter_mut().all(|stream| receives_response(stream).unwrap_or(false)),
         "the first two connections should be served"
     );
     last.set_read_timeout(Some(Duration::from_millis(20)))?;
-    ensure!(is_answered(&mut last).is_err(), "the fourth connection was served despite the limit");
-    last.set_read_timeout(Some(LIMIT))?;
-    world.set(&[(name, "4")])?;
-    ensure!(is_answered(&mut last)?, "the connection was not served after the limit was raised");
+    ensure!(
+        receives_response(&mut last).is_err(),
+        "the fourth connection was served despite the limit"
+    );
+    last.set_read_timeout(Some(TIMEOUT))?;
+    fixture.set_configs(&[(name, "4")])?;
+    ensure!(
+        receives_response(&mut last)?,
+        "the connection was not served after the limit was raised"
+    );
     // As in Kafka, lowering the broker-wide limit closes the least recently used connections.
-    world.set(&[("max.connections", "2")])?;
+    fixture.set_configs(&[("max.connections", "2")])?;
     let closed = |stream: &mut TcpStream| -> Result<bool> {
         let mut rest = Vec::new();
-        stream.set_read_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         Ok(stream.read_to_end(&mut rest).is_ok())
     };
     ensure!(
         open.iter_mut().all(|stream| closed(stream).unwrap_or(false)),
         "the least recently used connections should be closed"
     );
-    world.ends_within(SLACK)
+    fixture.check_memory_and_stop(MEMORY_SLACK)
 }
 
 #[test]
-fn new_connections_come_at_a_rate() -> Result<()> {
-    let mut world = World::start(NodeOptions::default())?;
-    world.set(&[("max.connection.creation.rate", "1")])?;
+fn connection_creation_rate_is_limited() -> Result<()> {
+    let mut fixture = Fixture::start(NodeOptions::default())?;
+    fixture.set_configs(&[("max.connection.creation.rate", "1")])?;
     let request = api_versions()?;
-    let mut open: Vec<_> = (0..40).map(|_| world.connect()).collect::<Result<_>>()?;
+    let mut open: Vec<_> = (0..40).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for stream in &mut open {
         stream.write_all(&request)?;
         stream.set_read_timeout(Some(Duration::from_millis(20)))?;
     }
     // Kafka measures the rate over a ten-second window, so the first connections are accepted immediately, and then one
     // per second.
-    let held_up = open.iter_mut().position(|stream| !is_answered(stream).unwrap_or(false));
-    let at_once = held_up.context("no connection was throttled")?;
-    ensure!((5..35).contains(&at_once), "{at_once} connections were accepted without throttling");
-    world.serves()?;
-    world.set(&[("max.connection.creation.rate", "1000000")])?;
-    for stream in open.iter_mut().skip(at_once) {
-        stream.set_read_timeout(Some(LIMIT))?;
-        ensure!(is_answered(stream)?, "a connection was not served after the rate was raised");
+    let first_throttled =
+        open.iter_mut().position(|stream| !receives_response(stream).unwrap_or(false));
+    let unthrottled = first_throttled.context("no connection was throttled")?;
+    ensure!(
+        (5..35).contains(&unthrottled),
+        "{unthrottled} connections were accepted without throttling"
+    );
+    fixture.check_serving()?;
+    fixture.set_configs(&[("max.connection.creation.rate", "1000000")])?;
+    for stream in open.iter_mut().skip(unthrottled) {
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        ensure!(
+            receives_response(stream)?,
+            "a connection was not served after the rate was raised"
+        );
     }
-    world.ends_within(SLACK)
+    fixture.check_memory_and_stop(MEMORY_SLACK)
 }
 
 #[test]
-fn what_is_said_of_clients_is_bounded() -> Result<()> {
+fn rejected_connections_do_not_flood_the_log() -> Result<()> {
     // Connections rejected by the per-IP limit are not logged individually, because there may be millions.
-    let mut world = World::start(NodeOptions::default())?;
-    world.set(&[("max.connections.per.ip", "1")])?;
+    let mut fixture = Fixture::start(NodeOptions::default())?;
+    fixture.set_configs(&[("max.connections.per.ip", "1")])?;
     for _ in 0..200 {
-        let mut stream = world.connect()?;
-        ensure!(!is_answered(&mut stream)?, "the connection should be rejected");
+        let mut stream = fixture.connect()?;
+        ensure!(!receives_response(&mut stream)?, "the connection should be rejected");
     }
-    let lines = world.node.process()?.output().lines().count();
-    ensure!(lines < 100, "{lines} lines\n{}", world.node.tail());
-    world.ends_within(SLACK)
+    let lines = fixture.node.process()?.output().lines().count();
+    ensure!(lines < 100, "{lines} lines\n{}", fixture.node.tail());
+    fixture.check_memory_and_stop(MEMORY_SLACK)
 }

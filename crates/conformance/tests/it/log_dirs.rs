@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{Setup, ensure_java};
-use ottla_testkit::{Folder, NodeOptions, wait_until};
+use ottla_testkit::{NodeOptions, TempDir, wait_until};
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the current and future log directory of the first partition's replica, and the future replica's lag.
-fn replica(setup: &mut Setup) -> Result<Value> {
+fn describe_replica(setup: &mut Setup) -> Result<Value> {
     setup.call(json!({"do": "describeReplicaLogDirs", "topic": "crash", "partition": 0}))
 }
 
@@ -29,19 +29,19 @@ fn acknowledged(setup: &mut Setup) -> u64 {
     state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
 }
 
-fn wait_for_more(setup: &mut Setup, more: u64) -> Result<()> {
-    let goal = acknowledged(setup) + more;
-    wait_until("acknowledged records", PATIENCE, || acknowledged(setup) >= goal)
+fn wait_for_more_acks(setup: &mut Setup, count: u64) -> Result<()> {
+    let goal = acknowledged(setup) + count;
+    wait_until("acknowledged records", TIMEOUT, || acknowledged(setup) >= goal)
         .with_context(|| setup.node.tail())
 }
 
 #[test]
-fn a_move_survives_a_kill_and_loses_nothing() -> Result<()> {
+fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
     ensure_java!();
-    let folder = Folder::new("dirs")?;
-    let dirs = ["one", "two"].map(|dir| folder.path().join(dir).display().to_string());
+    let root = TempDir::new("dirs")?;
+    let dirs = ["one", "two"].map(|dir| root.path().join(dir).display().to_string());
     let mut setup = Setup::with(NodeOptions::default().with("log.dirs", &dirs.join(",")))?;
-    setup.topic("crash", 1)?;
+    setup.create_topic("crash", 1)?;
     let config = json!({
         "acks": "all",
         "linger.ms": "2",
@@ -51,37 +51,38 @@ fn a_move_survives_a_kill_and_loses_nothing() -> Result<()> {
         "retry.backoff.max.ms": "50",
     });
     setup.call(json!({"do": "load.start", "load": "l", "topic": "crash", "partitions": 1, "per_second": 2000, "config": config}))?;
-    wait_for_more(&mut setup, 2000)?;
+    wait_for_more_acks(&mut setup, 2000)?;
     throttle(&mut setup, "10000")?;
-    let from = replica(&mut setup)?;
+    let from = describe_replica(&mut setup)?;
     ensure!(from["future"].is_null(), "{from}");
     let to = if from["current"] == json!(dirs[0]) { &dirs[1] } else { &dirs[0] };
     let alter = json!({"do": "alterReplicaLogDirs", "topic": "crash", "partition": 0, "path": to});
     setup.call(alter)?;
-    let moving = replica(&mut setup)?;
+    let moving = describe_replica(&mut setup)?;
     assert_eq!((&moving["current"], &moving["future"]), (&from["current"], &json!(to)));
     ensure!(moving["futureLag"].as_i64() > Some(0) && moving["lag"] == json!(0), "{moving}");
-    let out = setup.online("kafka-log-dirs", &["--describe", "--topic-list", "crash"])?;
+    let out = setup.tool_stdout("kafka-log-dirs", &["--describe", "--topic-list", "crash"])?;
     ensure!(out.contains("\"isFuture\":true") && out.contains("\"isFuture\":false"), "{out}");
     setup.node.kill9()?;
     setup.node.restart()?;
-    wait_for_more(&mut setup, 500)?;
-    let moving = replica(&mut setup)?;
+    wait_for_more_acks(&mut setup, 500)?;
+    let moving = describe_replica(&mut setup)?;
     assert_eq!((&moving["current"], &moving["future"]), (&from["current"], &json!(to)));
     throttle(&mut setup, "1000000000")?;
-    wait_until("the move to complete", PATIENCE, || {
-        replica(&mut setup).is_ok_and(|now| now["current"] == json!(to) && now["future"].is_null())
+    wait_until("the move to complete", TIMEOUT, || {
+        describe_replica(&mut setup)
+            .is_ok_and(|now| now["current"] == json!(to) && now["future"].is_null())
     })?;
-    wait_for_more(&mut setup, 500)?;
+    wait_for_more_acks(&mut setup, 500)?;
     setup.node.kill9()?;
     setup.node.restart()?;
-    wait_for_more(&mut setup, 500)?;
-    assert_eq!(replica(&mut setup)?["current"], json!(to));
+    wait_for_more_acks(&mut setup, 500)?;
+    assert_eq!(describe_replica(&mut setup)?["current"], json!(to));
     setup.call(json!({"do": "load.stop", "load": "l"}))?;
-    let verdict = setup.call(json!({"do": "load.verify", "load": "l"}))?;
-    for sin in ["lost", "duplicated", "reordered", "misplaced"] {
-        assert_eq!(verdict[sin], json!(0), "{sin} of {verdict}");
+    let report = setup.call(json!({"do": "load.verify", "load": "l"}))?;
+    for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
+        assert_eq!(report[anomaly], json!(0), "{anomaly} of {report}");
     }
-    assert_eq!(verdict["found"], verdict["acknowledged"], "{verdict}");
+    assert_eq!(report["found"], report["acknowledged"], "{report}");
     Ok(())
 }

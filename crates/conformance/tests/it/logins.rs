@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Driver, Refused};
-use ottla_testkit::{Kind, Node, NodeOptions};
+use ottla_conformance::{ClientError, Driver};
+use ottla_testkit::{Node, NodeKind, NodeOptions};
 use serde_json::{Value, json};
 
 use crate::matrix::columns::Cell;
@@ -16,10 +16,10 @@ use crate::matrix::{GO, Language, NODE, PYTHON, PYTHON_OLD, is_fetched, java, st
 
 const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// Mechanisms that a library cannot use, even with Apache Kafka 4.3.1: library name, mechanism prefix and reason.
-const LACKING: [(&str, &str, &str); 1] =
+const UNSUPPORTED: [(&str, &str, &str); 1] =
     [("librdkafka", "SCRAM", "before 2.6.1 it sends its nonce twice, which Kafka 4.3 refuses too")];
 /// How long a client may take to report that it cannot connect.
-const LIMIT: Duration = Duration::from_secs(40);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[test]
 fn confluent_kafka() -> Result<()> {
@@ -76,37 +76,37 @@ fn check(language: &Language, library: &str) -> Result<()> {
     if !is_fetched(language, library) {
         return Ok(());
     }
-    let secured = Secured::start(Kind::target())?;
+    let secured = SecuredNode::start(NodeKind::target())?;
     let driver = start(language, library, secured.node.bootstrap())?;
-    let tried = Client { driver, topics: 0 }.try_all(library, &secured);
-    let tried = tried.with_context(|| secured.node.tail())?;
+    let cells = Client { driver, topics: 0 }.try_all(library, &secured);
+    let cells = cells.with_context(|| secured.node.tail())?;
     let table = Table {
-        first: "client over TLS",
+        first_column: "client over TLS",
         columns: &[&MECHANISMS[..], &["certificate", "refusals"]].concat(),
     };
-    table.check(library, &tried)
+    table.check(library, &cells)
 }
 
 /// A node with one listener of each kind.
-struct Secured {
+struct SecuredNode {
     node: Node,
     /// The address of the SASL listener.
-    users: String,
+    sasl: String,
     /// The address of the listener that requires a client certificate.
-    certificates: String,
+    mtls: String,
     /// The address of the listener whose server certificate has expired.
     expired: String,
 }
 
 /// Returns the path of a test key store in the `tls` crate, whose README describes how it was generated. Every password
 /// is `secret`.
-fn store(name: &str) -> String {
+fn store_path(name: &str) -> String {
     format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-impl Secured {
-    fn start(kind: Kind) -> Result<Self> {
-        let login = "org.apache.kafka.common.security";
+impl SecuredNode {
+    fn start(kind: NodeKind) -> Result<Self> {
+        let package = "org.apache.kafka.common.security";
         let map =
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_SSL,CERTIFICATES:SSL,EXPIRED:SSL";
         let mut options = NodeOptions::default()
@@ -114,40 +114,40 @@ impl Secured {
             .with("sasl.enabled.mechanisms", &MECHANISMS.join(","))
             .with(
                 "listener.name.users.plain.sasl.jaas.config",
-                &format!("{login}.plain.PlainLoginModule required user_ada=\"hush\";"),
+                &format!("{package}.plain.PlainLoginModule required user_ada=\"hush\";"),
             )
-            .with("ssl.keystore.location", &store("server.p12"))
+            .with("ssl.keystore.location", &store_path("server.p12"))
             .with("ssl.keystore.type", "PKCS12")
             .with("ssl.keystore.password", "secret")
             .with("ssl.key.password", "secret")
-            .with("ssl.truststore.location", &store("trust.p12"))
+            .with("ssl.truststore.location", &store_path("trust.p12"))
             .with("ssl.truststore.type", "PKCS12")
             .with("ssl.truststore.password", "secret")
             .with("listener.name.certificates.ssl.client.auth", "required")
-            .with("listener.name.expired.ssl.keystore.location", &store("expired.p12"))
-            .with("listener.name.expired.ssl.truststore.location", &store("other-trust.p12"));
+            .with("listener.name.expired.ssl.keystore.location", &store_path("expired.p12"))
+            .with("listener.name.expired.ssl.truststore.location", &store_path("other-trust.p12"));
         for mechanism in &MECHANISMS[1..] {
             let scram = format!("{mechanism}=[name=ada,password=hush]");
             options = options.with(
                 &format!("listener.name.users.{}.sasl.jaas.config", mechanism.to_lowercase()),
-                &format!("{login}.scram.ScramLoginModule required;"),
+                &format!("{package}.scram.ScramLoginModule required;"),
             );
             options.format_arguments.extend(["--add-scram".to_owned(), scram]);
         }
         options.listeners = vec!["USERS", "CERTIFICATES", "EXPIRED"];
         let node = Node::start(kind, options)?;
         let address = |name| node.listener(name).map(str::to_owned);
-        let (users, certificates) = (address("USERS")?, address("CERTIFICATES")?);
+        let (sasl, mtls) = (address("USERS")?, address("CERTIFICATES")?);
         let expired = address("EXPIRED")?;
-        Ok(Self { node, users, certificates, expired })
+        Ok(Self { node, sasl, mtls, expired })
     }
 }
 
 /// Returns valid client security settings for a SASL mechanism.
-fn password(mechanism: &str) -> Value {
+fn sasl_settings(mechanism: &str) -> Value {
     json!({
         "mechanism": mechanism, "user": "ada", "password": "hush",
-        "authority": store("ca.pem"), "truststore": store("trust.p12"),
+        "authority": store_path("ca.pem"), "truststore": store_path("trust.p12"),
     })
 }
 
@@ -158,40 +158,41 @@ struct Client {
 
 impl Client {
     /// Returns the cells of the library's row.
-    fn try_all(&mut self, library: &str, at: &Secured) -> Result<Vec<String>> {
+    fn try_all(&mut self, library: &str, secured: &SecuredNode) -> Result<Vec<String>> {
         let mut cells = Vec::new();
         for mechanism in MECHANISMS {
-            let mut lacking = LACKING.iter();
-            let lacks =
-                lacking.find(|(name, kind, _)| *name == library && mechanism.starts_with(kind));
-            if let Some((_, _, why)) = lacks {
-                self.stays_out(&at.users, &password(mechanism)).context(*why)?;
-                cells.push(Cell::Lacks((*why).to_owned()).to_string());
+            let mut unsupported = UNSUPPORTED.iter();
+            let limitation =
+                unsupported.find(|(name, kind, _)| *name == library && mechanism.starts_with(kind));
+            if let Some((_, _, reason)) = limitation {
+                self.check_rejected(&secured.sasl, &sasl_settings(mechanism)).context(*reason)?;
+                cells.push(Cell::Unsupported((*reason).to_owned()).to_string());
                 continue;
             }
-            self.gets_in(&at.users, &password(mechanism)).context(mechanism)?;
-            let mut wrong = password(mechanism);
+            self.check_accepted(&secured.sasl, &sasl_settings(mechanism)).context(mechanism)?;
+            let mut wrong = sasl_settings(mechanism);
             wrong["password"] = "hash".into();
-            self.stays_out(&at.users, &wrong)
+            self.check_rejected(&secured.sasl, &wrong)
                 .with_context(|| format!("{mechanism} with a wrong password"))?;
-            cells.push(Cell::Works.to_string());
+            cells.push(Cell::Supported.to_string());
         }
-        let mut own = json!({
-            "authority": store("ca.pem"), "truststore": store("trust.p12"),
-            "identity": store("client.pem"), "keystore": store("client.p12"),
+        let mut tls_settings = json!({
+            "authority": store_path("ca.pem"), "truststore": store_path("trust.p12"),
+            "identity": store_path("client.pem"), "keystore": store_path("client.p12"),
         });
-        self.gets_in(&at.certificates, &own).context("client certificate")?;
-        own["authority"] = store("other-ca.pem").into();
-        own["truststore"] = store("other-trust.p12").into();
-        self.stays_out(&at.certificates, &own)
+        self.check_accepted(&secured.mtls, &tls_settings).context("client certificate")?;
+        tls_settings["authority"] = store_path("other-ca.pem").into();
+        tls_settings["truststore"] = store_path("other-trust.p12").into();
+        self.check_rejected(&secured.mtls, &tls_settings)
             .context("server certificate from an untrusted CA")?;
-        self.stays_out(&at.expired, &own).context("expired server certificate")?;
-        cells.extend([Cell::Works, Cell::Works].map(|cell| cell.to_string()));
+        self.check_rejected(&secured.expired, &tls_settings)
+            .context("expired server certificate")?;
+        cells.extend([Cell::Supported, Cell::Supported].map(|cell| cell.to_string()));
         Ok(cells)
     }
 
     /// Checks that the client can connect, produce ten records and consume them.
-    fn gets_in(&mut self, address: &str, security: &Value) -> Result<()> {
+    fn check_accepted(&mut self, address: &str, security: &Value) -> Result<()> {
         self.driver.call(&json!({"do": "connect", "bootstrap": address, "security": security}))?;
         self.topics += 1;
         let topic = format!("t{}", self.topics);
@@ -207,15 +208,15 @@ impl Client {
     }
 
     /// Checks that the client is rejected, or rejects the server, and reports an error in time.
-    fn stays_out(&mut self, address: &str, security: &Value) -> Result<()> {
-        let begun = Instant::now();
+    fn check_rejected(&mut self, address: &str, security: &Value) -> Result<()> {
+        let started = Instant::now();
         let connect = json!({"do": "connect", "bootstrap": address, "security": security});
-        let refused: Refused = match self.driver.attempt(&connect)? {
-            Err(refused) => refused,
-            Ok(_) => self.driver.refused(&json!({"do": "topics"}))?,
+        let rejected: ClientError = match self.driver.try_call(&connect)? {
+            Err(rejected) => rejected,
+            Ok(_) => self.driver.expect_error(&json!({"do": "topics"}))?,
         };
-        let took = begun.elapsed();
-        ensure!(took < LIMIT, "the error took {took:?}: {refused:?}");
+        let elapsed = started.elapsed();
+        ensure!(elapsed < FAILURE_TIMEOUT, "the error took {elapsed:?}: {rejected:?}");
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use ottla_conformance::Driver;
-use ottla_testkit::{Node, NodeOptions, note_skip, peers_folder};
+use ottla_testkit::{Node, NodeOptions, peers_dir, report_skip};
 use serde_json::json;
 
 use self::columns::{COLUMNS, Cell, Row};
@@ -23,7 +23,7 @@ pub(crate) struct Language {
     /// A program on the `PATH` or in the peers directory.
     program: &'static str,
     /// A file in the peers directory that exists once the peer has been downloaded.
-    fetched: &'static str,
+    marker: &'static str,
     /// For Java, the jars in the peers directory.
     class_path: Option<&'static str>,
     /// The driver's source file, relative to this crate.
@@ -33,7 +33,7 @@ pub(crate) struct Language {
 pub(crate) const PYTHON: Language = Language {
     peer: "python",
     program: "python/bin/python",
-    fetched: "python/fetched.lock",
+    marker: "python/fetched.lock",
     class_path: None,
     script: Some("clients/python/driver.py"),
 };
@@ -41,14 +41,14 @@ pub(crate) const PYTHON: Language = Language {
 pub(crate) const PYTHON_OLD: Language = Language {
     peer: "python-old",
     program: "python-old/bin/python",
-    fetched: "python-old/fetched.lock",
+    marker: "python-old/fetched.lock",
     ..PYTHON
 };
 
 pub(crate) const NODE: Language = Language {
     peer: "node",
     program: "node",
-    fetched: "node/fetched.lock",
+    marker: "node/fetched.lock",
     class_path: None,
     script: Some("clients/node/driver.mjs"),
 };
@@ -56,7 +56,7 @@ pub(crate) const NODE: Language = Language {
 pub(crate) const GO: Language = Language {
     peer: "go",
     program: "go/driver",
-    fetched: "go/driver",
+    marker: "go/driver",
     class_path: None,
     script: None,
 };
@@ -66,7 +66,7 @@ pub(crate) const fn java(class_path: &'static str) -> Language {
     Language {
         peer: "kafka-clients",
         program: "java",
-        fetched: "kafka-clients/checked-jars.lock",
+        marker: "kafka-clients/checked-jars.lock",
         class_path: Some(class_path),
         script: Some("clients/java/Driver.java"),
     }
@@ -152,28 +152,28 @@ fn check(language: &Language, library: &str) -> Result<()> {
         cells.push(cell.with_context(|| node.tail())?);
     }
     let names = COLUMNS.map(|column| column.0);
-    let table = Table { first: "client", columns: &[&["version"], &names[..]].concat() };
+    let table = Table { first_column: "client", columns: &[&["version"], &names[..]].concat() };
     let version = version.as_str().unwrap_or_default().to_owned();
-    let words = cells.iter().map(Cell::to_string);
-    table.check(library, &[version].into_iter().chain(words).collect::<Vec<_>>())
+    let texts = cells.iter().map(Cell::to_string);
+    table.check(library, &[version].into_iter().chain(texts).collect::<Vec<_>>())
 }
 
 /// Returns whether the language's libraries have been downloaded, and records a skip if not.
 pub(crate) fn is_fetched(language: &Language, library: &str) -> bool {
-    let fetched = peers_folder().join(language.fetched);
-    if !fetched.exists() {
-        let why =
-            format!("{} does not exist; download it with cargo xtask peers", fetched.display());
-        note_skip(library, language.peer, &why);
+    let marker = peers_dir().join(language.marker);
+    if !marker.exists() {
+        let reason =
+            format!("{} does not exist; download it with cargo xtask peers", marker.display());
+        report_skip(library, language.peer, &reason);
     }
-    fetched.exists()
+    marker.exists()
 }
 
 /// Starts the driver of a library.
 pub(crate) fn start(language: &Language, library: &str, bootstrap: &str) -> Result<Driver> {
-    let (peers, here) = (peers_folder(), Path::new(env!("CARGO_MANIFEST_DIR")));
-    let own = peers.join(language.program);
-    let program = if own.is_file() { own } else { PathBuf::from(language.program) };
+    let (peers, crate_dir) = (peers_dir(), Path::new(env!("CARGO_MANIFEST_DIR")));
+    let bundled = peers.join(language.program);
+    let program = if bundled.is_file() { bundled } else { PathBuf::from(language.program) };
     let mut command = Command::new(program);
     command.env("OTTLA_CLIENTS", peers.join(language.peer));
     if let Some(class_path) = language.class_path {
@@ -181,6 +181,6 @@ pub(crate) fn start(language: &Language, library: &str, bootstrap: &str) -> Resu
         command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-cp"]);
         command.arg(peers.join(class_path));
     }
-    command.args(language.script.map(|script| here.join(script)));
+    command.args(language.script.map(|script| crate_dir.join(script)));
     Driver::spawn(command.args([library, bootstrap]))
 }

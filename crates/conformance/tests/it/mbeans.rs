@@ -7,32 +7,32 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Honest, ensure_java, http};
+use ottla_conformance::{WellBehavedClient, ensure_java, http_request};
 use ottla_testkit::{
-    Kind, Node, NodeOptions, free_port, note_skip, ottla_at, peers_folder, run_bounded,
+    Node, NodeKind, NodeOptions, free_port, ottla_at, peers_dir, report_skip, run_with_timeout,
 };
 use serde_json::{Value, json};
 
-use crate::metrics::load;
+use crate::metrics::run_known_workload;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const AGENT: &str = "java/libs/jolokia-agent-jvm-2.5.0-javaagent.jar";
 
 /// A node that serves Jolokia requests.
-struct Watched {
+struct JolokiaNode {
     node: Node,
     jolokia: String,
 }
 
-impl Watched {
-    fn start(kind: Kind) -> Result<Self> {
+impl JolokiaNode {
+    fn start(kind: NodeKind) -> Result<Self> {
         let port = free_port()?;
         let jolokia = format!("127.0.0.1:{port}");
         let mut options = NodeOptions::default();
         match kind {
-            Kind::Ottla => options = options.with("ottla.http.listener", &jolokia),
-            Kind::Kafka => {
-                let agent = peers_folder().join(AGENT);
+            NodeKind::Ottla => options = options.with("ottla.http.listener", &jolokia),
+            NodeKind::Kafka => {
+                let agent = peers_dir().join(AGENT);
                 ensure!(agent.is_file(), "{} does not exist", agent.display());
                 let agent = format!("-javaagent:{}=port={port},host=127.0.0.1", agent.display());
                 options.jvm.push(agent);
@@ -41,27 +41,27 @@ impl Watched {
         Ok(Self { node: Node::start(kind, options)?, jolokia })
     }
 
-    fn ask(&self, request: &Value) -> Result<Value> {
-        let answer = http(&self.jolokia, "POST", "/jolokia/", &request.to_string())?;
-        serde_json::from_str(&answer).with_context(|| answer)
+    fn call(&self, request: &Value) -> Result<Value> {
+        let response = http_request(&self.jolokia, "POST", "/jolokia/", &request.to_string())?;
+        serde_json::from_str(&response).with_context(|| response)
     }
 
     /// Returns all MBeans in Kafka's domains, with their attributes.
     fn beans(&self) -> Result<BTreeMap<String, Value>> {
-        let answer = self.ask(&json!({"type": "read", "mbean": "kafka.*:*"}))?;
-        serde_json::from_value(answer["value"].clone()).with_context(|| answer.to_string())
+        let response = self.call(&json!({"type": "read", "mbean": "kafka.*:*"}))?;
+        serde_json::from_value(response["value"].clone()).with_context(|| response.to_string())
     }
 
     /// Runs the workload that every node gets, and returns the MBeans before and after it.
-    fn work(&self) -> Result<[BTreeMap<String, Value>; 2]> {
+    fn run_workload(&self) -> Result<[BTreeMap<String, Value>; 2]> {
         // Quota MBeans exist only once quotas are configured.
         let mut quotas = vec!["quota", "alter", "--client-defaults"];
         quotas.extend(["--set", "producer_byte_rate=1e9", "--set", "consumer_byte_rate=1e9"]);
         quotas.extend(["--set", "request_percentage=1e4", "--set", "controller_mutation_rate=1e4"]);
         ottla_at(self.node.bootstrap(), &quotas, "")?;
-        let mut honest = Honest::start(&self.node)?;
+        let mut well_behaved = WellBehavedClient::start(&self.node)?;
         let before = self.beans()?;
-        load(&mut honest)?;
+        run_known_workload(&mut well_behaved)?;
         let after = self.beans()?;
         let read = ["consume", "honest", "--group", "g", "--from-beginning", "--count", "3"];
         ottla_at(self.node.bootstrap(), &read, "")?;
@@ -70,41 +70,41 @@ impl Watched {
 }
 
 fn python() -> Option<PathBuf> {
-    let python = peers_folder().join("python/bin/python");
+    let python = peers_dir().join("python/bin/python");
     if !python.is_file() {
         let test = "mbeans::names_and_counts_are_those_of_a_real_kafka";
-        note_skip(test, "python", &format!("{} does not exist", python.display()));
+        report_skip(test, "python", &format!("{} does not exist", python.display()));
         return None;
     }
     Some(python)
 }
 
 /// Returns the MBeans as read by the `jolokia` package from PyPI.
-fn read_by_python(python: &Path, node: &Watched) -> Result<Value> {
+fn read_by_python(python: &Path, node: &JolokiaNode) -> Result<Value> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/with_jolokia.py");
     let url = format!("http://{}/jolokia/", node.jolokia);
-    let ran = run_bounded(Command::new(python).args([script, &url]), "", LIMIT)?;
-    serde_json::from_str(&ran.stdout).with_context(|| format!("{ran:?}"))
+    let output = run_with_timeout(Command::new(python).args([script, &url]), "", TIMEOUT)?;
+    serde_json::from_str(&output.stdout).with_context(|| format!("{output:?}"))
 }
 
 /// Returns an MBean's name without its tag values: `kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec,topic`.
 fn family(bean: &str) -> String {
     let (domain, mut rest) = bean.split_once(':').unwrap_or((bean, ""));
-    let mut named = BTreeMap::new();
+    let mut properties = BTreeMap::new();
     while let Some((key, value)) = rest.split_once('=') {
         // A quoted value may contain commas.
         let end = match value.strip_prefix('"').and_then(|quoted| quoted.find('"')) {
             Some(end) => end + 2,
             None => value.find(',').unwrap_or(value.len()),
         };
-        named.insert(key, &value[..end]);
+        properties.insert(key, &value[..end]);
         rest = value[end..].trim_start_matches(',');
     }
-    let mut family = format!("{domain}:type={}", named.remove("type").unwrap_or_default());
-    if let Some(name) = named.remove("name") {
+    let mut family = format!("{domain}:type={}", properties.remove("type").unwrap_or_default());
+    if let Some(name) = properties.remove("name") {
         family += &format!(",name={name}");
     }
-    named.keys().for_each(|tag| family += &format!(",{tag}"));
+    properties.keys().for_each(|tag| family += &format!(",{tag}"));
     family
 }
 
@@ -125,64 +125,69 @@ struct Row {
 }
 
 impl Row {
-    fn all(page: &str, heading: &str) -> Result<Vec<Self>> {
+    fn parse_all(page: &str, heading: &str) -> Result<Vec<Self>> {
         let (_, table) = page.split_once(heading).context("no such table")?;
         let rows = table.lines().skip(3).take_while(|line| line.starts_with('|'));
         let row = |line: &str| {
             let cells: Vec<_> = line.split('|').map(str::trim).collect();
-            let named = |cell: &str| cell.split('`').skip(1).step_by(2).map(String::from).collect();
+            let code_spans =
+                |cell: &str| cell.split('`').skip(1).step_by(2).map(String::from).collect();
             let mut families: Vec<String> =
-                named(cells.get(1).context("the row has no MBean column")?);
+                code_spans(cells.get(1).context("the row has no MBean column")?);
             let family = families.pop().context("the row names no MBean")?;
-            Ok(Self { family, attributes: named(cells.get(2).context("attributes")?) })
+            Ok(Self { family, attributes: code_spans(cells.get(2).context("attributes")?) })
         };
         rows.map(row).collect()
     }
 
     /// Returns whether the row covers this attribute or the whole MBean.
-    fn tells_of(&self, family: &str, attribute: Option<&str>) -> bool {
-        let begins =
+    fn covers(&self, family: &str, attribute: Option<&str>) -> bool {
+        let matches_pattern =
             |text: &str, pattern: &str| match pattern.trim_start_matches('*').strip_suffix('*') {
                 Some(part) if pattern.starts_with('*') => text.contains(part),
                 Some(start) => text.starts_with(start),
                 None => text == pattern,
             };
-        let chosen = |name: &str| self.attributes.iter().any(|pattern| begins(name, pattern));
-        begins(family, &self.family)
+        let is_listed =
+            |name: &str| self.attributes.iter().any(|pattern| matches_pattern(name, pattern));
+        matches_pattern(family, &self.family)
             && attribute.map_or(self.attributes.is_empty(), |name| {
-                self.attributes.is_empty() || chosen(name)
+                self.attributes.is_empty() || is_listed(name)
             })
     }
 }
 
-/// Returns the MBeans and attributes in `one` that `other` lacks and no row covers, followed by the rows that match no
+/// Returns the MBeans and attributes in `left` that `right` lacks and no row covers, followed by the rows that match no
 /// difference.
-fn unexplained(
-    one: &BTreeMap<String, BTreeSet<String>>,
-    other: &BTreeMap<String, BTreeSet<String>>,
+fn undocumented_differences(
+    left: &BTreeMap<String, BTreeSet<String>>,
+    right: &BTreeMap<String, BTreeSet<String>>,
     rows: &[Row],
 ) -> Vec<String> {
     let mut used = BTreeSet::new();
-    let mut open = Vec::new();
-    for (family, attributes) in one {
-        let missing: Vec<Option<&str>> = match other.get(family) {
-            Some(there) => attributes.difference(there).map(|name| Some(name.as_str())).collect(),
+    let mut problems = Vec::new();
+    for (family, attributes) in left {
+        let missing: Vec<Option<&str>> = match right.get(family) {
+            Some(present) => {
+                attributes.difference(present).map(|name| Some(name.as_str())).collect()
+            }
             None => vec![None],
         };
         for attribute in missing {
-            match rows.iter().position(|row| row.tells_of(family, attribute)) {
+            match rows.iter().position(|row| row.covers(family, attribute)) {
                 Some(row) => drop(used.insert(row)),
-                None => open.push(format!("{family} {}", attribute.unwrap_or_default())),
+                None => problems.push(format!("{family} {}", attribute.unwrap_or_default())),
             }
         }
     }
-    let idle = rows.iter().enumerate().filter(|(at, _)| !used.contains(at));
-    open.extend(idle.map(|(_, row)| format!("documented, but not a difference: {}", row.family)));
-    open
+    let unused = rows.iter().enumerate().filter(|(at, _)| !used.contains(at));
+    problems
+        .extend(unused.map(|(_, row)| format!("documented, but not a difference: {}", row.family)));
+    problems
 }
 
 /// Attributes that must increase by the same amount on both sides.
-const COUNTED: [(&str, &str); 9] = [
+const COUNTERS: [(&str, &str); 9] = [
     ("kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec,topic=honest", "Count"),
     ("kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec", "Count"),
     ("kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec,topic=honest", "Count"),
@@ -206,35 +211,48 @@ fn value(beans: &BTreeMap<String, Value>, bean: &str, attribute: &str) -> Option
 }
 
 #[test]
-fn names_and_counts_are_those_of_a_real_kafka() -> Result<()> {
+fn mbean_names_and_counts_match_kafka() -> Result<()> {
     ensure_java!();
-    if Kind::target() == Kind::Kafka {
+    if NodeKind::target() == NodeKind::Kafka {
         // Kafka would be compared with itself.
         return Ok(());
     }
-    let (kafka, ottla) = (Watched::start(Kind::Kafka)?, Watched::start(Kind::Ottla)?);
-    let [theirs, ours] = [kafka.work()?, ottla.work()?];
-    let gained = |[before, after]: &[BTreeMap<String, Value>; 2], bean, attribute| {
+    let (kafka, ottla) =
+        (JolokiaNode::start(NodeKind::Kafka)?, JolokiaNode::start(NodeKind::Ottla)?);
+    let [from_kafka, from_ottla] = [kafka.run_workload()?, ottla.run_workload()?];
+    let increase = |[before, after]: &[BTreeMap<String, Value>; 2], bean, attribute| {
         let before = value(before, bean, attribute).unwrap_or_default();
         value(after, bean, attribute).map(|after| after - before)
     };
-    for (bean, attribute) in COUNTED {
-        let [kafka, ottla] = [&theirs, &ours].map(|beans| gained(beans, bean, attribute));
+    for (bean, attribute) in COUNTERS {
+        let [kafka, ottla] =
+            [&from_kafka, &from_ottla].map(|beans| increase(beans, bean, attribute));
         ensure!(
             kafka.is_some() && kafka == ottla,
             "{bean} increased by {kafka:?} in Kafka and {ottla:?} in Ottla"
         );
     }
     if let Some(python) = python() {
-        let [theirs, ours] = [&kafka, &ottla].map(|node| read_by_python(&python, node));
-        let (theirs, ours) = (theirs?, ours?);
-        ensure!(theirs == ours, "the script read {theirs} from Kafka\nand {ours} from Ottla");
+        let [from_kafka, from_ottla] = [&kafka, &ottla].map(|node| read_by_python(&python, node));
+        let (from_kafka, from_ottla) = (from_kafka?, from_ottla?);
+        ensure!(
+            from_kafka == from_ottla,
+            "the script read {from_kafka} from Kafka\nand {from_ottla} from Ottla"
+        );
     }
     let page =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mbeans.md"))?;
-    let (theirs, ours) = (families(&kafka.beans()?), families(&ottla.beans()?));
-    let absent = unexplained(&theirs, &ours, &Row::all(&page, "## Not here\n")?);
-    let added = unexplained(&ours, &theirs, &Row::all(&page, "## Only here\n")?);
+    let (from_kafka, from_ottla) = (families(&kafka.beans()?), families(&ottla.beans()?));
+    let absent = undocumented_differences(
+        &from_kafka,
+        &from_ottla,
+        &Row::parse_all(&page, "## Not here\n")?,
+    );
+    let added = undocumented_differences(
+        &from_ottla,
+        &from_kafka,
+        &Row::parse_all(&page, "## Only here\n")?,
+    );
     ensure!(
         absent.is_empty() && added.is_empty(),
         "only in Kafka: {absent:#?}\nonly in Ottla: {added:#?}"
@@ -243,7 +261,7 @@ fn names_and_counts_are_those_of_a_real_kafka() -> Result<()> {
 }
 
 #[test]
-fn families_have_no_values_of_tags() {
+fn family_omits_tag_values() {
     let check = |bean, expected: &str| assert_eq!(family(bean), expected);
     check(
         "kafka.log:name=Size,partition=0,topic=a,type=Log",

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use ottla_conformance::{Driver, Honest, ensure_java, http, run_tool};
+use ottla_conformance::{Driver, WellBehavedClient, ensure_java, http_request, run_tool};
 use ottla_protocol::{
     ApiKey, DescribeGroupsRequest, DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse,
     MetadataRequest, MetadataResponse, metadata_request::MetadataRequestTopic,
 };
-use ottla_testkit::{Folder, Kind, Node, NodeOptions, free_port, ottla_at, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, free_port, ottla_at, wait_until};
 use serde_json::json;
 
 /// Returns all series with their current values.
 fn series(address: &str) -> Result<BTreeMap<String, f64>> {
-    let body = http(address, "GET", "/metrics", "")?;
+    let body = http_request(address, "GET", "/metrics", "")?;
     let lines = body.lines().filter(|line| !line.starts_with('#'));
     let pair = |line: &str| {
         let (name, value) = line.rsplit_once(' ')?;
@@ -23,21 +23,21 @@ fn series(address: &str) -> Result<BTreeMap<String, f64>> {
     Ok(lines.filter_map(pair).collect())
 }
 
-const TURNS: i64 = 7;
+const ROUNDS: i64 = 7;
 
-pub(crate) fn load(honest: &mut Honest) -> Result<()> {
-    for turn in 0..TURNS {
-        honest.work(turn)?;
+pub(crate) fn run_known_workload(well_behaved: &mut WellBehavedClient) -> Result<()> {
+    for round in 0..ROUNDS {
+        well_behaved.produce_and_fetch(round)?;
     }
-    let client = &mut honest.client;
+    let client = &mut well_behaved.client;
     let groups = ["one", "two", "three"].map(Into::into).to_vec();
     let request = DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() };
     let described: DescribeGroupsResponse = client.call(ApiKey::DescribeGroups, 5, &request)?;
     ensure!(described.groups.len() == 3, "{described:?}");
     for _ in 0..2 {
         let request = HeartbeatRequest { group_id: "one".into(), ..HeartbeatRequest::default() };
-        let answer: HeartbeatResponse = client.call(ApiKey::Heartbeat, 3, &request)?;
-        ensure!(answer.error_code != 0, "the group has no coordinator");
+        let response: HeartbeatResponse = client.call(ApiKey::Heartbeat, 3, &request)?;
+        ensure!(response.error_code != 0, "the group has no coordinator");
     }
     let topic = |name: &str| MetadataRequestTopic {
         name: Some(name.into()),
@@ -47,59 +47,59 @@ pub(crate) fn load(honest: &mut Honest) -> Result<()> {
         topics: Some(vec![topic("honest"), topic("missing"), topic("absent")]),
         ..MetadataRequest::default()
     };
-    let answer: MetadataResponse = client.call(ApiKey::Metadata, 8, &request)?;
-    ensure!(answer.topics.len() == 3, "{answer:?}");
+    let response: MetadataResponse = client.call(ApiKey::Metadata, 8, &request)?;
+    ensure!(response.topics.len() == 3, "{response:?}");
     Ok(())
 }
 
 #[test]
-fn a_load_of_known_counts_is_counted() -> Result<()> {
-    if Kind::target() == Kind::Kafka {
+fn known_workload_increases_metrics_exactly() -> Result<()> {
+    if NodeKind::target() == NodeKind::Kafka {
         // Kafka's metrics are available over JMX only.
         return Ok(());
     }
     let address = format!("127.0.0.1:{}", free_port()?);
     let options = NodeOptions::default().with("ottla.http.listener", &address);
-    let mut node = Node::start(Kind::Ottla, options)?;
-    let mut honest = Honest::start(&node)?;
+    let mut node = Node::start(NodeKind::Ottla, options)?;
+    let mut well_behaved = WellBehavedClient::start(&node)?;
     let before = series(&address)?;
-    load(&mut honest)?;
+    run_known_workload(&mut well_behaved)?;
     let after = series(&address)?;
-    let gained = |name: &str| {
+    let increase = |name: &str| {
         after.get(name).copied().unwrap_or_default() - before.get(name).copied().unwrap_or_default()
     };
-    let turns = f64::from(i32::try_from(TURNS)?);
+    let rounds = f64::from(i32::try_from(ROUNDS)?);
     let requests = "kafka_network_requestmetrics_requests_total";
     let errors = "kafka_network_requestmetrics_errors_total";
     let topics = "kafka_server_brokertopicmetrics";
     let expected = [
-        (format!("{requests}{{request=\"Produce\",version=\"8\"}}"), turns),
-        (format!("{requests}{{request=\"FetchConsumer\",version=\"11\"}}"), turns),
+        (format!("{requests}{{request=\"Produce\",version=\"8\"}}"), rounds),
+        (format!("{requests}{{request=\"FetchConsumer\",version=\"11\"}}"), rounds),
         (format!("{requests}{{request=\"DescribeGroups\",version=\"5\"}}"), 1.0),
         (format!("{requests}{{request=\"Heartbeat\",version=\"3\"}}"), 2.0),
-        (format!("{errors}{{request=\"Produce\",error=\"NONE\"}}"), turns),
+        (format!("{errors}{{request=\"Produce\",error=\"NONE\"}}"), rounds),
         // Kafka counts one error code for the top-level response and one for its partition.
-        (format!("{errors}{{request=\"FetchConsumer\",error=\"NONE\"}}"), 2.0 * turns),
+        (format!("{errors}{{request=\"FetchConsumer\",error=\"NONE\"}}"), 2.0 * rounds),
         (format!("{errors}{{request=\"DescribeGroups\",error=\"NOT_COORDINATOR\"}}"), 3.0),
         (format!("{errors}{{request=\"Heartbeat\",error=\"NOT_COORDINATOR\"}}"), 2.0),
         (format!("{errors}{{request=\"Metadata\",error=\"UNKNOWN_TOPIC_OR_PARTITION\"}}"), 2.0),
-        (format!("{topics}_messagesin_total{{topic=\"honest\"}}"), turns),
-        (format!("{topics}_totalproducerequests_total{{topic=\"honest\"}}"), turns),
-        (format!("{topics}_totalfetchrequests_total{{topic=\"honest\"}}"), turns),
+        (format!("{topics}_messagesin_total{{topic=\"honest\"}}"), rounds),
+        (format!("{topics}_totalproducerequests_total{{topic=\"honest\"}}"), rounds),
+        (format!("{topics}_totalfetchrequests_total{{topic=\"honest\"}}"), rounds),
         (format!("{topics}_failedproducerequests_total"), 0.0),
-        ("kafka_log_log_logendoffset{topic=\"honest\",partition=\"0\"}".to_owned(), turns),
-        ("kafka_network_requestmetrics_totaltimems_count{request=\"Produce\"}".to_owned(), turns),
+        ("kafka_log_log_logendoffset{topic=\"honest\",partition=\"0\"}".to_owned(), rounds),
+        ("kafka_network_requestmetrics_totaltimems_count{request=\"Produce\"}".to_owned(), rounds),
     ];
-    let wrong: Vec<_> = expected
+    let mismatches: Vec<_> = expected
         .iter()
-        .filter(|(name, wanted)| gained(name) != *wanted)
-        .map(|(name, wanted)| format!("{name} increased by {}, expected {wanted}", gained(name)))
+        .filter(|(name, delta)| increase(name) != *delta)
+        .map(|(name, delta)| format!("{name} increased by {}, expected {delta}", increase(name)))
         .collect();
-    ensure!(wrong.is_empty(), "{wrong:#?}");
+    ensure!(mismatches.is_empty(), "{mismatches:#?}");
     let value = |name: &str| after.get(name).copied().with_context(|| name.to_owned());
     // Each acknowledged write waits for an fsync, whose duration is part of the total time.
-    let syncs = gained("kafka_log_logflushstats_logflushrateandtimems_count");
-    ensure!(turns <= syncs, "{syncs} syncs");
+    let syncs = increase("kafka_log_logflushstats_logflushrateandtimems_count");
+    ensure!(rounds <= syncs, "{syncs} syncs");
     let phase = |name: &str| {
         value(&format!("kafka_network_requestmetrics_{name}_sum{{request=\"Produce\"}}"))
     };
@@ -117,33 +117,33 @@ fn a_load_of_known_counts_is_counted() -> Result<()> {
 }
 
 /// Starts a node that subscribes to all client metrics, with a push interval of one second.
-fn asking() -> Result<(Node, String)> {
+fn start_with_subscription() -> Result<(Node, String)> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let options = NodeOptions::default().with("ottla.http.listener", &address);
-    let node = Node::start(Kind::Ottla, options)?;
+    let node = Node::start(NodeKind::Ottla, options)?;
     let all = ["--alter", "--name", "all", "--metrics", "*", "--interval", "1000"];
     let arguments = [&["--bootstrap-server", node.bootstrap()], &all[..]].concat();
-    let ran = run_tool("kafka-client-metrics", &arguments, "")?;
-    ensure!(ran.stdout.contains("Altered client metrics config for all."), "{ran:?}");
+    let output = run_tool("kafka-client-metrics", &arguments, "")?;
+    ensure!(output.stdout.contains("Altered client metrics config for all."), "{output:?}");
     Ok((node, address))
 }
 
 /// Kafka Streams pushes the metrics of its threads together with those of its consumers (KIP-1076).
 #[test]
-fn a_streams_application_sends_its_own_metrics() -> Result<()> {
+fn streams_application_pushes_its_metrics() -> Result<()> {
     ensure_java!();
-    if Kind::target() == Kind::Kafka {
+    if NodeKind::target() == NodeKind::Kafka {
         // Kafka accepts client metrics only with a plugin.
         return Ok(());
     }
-    let (mut node, address) = asking()?;
+    let (mut node, address) = start_with_subscription()?;
     for topic in ["lines", "counts"] {
         ottla_at(node.bootstrap(), &["topic", "create", topic], "")?;
     }
-    let folder = Folder::new("streams-metrics")?;
+    let dir = TempDir::new("streams-metrics")?;
     let mut driver = Driver::start(node.bootstrap())?;
     let config = json!({
-        "application.id": "words", "state.dir": folder.path().display().to_string(),
+        "application.id": "words", "state.dir": dir.path().display().to_string(),
         "num.stream.threads": "1", "commit.interval.ms": "100", "auto.offset.reset": "earliest",
     });
     driver.call(&json!({"do": "countWords", "from": "lines", "to": "counts", "config": config}))?;
@@ -155,13 +155,13 @@ fn a_streams_application_sends_its_own_metrics() -> Result<()> {
 }
 
 #[test]
-fn clients_send_their_own_metrics() -> Result<()> {
+fn clients_push_their_metrics() -> Result<()> {
     ensure_java!();
-    if Kind::target() == Kind::Kafka {
+    if NodeKind::target() == NodeKind::Kafka {
         // Kafka accepts client metrics only with a plugin.
         return Ok(());
     }
-    let (mut node, address) = asking()?;
+    let (mut node, address) = start_with_subscription()?;
     let mut producer = Driver::start(node.bootstrap())?;
     let mut consumer = Driver::start(node.bootstrap())?;
     ottla_at(node.bootstrap(), &["topic", "create", "t"], "")?;
@@ -172,10 +172,10 @@ fn clients_send_their_own_metrics() -> Result<()> {
         });
         producer.call(&command).map(drop)
     };
-    for each in ["init", "begin", "send", "send", "send", "commit"] {
-        step(each)?;
+    for action in ["init", "begin", "send", "send", "send", "commit"] {
+        step(action)?;
     }
-    let all_say_three = |name: &str| {
+    let all_equal_three = |name: &str| {
         let name = format!("org_apache_kafka_{name}{{");
         let all = series(&address).unwrap_or_default();
         let mut found = all.iter().filter(|(series, _)| series.starts_with(&name)).peekable();
@@ -193,10 +193,10 @@ fn clients_send_their_own_metrics() -> Result<()> {
         // The producer has one total; the consumer also has a per-topic total.
         let names = ["producer_record_send_total", "consumer_fetch_manager_records_consumed_total"];
         for name in names {
-            wait_until(name, Duration::from_secs(60), || all_say_three(name))?;
+            wait_until(name, Duration::from_secs(60), || all_equal_three(name))?;
         }
-        for each in ["begin", "send", "commit"] {
-            step(each)?;
+        for action in ["begin", "send", "commit"] {
+            step(action)?;
         }
         reading.join().map_err(|_panic| anyhow!("the consumer's thread panicked"))?.map(drop)
     })?;

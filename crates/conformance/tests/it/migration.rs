@@ -5,40 +5,60 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_conformance::{Setup, ensure_java};
-use ottla_testkit::{Kind, NodeOptions, wait_until};
+use ottla_testkit::{NodeKind, NodeOptions, wait_until};
 use serde_json::{Value, json};
 
-const SETTLE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The transitions that a migration policy allows.
 struct Policy {
     name: &'static str,
     /// Whether a consumer-protocol member may join a classic group.
-    upgrades: bool,
+    allows_upgrade: bool,
     /// Whether a classic member may join a consumer group.
-    mixes: bool,
+    allows_classic_members: bool,
     /// Whether the group reverts to classic when its last consumer-protocol member leaves.
-    downgrades: bool,
+    allows_downgrade: bool,
 }
 
 #[test]
-fn bidirectional() -> Result<()> {
-    check(&Policy { name: "bidirectional", upgrades: true, mixes: true, downgrades: true })
+fn bidirectional_policy_upgrades_and_downgrades() -> Result<()> {
+    check(&Policy {
+        name: "bidirectional",
+        allows_upgrade: true,
+        allows_classic_members: true,
+        allows_downgrade: true,
+    })
 }
 
 #[test]
-fn upgrade() -> Result<()> {
-    check(&Policy { name: "upgrade", upgrades: true, mixes: true, downgrades: false })
+fn upgrade_policy_never_downgrades() -> Result<()> {
+    check(&Policy {
+        name: "upgrade",
+        allows_upgrade: true,
+        allows_classic_members: true,
+        allows_downgrade: false,
+    })
 }
 
 #[test]
-fn downgrade() -> Result<()> {
-    check(&Policy { name: "downgrade", upgrades: false, mixes: true, downgrades: true })
+fn downgrade_policy_never_upgrades() -> Result<()> {
+    check(&Policy {
+        name: "downgrade",
+        allows_upgrade: false,
+        allows_classic_members: true,
+        allows_downgrade: true,
+    })
 }
 
 #[test]
-fn disabled() -> Result<()> {
-    check(&Policy { name: "disabled", upgrades: false, mixes: false, downgrades: false })
+fn disabled_policy_rejects_mixed_groups() -> Result<()> {
+    check(&Policy {
+        name: "disabled",
+        allows_upgrade: false,
+        allows_classic_members: false,
+        allows_downgrade: false,
+    })
 }
 
 fn check(policy: &Policy) -> Result<()> {
@@ -50,7 +70,7 @@ fn check(policy: &Policy) -> Result<()> {
         .with("group.consumer.assignment.interval.ms", "0")
         .with("group.initial.rebalance.delay.ms", "100");
     let mut setup = Setup::with(options)?;
-    setup.topic("t", 4)?;
+    setup.create_topic("t", 4)?;
     consumer_joins_classic_group(&mut setup, policy)?;
     classic_member_joins_consumer_group(&mut setup, policy)
 }
@@ -58,48 +78,56 @@ fn check(policy: &Policy) -> Result<()> {
 fn consumer_joins_classic_group(setup: &mut Setup, policy: &Policy) -> Result<()> {
     join(setup, "old", "was-classic", "classic")?;
     setup.wait_for_balance(&["old"], 4)?;
-    is_of_type(setup, "was-classic", "Classic")?;
+    wait_for_group_type(setup, "was-classic", "Classic")?;
     join(setup, "new", "was-classic", "consumer")?;
-    if policy.upgrades {
+    if policy.allows_upgrade {
         setup.wait_for_balance(&["old", "new"], 4)?;
-        is_of_type(setup, "was-classic", "Consumer")?;
-        stop(setup, "new")?;
-        is_of_type(setup, "was-classic", if policy.downgrades { "Classic" } else { "Consumer" })?;
-        if policy.downgrades || Kind::target() == Kind::Ottla {
+        wait_for_group_type(setup, "was-classic", "Consumer")?;
+        stop_member(setup, "new")?;
+        wait_for_group_type(
+            setup,
+            "was-classic",
+            if policy.allows_downgrade { "Classic" } else { "Consumer" },
+        )?;
+        if policy.allows_downgrade || NodeKind::target() == NodeKind::Ottla {
             // If the policy forbids the downgrade, Kafka leaves the departed member's partitions unassigned.
             setup.wait_for_balance(&["old"], 4)?;
         }
     } else {
-        setup.wait_for_refusal("new", "GroupIdNotFoundException")?;
-        is_of_type(setup, "was-classic", "Classic")?;
+        setup.wait_for_member_error("new", "GroupIdNotFoundException")?;
+        wait_for_group_type(setup, "was-classic", "Classic")?;
         setup.wait_for_balance(&["old"], 4)?;
     }
-    stop(setup, "old")
+    stop_member(setup, "old")
 }
 
 fn classic_member_joins_consumer_group(setup: &mut Setup, policy: &Policy) -> Result<()> {
     join(setup, "first", "was-consumer", "consumer")?;
     setup.wait_for_balance(&["first"], 4)?;
-    is_of_type(setup, "was-consumer", "Consumer")?;
+    wait_for_group_type(setup, "was-consumer", "Consumer")?;
     join(setup, "second", "was-consumer", "classic")?;
-    if !policy.mixes {
-        setup.wait_for_refusal("second", "InconsistentGroupProtocolException")?;
-        is_of_type(setup, "was-consumer", "Consumer")?;
+    if !policy.allows_classic_members {
+        setup.wait_for_member_error("second", "InconsistentGroupProtocolException")?;
+        wait_for_group_type(setup, "was-consumer", "Consumer")?;
         return setup.wait_for_balance(&["first"], 4);
     }
     setup.wait_for_balance(&["first", "second"], 4)?;
-    is_of_type(setup, "was-consumer", "Consumer")?;
-    stop(setup, "first")?;
-    is_of_type(setup, "was-consumer", if policy.downgrades { "Classic" } else { "Consumer" })?;
-    if policy.downgrades || Kind::target() == Kind::Ottla {
+    wait_for_group_type(setup, "was-consumer", "Consumer")?;
+    stop_member(setup, "first")?;
+    wait_for_group_type(
+        setup,
+        "was-consumer",
+        if policy.allows_downgrade { "Classic" } else { "Consumer" },
+    )?;
+    if policy.allows_downgrade || NodeKind::target() == NodeKind::Ottla {
         setup.wait_for_balance(&["second"], 4)?;
     }
     // An empty group accepts members of either protocol, regardless of the policy.
-    stop(setup, "second")?;
+    stop_member(setup, "second")?;
     join(setup, "static", "was-consumer", "classic")?;
     setup.wait_for_balance(&["static"], 4)?;
-    is_of_type(setup, "was-consumer", "Classic")?;
-    stop(setup, "static")
+    wait_for_group_type(setup, "was-consumer", "Classic")?;
+    stop_member(setup, "static")
 }
 
 /// Joins the group; the member called `static` gets a `group.instance.id`.
@@ -116,18 +144,18 @@ fn join(setup: &mut Setup, member: &str, group: &str, protocol: &str) -> Result<
     setup.call(start).map(drop)
 }
 
-fn stop(setup: &mut Setup, member: &str) -> Result<()> {
+fn stop_member(setup: &mut Setup, member: &str) -> Result<()> {
     let state = setup.call(json!({"do": "member.stop", "member": member}))?;
     ensure!(state["error"] == Value::Null, "{member}: {state}");
     Ok(())
 }
 
-fn is_of_type(setup: &mut Setup, group: &str, wanted: &str) -> Result<()> {
+fn wait_for_group_type(setup: &mut Setup, group: &str, expected: &str) -> Result<()> {
     let mut last = Value::Null;
-    let found = wait_until("the group type", SETTLE, || {
+    let found = wait_until("the group type", TIMEOUT, || {
         let groups = setup.call(json!({"do": "listGroups"})).unwrap_or_default();
         last = groups[group].clone();
-        last["type"] == json!(wanted)
+        last["type"] == json!(expected)
     });
-    found.map_err(|e| e.context(format!("{group} should be {wanted}: {last}")))
+    found.map_err(|e| e.context(format!("{group} should be {expected}: {last}")))
 }

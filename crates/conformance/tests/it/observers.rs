@@ -6,30 +6,30 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Driver, Setup, ensure_java, run_tool};
-use ottla_testkit::{Kind, Node, NodeOptions, ottla_binary, run_bounded, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, ottla_binary, run_with_timeout, wait_until};
 use serde_json::{Value, json};
 
 /// The timeout for a change to propagate between the controller and a broker.
-const SEEN_LIMIT: Duration = Duration::from_secs(60);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn second_broker(of: &Node) -> Result<Node> {
+fn start_kafka_broker(controller: &Node) -> Result<Node> {
     // A small limit, so that a snapshot takes several fetches.
     let options = NodeOptions::default()
         .with("node.id", "2")
         .with("controller.quorum.fetch.snapshot.max.bytes", "4096")
         .with("replica.lag.time.max.ms", "2000");
-    let started = Node::start_broker(Kind::Kafka, of, options);
-    started.with_context(|| of.tail())
+    let started = Node::start_broker(NodeKind::Kafka, controller, options);
+    started.with_context(|| controller.tail())
 }
 
-fn create(driver: &mut Driver, topic: &str, assignment: Value) -> Result<Value> {
+fn create_topic(driver: &mut Driver, topic: &str, assignment: Value) -> Result<Value> {
     driver.call(&json!({"do": "createTopics", "topic": topic, "assignment": assignment}))
 }
 
 /// Waits until a client of this node sees all of these topics.
-fn sees(driver: &mut Driver, topics: &[&str]) -> Result<()> {
+fn wait_for_topics(driver: &mut Driver, topics: &[&str]) -> Result<()> {
     let mut seen = Value::Null;
-    wait_until("the topics", SEEN_LIMIT, || {
+    wait_until("the topics", PROPAGATION_TIMEOUT, || {
         seen = driver.call(&json!({"do": "listTopics"})).unwrap_or_default();
         let names: Vec<&str> =
             seen.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
@@ -39,27 +39,28 @@ fn sees(driver: &mut Driver, topics: &[&str]) -> Result<()> {
 }
 
 /// Waits until a client of this node sees both brokers as alive.
-fn sees_both_brokers(driver: &mut Driver) -> Result<()> {
+fn wait_for_both_brokers(driver: &mut Driver) -> Result<()> {
     let mut seen = Value::Null;
-    wait_until("both brokers", SEEN_LIMIT, || {
+    wait_until("both brokers", PROPAGATION_TIMEOUT, || {
         seen = driver.call(&json!({"do": "describeCluster"})).unwrap_or_default();
         seen["nodes"].as_array().is_some_and(|nodes| nodes.len() == 2)
     })
     .with_context(|| seen.to_string())
 }
 
-fn tool(name: &str, arguments: &[&str]) -> Result<String> {
-    let ran = run_tool(name, arguments, "")?;
-    ensure!(ran.code == Some(0), "{name} {arguments:?}\n{}{}", ran.stdout, ran.stderr);
-    Ok(ran.stdout)
+fn tool_stdout(name: &str, arguments: &[&str]) -> Result<String> {
+    let output = run_tool(name, arguments, "")?;
+    ensure!(output.code == Some(0), "{name} {arguments:?}\n{}{}", output.stdout, output.stderr);
+    Ok(output.stdout)
 }
 
 /// Checks that `kafka-metadata-quorum`, with these bootstrap arguments, lists the second broker as an observer.
-fn is_listed_as_observer(asked: &[&str]) -> Result<()> {
+fn check_listed_as_observer(bootstrap_args: &[&str]) -> Result<()> {
     let mut out = String::new();
-    wait_until("the observer to be listed", SEEN_LIMIT, || {
-        let all = [asked, &["describe", "--replication"]].concat();
-        out = tool("kafka-metadata-quorum", &all).unwrap_or_else(|error| format!("{error:#}"));
+    wait_until("the observer to be listed", PROPAGATION_TIMEOUT, || {
+        let all = [bootstrap_args, &["describe", "--replication"]].concat();
+        out =
+            tool_stdout("kafka-metadata-quorum", &all).unwrap_or_else(|error| format!("{error:#}"));
         let row = out.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let row =
             row.into_iter().find(|row| row.first() == Some(&"2") && row.contains(&"Observer"));
@@ -69,31 +70,34 @@ fn is_listed_as_observer(asked: &[&str]) -> Result<()> {
         })
     })
     .with_context(|| out.clone())?;
-    let status = tool("kafka-metadata-quorum", &[asked, &["describe", "--status"]].concat())?;
+    let status = tool_stdout(
+        "kafka-metadata-quorum",
+        &[bootstrap_args, &["describe", "--status"]].concat(),
+    )?;
     let observers = status.lines().find(|line| line.starts_with("CurrentObservers:"));
     ensure!(observers.is_some_and(|line| line.contains("\"id\": 2")), "{status}");
     Ok(())
 }
 
-fn ours_lists_the_observer(node: &Node) -> Result<()> {
+fn check_ottla_lists_observer(node: &Node) -> Result<()> {
     let mut command = std::process::Command::new(ottla_binary()?);
     command.args(["quorum", "describe", "-o", "json", "--bootstrap-server", node.bootstrap()]);
-    let ran = run_bounded(&mut command, "", SEEN_LIMIT)?;
-    let said: Value = serde_json::from_str(&ran.stdout)
-        .with_context(|| format!("{}{}", ran.stdout, ran.stderr))?;
-    let replicas = said["replicas"].as_array().context("replicas")?;
+    let output = run_with_timeout(&mut command, "", PROPAGATION_TIMEOUT)?;
+    let quorum: Value = serde_json::from_str(&output.stdout)
+        .with_context(|| format!("{}{}", output.stdout, output.stderr))?;
+    let replicas = quorum["replicas"].as_array().context("replicas")?;
     let second = replicas
         .iter()
         .find(|replica| replica["id"] == json!(2))
         .context("node 2 is not listed")?;
-    assert_eq!(second["role"], json!("observer"), "{said}");
+    assert_eq!(second["role"], json!("observer"), "{quorum}");
     Ok(())
 }
 
 /// Checks that each broker replicates the partitions that the other leads.
-fn replicas_follow_each_other(driver: &mut Driver) -> Result<()> {
+fn check_mutual_replication(driver: &mut Driver) -> Result<()> {
     for (topic, replicas) in [("ours-first", json!([1, 2])), ("theirs-first", json!([2, 1]))] {
-        create(driver, topic, json!({"0": replicas}))?;
+        create_topic(driver, topic, json!({"0": replicas}))?;
         let ops = json!([["SET", "min.insync.replicas", "2"]]);
         driver.call(
             &json!({"do": "incrementalAlterConfigs", "type": "TOPIC", "name": topic, "ops": ops}),
@@ -101,8 +105,8 @@ fn replicas_follow_each_other(driver: &mut Driver) -> Result<()> {
         // With acks=all, both replicas have each record.
         let generate = json!({"count": 100, "size": 100});
         driver.call(&json!({"do": "produce", "topic": topic, "generate": generate}))?;
-        let asked = json!({"do": "describeTopics", "topics": [topic]});
-        let seen = driver.call(&asked)?[topic]["partitions"][0].take();
+        let describe = json!({"do": "describeTopics", "topics": [topic]});
+        let seen = driver.call(&describe)?[topic]["partitions"][0].take();
         assert_eq!(seen["leader"], replicas[0], "{seen}");
         assert_eq!(seen["isr"].as_array().map(Vec::len), Some(2), "{seen}");
         let seen =
@@ -113,71 +117,71 @@ fn replicas_follow_each_other(driver: &mut Driver) -> Result<()> {
 }
 
 /// Exercises, on both nodes, everything that a broker does under a controller.
-fn works_together(ours: &mut Setup, theirs: &mut Driver, kafka: &Node) -> Result<()> {
-    sees_both_brokers(theirs)?;
-    sees_both_brokers(&mut ours.driver)?;
-    sees(theirs, &["before"])?;
+fn check_mixed_cluster(ottla: &mut Setup, kafka_driver: &mut Driver, kafka: &Node) -> Result<()> {
+    wait_for_both_brokers(kafka_driver)?;
+    wait_for_both_brokers(&mut ottla.driver)?;
+    wait_for_topics(kafka_driver, &["before"])?;
     // Topics created through either node become visible on both.
-    create(&mut ours.driver, "on-two", json!({"0": [2]}))?;
-    create(theirs, "on-one", json!({"0": [1]}))?;
-    sees(theirs, &["on-two", "on-one"])?;
-    sees(&mut ours.driver, &["on-two", "on-one"])?;
+    create_topic(&mut ottla.driver, "on-two", json!({"0": [2]}))?;
+    create_topic(kafka_driver, "on-one", json!({"0": [1]}))?;
+    wait_for_topics(kafka_driver, &["on-two", "on-one"])?;
+    wait_for_topics(&mut ottla.driver, &["on-two", "on-one"])?;
     for topic in ["on-one", "on-two"] {
         let generate = json!({"count": 100, "size": 100});
-        theirs.call(&json!({"do": "produce", "topic": topic, "generate": generate}))?;
-        let seen = ours
+        kafka_driver.call(&json!({"do": "produce", "topic": topic, "generate": generate}))?;
+        let seen = ottla
             .driver
             .call(&json!({"do": "consume", "topic": topic, "count": 100, "brief": true}))?;
         assert_eq!(seen["count"], json!(100), "{topic}");
     }
     let config = json!({"do": "incrementalAlterConfigs", "type": "TOPIC", "name": "on-two", "ops": [["SET", "retention.ms", "70000"]]});
-    theirs.call(&config)?;
+    kafka_driver.call(&config)?;
     let described = json!({"do": "describeConfigs", "type": "TOPIC", "name": "on-two"});
-    wait_until("the config change on both brokers", SEEN_LIMIT, || {
-        [&mut ours.driver, theirs].into_iter().all(|driver| {
+    wait_until("the config change on both brokers", PROPAGATION_TIMEOUT, || {
+        [&mut ottla.driver, kafka_driver].into_iter().all(|driver| {
             let configs = driver.call(&described).unwrap_or_default();
             configs["retention.ms"]["value"] == json!("70000")
         })
     })?;
-    replicas_follow_each_other(theirs)?;
-    is_listed_as_observer(&["--bootstrap-server", ours.node.bootstrap()])?;
-    is_listed_as_observer(&["--bootstrap-server", kafka.bootstrap()])?;
-    is_listed_as_observer(&["--bootstrap-controller", ours.node.controller()])?;
-    ours_lists_the_observer(&ours.node)
+    check_mutual_replication(kafka_driver)?;
+    check_listed_as_observer(&["--bootstrap-server", ottla.node.bootstrap()])?;
+    check_listed_as_observer(&["--bootstrap-server", kafka.bootstrap()])?;
+    check_listed_as_observer(&["--bootstrap-controller", ottla.node.controller()])?;
+    check_ottla_lists_observer(&ottla.node)
 }
 
 #[test]
-fn a_kafka_broker_follows_the_log() -> Result<()> {
+fn kafka_broker_replicates_the_metadata_log() -> Result<()> {
     ensure_java!();
-    let mut ours = Setup::start()?;
-    ours.topic("before", 3)?;
-    let mut kafka = second_broker(&ours.node)?;
-    let mut theirs = Driver::start(kafka.bootstrap())?;
-    works_together(&mut ours, &mut theirs, &kafka).with_context(|| kafka.tail())?;
+    let mut ottla = Setup::start()?;
+    ottla.create_topic("before", 3)?;
+    let mut kafka = start_kafka_broker(&ottla.node)?;
+    let mut kafka_driver = Driver::start(kafka.bootstrap())?;
+    check_mixed_cluster(&mut ottla, &mut kafka_driver, &kafka).with_context(|| kafka.tail())?;
     // Stop and restart the Kafka broker. It is fenced, and then catches up on the changes that it missed.
     kafka.stop()?;
-    wait_until("the stopped broker to be fenced", SEEN_LIMIT, || {
-        let seen = ours.driver.call(&json!({"do": "describeCluster"})).unwrap_or_default();
+    wait_until("the stopped broker to be fenced", PROPAGATION_TIMEOUT, || {
+        let seen = ottla.driver.call(&json!({"do": "describeCluster"})).unwrap_or_default();
         seen["nodes"].as_array().is_some_and(|nodes| nodes.len() == 1)
     })?;
-    create(&mut ours.driver, "meanwhile", json!({"0": [1]}))?;
+    create_topic(&mut ottla.driver, "meanwhile", json!({"0": [1]}))?;
     kafka.restart()?;
-    let mut theirs = Driver::start(kafka.bootstrap())?;
-    sees(&mut theirs, &["before", "on-one", "on-two", "meanwhile"])?;
-    sees_both_brokers(&mut theirs)?;
-    let seen =
-        theirs.call(&json!({"do": "consume", "topic": "on-two", "count": 100, "brief": true}))?;
+    let mut kafka_driver = Driver::start(kafka.bootstrap())?;
+    wait_for_topics(&mut kafka_driver, &["before", "on-one", "on-two", "meanwhile"])?;
+    wait_for_both_brokers(&mut kafka_driver)?;
+    let seen = kafka_driver
+        .call(&json!({"do": "consume", "topic": "on-two", "count": 100, "brief": true}))?;
     assert_eq!(seen["count"], json!(100));
     // Kill and restart our node, which is the controller, while the Kafka broker keeps running.
-    ours.node.kill9()?;
-    ours.node.restart()?;
-    create(&mut ours.driver, "after", json!({"0": [2]}))?;
-    sees(&mut theirs, &["after"]).with_context(|| kafka.tail())
+    ottla.node.kill9()?;
+    ottla.node.restart()?;
+    create_topic(&mut ottla.driver, "after", json!({"0": [2]}))?;
+    wait_for_topics(&mut kafka_driver, &["after"]).with_context(|| kafka.tail())
 }
 
 fn checkpoints(node: &Node) -> Vec<PathBuf> {
-    let folder = node.data().join("__cluster_metadata-0");
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path());
+    let dir = node.data_dir().join("__cluster_metadata-0");
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path());
     let mut found: Vec<PathBuf> =
         files.filter(|path| path.extension().is_some_and(|e| e == "checkpoint")).collect();
     found.sort();
@@ -186,7 +190,7 @@ fn checkpoints(node: &Node) -> Vec<PathBuf> {
 
 /// Returns options with short segments and low retention, so that the start of the metadata log is soon replaced by a
 /// snapshot.
-fn forgetful() -> NodeOptions {
+fn short_metadata_retention() -> NodeOptions {
     NodeOptions::default()
         .with("metadata.log.segment.ms", "200")
         .with("metadata.log.max.record.bytes.between.snapshots", "20000")
@@ -194,67 +198,67 @@ fn forgetful() -> NodeOptions {
         .with("metadata.max.idle.interval.ms", "100")
 }
 
-fn grow_until_the_start_is_gone(driver: &mut Driver, node: &Node) -> Result<()> {
-    let first = node.data().join("__cluster_metadata-0/00000000000000000000.log");
+fn grow_until_first_segment_is_deleted(driver: &mut Driver, node: &Node) -> Result<()> {
+    let first = node.data_dir().join("__cluster_metadata-0/00000000000000000000.log");
     let mut next = 0;
-    wait_until("the first metadata segment to be deleted", SEEN_LIMIT, || {
+    wait_until("the first metadata segment to be deleted", PROPAGATION_TIMEOUT, || {
         let topic = format!("many-{next:03}");
         next += 1;
-        let made = driver
+        let created = driver
             .call(&json!({"do": "createTopics", "topic": topic, "partitions": 50, "factor": 1}));
-        made.is_ok() && !first.exists()
+        created.is_ok() && !first.exists()
     })?;
     ensure!(checkpoints(node).iter().any(|path| path.metadata().is_ok_and(|m| m.len() > 10_000)));
     Ok(())
 }
 
 #[test]
-fn a_kafka_broker_begins_with_a_snapshot() -> Result<()> {
+fn kafka_broker_bootstraps_from_a_snapshot() -> Result<()> {
     ensure_java!();
-    let dynamic = forgetful().with("controller.quorum.voters", "");
-    for options in [forgetful(), dynamic] {
-        let mut ours = Setup::with(options)?;
-        ours.topic("before", 3)?;
-        grow_until_the_start_is_gone(&mut ours.driver, &ours.node)?;
-        let kafka = second_broker(&ours.node)?;
+    let dynamic = short_metadata_retention().with("controller.quorum.voters", "");
+    for options in [short_metadata_retention(), dynamic] {
+        let mut ottla = Setup::with(options)?;
+        ottla.create_topic("before", 3)?;
+        grow_until_first_segment_is_deleted(&mut ottla.driver, &ottla.node)?;
+        let kafka = start_kafka_broker(&ottla.node)?;
         ensure!(!checkpoints(&kafka).is_empty(), "the broker has not fetched a snapshot");
-        let mut theirs = Driver::start(kafka.bootstrap())?;
-        sees(&mut theirs, &["many-000"])?;
-        works_together(&mut ours, &mut theirs, &kafka).with_context(|| kafka.tail())?;
+        let mut kafka_driver = Driver::start(kafka.bootstrap())?;
+        wait_for_topics(&mut kafka_driver, &["many-000"])?;
+        check_mixed_cluster(&mut ottla, &mut kafka_driver, &kafka).with_context(|| kafka.tail())?;
     }
     Ok(())
 }
 
 #[test]
-fn kafka_brokers_live_under_a_controller_alone() -> Result<()> {
+fn kafka_broker_runs_under_a_dedicated_controller() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default().with("process.roles", "controller");
-    let controller = Node::start(Kind::target(), options)?;
-    let kafka = second_broker(&controller)?;
-    let mut theirs = Driver::start(kafka.bootstrap())?;
-    create(&mut theirs, "alone", json!({"0": [2]}))?;
-    sees(&mut theirs, &["alone"])?;
+    let controller = Node::start(NodeKind::target(), options)?;
+    let kafka = start_kafka_broker(&controller)?;
+    let mut kafka_driver = Driver::start(kafka.bootstrap())?;
+    create_topic(&mut kafka_driver, "alone", json!({"0": [2]}))?;
+    wait_for_topics(&mut kafka_driver, &["alone"])?;
     let generate = json!({"count": 100, "size": 100});
-    theirs.call(&json!({"do": "produce", "topic": "alone", "generate": generate}))?;
-    let seen = theirs.call(
+    kafka_driver.call(&json!({"do": "produce", "topic": "alone", "generate": generate}))?;
+    let seen = kafka_driver.call(
         &json!({"do": "consume", "topic": "alone", "count": 100, "group": "g", "brief": true}),
     )?;
     assert_eq!(seen["count"], json!(100));
-    is_listed_as_observer(&["--bootstrap-controller", controller.controller()])?;
-    is_listed_as_observer(&["--bootstrap-server", kafka.bootstrap()])
+    check_listed_as_observer(&["--bootstrap-controller", controller.controller()])?;
+    check_listed_as_observer(&["--bootstrap-server", kafka.bootstrap()])
 }
 
 #[test]
-fn our_broker_lives_under_a_kafka_controller() -> Result<()> {
+fn ottla_broker_runs_under_a_kafka_controller() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default().with("process.roles", "controller");
-    let mut controller = Node::start(Kind::Kafka, options)?;
+    let mut controller = Node::start(NodeKind::Kafka, options)?;
     let options = NodeOptions::default().with("node.id", "2");
-    let mut ours = Node::start_broker(Kind::Ottla, &controller, options)?;
-    let works = |ours: &Node, topic: &str| -> Result<()> {
-        let mut driver = Driver::start(ours.bootstrap())?;
-        create(&mut driver, topic, json!({"0": [2]}))?;
-        sees(&mut driver, &[topic])?;
+    let mut ottla = Node::start_broker(NodeKind::Ottla, &controller, options)?;
+    let check_round_trip = |ottla: &Node, topic: &str| -> Result<()> {
+        let mut driver = Driver::start(ottla.bootstrap())?;
+        create_topic(&mut driver, topic, json!({"0": [2]}))?;
+        wait_for_topics(&mut driver, &[topic])?;
         let generate = json!({"count": 100, "size": 100});
         driver.call(&json!({"do": "produce", "topic": topic, "generate": generate}))?;
         let seen = driver.call(
@@ -263,13 +267,14 @@ fn our_broker_lives_under_a_kafka_controller() -> Result<()> {
         assert_eq!(seen["count"], json!(100));
         Ok(())
     };
-    works(&ours, "first").with_context(|| format!("{}\n{}", ours.tail(), controller.tail()))?;
+    check_round_trip(&ottla, "first")
+        .with_context(|| format!("{}\n{}", ottla.tail(), controller.tail()))?;
     // The broker resumes from its own disk after a restart, and survives a restart of the controller.
-    ours.stop()?;
-    ours.restart()?;
-    works(&ours, "second").with_context(|| ours.tail())?;
+    ottla.stop()?;
+    ottla.restart()?;
+    check_round_trip(&ottla, "second").with_context(|| ottla.tail())?;
     controller.kill9()?;
     controller.restart()?;
-    works(&ours, "third").with_context(|| ours.tail())?;
-    ours.stop().map(drop)
+    check_round_trip(&ottla, "third").with_context(|| ottla.tail())?;
+    ottla.stop().map(drop)
 }

@@ -8,10 +8,10 @@ use ottla_testkit::wait_until;
 use serde_json::{Value, json};
 
 #[test]
-fn records_come_back_as_they_went() -> Result<()> {
+fn records_round_trip_unchanged() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("plain", 2)?;
+    setup.create_topic("plain", 2)?;
     let records = json!([
         {"partition": 0, "key": "k", "value": "v", "timestamp": 1_700_000_000_000_i64, "headers": [["h", "1"], ["h", null], ["ü", ""]]},
         {"partition": 0, "key": null, "value": "no key"},
@@ -35,13 +35,13 @@ fn records_come_back_as_they_went() -> Result<()> {
 }
 
 #[test]
-fn every_codec_comes_back_whole() -> Result<()> {
+fn every_codec_round_trips() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
     let mut checksums = Vec::new();
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let topic = format!("codec-{codec}");
-        setup.topic(&topic, 1)?;
+        setup.create_topic(&topic, 1)?;
         let generate = json!({"count": 2000, "size": 300});
         let config = json!({"compression.type": codec, "linger.ms": "20"});
         setup.call(
@@ -57,7 +57,7 @@ fn every_codec_comes_back_whole() -> Result<()> {
 }
 
 #[test]
-fn a_topic_recompresses_when_it_is_told_to() -> Result<()> {
+fn topic_compression_type_recompresses_batches() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
     setup.call(json!({"do": "createTopics", "topic": "zstd", "partitions": 1, "configs": {"compression.type": "zstd"}}))?;
@@ -66,7 +66,7 @@ fn a_topic_recompresses_when_it_is_told_to() -> Result<()> {
     let seen =
         setup.call(json!({"do": "consume", "topic": "zstd", "count": 500, "brief": true}))?;
     assert_eq!(seen["count"], json!(500));
-    let segment = setup.node.data().join("zstd-0/00000000000000000000.log");
+    let segment = setup.node.data_dir().join("zstd-0/00000000000000000000.log");
     let dump = setup.tool("kafka-dump-log", &["--files", &segment.display().to_string()], "")?;
     let codecs: Vec<&str> = dump.stdout.lines().filter(|l| l.contains("compresscodec:")).collect();
     ensure!(
@@ -81,18 +81,22 @@ fn a_topic_recompresses_when_it_is_told_to() -> Result<()> {
 fn large_records_pass_up_to_the_limit() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("large", 1)?;
+    setup.create_topic("large", 1)?;
     let client = json!({"max.request.size": "20000000", "buffer.memory": "64000000"});
-    let near = json!({"count": 3, "size": 1_000_000});
-    setup.call(json!({"do": "produce", "topic": "large", "generate": near, "config": client}))?;
-    let over = json!({"count": 1, "size": 1_100_000});
-    let refused = setup
-        .driver
-        .refused(&json!({"do": "produce", "topic": "large", "generate": over, "config": client}))?;
-    assert_eq!(refused.error, "RecordTooLargeException");
+    let near_limit = json!({"count": 3, "size": 1_000_000});
+    setup.call(
+        json!({"do": "produce", "topic": "large", "generate": near_limit, "config": client}),
+    )?;
+    let over_limit = json!({"count": 1, "size": 1_100_000});
+    let rejected = setup.driver.expect_error(
+        &json!({"do": "produce", "topic": "large", "generate": over_limit, "config": client}),
+    )?;
+    assert_eq!(rejected.error, "RecordTooLargeException");
     setup.call(json!({"do": "incrementalAlterConfigs", "type": "TOPIC", "name": "large", "ops": [["SET", "max.message.bytes", "12000000"]]}))?;
-    let ten = json!({"count": 1, "size": 10_000_000});
-    setup.call(json!({"do": "produce", "topic": "large", "generate": ten, "config": client}))?;
+    let ten_megabytes = json!({"count": 1, "size": 10_000_000});
+    setup.call(
+        json!({"do": "produce", "topic": "large", "generate": ten_megabytes, "config": client}),
+    )?;
     // A consumer with default limits still gets a batch that exceeds them.
     let seen = setup.call(json!({"do": "consume", "topic": "large", "count": 4, "brief": true}))?;
     assert_eq!((&seen["count"], &seen["bytes"]), (&json!(4), &json!(13_000_000)));
@@ -100,10 +104,10 @@ fn large_records_pass_up_to_the_limit() -> Result<()> {
 }
 
 #[test]
-fn acks_decide_what_a_producer_learns() -> Result<()> {
+fn producer_gets_offsets_unless_acks_is_0() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("acks", 1)?;
+    setup.create_topic("acks", 1)?;
     let one = json!([{"partition": 0, "value": "x"}]);
     let unknown = setup.call(json!({"do": "produce", "topic": "acks", "records": one, "config": {"acks": "0", "enable.idempotence": "false"}}))?;
     assert_eq!(unknown[0]["offset"], json!(-1));
@@ -117,7 +121,7 @@ fn acks_decide_what_a_producer_learns() -> Result<()> {
 }
 
 #[test]
-fn log_append_time_is_the_brokers() -> Result<()> {
+fn broker_sets_log_append_time() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
     let configs = json!({"message.timestamp.type": "LogAppendTime"});
@@ -134,7 +138,7 @@ fn log_append_time_is_the_brokers() -> Result<()> {
 }
 
 #[test]
-fn timestamps_out_of_bounds_are_refused() -> Result<()> {
+fn timestamps_out_of_bounds_are_rejected() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
     let configs = json!({"message.timestamp.before.max.ms": "60000", "message.timestamp.after.max.ms": "1000"});
@@ -143,16 +147,16 @@ fn timestamps_out_of_bounds_are_refused() -> Result<()> {
     )?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis();
     let now = i64::try_from(now)?;
-    for (moved, refusal) in [
+    for (shift_ms, expected_error) in [
         (0, None),
         (-30_000, None),
         (-120_000, Some("InvalidTimestampException")),
         (60_000, Some("InvalidTimestampException")),
     ] {
-        let records = json!([{"value": "x", "timestamp": now + moved}]);
+        let records = json!([{"value": "x", "timestamp": now + shift_ms}]);
         let command = json!({"do": "produce", "topic": "bounded", "records": records});
-        let ended = setup.driver.attempt(&command)?.err().map(|r| r.error);
-        assert_eq!(ended.as_deref(), refusal, "{moved} ms from now");
+        let error = setup.driver.try_call(&command)?.err().map(|r| r.error);
+        assert_eq!(error.as_deref(), expected_error, "{shift_ms} ms from now");
     }
     // With LogAppendTime the broker sets the timestamp, so the limits do not apply.
     setup.call(json!({"do": "incrementalAlterConfigs", "type": "TOPIC", "name": "bounded", "ops": [["SET", "message.timestamp.type", "LogAppendTime"]]}))?;
@@ -173,18 +177,18 @@ fn an_unknown_topic_is_created_on_first_use() -> Result<()> {
     setup.call(json!({"do": "produce", "topic": "fresh", "records": [{"value": "x"}]}))?;
     let seen = setup.call(json!({"do": "consume", "topic": "fresh", "count": 1}))?;
     assert_eq!(seen[0]["value"], json!("x"));
-    let refused = setup
-        .driver
-        .refused(&json!({"do": "produce", "topic": "not a name", "records": [{"value": "x"}]}))?;
-    assert_eq!(refused.error, "InvalidTopicException");
+    let rejected = setup.driver.expect_error(
+        &json!({"do": "produce", "topic": "not a name", "records": [{"value": "x"}]}),
+    )?;
+    assert_eq!(rejected.error, "InvalidTopicException");
     Ok(())
 }
 
 /// Returns the partition and offset of each acknowledged record.
 fn offsets(sent: &Value) -> Vec<(i64, i64)> {
-    let answers =
+    let results =
         sent.as_array().context("the result is not an array").cloned().unwrap_or_default();
-    answers
+    results
         .iter()
         .map(|a| (a["partition"].as_i64().unwrap_or(-1), a["offset"].as_i64().unwrap_or(-1)))
         .collect()

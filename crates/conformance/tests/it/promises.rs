@@ -8,14 +8,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{RawClient, http};
-use ottla_testkit::{Kind, Node, NodeOptions, free_port, ottla_binary, run_bounded};
+use ottla_conformance::{RawClient, http_request};
+use ottla_testkit::{Node, NodeKind, NodeOptions, free_port, ottla_binary, run_with_timeout};
 use serde_json::Value;
 
 /// Commands that give the node some state to report.
-const PREPARATION: &str = "topic create t --config retention.ms=-1; quota alter --client-defaults --set producer_byte_rate=9999999; \
+const SETUP_COMMANDS: &str = "topic create t --config retention.ms=-1; quota alter --client-defaults --set producer_byte_rate=9999999; \
     produce t --key k --header h=v; consume t --group g --from-beginning --exit-at-end; txn fence x --yes";
-const QUESTIONS: &str = "version; doctor; topic list; topic describe t; topic create u; partition list; \
+const PROBE_COMMANDS: &str = "version; doctor; topic list; topic describe t; topic create u; partition list; \
     consume t --from-beginning --count 1; group list; group describe g; group history @; \
     group reset-offsets g --to-latest --dry-run; txn list; txn describe x; config describe topic t; config list; \
     config explain num.partitions; config keys; config check server.properties; broker list; broker describe 1; cluster info; \
@@ -26,7 +26,7 @@ const ROUTES: &str = "/metrics /metrics/raw /jolokia /jolokia/version /startupz 
                       /quotas /groups/history";
 
 /// Returns the directory of each recorded release.
-pub(crate) fn released() -> Result<Vec<PathBuf>> {
+pub(crate) fn release_dirs() -> Result<Vec<PathBuf>> {
     let all = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("released"))?;
     let all: Vec<_> =
         all.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
@@ -35,30 +35,30 @@ pub(crate) fn released() -> Result<Vec<PathBuf>> {
 }
 
 /// Returns the binary and output directory of the release that `cargo xtask upgrade --record` is recording.
-pub(crate) fn recording() -> Option<(PathBuf, PathBuf)> {
+pub(crate) fn recording_target() -> Option<(PathBuf, PathBuf)> {
     Some((std::env::var_os("OTTLA_UPGRADE_FROM")?.into(), std::env::var_os("OTTLA_RECORD")?.into()))
 }
 
 #[test]
-fn all_that_a_release_had_is_still_there() -> Result<()> {
-    if let Some((binary, folder)) = recording() {
-        let lines: String = Surface::of(binary)?.into_iter().map(|line| line + "\n").collect();
-        return Ok(std::fs::write(folder.join("surface.txt"), lines)?);
+fn released_interface_is_still_supported() -> Result<()> {
+    if let Some((binary, dir)) = recording_target() {
+        let lines: String = Surface::collect(binary)?.into_iter().map(|line| line + "\n").collect();
+        return Ok(std::fs::write(dir.join("surface.txt"), lines)?);
     }
     ensure!(!is_hidden_flag("command topic list --never-was"));
-    let today = Surface::of(ottla_binary()?)?;
-    for folder in released()?.into_iter().filter(|folder| folder.join("api.txt").exists()) {
-        let promised = std::fs::read_to_string(folder.join("surface.txt"))?;
-        let lost: Vec<_> = promised
+    let current = Surface::collect(ottla_binary()?)?;
+    for dir in release_dirs()?.into_iter().filter(|dir| dir.join("api.txt").exists()) {
+        let recorded = std::fs::read_to_string(dir.join("surface.txt"))?;
+        let missing: Vec<_> = recorded
             .lines()
-            .filter(|line| !today.contains(*line) && !is_hidden_flag(line))
+            .filter(|line| !current.contains(*line) && !is_hidden_flag(line))
             .collect();
         ensure!(
-            lost.is_empty(),
-            "these items from {} are missing; keep them, as aliases if necessary: {lost:#?}",
-            folder.display()
+            missing.is_empty(),
+            "these items from {} are missing; keep them, as aliases if necessary: {missing:#?}",
+            dir.display()
         );
-        let name = folder.file_name().context("name")?.display();
+        let name = dir.file_name().context("name")?.display();
         ensure!(
             include_str!("../released_api.rs").contains(&format!("{name}/api.txt")),
             "add {name} to tests/released_api.rs"
@@ -69,15 +69,15 @@ fn all_that_a_release_had_is_still_there() -> Result<()> {
 
 /// Returns whether the line names a flag that still works although the help no longer lists it.
 fn is_hidden_flag(line: &str) -> bool {
-    let Some(words) = line.strip_prefix("command ").filter(|words| words.contains(" -")) else {
+    let Some(args) = line.strip_prefix("command ").filter(|args| args.contains(" -")) else {
         return false;
     };
     ["-h", "1 -h"].into_iter().any(|rest| {
-        let words = words.split(' ').chain(rest.split(' '));
-        let ran = ottla_binary().and_then(|binary| {
-            run_bounded(Command::new(binary).args(words), "", Duration::from_secs(60))
+        let args = args.split(' ').chain(rest.split(' '));
+        let output = ottla_binary().and_then(|binary| {
+            run_with_timeout(Command::new(binary).args(args), "", Duration::from_secs(60))
         });
-        ran.is_ok_and(|ran| ran.code == Some(0))
+        output.is_ok_and(|output| output.code == Some(0))
     })
 }
 
@@ -89,41 +89,44 @@ struct Surface {
 }
 
 impl Surface {
-    fn of(binary: PathBuf) -> Result<BTreeSet<String>> {
+    fn collect(binary: PathBuf) -> Result<BTreeSet<String>> {
         let http = format!("127.0.0.1:{}", free_port()?);
         // A key that has no effect makes `config check` print a notice.
         let options = NodeOptions::default().with("share.coordinator.threads", "2");
         let mut node = Node::prepare(options.with("ottla.http.listener", &http))?;
         node.use_program(Some(binary.clone()));
-        node.format(Kind::Ottla)?;
-        node.start_as(Kind::Ottla)?;
+        node.format(NodeKind::Ottla)?;
+        node.start_as(NodeKind::Ottla)?;
         let _listed = RawClient::connect(node.bootstrap())?;
         let mut surface = Self { binary, node, http, lines: BTreeSet::new() };
-        PREPARATION.split("; ").try_for_each(|words| surface.run(words).map(drop))?;
-        surface.commands("", &BTreeSet::new())?;
-        for question in QUESTIONS.split("; ") {
+        SETUP_COMMANDS.split("; ").try_for_each(|args| surface.run(args).map(drop))?;
+        surface.collect_commands("", &BTreeSet::new())?;
+        for probe in PROBE_COMMANDS.split("; ") {
             // A release that lacks the command prints nothing.
-            let answer = serde_json::from_str(&surface.run(&format!("{question} -o json"))?)
+            let response = serde_json::from_str(&surface.run(&format!("{probe} -o json"))?)
                 .unwrap_or_default();
-            surface.fields(&format!("json `{}` ", question.trim_end_matches(" @")), &answer);
+            surface.collect_json_fields(
+                &format!("json `{}` ", probe.trim_end_matches(" @")),
+                &response,
+            );
         }
-        surface.names()?;
+        surface.collect_names()?;
         Ok(surface.lines)
     }
 
-    fn run(&self, words: &str) -> Result<String> {
+    fn run(&self, args: &str) -> Result<String> {
         let mut command = Command::new(&self.binary);
-        command.current_dir(self.node.folder()).env("OTTLA_BROKERS", self.node.bootstrap());
-        command.args(words.replace('@', &format!("--http {}", self.http)).split_whitespace());
-        Ok(run_bounded(&mut command, "value\n", Duration::from_secs(60))?.stdout)
+        command.current_dir(self.node.dir()).env("OTTLA_BROKERS", self.node.bootstrap());
+        command.args(args.replace('@', &format!("--http {}", self.http)).split_whitespace());
+        Ok(run_with_timeout(&mut command, "value\n", Duration::from_secs(60))?.stdout)
     }
 
     /// Parses the help of a command and its subcommands. Global flags are recorded only once.
-    fn commands(&mut self, path: &str, global: &BTreeSet<String>) -> Result<()> {
+    fn collect_commands(&mut self, path: &str, global: &BTreeSet<String>) -> Result<()> {
         let help = self.run(&format!("{path} -h"))?;
-        let flowing = help.split_whitespace().collect::<Vec<_>>().join(" ");
+        let unwrapped = help.split_whitespace().collect::<Vec<_>>().join(" ");
         let listed = |label| {
-            flowing
+            unwrapped
                 .split(label)
                 .skip(1)
                 .flat_map(|rest| rest.split(']').take(1))
@@ -140,34 +143,39 @@ impl Surface {
         let values = listed("[possible values: ").map(|value| format!("value {value}"));
         let variables =
             listed("[env: ").filter_map(|pair| Some(format!("${}", pair.split_once('=')?.0)));
-        let own: BTreeSet<_> = flags.chain(values).chain(variables).collect();
-        self.lines.extend(own.difference(global).map(|word| format!("command{path} {word}")));
-        let below = help
+        let items: BTreeSet<_> = flags.chain(values).chain(variables).collect();
+        self.lines.extend(items.difference(global).map(|word| format!("command{path} {word}")));
+        let subcommands = help
             .lines()
             .skip_while(|line| *line != "Commands:")
             .skip(1)
             .take_while(|line| !line.is_empty());
-        for name in below
+        for name in subcommands
             .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
             .filter(|name| !["", "help"].contains(name))
         {
             self.lines.insert(format!("command{path} {name}"));
-            self.commands(&format!("{path} {name}"), if path.is_empty() { &own } else { global })?;
+            self.collect_commands(
+                &format!("{path} {name}"),
+                if path.is_empty() { &items } else { global },
+            )?;
         }
         Ok(())
     }
 
-    fn fields(&mut self, path: &str, value: &Value) {
+    fn collect_json_fields(&mut self, path: &str, value: &Value) {
         let kind = match value {
             Value::Object(all) => {
                 for (name, value) in all {
                     self.lines.insert(format!("{path}.{name}"));
-                    self.fields(&format!("{path}.{name}"), value);
+                    self.collect_json_fields(&format!("{path}.{name}"), value);
                 }
                 return;
             }
             Value::Array(all) => {
-                return all.iter().for_each(|one| self.fields(&format!("{path}[]"), one));
+                return all
+                    .iter()
+                    .for_each(|element| self.collect_json_fields(&format!("{path}[]"), element));
             }
             Value::Null => return,
             // The doctor's findings depend on the machine.
@@ -179,7 +187,7 @@ impl Surface {
         self.lines.insert(format!("{path}: {kind}"));
     }
 
-    fn names(&mut self) -> Result<()> {
+    fn collect_names(&mut self) -> Result<()> {
         let keys: Vec<Value> = serde_json::from_str(&self.run("config keys -o json")?)?;
         for key in keys {
             let name = key["name"]
@@ -189,21 +197,21 @@ impl Surface {
             self.lines.insert(format!("key {name}"));
         }
         for route in ROUTES.split(' ') {
-            let body = http(&self.http, "GET", route, "")?;
+            let body = http_request(&self.http, "GET", route, "")?;
             self.lines.extend((!body.is_empty()).then(|| format!("route {route}")));
-            self.fields(
+            self.collect_json_fields(
                 &format!("route {route} "),
                 &serde_json::from_str(&body).unwrap_or_default(),
             );
         }
-        let metrics = http(&self.http, "GET", "/metrics", "")?;
+        let metrics = http_request(&self.http, "GET", "/metrics", "")?;
         self.lines.extend(
             metrics
                 .lines()
                 .filter_map(|line| line.strip_prefix("# TYPE "))
                 .map(|name| format!("metric {name}")),
         );
-        let tools = std::fs::read_dir(self.node.folder().join("bin"))?.flatten();
+        let tools = std::fs::read_dir(self.node.dir().join("bin"))?.flatten();
         self.lines.extend(tools.map(|tool| format!("tool {}", tool.file_name().display())));
         Ok(())
     }

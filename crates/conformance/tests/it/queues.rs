@@ -8,12 +8,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::script::{self, Entrance, Side};
+use ottla_conformance::script::{self, Endpoint, ScriptRunner};
 use ottla_conformance::{Driver, Setup, ensure_java};
-use ottla_testkit::{Cluster, Kind, Node, NodeOptions, ottla_binary, run_bounded, wait_until};
+use ottla_testkit::{
+    Cluster, Node, NodeKind, NodeOptions, ottla_binary, run_with_timeout, wait_until,
+};
 use serde_json::{Value, json};
 
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const SETTINGS: [(&str, &str); 12] = [
     ("group.share.heartbeat.interval.ms", "200"),
     ("group.share.min.heartbeat.interval.ms", "200"),
@@ -35,7 +37,7 @@ fn options() -> NodeOptions {
 
 /// Runs the Java driver's share group script. In its transcript, a poll is a list of offsets with delivery counts, and
 /// `null` is a successful admin call.
-fn plays_the_script(kind: Kind) -> Result<()> {
+fn run_script(kind: NodeKind) -> Result<()> {
     ensure_java!();
     let node = Node::start(kind, options())?;
     let transcript = Driver::start(node.bootstrap())?.call(&json!({"do": "queue.script"}))?;
@@ -50,39 +52,42 @@ fn plays_the_script(kind: Kind) -> Result<()> {
         "types": "0x1 1x1 2x1 3x1 4x1; lag 1; 1x2; 1x3; 5x1; lag 0",
     });
     ensure!(transcript == expected, "{transcript:#}\n{}", node.tail());
-    members::rusts_member_works(&node)?;
-    looks_after_a_group(&node)
+    members::check_rust_share_consumer(&node)?;
+    check_group_commands(&node)
 }
 
 /// Checks Ottla's group commands on the script's group "types".
-fn looks_after_a_group(node: &Node) -> Result<()> {
+fn check_group_commands(node: &Node) -> Result<()> {
     let ottla = |line: &str| {
         let mut command = Command::new(ottla_binary()?);
-        let ran = run_bounded(
+        let output = run_with_timeout(
             command.args(line.split(' ')).args(["--brokers", node.bootstrap()]),
             "",
-            LIMIT,
+            TIMEOUT,
         )?;
-        ensure!(ran.code == Some(0), "{line}: {}", ran.stderr);
-        Ok(Vec::from_iter(ran.stdout.split_whitespace()).join(" "))
+        ensure!(output.code == Some(0), "{line}: {}", output.stderr);
+        Ok(Vec::from_iter(output.stdout.split_whitespace()).join(" "))
     };
     let described = || ottla("group describe types");
-    wait_until("an empty group", LIMIT, || described().is_ok_and(|it| it.contains("state Empty")))?;
+    wait_until("an empty group", TIMEOUT, || {
+        described().is_ok_and(|it| it.contains("state Empty"))
+    })?;
     // The start offset is not checked, because Kafka persists it one acknowledgement late.
-    let done = described()?;
+    let description = described()?;
     ensure!(
-        done.contains("lag 0 TOPIC PARTITION START END LAG types 0 ") && done.ends_with(" 6 0"),
-        done
+        description.contains("lag 0 TOPIC PARTITION START END LAG types 0 ")
+            && description.ends_with(" 6 0"),
+        description
     );
     ottla("group reset-offsets types --to-offset 4 --yes")?;
     assert!(described()?.ends_with("types 0 4 6 2"));
-    let overruled = ottla("group archive types types 0 4 --yes")
+    let archive_error = ottla("group archive types types 0 4 --yes")
         .err()
         .context("archiving a record that is not in flight succeeded")?
         .to_string();
     ensure!(
-        ["is not in flight", "is no Ottla"].iter().any(|why| overruled.contains(why)),
-        overruled
+        ["is not in flight", "is no Ottla"].iter().any(|reason| archive_error.contains(reason)),
+        archive_error
     );
     ottla("group delete-offsets types types --yes")?;
     assert!(described()?.ends_with("members 0 lag 0"));
@@ -92,50 +97,59 @@ fn looks_after_a_group(node: &Node) -> Result<()> {
 }
 
 #[test]
-fn the_script_with_ottla() -> Result<()> {
-    plays_the_script(Kind::Ottla)
+fn share_consumer_script_passes_on_ottla() -> Result<()> {
+    run_script(NodeKind::Ottla)
 }
 
 #[test]
-fn the_script_with_apache_kafka() -> Result<()> {
-    plays_the_script(Kind::Kafka)
+fn share_consumer_script_passes_on_kafka() -> Result<()> {
+    run_script(NodeKind::Kafka)
 }
 
 #[test]
-fn kafkas_tools_work_a_queue_and_read_its_records() -> Result<()> {
+fn kafka_tools_manage_a_share_group_and_decode_its_state() -> Result<()> {
     ensure_java!();
-    let one = ["share.coordinator.state.topic.num.partitions", "offsets.topic.num.partitions"];
-    let options = one.iter().fold(NodeOptions::default(), |all, key| all.with(key, "1"));
+    let partition_count_keys =
+        ["share.coordinator.state.topic.num.partitions", "offsets.topic.num.partitions"];
+    let options =
+        partition_count_keys.iter().fold(NodeOptions::default(), |all, key| all.with(key, "1"));
     let mut setup = Setup::with(
         options
             .with("group.share.heartbeat.interval.ms", "200")
             .with("group.share.min.heartbeat.interval.ms", "200"),
     )?;
     setup.call(json!({"do": "queue.turn", "records": 3, "letters": "ax"}))?;
-    let words = |line: &'static str| Vec::from_iter(line.split(' '));
-    let groups = |line| setup.online("kafka-share-groups", &words(line));
+    let split_args = |line: &'static str| Vec::from_iter(line.split(' '));
+    let groups = |line| setup.tool_stdout("kafka-share-groups", &split_args(line));
     let described = groups("--describe --group turns")?;
     let row = described.lines().last().map(|line| Vec::from_iter(line.split_whitespace()));
-    assert_eq!(row, Some(words("turns turns 0 1 2")), "{described}");
-    let taken = setup.online(
+    assert_eq!(row, Some(split_args("turns turns 0 1 2")), "{described}");
+    let consumed = setup.tool_stdout(
         "kafka-console-share-consumer",
-        &words("--topic turns --group turns --max-messages 2"),
+        &split_args("--topic turns --group turns --max-messages 2"),
     )?;
-    assert_eq!(taken, "v\nv\n");
+    assert_eq!(consumed, "v\nv\n");
     groups("--reset-offsets --group turns --topic turns --to-earliest --execute")?;
     assert!(groups("--delete --group turns")?.contains("was successful"));
 
-    let links = setup.node.folder();
-    run_bounded(Command::new(ottla_binary()?).arg("link-tools").arg(links), "", LIMIT)?;
+    let links = setup.node.dir();
+    run_with_timeout(Command::new(ottla_binary()?).arg("link-tools").arg(links), "", TIMEOUT)?;
     for (topic, decoder, field) in [
         ("__share_group_state", "--share-group-state-decoder", "deliveryState"),
         ("__consumer_offsets", "--offsets-decoder", "initializedTopics"),
     ] {
-        let file = setup.node.data().join(format!("{topic}-0/{:020}.log", 0)).display().to_string();
-        let kafkas = setup.tool("kafka-dump-log", &["--files", &file, decoder], "")?.stdout;
-        ensure!(kafkas.contains(field) && !kafkas.contains("skipping"), "{kafkas}");
-        let mut ours = Command::new(links.join("kafka-dump-log.sh"));
-        assert_eq!(run_bounded(ours.args(["--files", &file, decoder]), "", LIMIT)?.stdout, kafkas);
+        let file =
+            setup.node.data_dir().join(format!("{topic}-0/{:020}.log", 0)).display().to_string();
+        let kafka_output = setup.tool("kafka-dump-log", &["--files", &file, decoder], "")?.stdout;
+        ensure!(
+            kafka_output.contains(field) && !kafka_output.contains("skipping"),
+            "{kafka_output}"
+        );
+        let mut ottla_command = Command::new(links.join("kafka-dump-log.sh"));
+        assert_eq!(
+            run_with_timeout(ottla_command.args(["--files", &file, decoder]), "", TIMEOUT)?.stdout,
+            kafka_output
+        );
     }
     Ok(())
 }
@@ -143,17 +157,18 @@ fn kafkas_tools_work_a_queue_and_read_its_records() -> Result<()> {
 /// Checks that the streams group `app` is as the previous broker described it, adds one member, and returns the new
 /// description.
 fn streams_turn(broker: &Node, before: Option<&Value>) -> Result<Value> {
-    let mut side = Side::enter(broker, [broker.bootstrap(); 2].map(Entrance::open))?;
-    let mut ask = |line: &str| side.execute(&script::parse(line)?[0], 0);
+    let mut runner =
+        ScriptRunner::connect_to(broker, [broker.bootstrap(); 2].map(Endpoint::unauthenticated))?;
+    let mut send = |line: &str| runner.execute(&script::parse(line)?[0], 0);
     let describe =
         "StreamsGroupDescribe 0 {\"groupIds\": [\"app\"]}\n  until groups[0].errorCode = 0";
-    let sorted = |mut answer: Value| {
-        let members = answer["groups"][0]["members"].as_array_mut();
+    let sorted = |mut response: Value| {
+        let members = response["groups"][0]["members"].as_array_mut();
         members.into_iter().for_each(|all| all.sort_by_key(|it| it["memberId"].to_string()));
-        answer["groups"][0].take()
+        response["groups"][0].take()
     };
     if let Some(before) = before {
-        assert_eq!(&sorted(ask(describe)?), before);
+        assert_eq!(&sorted(send(describe)?), before);
     }
     let member = before.and_then(|it| it["members"].as_array()).map_or(0, Vec::len).to_string();
     let join = json!({
@@ -161,17 +176,18 @@ fn streams_turn(broker: &Node, before: Option<&Value>) -> Result<Value> {
         "activeTasks": [], "standbyTasks": [], "warmupTasks": [], "userEndpoint": {"host": "h", "port": 1},
         "topology": {"subtopologies": [{"subtopologyId": "0", "sourceTopics": ["turns"]}]},
     });
-    ask(&format!("StreamsGroupHeartbeat 0 {join}\n  until errorCode = 0"))?;
-    Ok(sorted(ask(describe)?))
+    send(&format!("StreamsGroupHeartbeat 0 {join}\n  until errorCode = 0"))?;
+    Ok(sorted(send(describe)?))
 }
 
 /// Kafka and Ottla take turns on one directory that holds the records of a share group, its share coordinator, and a
 /// streams group.
 #[test]
-fn kafka_and_ottla_go_on_with_each_others_state() -> Result<()> {
+fn kafka_and_ottla_resume_from_each_others_state() -> Result<()> {
     ensure_java!();
-    let controller = Node::start(Kind::Ottla, options().with("process.roles", "controller"))?;
-    let mut broker = Node::start_broker(Kind::Ottla, &controller, options().with("node.id", "2"))?;
+    let controller = Node::start(NodeKind::Ottla, options().with("process.roles", "controller"))?;
+    let mut broker =
+        Node::start_broker(NodeKind::Ottla, &controller, options().with("node.id", "2"))?;
     let turn = |broker: &Node, mut command: Value| {
         command["do"] = json!("queue.turn");
         Driver::start(broker.bootstrap())?.call(&command)
@@ -179,25 +195,25 @@ fn kafka_and_ottla_go_on_with_each_others_state() -> Result<()> {
     assert_eq!(turn(&broker, json!({"records": 5, "letters": "axjx"}))?, "0x1 1x1 2x1 3x1 4x1");
     let (mut before, mut application) = (1, streams_turn(&broker, None)?);
     for (kind, letters, offsets) in
-        [(Kind::Kafka, "xax", &[1, 3, 4][..]), (Kind::Ottla, "a", &[1, 4])]
+        [(NodeKind::Kafka, "xax", &[1, 3, 4][..]), (NodeKind::Ottla, "a", &[1, 4])]
     {
         broker.stop()?;
         broker.start_as(kind)?;
-        let got = turn(&broker, json!({"letters": letters}))?;
+        let delivered = turn(&broker, json!({"letters": letters}))?;
         application = streams_turn(&broker, Some(&application))?;
         // The client prefetches, so it may have re-acquired records that it had just released.
-        let is_got = |count: &u32| {
-            got == Vec::from_iter(offsets.iter().map(|at| format!("{at}x{count}"))).join(" ")
+        let matches_count = |count: &u32| {
+            delivered == Vec::from_iter(offsets.iter().map(|at| format!("{at}x{count}"))).join(" ")
         };
         before = (before + 1..=before + 2)
-            .find(is_got)
-            .with_context(|| format!("{got} after {before} deliveries\n{}", broker.tail()))?;
+            .find(matches_count)
+            .with_context(|| format!("{delivered} after {before} deliveries\n{}", broker.tail()))?;
     }
     Ok(())
 }
 
 #[test]
-fn a_queue_loses_nothing_while_brokers_die_and_members_leave() -> Result<()> {
+fn share_group_loses_no_records_when_brokers_die_and_members_leave() -> Result<()> {
     ensure_java!();
     let mut settings = Vec::from(SETTINGS.map(|(key, value)| format!("{key}={value}")));
     settings.extend(
@@ -211,25 +227,25 @@ fn a_queue_loses_nothing_while_brokers_die_and_members_leave() -> Result<()> {
     let cluster = Cluster::start(3, &Vec::from_iter(settings.iter().map(String::as_str)))?;
     let mut driver = Driver::start(cluster.bootstrap())?;
     driver.call(&json!({"do": "queue.start"}))?;
-    let mut goes_on = || {
+    let mut wait_for_progress = || {
         let mut confirmed = || {
             driver
                 .call(&json!({"do": "queue.state"}))
                 .map(|it| it["confirmed"].as_u64().unwrap_or(0))
         };
-        let enough = confirmed()? + 100;
-        wait_until("more confirmed records", LIMIT, || confirmed().is_ok_and(|now| enough < now))
+        let target = confirmed()? + 100;
+        wait_until("more confirmed records", TIMEOUT, || confirmed().is_ok_and(|now| target < now))
     };
     let kills = std::env::var("OTTLA_KILLS").ok().and_then(|kills| kills.parse().ok()).unwrap_or(3);
     for node in (1..=3).cycle().take(kills) {
-        goes_on()?;
+        wait_for_progress()?;
         cluster.kill9(node)?;
-        goes_on()?;
+        wait_for_progress()?;
         cluster.start_node(node)?;
         cluster.wait_ready()?;
     }
     let last = json!({"do": "queue.state", "last": true});
-    let drained = wait_until("all records to be processed", LIMIT, || {
+    let drained = wait_until("all records to be processed", TIMEOUT, || {
         driver.call(&last).is_ok_and(|it| it["missing"] == 0)
     });
     let state = driver.call(&last)?;

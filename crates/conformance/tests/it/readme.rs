@@ -13,19 +13,19 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{ensure_java, tool_class};
 use ottla_testkit::{
-    Folder, Java, Kind, Node, NodeOptions, Shell, answers_api_versions, free_port, note_skip,
-    ottla_binary, wait_until,
+    Java, Node, NodeKind, NodeOptions, Shell, TempDir, free_port, ottla_binary, report_skip,
+    responds_to_api_versions, wait_until,
 };
 
 const PAGE: &str = include_str!("../../../../docs/five-minutes.md");
-const TOUR: &str = "## With Kafka's tools";
+const TOUR_HEADING: &str = "## With Kafka's tools";
 /// The page's earlier commands, which create the topics and groups that Kafka's tools show.
-const BEFORE: [&str; 3] = [
+const SETUP_COMMANDS: [&str; 3] = [
     "ottla topic create orders --partitions 3",
     "printf 'k1:one\\nk2:two\\n' | ottla produce orders --key-separator :",
     "ottla consume orders --group readers --from-beginning --exit-at-end",
 ];
-const LIMIT: Duration = Duration::from_secs(90);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// Ottla's defaults, set explicitly so that the ports can be replaced with free ones.
 const ONE_NODE: &[(&str, &str)] = &[
     ("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
@@ -33,46 +33,46 @@ const ONE_NODE: &[(&str, &str)] = &[
 ];
 const HEALTH: &str = "ottla cluster health";
 /// The exit codes of [`HEALTH`] for an unhealthy cluster and for no reachable broker.
-const NOT_YET: [Option<i32>; 2] = [Some(10), Some(4)];
+const UNHEALTHY_CODES: [Option<i32>; 2] = [Some(10), Some(4)];
 /// The timeout for a cluster to reach the state that a page shows.
-const PATIENCE: Duration = Duration::from_secs(40);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[test]
-fn the_tour_with_kafkas_tools() -> Result<()> {
+fn kafka_tools_tour_matches_recorded_output() -> Result<()> {
     ensure_java!();
-    let [running, stopped] = tour()?;
-    let mut desk = Desk::beside_a_node()?;
-    desk.shows(BEFORE)?;
-    let mut seen = desk.shows(running)?;
-    desk.stop_node()?;
-    seen += &desk.shows(stopped)?;
-    agrees_with(&seen, "tests/it/readme/kafka.txt")
+    let [running, stopped] = tour_commands()?;
+    let mut terminal = Terminal::with_node()?;
+    terminal.transcript(SETUP_COMMANDS)?;
+    let mut actual = terminal.transcript(running)?;
+    terminal.stop_node()?;
+    actual += &terminal.transcript(stopped)?;
+    check_expected_file(&actual, "tests/it/readme/kafka.txt")
 }
 
 #[test]
-fn the_page_of_five_minutes_is_what_a_newcomer_sees() -> Result<()> {
-    if let Err(why) = Command::new("curl").arg("--version").output() {
-        note_skip("the five-minute guide", "curl", &why.to_string());
+fn five_minutes_page_matches_actual_output() -> Result<()> {
+    if let Err(error) = Command::new("curl").arg("--version").output() {
+        report_skip("the five-minute guide", "curl", &error.to_string());
         return Ok(());
     }
-    types_page("../../docs/five-minutes.md", Desk::empty(&[9092, 9093, 9404], ONE_NODE)?)
+    check_page("../../docs/five-minutes.md", Terminal::empty(&[9092, 9093, 9404], ONE_NODE)?)
 }
 
 #[test]
-fn the_page_of_queues_is_what_a_newcomer_sees() -> Result<()> {
-    types_page("../../docs/queues.md", Desk::empty(&[9092, 9093, 9404], ONE_NODE)?)
+fn queues_page_matches_actual_output() -> Result<()> {
+    check_page("../../docs/queues.md", Terminal::empty(&[9092, 9093, 9404], ONE_NODE)?)
 }
 
 #[test]
-fn the_page_of_clusters_is_what_an_operator_sees() -> Result<()> {
+fn cluster_page_matches_actual_output() -> Result<()> {
     let ports = [9092, 9093, 9192, 9193, 9292, 9293, 9392, 9404, 9504, 9604, 9704];
-    types_page("../../docs/running-a-cluster.md", Desk::empty(&ports, &[])?)
+    check_page("../../docs/running-a-cluster.md", Terminal::empty(&ports, &[])?)
 }
 
 /// Runs the commands on a page and compares their output with the page.
-fn types_page(path: &str, mut desk: Desk) -> Result<()> {
+fn check_page(path: &str, mut terminal: Terminal) -> Result<()> {
     let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path))?;
-    let mut seen = String::new();
+    let mut actual = String::new();
     let mut block = None;
     let mut properties = String::new();
     let mut lines = page.lines().peekable();
@@ -82,8 +82,8 @@ fn types_page(path: &str, mut desk: Desk) -> Result<()> {
             (Some(kind), Some(_)) => {
                 if let Some(file) = kind.strip_prefix("properties") {
                     let file = Some(file.trim()).filter(|file| !file.is_empty());
-                    let path = desk.place.join(file.unwrap_or("server.properties"));
-                    std::fs::write(path, desk.real(&std::mem::take(&mut properties)))?;
+                    let path = terminal.work_dir.join(file.unwrap_or("server.properties"));
+                    std::fs::write(path, terminal.to_real_ports(&std::mem::take(&mut properties)))?;
                 }
                 block = None;
             }
@@ -93,7 +93,8 @@ fn types_page(path: &str, mut desk: Desk) -> Result<()> {
                     while let Some(line) = lines.next_if(|l| !l.starts_with(['$', '`'])) {
                         expected += &format!("{line}\n");
                     }
-                    seen += &format!("{line}\n{}", desk.sees(command, &expected)?);
+                    actual +=
+                        &format!("{line}\n{}", terminal.run_until_expected(command, &expected)?);
                 }
                 continue;
             }
@@ -102,89 +103,90 @@ fn types_page(path: &str, mut desk: Desk) -> Result<()> {
             }
             (_, None) => {}
         }
-        seen += &format!("{line}\n");
+        actual += &format!("{line}\n");
     }
-    agrees_with(&seen, path)
+    check_expected_file(&actual, path)
 }
 
 /// Compares the output with the committed file. `UPDATE_EXPECT=1` rewrites the file.
-fn agrees_with(seen: &str, file: &str) -> Result<()> {
+fn check_expected_file(actual: &str, file: &str) -> Result<()> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, seen)?;
+        std::fs::write(&path, actual)?;
     }
     let expected = std::fs::read_to_string(&path).context(
         "run UPDATE_EXPECT=1 cargo test -p ottla-conformance --test it readme to create the file",
     )?;
-    assert_eq!(seen, expected, "run with UPDATE_EXPECT=1 to rewrite {file}");
+    assert_eq!(actual, expected, "run with UPDATE_EXPECT=1 to rewrite {file}");
     Ok(())
 }
 
 /// Returns the commands that use Kafka's tools: those for a running node, and those for a stopped node.
-fn tour() -> Result<[Vec<&'static str>; 2]> {
-    let (_, tour) = PAGE.split_once(TOUR).context("the page has no section on Kafka's tools")?;
-    let tour = tour.split("\n## ").next().unwrap_or_default();
-    let blocks: Vec<Vec<&str>> = tour
+fn tour_commands() -> Result<[Vec<&'static str>; 2]> {
+    let (_, tour_commands) =
+        PAGE.split_once(TOUR_HEADING).context("the page has no section on Kafka's tools")?;
+    let tour_commands = tour_commands.split("\n## ").next().unwrap_or_default();
+    let blocks: Vec<Vec<&str>> = tour_commands
         .split("```sh\n")
         .skip(1)
         .filter_map(|b| b.split("```").next())
         .map(|b| b.lines().collect())
         .collect();
-    ensure!(blocks.iter().flatten().all(|command| is_kafkas(command)));
+    ensure!(blocks.iter().flatten().all(|command| is_kafka_tool(command)));
     <[Vec<&str>; 2]>::try_from(blocks)
         .ok()
         .context("expected two code blocks, for a running and a stopped node")
 }
 
-fn is_kafkas(command: &str) -> bool {
+fn is_kafka_tool(command: &str) -> bool {
     command.contains("kafka-")
 }
 
 /// A shell in a working directory, with `ottla` and Kafka's scripts on its `PATH`.
-struct Desk {
+struct Terminal {
     shell: Shell,
     /// The shell's working directory.
-    place: PathBuf,
+    work_dir: PathBuf,
     /// The ports in the documents, each with the free port that replaces it.
     ports: Vec<(u16, u16)>,
-    programs: Folder,
+    programs: TempDir,
     node: Option<Node>,
-    _folder: Option<Folder>,
+    _dir: Option<TempDir>,
 }
 
-impl Desk {
+impl Terminal {
     /// Starts a shell in the directory of a running node.
-    fn beside_a_node() -> Result<Self> {
-        let node = Node::start(Kind::Ottla, NodeOptions::default())?;
+    fn with_node() -> Result<Self> {
+        let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
         let port = node.bootstrap().rsplit(':').next().context("port")?.parse()?;
-        let mut desk = Self::start(node.folder().to_owned(), vec![(9092, port)], ONE_NODE)?;
-        desk.node = Some(node);
-        Ok(desk)
+        let mut terminal = Self::start(node.dir().to_owned(), vec![(9092, port)], ONE_NODE)?;
+        terminal.node = Some(node);
+        Ok(terminal)
     }
 
     /// Starts a shell in an empty directory, without a node.
     fn empty(ports: &[u16], exports: &[(&str, &str)]) -> Result<Self> {
-        let folder = Folder::new("desk")?;
+        let dir = TempDir::new("desk")?;
         let ports = ports.iter().map(|port| free_port().map(|real| (*port, real)));
         let ports = ports.collect::<Result<_>>()?;
-        let mut desk = Self::start(folder.path().to_owned(), ports, exports)?;
-        desk._folder = Some(folder);
-        Ok(desk)
+        let mut terminal = Self::start(dir.path().to_owned(), ports, exports)?;
+        terminal._dir = Some(dir);
+        Ok(terminal)
     }
 
-    fn start(place: PathBuf, ports: Vec<(u16, u16)>, exports: &[(&str, &str)]) -> Result<Self> {
-        let programs = Folder::new("programs")?;
+    fn start(work_dir: PathBuf, ports: Vec<(u16, u16)>, exports: &[(&str, &str)]) -> Result<Self> {
+        let programs = TempDir::new("programs")?;
         std::os::unix::fs::symlink(ottla_binary()?, programs.path().join("ottla"))?;
         let path = std::env::var("PATH").unwrap_or_default();
         let mut sh = Command::new("sh");
-        sh.current_dir(&place).env("PATH", format!("{}:{path}", programs.path().display()));
-        let mut desk =
-            Self { shell: Shell::start(sh)?, place, ports, programs, node: None, _folder: None };
+        sh.current_dir(&work_dir).env("PATH", format!("{}:{path}", programs.path().display()));
+        let mut terminal =
+            Self { shell: Shell::start(sh)?, work_dir, ports, programs, node: None, _dir: None };
         for (variable, value) in [("OTTLA_BROKERS", "localhost:9092")].iter().chain(exports) {
-            let export = format!("export {variable}={}", desk.real(value));
-            desk.shell.types(&export, LIMIT)?;
+            let export = format!("export {variable}={}", terminal.to_real_ports(value));
+            terminal.shell.run(&export, COMMAND_TIMEOUT)?;
         }
-        Ok(desk)
+        Ok(terminal)
     }
 
     fn stop_node(&mut self) -> Result<()> {
@@ -193,57 +195,60 @@ impl Desk {
     }
 
     /// Runs commands and returns a transcript of them and their output.
-    fn shows(&mut self, commands: impl IntoIterator<Item = impl AsRef<str>>) -> Result<String> {
-        let mut seen = String::new();
+    fn transcript(
+        &mut self,
+        commands: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<String> {
+        let mut actual = String::new();
         for command in commands {
             let command = command.as_ref();
-            seen += &format!("$ {command}\n{}\n", self.types(command)?);
+            actual += &format!("$ {command}\n{}\n", self.run(command)?);
         }
-        Ok(seen)
+        Ok(actual)
     }
 
-    /// Like [`Self::types`], but repeats a cluster health check until it prints the expected output, as a user would.
-    fn sees(&mut self, command: &str, expected: &str) -> Result<String> {
-        let mut seen = self.types(command)?;
-        if command == HEALTH && seen != expected {
-            let again = || {
-                seen = self.types(command).unwrap_or_else(|error| error.to_string());
-                seen == expected
+    /// Like [`Self::run`], but repeats a cluster health check until it prints the expected output, as a user would.
+    fn run_until_expected(&mut self, command: &str, expected: &str) -> Result<String> {
+        let mut actual = self.run(command)?;
+        if command == HEALTH && actual != expected {
+            let retry = || {
+                actual = self.run(command).unwrap_or_else(|error| error.to_string());
+                actual == expected
             };
             // On a timeout, the comparison with the page fails later.
-            let _ = wait_until("the expected cluster health", PATIENCE, again);
+            let _ = wait_until("the expected cluster health", HEALTH_TIMEOUT, retry);
         }
-        Ok(seen)
+        Ok(actual)
     }
 
     /// Runs a command, which must succeed, and returns its normalized output.
-    fn types(&mut self, command: &str) -> Result<String> {
+    fn run(&mut self, command: &str) -> Result<String> {
         for word in command.split_whitespace().filter(|w| w.ends_with(".sh") && !w.contains('/')) {
-            self.provide(word)?;
+            self.install_script(word)?;
         }
-        let mut line = self.real(command);
+        let mut line = self.to_real_ports(command);
         if command.contains("--config") {
             // With the documented ports, `OTTLA_BROKERS` would not be set and the address would come from the config
             // file.
             line = line.replace("ottla doctor", "env -u OTTLA_BROKERS ottla doctor");
         }
-        let ran = self.shell.types(&line, LIMIT)?;
+        let result = self.shell.run(&line, COMMAND_TIMEOUT)?;
         ensure!(
-            ran.code == Some(0) || command == HEALTH && NOT_YET.contains(&ran.code),
+            result.code == Some(0) || command == HEALTH && UNHEALTHY_CODES.contains(&result.code),
             "{command}\nexited with {:?}\n{}{}\n{}",
-            ran.code,
-            ran.stdout,
-            ran.stderr,
+            result.code,
+            result.stdout,
+            result.stderr,
             self.node.as_ref().map(Node::tail).unwrap_or_default()
         );
-        self.gives_time(command)?;
+        self.wait_for_node(command)?;
         // Kafka's tools log to stderr.
-        let complaints = if is_kafkas(command) { "" } else { &ran.stderr };
+        let stderr = if is_kafka_tool(command) { "" } else { &result.stderr };
         // Progress notes while waiting appear only on a slow machine.
-        let complaints =
-            complaints.split_inclusive('\n').filter(|line| !line.starts_with("still "));
-        let output = self.written(&format!("{}{}", ran.stdout, complaints.collect::<String>()));
-        let mut lines = with_room(output.lines().map(steady));
+        let stderr = stderr.split_inclusive('\n').filter(|line| !line.starts_with("still "));
+        let output =
+            self.to_documented_ports(&format!("{}{}", result.stdout, stderr.collect::<String>()));
+        let mut lines = mask_disk_warning(output.lines().map(normalized));
         if command.contains("consume") && !command.contains("consumer-groups") {
             // The order of partitions is undefined.
             lines.sort();
@@ -253,44 +258,45 @@ impl Desk {
 
     /// Waits until a started node responds or a killed node has exited, which takes less time than a user needs to
     /// type.
-    fn gives_time(&mut self, command: &str) -> Result<()> {
+    fn wait_for_node(&mut self, command: &str) -> Result<()> {
         if command.ends_with('&') {
             let port = self.ports.first().context("port")?.1;
-            let answers = || answers_api_versions(&format!("127.0.0.1:{port}"), LIMIT);
-            wait_until("the node to respond", LIMIT, answers)?;
+            let responds =
+                || responds_to_api_versions(&format!("127.0.0.1:{port}"), COMMAND_TIMEOUT);
+            wait_until("the node to respond", COMMAND_TIMEOUT, responds)?;
         }
-        if let Some(how) = command.strip_prefix("kill ") {
-            let (process, expected) = match how.strip_prefix("-9 ") {
+        if let Some(kill_args) = command.strip_prefix("kill ") {
+            let (process, expected) = match kill_args.strip_prefix("-9 ") {
                 Some(process) => (process, 137),
-                None => (how, 0),
+                None => (kill_args, 0),
             };
-            let ended = self.shell.types(&format!("wait {process}"), LIMIT)?;
+            let exit = self.shell.run(&format!("wait {process}"), COMMAND_TIMEOUT)?;
             ensure!(
-                ended.code == Some(expected),
+                exit.code == Some(expected),
                 "{command}: the process exited with {:?}",
-                ended.code
+                exit.code
             );
         }
         Ok(())
     }
 
     /// Replaces the documented ports with the free ones.
-    fn real(&self, text: &str) -> String {
+    fn to_real_ports(&self, text: &str) -> String {
         self.ports.iter().fold(text.to_owned(), |text, (written, real)| {
             text.replace(&format!(":{written}"), &format!(":{real}"))
         })
     }
 
     /// Replaces the free ports with the documented ones.
-    fn written(&self, text: &str) -> String {
+    fn to_documented_ports(&self, text: &str) -> String {
         let text = self.ports.iter().fold(text.to_owned(), |text, (written, real)| {
             text.replace(&format!(":{real}"), &format!(":{written}"))
         });
-        text.replace(&self.place.display().to_string(), "FOLDER")
+        text.replace(&self.work_dir.display().to_string(), "FOLDER")
     }
 
     /// Writes a stand-in for one of Kafka's scripts, which runs its main class with the downloaded jars.
-    fn provide(&self, script: &str) -> Result<()> {
+    fn install_script(&self, script: &str) -> Result<()> {
         let class = tool_class(script.trim_end_matches(".sh"))?;
         let jars = Java::find()?.class_path(&[]);
         let text =
@@ -304,50 +310,50 @@ impl Desk {
 
 /// Rewrites the doctor's low-disk-space warning to its OK line, so that the documents do not depend on the test
 /// machine's disk.
-fn with_room(lines: impl Iterator<Item = String>) -> Vec<String> {
-    const LITTLE: &str = "warning log directories ";
-    let mut kept = Vec::new();
+fn mask_disk_warning(lines: impl Iterator<Item = String>) -> Vec<String> {
+    const LOW_SPACE_WARNING: &str = "warning log directories ";
+    let mut masked = Vec::new();
     let mut advice_follows = false;
     for line in lines {
-        if !std::mem::replace(&mut advice_follows, line.starts_with(LITTLE)) {
-            kept.push(line.replacen(LITTLE, "ok      log directories ", 1));
+        if !std::mem::replace(&mut advice_follows, line.starts_with(LOW_SPACE_WARNING)) {
+            masked.push(line.replacen(LOW_SPACE_WARNING, "ok      log directories ", 1));
         } else {
             assert!(line.trim_start().starts_with("A full disk refuses records"), "{line}");
         }
     }
-    kept
+    masked
 }
 
 #[test]
-fn a_disk_with_little_room_reads_like_one_with_room() {
-    let lines = |text: &str| with_room(text.lines().map(str::to_owned));
-    let roomy = "ok      clock a\nok      log directories       d: NUMBER GiB free\nhealthy";
-    let little = "ok      clock a\nwarning log directories       d: NUMBER GiB free\n  \
+fn low_disk_space_warning_is_masked() {
+    let lines = |text: &str| mask_disk_warning(text.lines().map(str::to_owned));
+    let enough_space = "ok      clock a\nok      log directories       d: NUMBER GiB free\nhealthy";
+    let low_space = "ok      clock a\nwarning log directories       d: NUMBER GiB free\n  \
                   A full disk refuses records: free space\nhealthy";
-    assert_eq!(lines(little), lines(roomy));
-    assert_eq!(lines(roomy).join("\n"), roomy);
+    assert_eq!(lines(low_space), lines(enough_space));
+    assert_eq!(lines(enough_space).join("\n"), enough_space);
 }
 
 /// Replaces the parts of a line that differ between runs with placeholders.
-fn steady(line: &str) -> String {
+fn normalized(line: &str) -> String {
     let words: Vec<&str> = line.split_inclusive([' ', '\t', ',']).collect();
-    let mut steady = String::new();
+    let mut normalized = String::new();
     for (at, word) in words.iter().enumerate() {
         let bare = word.trim_end_matches([' ', '\t', ',']);
         let number = !bare.is_empty() && bare.bytes().all(|b| b.is_ascii_digit() || b == b'.');
         let unit = words.get(at + 1).is_some_and(|next| next.starts_with("GiB"));
         let before = ["crc: ", "offers ", "process ", "(ottla): ", "NUMBER of "];
-        let counted = unit || before.iter().any(|before| steady.ends_with(before));
+        let is_variable = unit || before.iter().any(|before| normalized.ends_with(before));
         let name = match bare {
             _ if number && bare.len() == 13 => "TIME",
-            _ if number && counted => "NUMBER",
+            _ if number && is_variable => "NUMBER",
             _ if is_id(bare) => "ID",
             _ => bare,
         };
-        steady.push_str(name);
-        steady.push_str(&word[bare.len()..]);
+        normalized.push_str(name);
+        normalized.push_str(&word[bare.len()..]);
     }
-    steady
+    normalized
 }
 
 /// Returns whether a word is a random UUID in Kafka's format.
@@ -360,7 +366,7 @@ fn is_id(word: &str) -> bool {
 }
 
 #[test]
-fn what_differs_from_run_to_run_has_a_name() {
+fn variable_values_become_placeholders() {
     for (line, expected) in [
         ("id  ninytPyqTAexef4quf1I_g", "id  ID"),
         ("TopicId: ninytPyqTAexef4quf1I_g\tPartitionCount: 3", "TopicId: ID\tPartitionCount: 3"),
@@ -370,6 +376,6 @@ fn what_differs_from_run_to_run_has_a_name() {
         ("environment KAFKA_OTTLA_DURABILITY", "environment KAFKA_OTTLA_DURABILITY"),
         ("count: 1 crc: 1294664420 isvalid: true", "count: 1 crc: NUMBER isvalid: true"),
     ] {
-        assert_eq!(steady(line), expected);
+        assert_eq!(normalized(line), expected);
     }
 }

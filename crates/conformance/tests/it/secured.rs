@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{ensure_java, run_tool};
-use ottla_testkit::{Kind, Node, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
 /// Returns the path of a test key store in the `tls` crate. Every password is `secret`.
-fn store(name: &str) -> String {
+fn store_path(name: &str) -> String {
     format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn options() -> NodeOptions {
         .with("sasl.enabled.mechanisms", "SCRAM-SHA-256,PLAIN")
         .with("listener.name.secure.scram-sha-256.sasl.jaas.config", &format!("{SCRAM};"))
         .with("listener.name.secure.plain.sasl.jaas.config", &format!("{PLAIN} user_bob=\"b=b\";"))
-        .with("ssl.keystore.location", &store("server.p12"))
+        .with("ssl.keystore.location", &store_path("server.p12"))
         .with("ssl.keystore.type", "PKCS12")
         .with("ssl.keystore.password", "secret")
         .with("ssl.key.password", "secret");
@@ -37,59 +37,69 @@ pub(crate) fn options() -> NodeOptions {
 }
 
 /// Returns the client properties for authenticating on that listener, each with `prefix`.
-pub(crate) fn settings(prefix: &str, mechanism: &str, login: &str) -> String {
-    let trust = store("trust.jks");
-    let settings = [
+pub(crate) fn client_settings(prefix: &str, mechanism: &str, jaas_config: &str) -> String {
+    let trust = store_path("trust.jks");
+    let client_settings = [
         ("security.protocol", "SASL_SSL"),
         ("sasl.mechanism", mechanism),
-        ("sasl.jaas.config", login),
+        ("sasl.jaas.config", jaas_config),
         ("ssl.truststore.location", &trust),
         ("ssl.truststore.password", "secret"),
     ];
-    settings.iter().map(|(key, value)| format!("{prefix}{key}={value}\n")).collect()
+    client_settings.iter().map(|(key, value)| format!("{prefix}{key}={value}\n")).collect()
 }
 
-/// Like [`settings`], for the user `bob`.
-pub(crate) fn settings_of_bob(prefix: &str) -> String {
-    settings(prefix, "PLAIN", &format!("{PLAIN} username=\"bob\" password=\"b=b\";"))
+/// Like [`client_settings`], for the user `bob`.
+pub(crate) fn bob_settings(prefix: &str) -> String {
+    client_settings(prefix, "PLAIN", &format!("{PLAIN} username=\"bob\" password=\"b=b\";"))
 }
 
 #[test]
-fn kafkas_tools_log_in_over_tls() -> Result<()> {
+fn kafka_tools_authenticate_over_tls() -> Result<()> {
     ensure_java!();
-    for kind in [Kind::Kafka, Kind::Ottla] {
+    for kind in [NodeKind::Kafka, NodeKind::Ottla] {
         let node = Node::start(kind, options())?;
         let address = node.listener("SECURE")?.to_owned();
         let client = |name: &str, text: String| -> Result<String> {
-            let path = node.folder().join(name);
+            let path = node.dir().join(name);
             fs::write(&path, text)?;
             Ok(path.to_str().context("path")?.to_owned())
         };
         let ada = format!("{SCRAM} username=\"ada\" password=\"hush\";");
-        let ada = client("ada", settings("", "SCRAM-SHA-256", &ada))?;
-        let bob = client("bob", settings_of_bob(""))?;
-        let at = ["--bootstrap-server", &address];
-        let create = [&at[..], &["--command-config", &ada, "--create", "--topic", "t"]].concat();
-        let ran = run_tool("kafka-topics", &create, "")?;
-        ensure!(ran.code == Some(0), "{kind:?}: {}{}", ran.stdout, ran.stderr);
-        let produce = [&at[..], &["--command-config", &bob, "--topic", "t"]].concat();
-        let ran = run_tool("kafka-console-producer", &produce, "one\ntwo\n")?;
-        ensure!(ran.code == Some(0), "{kind:?}: {}{}", ran.stdout, ran.stderr);
+        let ada = client("ada", client_settings("", "SCRAM-SHA-256", &ada))?;
+        let bob = client("bob", bob_settings(""))?;
+        let bootstrap = ["--bootstrap-server", &address];
+        let create =
+            [&bootstrap[..], &["--command-config", &ada, "--create", "--topic", "t"]].concat();
+        let output = run_tool("kafka-topics", &create, "")?;
+        ensure!(output.code == Some(0), "{kind:?}: {}{}", output.stdout, output.stderr);
+        let produce = [&bootstrap[..], &["--command-config", &bob, "--topic", "t"]].concat();
+        let output = run_tool("kafka-console-producer", &produce, "one\ntwo\n")?;
+        ensure!(output.code == Some(0), "{kind:?}: {}{}", output.stdout, output.stderr);
         let consume =
             ["--command-config", &ada, "--topic", "t", "--from-beginning", "--max-messages", "2"];
-        let ran = run_tool("kafka-console-consumer", &[&at[..], &consume].concat(), "")?;
-        ensure!(ran.stdout.contains("one\ntwo\n"), "{kind:?}: {}{}", ran.stdout, ran.stderr);
+        let output = run_tool("kafka-console-consumer", &[&bootstrap[..], &consume].concat(), "")?;
+        ensure!(
+            output.stdout.contains("one\ntwo\n"),
+            "{kind:?}: {}{}",
+            output.stdout,
+            output.stderr
+        );
 
         let wrong = format!("{SCRAM} username=\"ada\" password=\"hash\";");
-        let wrong = client("wrong", settings("", "SCRAM-SHA-256", &wrong))?;
-        let list = [&at[..], &["--command-config", &wrong, "--list"]].concat();
-        let ran = run_tool("kafka-topics", &list, "")?;
-        let said = format!("{}{}", ran.stdout, ran.stderr);
+        let wrong = client("wrong", client_settings("", "SCRAM-SHA-256", &wrong))?;
+        let list = [&bootstrap[..], &["--command-config", &wrong, "--list"]].concat();
+        let output = run_tool("kafka-topics", &list, "")?;
+        let printed = format!("{}{}", output.stdout, output.stderr);
         let expected = "Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256";
-        ensure!(ran.code == Some(1) && said.contains(expected), "{kind:?}: {said}");
-        wait_until("the node to keep serving requests", LIMIT, || {
-            run_tool("kafka-topics", &[&at[..], &["--command-config", &ada, "--list"]].concat(), "")
-                .is_ok_and(|ran| ran.stdout.contains('t'))
+        ensure!(output.code == Some(1) && printed.contains(expected), "{kind:?}: {printed}");
+        wait_until("the node to keep serving requests", TIMEOUT, || {
+            run_tool(
+                "kafka-topics",
+                &[&bootstrap[..], &["--command-config", &ada, "--list"]].concat(),
+                "",
+            )
+            .is_ok_and(|output| output.stdout.contains('t'))
         })?;
     }
     Ok(())
@@ -97,7 +107,7 @@ fn kafkas_tools_log_in_over_tls() -> Result<()> {
 
 /// Returns options for a cluster node with authentication between nodes and ACLs for clients. The plaintext listener is
 /// for the administrator.
-fn member(id: &str) -> NodeOptions {
+fn cluster_node_options(id: &str) -> NodeOptions {
     let broker = format!("{PLAIN} username=\"broker\" password=\"b\" user_broker=\"b\";");
     let mut options = NodeOptions::default()
         .with("node.id", id)
@@ -113,11 +123,11 @@ fn member(id: &str) -> NodeOptions {
         .with("listener.name.secure.scram-sha-256.sasl.jaas.config", &format!("{SCRAM};"))
         .with("listener.name.secure.plain.sasl.jaas.config", &broker)
         .with("listener.name.controller.plain.sasl.jaas.config", &broker)
-        .with("ssl.keystore.location", &store("server.p12"))
+        .with("ssl.keystore.location", &store_path("server.p12"))
         .with("ssl.keystore.type", "PKCS12")
         .with("ssl.keystore.password", "secret")
         .with("ssl.key.password", "secret")
-        .with("ssl.truststore.location", &store("trust.jks"))
+        .with("ssl.truststore.location", &store_path("trust.jks"))
         .with("ssl.truststore.password", "secret")
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .with("super.users", "User:broker;User:ANONYMOUS");
@@ -127,65 +137,79 @@ fn member(id: &str) -> NodeOptions {
 
 /// Users, ACLs and forwarded requests behave the same on Kafka and Ottla nodes, whichever is the controller.
 #[test]
-fn kafkas_nodes_and_ours_share_a_secured_cluster() -> Result<()> {
+fn kafka_and_ottla_nodes_share_a_secured_cluster() -> Result<()> {
     ensure_java!();
-    for (controller, broker) in [(Kind::Ottla, Kind::Kafka), (Kind::Kafka, Kind::Ottla)] {
-        let first = Node::start(controller, member("1"))?;
-        let second = Node::start_broker(broker, &first, member("2"))?;
+    for (controller, broker) in
+        [(NodeKind::Ottla, NodeKind::Kafka), (NodeKind::Kafka, NodeKind::Ottla)]
+    {
+        let first = Node::start(controller, cluster_node_options("1"))?;
+        let second = Node::start_broker(broker, &first, cluster_node_options("2"))?;
         let pair = format!("controller {controller:?}, broker {broker:?}");
-        let path = first.folder().join("ada");
-        let login = format!("{SCRAM} username=\"ada\" password=\"hush\";");
-        fs::write(&path, settings("", "SCRAM-SHA-256", &login))?;
+        let path = first.dir().join("ada");
+        let jaas_config = format!("{SCRAM} username=\"ada\" password=\"hush\";");
+        fs::write(&path, client_settings("", "SCRAM-SHA-256", &jaas_config))?;
         let ada = path.to_str().context("path")?;
-        let run = |tool: &str, at: &str, words: &[&str], stdin: &str| {
-            run_tool(tool, &[&["--bootstrap-server", at], words].concat(), stdin)
+        let run = |tool: &str, at: &str, args: &[&str], stdin: &str| {
+            run_tool(tool, &[&["--bootstrap-server", at], args].concat(), stdin)
         };
-        let must = |tool: &str, words: &[&str]| -> Result<()> {
-            let ran = run(tool, second.bootstrap(), words, "")?;
-            let (out, err) = (&ran.stdout, &ran.stderr);
-            ensure!(ran.code == Some(0), "{pair}: {tool} {words:?}: {out}{err}\n{}", first.tail());
+        let run_ok = |tool: &str, args: &[&str]| -> Result<()> {
+            let output = run(tool, second.bootstrap(), args, "")?;
+            let (out, err) = (&output.stdout, &output.stderr);
+            ensure!(
+                output.code == Some(0),
+                "{pair}: {tool} {args:?}: {out}{err}\n{}",
+                first.tail()
+            );
             Ok(())
         };
-        wait_until("both brokers", LIMIT, || {
-            let words =
+        wait_until("both brokers", TIMEOUT, || {
+            let args =
                 ["--create", "--if-not-exists", "--topic", "t", "--replica-assignment", "1:2"];
-            must("kafka-topics", &words).is_ok()
+            run_ok("kafka-topics", &args).is_ok()
         })?;
         let user = ["--alter", "--entity-type", "users", "--entity-name", "ada"];
         let password = ["--add-config", "SCRAM-SHA-256=[iterations=4096,password=hush]"];
-        must("kafka-configs", &[&user[..], &password].concat())?;
+        run_ok("kafka-configs", &[&user[..], &password].concat())?;
         let grant = ["--add", "--allow-principal", "User:ada", "--topic"];
-        let rights = ["t", "--operation", "Read", "--operation", "Write"];
-        must("kafka-acls", &[&grant[..], &rights].concat())?;
+        let operations = ["t", "--operation", "Read", "--operation", "Write"];
+        run_ok("kafka-acls", &[&grant[..], &operations].concat())?;
         for (at, name) in [(&first, "first"), (&second, "second")] {
             let address = at.listener("SECURE")?;
-            let as_ada = |tool: &str, words: &[&str], stdin: &str| {
-                run(tool, address, &[&["--command-config", ada], words].concat(), stdin)
+            let as_ada = |tool: &str, args: &[&str], stdin: &str| {
+                run(tool, address, &[&["--command-config", ada], args].concat(), stdin)
             };
-            wait_until("the user and ACLs to propagate", LIMIT, || {
+            wait_until("the user and ACLs to propagate", TIMEOUT, || {
                 let listed = as_ada("kafka-topics", &["--list"], "");
-                listed.is_ok_and(|ran| ran.code == Some(0) && ran.stdout.trim() == "t")
+                listed.is_ok_and(|output| output.code == Some(0) && output.stdout.trim() == "t")
             })
             .with_context(|| pair.clone())?;
             let acks = ["--topic", "t", "--command-property", "acks=all"];
-            let ran = as_ada("kafka-console-producer", &acks, &format!("{name}\n"))?;
-            ensure!(ran.code == Some(0), "{pair}: {}{}", ran.stdout, ran.stderr);
+            let output = as_ada("kafka-console-producer", &acks, &format!("{name}\n"))?;
+            ensure!(output.code == Some(0), "{pair}: {}{}", output.stdout, output.stderr);
             // The broker forwards this request with the user's principal.
-            let mine = format!("of-{name}");
-            let create = ["--create", "--topic", &mine];
-            let ran = as_ada("kafka-topics", &create, "")?;
-            let said = format!("{}{}", ran.stdout, ran.stderr);
-            ensure!(ran.code == Some(1) && said.contains("uthorization"), "{pair}: {said}");
-            must("kafka-acls", &[&grant[..], &[&mine, "--operation", "Create"]].concat())?;
-            wait_until("the Create ACL to propagate", LIMIT, || {
-                as_ada("kafka-topics", &create, "").is_ok_and(|ran| ran.code == Some(0))
+            let new_topic = format!("of-{name}");
+            let create = ["--create", "--topic", &new_topic];
+            let output = as_ada("kafka-topics", &create, "")?;
+            let printed = format!("{}{}", output.stdout, output.stderr);
+            ensure!(
+                output.code == Some(1) && printed.contains("uthorization"),
+                "{pair}: {printed}"
+            );
+            run_ok("kafka-acls", &[&grant[..], &[&new_topic, "--operation", "Create"]].concat())?;
+            wait_until("the Create ACL to propagate", TIMEOUT, || {
+                as_ada("kafka-topics", &create, "").is_ok_and(|output| output.code == Some(0))
             })
             .with_context(|| pair.clone())?;
         }
         let all = ["--topic", "t", "--from-beginning", "--max-messages", "2", "--partition", "0"];
-        let words = [&["--command-config", ada], &all[..]].concat();
-        let ran = run("kafka-console-consumer", second.listener("SECURE")?, &words, "")?;
-        ensure!(ran.stdout.contains("first\nsecond\n"), "{pair}: {}{}", ran.stdout, ran.stderr);
+        let args = [&["--command-config", ada], &all[..]].concat();
+        let output = run("kafka-console-consumer", second.listener("SECURE")?, &args, "")?;
+        ensure!(
+            output.stdout.contains("first\nsecond\n"),
+            "{pair}: {}{}",
+            output.stdout,
+            output.stderr
+        );
     }
     Ok(())
 }

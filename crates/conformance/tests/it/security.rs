@@ -12,11 +12,11 @@ mod stale;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use ottla_conformance::script::{self, Entrance, Side};
+use ottla_conformance::script::{self, Endpoint, ScriptRunner};
 use ottla_testkit::{Node, NodeOptions};
 use serde_json::{Value as Json, json};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const PASSWORD: &str = "hush";
 const USERS_JAAS: &str = "listener.name.users.plain.sasl.jaas.config";
@@ -44,27 +44,28 @@ fn options() -> NodeOptions {
 }
 
 /// Connects to an address, authenticating with PLAIN if `user` is given and anonymously otherwise.
-fn client(node: &Node, address: &str, user: Option<&str>) -> Result<Side> {
-    let login = user.map(|user| (user.to_owned(), PASSWORD.to_owned()));
-    Side::enter(
+fn client(node: &Node, address: &str, user: Option<&str>) -> Result<ScriptRunner> {
+    let credentials = user.map(|user| (user.to_owned(), PASSWORD.to_owned()));
+    ScriptRunner::connect_to(
         node,
-        [(); 2].map(|()| Entrance { address: address.to_owned(), login: login.clone() }),
+        [(); 2]
+            .map(|()| Endpoint { address: address.to_owned(), credentials: credentials.clone() }),
     )
 }
 
-fn user(node: &Node, name: &str) -> Result<Side> {
+fn user(node: &Node, name: &str) -> Result<ScriptRunner> {
     client(node, node.listener("USERS")?, Some(name))
 }
 
-fn admin(node: &Node) -> Result<Side> {
+fn admin(node: &Node) -> Result<ScriptRunner> {
     client(node, node.bootstrap(), None)
 }
 
 /// Executes a script; returns the last response.
-fn run(side: &mut Side, text: &str) -> Result<Json> {
+fn run_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {
     let mut last = Json::Null;
     for step in script::parse(text)? {
-        last = side.execute(&step, *step.versions.start())?;
+        last = runner.execute(&step, *step.versions.start())?;
     }
     Ok(last)
 }
@@ -76,27 +77,34 @@ fn acl(user: &str, permission: i8, operation: i8, (kind, name): (i8, &str)) -> J
     })
 }
 
-fn create_acls(admin: &mut Side, acls: &[Json]) -> Result<()> {
+fn create_acls(admin: &mut ScriptRunner, acls: &[Json]) -> Result<()> {
     let request = json!({"creations": acls});
-    run(admin, &format!("CreateAcls 3 {request}\n  until results[0].errorCode = 0")).map(drop)
+    run_script(admin, &format!("CreateAcls 3 {request}\n  until results[0].errorCode = 0"))
+        .map(drop)
 }
 
-fn delete_acls_of(admin: &mut Side, user: &str) -> Result<()> {
+fn delete_acls_of(admin: &mut ScriptRunner, user: &str) -> Result<()> {
     let filter = json!({
         "resourceTypeFilter": 1, "resourceNameFilter": null, "patternTypeFilter": 1,
         "principalFilter": format!("User:{user}"), "hostFilter": null, "operation": 1, "permissionType": 1,
     });
-    run(admin, &format!("DeleteAcls 3 {}", json!({"filters": [filter]}))).map(drop)
+    run_script(admin, &format!("DeleteAcls 3 {}", json!({"filters": [filter]}))).map(drop)
 }
 
 /// Sets dynamic broker configs. Returns the error message on failure.
-fn alter(admin: &mut Side, broker: usize, configs: &[(&str, &str)]) -> Result<Option<String>> {
+fn alter_broker_configs(
+    admin: &mut ScriptRunner,
+    broker: usize,
+    configs: &[(&str, &str)],
+) -> Result<Option<String>> {
     let set = |(name, value): &(_, _)| json!({"name": name, "configOperation": 0, "value": value});
     let configs = Vec::from_iter(configs.iter().map(set));
     let resource =
         json!({"resourceType": 4, "resourceName": broker.to_string(), "configs": configs});
-    let response =
-        run(admin, &format!("IncrementalAlterConfigs 1 {}", json!({"resources": [resource]})))?;
+    let response = run_script(
+        admin,
+        &format!("IncrementalAlterConfigs 1 {}", json!({"resources": [resource]})),
+    )?;
     let result = response["responses"].get(0).context("the response has no result")?;
     Ok((result["errorCode"] != 0).then(|| result["errorMessage"].to_string()))
 }

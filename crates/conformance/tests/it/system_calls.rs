@@ -5,41 +5,44 @@
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use ottla_codec::{RecordData, encode_to_bytes};
-use ottla_conformance::Honest;
+use ottla_conformance::WellBehavedClient;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::{ApiKey, FetchRequest, ProduceRequest};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::{Kind, Node, NodeOptions, system_calls};
+use ottla_testkit::{Node, NodeKind, NodeOptions, count_system_calls};
 use ottla_types::Timestamp;
 
-const COUNTED: u64 = 500;
+const REQUESTS: u64 = 500;
 /// One call each to poll the socket, receive the request, access the file and send the response.
-const MOST: f64 = 4.0;
+const MAX_CALLS: f64 = 4.0;
 /// The allowance for other calls, averaged per request: timers and occasional contention between two threads.
-const BESIDES: f64 = 0.25;
+const BACKGROUND_CALLS: f64 = 0.25;
 
 #[test]
-fn a_request_takes_four_calls() -> Result<()> {
+fn request_takes_at_most_four_system_calls() -> Result<()> {
     let options = NodeOptions::default().with("ottla.durability", "os");
-    let mut node = Node::start(Kind::Ottla, options)?;
+    let mut node = Node::start(NodeKind::Ottla, options)?;
     let pid = node.process()?.pid();
-    let mut client = Honest::start(&node)?.client;
+    let mut client = WellBehavedClient::start(&node)?.client;
     let (produce, fetch) = (produce()?, fetch()?);
-    let mut check = |what: &str, api, version, body: &[u8]| -> Result<()> {
+    let mut check = |label: &str, api, version, body: &[u8]| -> Result<()> {
         let mut failed = None;
-        let calls = system_calls(pid, COUNTED, || {
+        let calls = count_system_calls(pid, REQUESTS, || {
             if let Err(error) = client.exchange(api, version, body) {
                 failed.get_or_insert(error);
             }
         });
         let calls = calls.with_context(|| node.tail())?;
         if let Some(error) = failed {
-            return Err(error).context(what.to_owned());
+            return Err(error).context(label.to_owned());
         }
-        let each = calls.values().sum::<u64>() as f64 / COUNTED as f64;
-        println!("{what}: {each:.2} calls per request: {calls:?}");
-        ensure!(each <= MOST + BESIDES, "{what}: {each:.2} calls per request: {calls:?}");
+        let per_request = calls.values().sum::<u64>() as f64 / REQUESTS as f64;
+        println!("{label}: {per_request:.2} calls per request: {calls:?}");
+        ensure!(
+            per_request <= MAX_CALLS + BACKGROUND_CALLS,
+            "{label}: {per_request:.2} calls per request: {calls:?}"
+        );
         Ok(())
     };
     check("produce", ApiKey::Produce, 9, &produce)?;

@@ -2,66 +2,66 @@
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Setup, ensure_java, run_tool};
-use ottla_testkit::{Kind, Node, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 
 #[test]
-fn kafka_topics() -> Result<()> {
+fn kafka_topics_creates_describes_alters_and_deletes() -> Result<()> {
     ensure_java!();
     let setup = Setup::start()?;
-    let out = setup.online(
+    let out = setup.tool_stdout(
         "kafka-topics",
         &["--create", "--topic", "orders", "--partitions", "3", "--config", "retention.ms=60000"],
     )?;
     assert_eq!(out.trim(), "Created topic orders.");
-    assert_eq!(setup.online("kafka-topics", &["--list"])?.trim(), "orders");
-    let out = setup.online("kafka-topics", &["--describe", "--topic", "orders"])?;
-    let words: Vec<&str> = out.split_whitespace().collect();
+    assert_eq!(setup.tool_stdout("kafka-topics", &["--list"])?.trim(), "orders");
+    let out = setup.tool_stdout("kafka-topics", &["--describe", "--topic", "orders"])?;
+    let fields: Vec<&str> = out.split_whitespace().collect();
     ensure!(out.starts_with("Topic: orders"), "{out}");
     let brokers = setup.node.brokers().len();
     let factor = format!("ReplicationFactor: {brokers}");
     for expected in ["PartitionCount: 3", &factor, "retention.ms=60000"] {
-        ensure!(words.join(" ").contains(expected), "{out}");
+        ensure!(fields.join(" ").contains(expected), "{out}");
     }
-    let alone = "Partition: 2 Leader: 1 Replicas: 1 Isr: 1";
-    let expected = if brokers == 1 { alone } else { "Partition: 2 Leader: " };
-    ensure!(words.join(" ").contains(expected), "{out}");
-    setup.online("kafka-topics", &["--alter", "--topic", "orders", "--partitions", "4"])?;
-    let out = setup.online("kafka-topics", &["--describe", "--topic", "orders"])?;
+    let single_broker = "Partition: 2 Leader: 1 Replicas: 1 Isr: 1";
+    let expected = if brokers == 1 { single_broker } else { "Partition: 2 Leader: " };
+    ensure!(fields.join(" ").contains(expected), "{out}");
+    setup.tool_stdout("kafka-topics", &["--alter", "--topic", "orders", "--partitions", "4"])?;
+    let out = setup.tool_stdout("kafka-topics", &["--describe", "--topic", "orders"])?;
     assert_eq!(out.lines().count(), 5, "{out}");
-    setup.online("kafka-topics", &["--delete", "--topic", "orders"])?;
-    assert_eq!(setup.online("kafka-topics", &["--list"])?.trim(), "");
+    setup.tool_stdout("kafka-topics", &["--delete", "--topic", "orders"])?;
+    assert_eq!(setup.tool_stdout("kafka-topics", &["--list"])?.trim(), "");
     Ok(())
 }
 
 #[test]
-fn kafka_configs() -> Result<()> {
+fn kafka_configs_alters_topics_brokers_and_quotas() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     let topic = ["--entity-type", "topics", "--entity-name", "t"];
-    let with = |more: &[&'static str]| [topic.as_slice(), more].concat();
-    let out = setup.online(
+    let with = |extra_args: &[&'static str]| [topic.as_slice(), extra_args].concat();
+    let out = setup.tool_stdout(
         "kafka-configs",
         &with(&["--alter", "--add-config", "retention.ms=70000,cleanup.policy=[delete,compact]"]),
     )?;
     assert_eq!(out.trim(), "Completed updating config for topic t.");
-    let out = setup.online("kafka-configs", &with(&["--describe"]))?;
+    let out = setup.tool_stdout("kafka-configs", &with(&["--describe"]))?;
     ensure!(
         out.contains("retention.ms=70000") && out.contains("cleanup.policy=delete,compact"),
         "{out}"
     );
-    setup.online("kafka-configs", &with(&["--alter", "--delete-config", "retention.ms"]))?;
-    let out = setup.online("kafka-configs", &with(&["--describe"]))?;
+    setup.tool_stdout("kafka-configs", &with(&["--alter", "--delete-config", "retention.ms"]))?;
+    let out = setup.tool_stdout("kafka-configs", &with(&["--describe"]))?;
     ensure!(!out.contains("retention.ms=70000"), "{out}");
-    let out = setup.online(
+    let out = setup.tool_stdout(
         "kafka-configs",
         &["--entity-type", "brokers", "--entity-name", "1", "--describe", "--all"],
     )?;
     ensure!(out.contains("node.id=1") && out.contains("num.partitions="), "{out}");
-    setup.online(
+    setup.tool_stdout(
         "kafka-configs",
         &[
             "--entity-type",
@@ -73,18 +73,18 @@ fn kafka_configs() -> Result<()> {
         ],
     )?;
     wait_until("the cluster-wide default", Duration::from_secs(20), || {
-        let out = setup.online(
+        let out = setup.tool_stdout(
             "kafka-configs",
             &["--entity-type", "brokers", "--entity-default", "--describe"],
         );
         out.is_ok_and(|o| o.contains("log.retention.ms=90000"))
     })?;
     let quota = ["--entity-type", "clients", "--entity-name", "c"];
-    setup.online(
+    setup.tool_stdout(
         "kafka-configs",
         &[quota.as_slice(), &["--alter", "--add-config", "producer_byte_rate=1024"]].concat(),
     )?;
-    let out = setup.online("kafka-configs", &[quota.as_slice(), &["--describe"]].concat())?;
+    let out = setup.tool_stdout("kafka-configs", &[quota.as_slice(), &["--describe"]].concat())?;
     ensure!(out.contains("producer_byte_rate=1024"), "{out}");
     Ok(())
 }
@@ -97,22 +97,25 @@ fn kafka_configs_describes_scram_users() -> Result<()> {
     let format_arguments = vec!["--add-scram".to_string(), scram.to_string()];
     let options = NodeOptions { format_arguments, ..NodeOptions::default() };
     let mut node = Node::prepare(options)?;
-    node.format(Kind::Kafka)?;
-    for owner in [Kind::target(), Kind::Kafka, Kind::target()] {
-        node.start_as(owner)?;
-        let describe = |more: &[&str]| -> Result<String> {
-            let who = ["--bootstrap-server", node.bootstrap(), "--entity-type", "users"];
-            let ran =
-                run_tool("kafka-configs", &[who.as_slice(), more, &["--describe"]].concat(), "")?;
-            ensure!(ran.code == Some(0), "{}{}\n{}", ran.stdout, ran.stderr, node.tail());
-            Ok(ran.stdout)
+    node.format(NodeKind::Kafka)?;
+    for broker in [NodeKind::target(), NodeKind::Kafka, NodeKind::target()] {
+        node.start_as(broker)?;
+        let describe = |extra_args: &[&str]| -> Result<String> {
+            let common_args = ["--bootstrap-server", node.bootstrap(), "--entity-type", "users"];
+            let result = run_tool(
+                "kafka-configs",
+                &[common_args.as_slice(), extra_args, &["--describe"]].concat(),
+                "",
+            )?;
+            ensure!(result.code == Some(0), "{}{}\n{}", result.stdout, result.stderr, node.tail());
+            Ok(result.stdout)
         };
         let ada =
             "SCRAM credential configs for user-principal 'ada' are SCRAM-SHA-256=iterations=8192";
         let all = describe(&[])?;
-        ensure!(all.contains(ada), "{owner:?}: {all}");
+        ensure!(all.contains(ada), "{broker:?}: {all}");
         let one = describe(&["--entity-name", "ada"])?;
-        ensure!(one.contains(ada), "{owner:?}: {one}");
+        ensure!(one.contains(ada), "{broker:?}: {one}");
         assert_eq!(describe(&["--entity-name", "nobody"])?.trim(), "");
         node.stop()?;
     }
@@ -123,7 +126,7 @@ fn kafka_configs_describes_scram_users() -> Result<()> {
 fn console_producer_consumer_groups_and_offsets() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("lines", 1)?;
+    setup.create_topic("lines", 1)?;
     let property = [
         "--topic",
         "lines",
@@ -132,7 +135,11 @@ fn console_producer_consumer_groups_and_offsets() -> Result<()> {
         "--reader-property",
         "key.separator=:",
     ];
-    setup.online_with("kafka-console-producer", &property, "k1:one\nk2:two\nk3:three\n")?;
+    setup.tool_stdout_with_input(
+        "kafka-console-producer",
+        &property,
+        "k1:one\nk2:two\nk3:three\n",
+    )?;
     let read = [
         "--topic",
         "lines",
@@ -144,15 +151,15 @@ fn console_producer_consumer_groups_and_offsets() -> Result<()> {
         "--formatter-property",
         "print.key=true",
     ];
-    let out = setup.online("kafka-console-consumer", &read)?;
+    let out = setup.tool_stdout("kafka-console-consumer", &read)?;
     assert_eq!(out, "k1\tone\nk2\ttwo\nk3\tthree\n");
-    assert_eq!(setup.online("kafka-get-offsets", &["--topic", "lines"])?.trim(), "lines:0:3");
+    assert_eq!(setup.tool_stdout("kafka-get-offsets", &["--topic", "lines"])?.trim(), "lines:0:3");
     assert_eq!(
-        setup.online("kafka-get-offsets", &["--topic", "lines", "--time", "earliest"])?.trim(),
+        setup.tool_stdout("kafka-get-offsets", &["--topic", "lines", "--time", "earliest"])?.trim(),
         "lines:0:0"
     );
-    assert_eq!(setup.online("kafka-consumer-groups", &["--list"])?.trim(), "readers");
-    let out = setup.online("kafka-consumer-groups", &["--describe", "--group", "readers"])?;
+    assert_eq!(setup.tool_stdout("kafka-consumer-groups", &["--list"])?.trim(), "readers");
+    let out = setup.tool_stdout("kafka-consumer-groups", &["--describe", "--group", "readers"])?;
     let row: Vec<&str> =
         out.lines().find(|l| l.starts_with("readers")).context("row")?.split_whitespace().collect();
     assert_eq!(row.get(..6), Some(["readers", "lines", "0", "3", "3", "0"].as_slice()), "{out}");
@@ -166,25 +173,25 @@ fn console_producer_consumer_groups_and_offsets() -> Result<()> {
         "1",
         "--execute",
     ];
-    setup.online("kafka-consumer-groups", &reset)?;
+    setup.tool_stdout("kafka-consumer-groups", &reset)?;
     let read = ["--topic", "lines", "--max-messages", "2", "--group", "readers"];
-    assert_eq!(setup.online("kafka-console-consumer", &read)?, "two\nthree\n");
-    setup.online("kafka-consumer-groups", &["--delete", "--group", "readers"])?;
-    assert_eq!(setup.online("kafka-consumer-groups", &["--list"])?.trim(), "");
+    assert_eq!(setup.tool_stdout("kafka-console-consumer", &read)?, "two\nthree\n");
+    setup.tool_stdout("kafka-consumer-groups", &["--delete", "--group", "readers"])?;
+    assert_eq!(setup.tool_stdout("kafka-consumer-groups", &["--list"])?.trim(), "");
     Ok(())
 }
 
 #[test]
-fn the_rest_of_the_online_tools() -> Result<()> {
+fn remaining_online_tools_work() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 10, "size": 10}}))?;
-    let out = setup.online("kafka-broker-api-versions", &[])?;
+    let out = setup.tool_stdout("kafka-broker-api-versions", &[])?;
     ensure!(out.contains("Produce(0): 0 to 13") && out.contains("ApiVersions(18): 0 to"), "{out}");
-    let out = setup.online("kafka-metadata-quorum", &["describe", "--status"])?;
+    let out = setup.tool_stdout("kafka-metadata-quorum", &["describe", "--status"])?;
     ensure!(out.contains("LeaderId:") && out.contains("HighWatermark:"), "{out}");
-    let out = setup.online("kafka-log-dirs", &["--describe", "--topic-list", "t"])?;
+    let out = setup.tool_stdout("kafka-log-dirs", &["--describe", "--topic-list", "t"])?;
     let line = out.lines().find(|l| l.starts_with('{')).context("JSON")?;
     let described: serde_json::Value = serde_json::from_str(line)?;
     assert_eq!(
@@ -192,27 +199,29 @@ fn the_rest_of_the_online_tools() -> Result<()> {
         json!("t-0"),
         "{line}"
     );
-    let out = setup.online("kafka-features", &["describe"])?;
+    let out = setup.tool_stdout("kafka-features", &["describe"])?;
     ensure!(
         out.contains("Feature: metadata.version") && out.contains("FinalizedVersionLevel: 4.3-IV0"),
         "{out}"
     );
-    let file = setup.node.folder().join("delete.json");
+    let file = setup.node.dir().join("delete.json");
     std::fs::write(
         &file,
         r#"{"partitions":[{"topic":"t","partition":0,"offset":4}],"version":1}"#,
     )?;
-    let out = setup
-        .online("kafka-delete-records", &["--offset-json-file", &file.display().to_string()])?;
+    let out = setup.tool_stdout(
+        "kafka-delete-records",
+        &["--offset-json-file", &file.display().to_string()],
+    )?;
     ensure!(out.contains("partition: t-0\tlow_watermark: 4"), "{out}");
-    let out = setup.online(
+    let out = setup.tool_stdout(
         "kafka-leader-election",
         &["--election-type", "preferred", "--all-topic-partitions"],
     )?;
     ensure!(!out.contains("Error"), "{out}");
     let cluster = ["cluster-id", "--bootstrap-server", setup.node.bootstrap()];
-    let ran = setup.tool("kafka-cluster", &cluster, "")?;
-    ensure!(ran.stdout.contains("b3R0bGEtdGVzdC1jbHVzdA"), "{}{}", ran.stdout, ran.stderr);
+    let result = setup.tool("kafka-cluster", &cluster, "")?;
+    ensure!(result.stdout.contains("b3R0bGEtdGVzdC1jbHVzdA"), "{}{}", result.stdout, result.stderr);
     Ok(())
 }
 
@@ -220,23 +229,26 @@ fn the_rest_of_the_online_tools() -> Result<()> {
 fn kafka_dump_log_reads_segments_indexes_and_metadata() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("t", 1)?;
+    setup.create_topic("t", 1)?;
     setup.call(json!({"do": "produce", "topic": "t", "generate": {"count": 500, "size": 200}, "config": {"batch.size": "2000"}}))?;
     setup.call(json!({"do": "alterConsumerGroupOffsets", "group": "g", "offsets": [{"topic": "t", "partition": 0, "offset": 5}]}))?;
     setup.node.stop()?;
-    let data = setup.node.data();
-    let dump = |files: &[PathBuf], more: &[&str]| -> Result<String> {
+    let data = setup.node.data_dir();
+    let dump = |files: &[PathBuf], extra_args: &[&str]| -> Result<String> {
         let files: Vec<String> = files.iter().map(|f| f.display().to_string()).collect();
         let list = files.join(",");
-        let ran =
-            setup.tool("kafka-dump-log", &[&["--files", list.as_str()], more].concat(), "")?;
+        let result = setup.tool(
+            "kafka-dump-log",
+            &[&["--files", list.as_str()], extra_args].concat(),
+            "",
+        )?;
         ensure!(
-            ran.code == Some(0) && !ran.stdout.contains("mismatch"),
+            result.code == Some(0) && !result.stdout.contains("mismatch"),
             "{}{}",
-            ran.stdout,
-            ran.stderr
+            result.stdout,
+            result.stderr
         );
-        Ok(ran.stdout)
+        Ok(result.stdout)
     };
     let segment = data.join("t-0/00000000000000000000.log");
     let out = dump(std::slice::from_ref(&segment), &["--print-data-log", "--deep-iteration"])?;
@@ -252,8 +264,8 @@ fn kafka_dump_log_reads_segments_indexes_and_metadata() -> Result<()> {
         segment.with_extension("timeindex"),
         segment.with_extension("snapshot"),
     ];
-    let there: Vec<PathBuf> = indexes.into_iter().filter(|f| f.is_file()).collect();
-    let out = dump(&there, &[])?;
+    let existing: Vec<PathBuf> = indexes.into_iter().filter(|f| f.is_file()).collect();
+    let out = dump(&existing, &[])?;
     ensure!(!out.contains("Found") && !out.contains("Missing"), "{out}");
     let metadata = data.join("__cluster_metadata-0/00000000000000000000.log");
     let out = dump(&[metadata], &["--cluster-metadata-decoder"])?;
@@ -281,10 +293,10 @@ fn kafka_metadata_shell_reads_a_snapshot() -> Result<()> {
     let options =
         NodeOptions::default().with("metadata.log.max.record.bytes.between.snapshots", "100");
     let mut setup = Setup::with(options)?;
-    setup.topic("in-the-image", 2)?;
-    let folder = setup.node.data().join("__cluster_metadata-0");
+    setup.create_topic("in-the-image", 2)?;
+    let dir = setup.node.data_dir().join("__cluster_metadata-0");
     let snapshots = || -> Vec<PathBuf> {
-        let entries = std::fs::read_dir(&folder).into_iter().flatten().flatten();
+        let entries = std::fs::read_dir(&dir).into_iter().flatten().flatten();
         let mut found: Vec<PathBuf> = entries
             .map(|e| e.path())
             .filter(|p| p.extension().is_some_and(|e| e == "checkpoint"))
@@ -301,19 +313,20 @@ fn kafka_metadata_shell_reads_a_snapshot() -> Result<()> {
     })?;
     // Use a copy, because the shell locks the directory that it reads.
     let newest = snapshots().pop().context("snapshot")?;
-    let copy = setup.node.folder().join(newest.file_name().context("name")?);
+    let copy = setup.node.dir().join(newest.file_name().context("name")?);
     std::fs::copy(&newest, &copy)?;
     let newest = copy.display().to_string();
-    let ran = setup.tool(
+    let result = setup.tool(
         "kafka-metadata-shell",
         &["--snapshot", &newest, "cat", "/image/topics/byName/in-the-image/name"],
         "",
     )?;
-    ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
-    ensure!(ran.stdout.contains("in-the-image"), "{}", ran.stdout);
-    let ran = setup.tool("kafka-metadata-shell", &["--snapshot", &newest, "ls", "/image"], "")?;
+    ensure!(result.code == Some(0), "{}{}", result.stdout, result.stderr);
+    ensure!(result.stdout.contains("in-the-image"), "{}", result.stdout);
+    let result =
+        setup.tool("kafka-metadata-shell", &["--snapshot", &newest, "ls", "/image"], "")?;
     for node in ["cluster", "features", "topics", "configs"] {
-        ensure!(ran.stdout.contains(node), "{}", ran.stdout);
+        ensure!(result.stdout.contains(node), "{}", result.stdout);
     }
     Ok(())
 }

@@ -9,14 +9,19 @@ use ottla_codec::{RecordData, Str};
 use ottla_conformance::{Driver, RawClient, Setup, ensure_java, load, run_tool};
 use ottla_protocol::{ApiKey, ProduceResponse};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::{Kind, Node, NodeOptions, ottla_at, ottla_binary, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, ottla_at, ottla_binary, wait_until};
 use ottla_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the values that a consumer reads from partition 0.
-fn values(setup: &mut Setup, topic: &str, isolation: &str, count: usize) -> Result<Vec<String>> {
+fn consume_values(
+    setup: &mut Setup,
+    topic: &str,
+    isolation: &str,
+    count: usize,
+) -> Result<Vec<String>> {
     let config = json!({"isolation.level": isolation});
     let consume = json!({"do": "consume", "topic": topic, "partitions": [0], "count": count, "config": config});
     let seen = setup.call(consume)?;
@@ -32,24 +37,29 @@ fn transact(setup: &mut Setup, topic: &str, id: &str, transactions: Value) -> Re
 }
 
 /// Returns the end offset of partition 0 for an isolation level.
-fn end(setup: &mut Setup, topic: &str, isolation: &str) -> Result<u64> {
+fn end_offset(setup: &mut Setup, topic: &str, isolation: &str) -> Result<u64> {
     let found = setup.call(json!({"do": "listOffsets", "topic": topic, "partition": 0, "spec": "latest", "isolation": isolation}))?;
     found["offset"].as_u64().with_context(|| found.to_string())
 }
 
 /// Executes one step of a long-lived producer. Returns the exception name if it fails.
-fn step(setup: &mut Setup, name: &str, step: &str, more: Value) -> Result<Option<String>> {
-    let mut command = json!({"do": "producer", "name": name, "step": step});
+fn producer_step(
+    setup: &mut Setup,
+    name: &str,
+    producer_step: &str,
+    extra: Value,
+) -> Result<Option<String>> {
+    let mut command = json!({"do": "producer", "name": name, "step": producer_step});
     let fields = command.as_object_mut().context("the command is not an object")?;
-    fields.extend(more.as_object().cloned().unwrap_or_default());
-    Ok(setup.driver.attempt(&command)?.err().map(|refused| refused.error))
+    fields.extend(extra.as_object().cloned().unwrap_or_default());
+    Ok(setup.driver.try_call(&command)?.err().map(|rejected| rejected.error))
 }
 
 #[test]
-fn what_is_committed_counts_and_what_is_aborted_never_was() -> Result<()> {
+fn read_committed_skips_aborted_records() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("money", 1)?;
+    setup.create_topic("money", 1)?;
     let transactions = json!([
         ["commit", "a", "b"],
         ["abort", "c"],
@@ -58,57 +68,58 @@ fn what_is_committed_counts_and_what_is_aborted_never_was() -> Result<()> {
         ["commit", "g"],
     ]);
     transact(&mut setup, "money", "teller", transactions)?;
-    assert_eq!(values(&mut setup, "money", "read_committed", 4)?, ["a", "b", "d", "g"]);
-    let all = values(&mut setup, "money", "read_uncommitted", 7)?;
+    assert_eq!(consume_values(&mut setup, "money", "read_committed", 4)?, ["a", "b", "d", "g"]);
+    let all = consume_values(&mut setup, "money", "read_uncommitted", 7)?;
     assert_eq!(all, ["a", "b", "c", "d", "e", "f", "g"]);
     Ok(())
 }
 
 #[test]
-fn an_open_transaction_holds_readers_back_until_somebody_takes_over() -> Result<()> {
+fn open_transaction_blocks_consumers_until_its_id_is_reused() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("held", 1)?;
+    setup.create_topic("held", 1)?;
     transact(&mut setup, "held", "a", json!([["commit", "1"], ["leave open", "2"]]))?;
     transact(&mut setup, "held", "b", json!([["commit", "3"]]))?;
     // A `read_committed` consumer gets offset 0 and its marker, but no later record, even a committed one.
-    wait_until("the first marker", PATIENCE, || {
-        end(&mut setup, "held", "read_committed").is_ok_and(|end| end == 2)
+    wait_until("the first marker", TIMEOUT, || {
+        end_offset(&mut setup, "held", "read_committed").is_ok_and(|end| end == 2)
     })?;
-    ensure!(4 <= end(&mut setup, "held", "read_uncommitted")?);
+    ensure!(4 <= end_offset(&mut setup, "held", "read_uncommitted")?);
     // The next producer with the same transactional id aborts its predecessor's open transaction.
     transact(&mut setup, "held", "a", json!([["commit", "4"]]))?;
-    assert_eq!(values(&mut setup, "held", "read_committed", 3)?, ["1", "3", "4"]);
+    assert_eq!(consume_values(&mut setup, "held", "read_committed", 3)?, ["1", "3", "4"]);
     Ok(())
 }
 
 #[test]
-fn a_producer_that_was_replaced_can_do_nothing() -> Result<()> {
+fn fenced_producer_cannot_commit() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("fenced", 1)?;
+    setup.create_topic("fenced", 1)?;
     let config = json!({"config": {"transactional.id": "t"}});
     let send = |value: &str| json!({"topic": "fenced", "value": value});
     for (name, value) in [("old", "lost"), ("new", "kept")] {
-        for (what, more) in [("init", config.clone()), ("begin", json!({})), ("send", send(value))]
+        for (action, extra) in
+            [("init", config.clone()), ("begin", json!({})), ("send", send(value))]
         {
-            assert_eq!(step(&mut setup, name, what, more)?, None, "{name} {what}");
+            assert_eq!(producer_step(&mut setup, name, action, extra)?, None, "{name} {action}");
         }
     }
-    let refused =
-        step(&mut setup, "old", "commit", json!({}))?.context("the replaced producer committed")?;
+    let rejected = producer_step(&mut setup, "old", "commit", json!({}))?
+        .context("the replaced producer committed")?;
     ensure!(
-        ["ProducerFencedException", "InvalidProducerEpochException"].contains(&&*refused),
-        "{refused}"
+        ["ProducerFencedException", "InvalidProducerEpochException"].contains(&&*rejected),
+        "{rejected}"
     );
-    assert_eq!(step(&mut setup, "new", "commit", json!({}))?, None);
-    assert_eq!(values(&mut setup, "fenced", "read_committed", 1)?, ["kept"]);
+    assert_eq!(producer_step(&mut setup, "new", "commit", json!({}))?, None);
+    assert_eq!(consume_values(&mut setup, "fenced", "read_committed", 1)?, ["kept"]);
     // An operator can fence a producer too.
-    step(&mut setup, "new", "begin", json!({}))?;
-    assert_eq!(step(&mut setup, "new", "send", send("late"))?, None);
+    producer_step(&mut setup, "new", "begin", json!({}))?;
+    assert_eq!(producer_step(&mut setup, "new", "send", send("late"))?, None);
     setup.call(json!({"do": "fenceProducers", "ids": ["t"]}))?;
     ensure!(
-        step(&mut setup, "new", "commit", json!({}))?.is_some(),
+        producer_step(&mut setup, "new", "commit", json!({}))?.is_some(),
         "the fenced producer committed"
     );
     Ok(())
@@ -116,12 +127,12 @@ fn a_producer_that_was_replaced_can_do_nothing() -> Result<()> {
 
 /// An operator uses Kafka's own tool to find the transaction that blocks consumers.
 #[test]
-fn operators_see_and_end_what_is_open() -> Result<()> {
+fn kafka_transactions_tool_lists_and_aborts_open_transactions() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("stuck", 1)?;
+    setup.create_topic("stuck", 1)?;
     transact(&mut setup, "stuck", "lost", json!([["commit", "1"], ["leave open", "2"]]))?;
-    let tool = |arguments: &[&str]| setup.online("kafka-transactions", arguments);
+    let tool = |arguments: &[&str]| setup.tool_stdout("kafka-transactions", arguments);
     let listed = tool(&["list"])?;
     let row =
         listed.lines().find(|line| line.starts_with("lost")).with_context(|| listed.clone())?;
@@ -144,13 +155,13 @@ fn operators_see_and_end_what_is_open() -> Result<()> {
     ])?;
     assert_eq!(hanging.lines().count(), 1, "{hanging}");
     tool(&["abort", "--topic", "stuck", "--partition", "0", "--start-offset", start])?;
-    let end = end(&mut setup, "stuck", "read_committed")?;
+    let end = end_offset(&mut setup, "stuck", "read_committed")?;
     assert_eq!(end, 4, "no transaction should be open");
     Ok(())
 }
 
 /// Begins a hanging transaction, unknown to any coordinator, as clients of Kafka before 3.6 could.
-fn begin_unseen(setup: &Setup, topic: &str) -> Result<()> {
+fn begin_hanging_transaction(setup: &Setup, topic: &str) -> Result<()> {
     let mut batch = BatchBuilder::new(Compression::None)
         .producer(ProducerId(777), ProducerEpoch(0), Sequence::ZERO)
         .transactional();
@@ -159,23 +170,23 @@ fn begin_unseen(setup: &Setup, topic: &str) -> Result<()> {
     request.transactional_id = Some(Str::from_static("nobody"));
     request.topic_data[0].partition_data[0].records = Some(RecordData::Bytes(batch.build()?));
     let mut client = RawClient::connect(setup.node.bootstrap())?;
-    let answer: ProduceResponse = client.call(ApiKey::Produce, 9, &request)?;
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0, "{answer:?}");
+    let response: ProduceResponse = client.call(ApiKey::Produce, 9, &request)?;
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0, "{response:?}");
     Ok(())
 }
 
 /// An open transaction may change the group's offsets, so a new member waits for it to complete before fetching them
 /// (KIP-447).
 #[test]
-fn a_member_of_ours_begins_where_an_open_transaction_ends() -> Result<()> {
+fn ottla_consumer_waits_for_pending_transactional_offsets() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("in", 1)?;
+    setup.create_topic("in", 1)?;
     ottla_at(setup.node.bootstrap(), &["produce", "in"], "copied\nnot yet\n")?;
     let offsets = json!({"topic": "in", "group": "g", "offset": 1});
     let config = json!({"config": {"transactional.id": "t"}});
-    for (what, more) in [("init", config), ("begin", json!({})), ("offsets", offsets)] {
-        assert_eq!(step(&mut setup, "copier", what, more)?, None, "{what}");
+    for (action, extra) in [("init", config), ("begin", json!({})), ("offsets", offsets)] {
+        assert_eq!(producer_step(&mut setup, "copier", action, extra)?, None, "{action}");
     }
     let bootstrap = setup.node.bootstrap().to_owned();
     let read = std::thread::spawn(move || {
@@ -183,11 +194,11 @@ fn a_member_of_ours_begins_where_an_open_transaction_ends() -> Result<()> {
         ottla_at(&bootstrap, &consume, "")
     });
     let describe = ["group", "describe", "g", "--output", "json"];
-    wait_until("the member to be assigned its partition", PATIENCE, || {
+    wait_until("the member to be assigned its partition", TIMEOUT, || {
         let text = ottla_at(setup.node.bootstrap(), &describe, "").unwrap_or_default();
         read.is_finished() || text.contains("\"Stable\"")
     })?;
-    assert_eq!(step(&mut setup, "copier", "commit", json!({}))?, None);
+    assert_eq!(producer_step(&mut setup, "copier", "commit", json!({}))?, None);
     let seen = read.join().map_err(|_| anyhow::anyhow!("the consumer thread panicked"))??;
     assert_eq!(seen, "not yet\n");
     Ok(())
@@ -195,31 +206,31 @@ fn a_member_of_ours_begins_where_an_open_transaction_ends() -> Result<()> {
 
 /// Ottla's commands list open transactions, including a hanging one, and abort both kinds.
 #[test]
-fn ottla_says_what_holds_readers_back_and_ends_it() -> Result<()> {
+fn ottla_txn_lists_and_aborts_open_and_hanging_transactions() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default().with("transaction.partition.verification.enable", "false");
     let mut setup = Setup::with(options)?;
-    setup.topic("open", 1)?;
-    setup.topic("hangs", 1)?;
+    setup.create_topic("open", 1)?;
+    setup.create_topic("hangs", 1)?;
     transact(&mut setup, "open", "busy", json!([["leave open", "1"]]))?;
-    begin_unseen(&setup, "hangs")?;
+    begin_hanging_transaction(&setup, "hangs")?;
     let ottla = |arguments: &[&str]| -> Result<(Option<i32>, Value)> {
         let out = Command::new(ottla_binary()?)
             .args(["--brokers", setup.node.bootstrap(), "--output", "json", "txn"])
             .args(arguments)
             .output()?;
-        let shown = serde_json::from_slice(&out.stdout).unwrap_or_default();
-        Ok((out.status.code(), shown))
+        let printed = serde_json::from_slice(&out.stdout).unwrap_or_default();
+        Ok((out.status.code(), printed))
     };
-    let (code, shown) = ottla(&["open"])?;
+    let (code, printed) = ottla(&["open"])?;
     let row = |topic: &str| {
-        let rows = shown.as_array().into_iter().flatten();
+        let rows = printed.as_array().into_iter().flatten();
         rows.clone().find(|row| row["topic"] == json!(topic)).cloned().unwrap_or_default()
     };
     let (busy, hanging) = (row("open"), row("hangs"));
     assert_eq!((&busy["transactional_id"], &busy["hangs"]), (&json!("busy"), &json!(false)));
     assert_eq!((&hanging["transactional_id"], &hanging["hangs"]), (&Value::Null, &json!(true)));
-    assert_eq!(code, Some(10), "the exit code should signal a hanging transaction: {shown}");
+    assert_eq!(code, Some(10), "the exit code should signal a hanging transaction: {printed}");
     assert_eq!(ottla(&["abort", "hangs", "0", "7", "--yes"])?.0, Some(6), "no such transaction");
     assert_eq!(ottla(&["abort", "hangs", "0", "0", "--yes"])?.0, Some(0));
     let (_, listed) = ottla(&["list"])?;
@@ -227,28 +238,28 @@ fn ottla_says_what_holds_readers_back_and_ends_it() -> Result<()> {
     let (_, described) = ottla(&["describe", "busy"])?;
     assert_eq!(described[0]["partitions"], json!(["open-0"]), "{described}");
     assert_eq!(ottla(&["fence", "busy", "--yes"])?.0, Some(0));
-    wait_until("all transactions to complete", PATIENCE, || {
+    wait_until("all transactions to complete", TIMEOUT, || {
         ottla(&["open"]).is_ok_and(|seen| seen == (Some(0), json!([])))
     })
 }
 
 #[test]
-fn a_transaction_that_takes_too_long_is_aborted() -> Result<()> {
+fn timed_out_transaction_is_aborted() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()
         .with("transaction.abort.timed.out.transaction.cleanup.interval.ms", "200");
     let mut setup = Setup::with(options)?;
-    setup.topic("slow", 1)?;
+    setup.create_topic("slow", 1)?;
     let config = json!({"config": {"transactional.id": "s", "transaction.timeout.ms": "1000"}});
     let send = json!({"topic": "slow", "value": "x"});
-    for (what, more) in [("init", config), ("begin", json!({})), ("send", send)] {
-        assert_eq!(step(&mut setup, "s", what, more)?, None, "{what}");
+    for (action, extra) in [("init", config), ("begin", json!({})), ("send", send)] {
+        assert_eq!(producer_step(&mut setup, "s", action, extra)?, None, "{action}");
     }
-    wait_until("the abort", PATIENCE, || {
-        end(&mut setup, "slow", "read_committed").is_ok_and(|end| end == 2)
+    wait_until("the abort", TIMEOUT, || {
+        end_offset(&mut setup, "slow", "read_committed").is_ok_and(|end| end == 2)
     })?;
     ensure!(
-        step(&mut setup, "s", "commit", json!({}))?.is_some(),
+        producer_step(&mut setup, "s", "commit", json!({}))?.is_some(),
         "the timed-out transaction committed"
     );
     Ok(())
@@ -256,7 +267,7 @@ fn a_transaction_that_takes_too_long_is_aborted() -> Result<()> {
 
 /// Returns the records of `__transaction_state` as Kafka's console consumer prints them, with timestamps and producer
 /// ids masked.
-fn coordinators_records(kind: Kind) -> Result<Vec<Value>> {
+fn transaction_log_records(kind: NodeKind) -> Result<Vec<Value>> {
     let node = Node::start(kind, NodeOptions::default())?;
     let mut driver = Driver::start(node.bootstrap())?;
     driver.call(&json!({"do": "createTopics", "topic": "t", "partitions": 2}))?;
@@ -278,10 +289,10 @@ fn coordinators_records(kind: Kind) -> Result<Vec<Value>> {
         "--timeout-ms",
         "5000",
     ];
-    let ran = run_tool("kafka-console-consumer", &consume, "")?;
+    let output = run_tool("kafka-console-consumer", &consume, "")?;
     let mut records = Vec::new();
     // The tool prints the records without line breaks between them, followed by the reason it exited.
-    let printed = serde_json::Deserializer::from_str(&ran.stdout).into_iter::<Value>();
+    let printed = serde_json::Deserializer::from_str(&output.stdout).into_iter::<Value>();
     for mut record in printed.map_while(std::result::Result::ok) {
         let data = record["value"]["data"].as_object_mut().context("the record has no value")?;
         for (name, value) in data.iter_mut() {
@@ -299,25 +310,25 @@ fn coordinators_records(kind: Kind) -> Result<Vec<Value>> {
 
 /// Kafka's formatter can read the records of Ottla's transaction coordinator, and they equal those of Kafka's.
 #[test]
-fn the_coordinators_records_are_kafkas() -> Result<()> {
+fn transaction_log_records_match_kafka() -> Result<()> {
     ensure_java!();
-    let ours = coordinators_records(Kind::Ottla)?;
-    let kafkas = coordinators_records(Kind::Kafka)?;
-    ensure!(20 < ours.len(), "{ours:#?}");
-    for (number, (ours, kafkas)) in ours.iter().zip(&kafkas).enumerate() {
-        assert_eq!(ours, kafkas, "record {number}");
+    let ottla = transaction_log_records(NodeKind::Ottla)?;
+    let kafka = transaction_log_records(NodeKind::Kafka)?;
+    ensure!(20 < ottla.len(), "{ottla:#?}");
+    for (number, (ottla, kafka)) in ottla.iter().zip(&kafka).enumerate() {
+        assert_eq!(ottla, kafka, "record {number}");
     }
-    assert_eq!(ours.len(), kafkas.len());
+    assert_eq!(ottla.len(), kafka.len());
     Ok(())
 }
 
 /// Copied records and their source offsets are committed atomically.
 #[test]
-fn copying_from_topic_to_topic_is_exact() -> Result<()> {
+fn topic_to_topic_copy_is_exactly_once() -> Result<()> {
     ensure_java!();
     let mut setup = Setup::start()?;
-    setup.topic("in", 3)?;
-    setup.topic("out", 2)?;
+    setup.create_topic("in", 3)?;
+    setup.create_topic("out", 2)?;
     let generate = json!({"count": 2000, "size": 20, "partitions": 3});
     setup.call(json!({"do": "produce", "topic": "in", "generate": generate}))?;
     // Two processes in sequence: the second resumes where the first stopped.

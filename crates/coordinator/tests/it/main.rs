@@ -15,35 +15,35 @@ use ottla_types::{
 };
 
 /// How long a request waits for its commit.
-const PATIENCE: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sets a key to a number; the response is the previous value.
-type Set = (&'static str, u8);
+type SetRequest = (&'static str, u8);
 
 /// Why a request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Refused {
+enum Rejection {
     Loading,
-    Late,
+    TimedOut,
     Log(AppendFailure),
     Closed,
 }
 
-type Answer = Result<Option<u8>, Refused>;
+type SetResult = Result<Option<u8>, Rejection>;
 
 /// A key and its value before the change.
 type Undo = (Bytes, Option<u8>);
 
 /// A map from keys to numbers.
 #[derive(Debug)]
-struct Numbers {
+struct NumberStore {
     phase: Phase,
     numbers: BTreeMap<Bytes, u8>,
     journal: Journal<Undo, (Token, Option<u8>)>,
-    replies: VecDeque<(Token, Answer)>,
+    replies: VecDeque<(Token, SetResult)>,
 }
 
-impl Numbers {
+impl NumberStore {
     fn new() -> Self {
         let (numbers, journal, replies) = Default::default();
         Self { phase: Phase::Loading, numbers, journal, replies }
@@ -57,9 +57,9 @@ impl Numbers {
     }
 }
 
-impl Machine for Numbers {
-    type Request = Set;
-    type Response = Answer;
+impl Machine for NumberStore {
+    type Request = SetRequest;
+    type Response = SetResult;
     type Effect = std::convert::Infallible;
 
     fn phase(&self) -> Phase {
@@ -80,10 +80,10 @@ impl Machine for Numbers {
         self.phase = Phase::Active;
     }
 
-    fn handle(&mut self, _: Now, (key, value): Set, token: Token) {
-        let refused = match self.phase {
-            Phase::Loading => Refused::Loading,
-            Phase::Closed => Refused::Closed,
+    fn handle(&mut self, _: Now, (key, value): SetRequest, token: Token) {
+        let rejected = match self.phase {
+            Phase::Loading => Rejection::Loading,
+            Phase::Closed => Rejection::Closed,
             Phase::Active => {
                 let key = Bytes::from(key);
                 let before = self.set(key.clone(), Some(value));
@@ -92,12 +92,12 @@ impl Machine for Numbers {
                 return self.journal.push(Writer::Coordinator, vec![record], changes, waiting, 0);
             }
         };
-        self.replies.push_back((token, Err(refused)));
+        self.replies.push_back((token, Err(rejected)));
     }
 
     fn handle_timeout(&mut self, now: Now) {
-        let late = self.journal.give_up(now.mono).into_iter();
-        self.replies.extend(late.map(|(token, _)| (token, Err(Refused::Late))));
+        let expired = self.journal.give_up(now.mono).into_iter();
+        self.replies.extend(expired.map(|(token, _)| (token, Err(Rejection::TimedOut))));
     }
 
     fn poll_timeout(&self) -> Option<MonoTime> {
@@ -113,7 +113,7 @@ impl Machine for Numbers {
     }
 
     fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
-        self.journal.appended(id, end, now.mono, PATIENCE);
+        self.journal.appended(id, end, now.mono, COMMIT_TIMEOUT);
     }
 
     fn append_failed(&mut self, _: Now, id: AppendId, failure: AppendFailure) {
@@ -121,8 +121,8 @@ impl Machine for Numbers {
         for (key, before) in failed.changes.into_iter().rev() {
             self.set(key, before);
         }
-        let refused = failed.waiting.into_iter();
-        self.replies.extend(refused.map(|(token, _)| (token, Err(Refused::Log(failure)))));
+        let rejected = failed.waiting.into_iter();
+        self.replies.extend(rejected.map(|(token, _)| (token, Err(Rejection::Log(failure)))));
     }
 
     fn high_watermark(&mut self, _: Now, high_watermark: Offset) {
@@ -135,26 +135,26 @@ impl Machine for Numbers {
 
     fn close(&mut self, _: Now) {
         self.phase = Phase::Closed;
-        let refused = self.journal.close();
-        self.replies.extend(refused.map(|(token, _)| (token, Err(Refused::Closed))));
+        let rejected = self.journal.close();
+        self.replies.extend(rejected.map(|(token, _)| (token, Err(Rejection::Closed))));
     }
 }
 
 /// An in-memory log with one record per batch.
 #[derive(Default)]
-struct Memory {
+struct MemoryLog {
     batches: Vec<Bytes>,
     committed: usize,
     /// Whether writes are committed immediately.
-    fast: bool,
-    refuses: Option<AppendFailure>,
+    auto_commit: bool,
+    append_failure: Option<AppendFailure>,
 }
 
 fn offset(count: usize) -> Offset {
     Offset(u64::try_from(count).unwrap())
 }
 
-impl Memory {
+impl MemoryLog {
     fn commit(&mut self) {
         self.committed = self.batches.len();
     }
@@ -164,8 +164,8 @@ impl Memory {
     }
 
     /// Replays the entire log into a new state machine.
-    fn replay(&self) -> Numbers {
-        let mut machine = Numbers::new();
+    fn replay(&self) -> NumberStore {
+        let mut machine = NumberStore::new();
         for batch in &self.batches {
             replay(&mut machine, Offset::ZERO, batch.clone()).unwrap();
         }
@@ -173,18 +173,18 @@ impl Memory {
     }
 }
 
-impl Log for Memory {
+impl Log for MemoryLog {
     fn append(
         &mut self,
         _: Now,
         writer: Writer,
         records: &[Record],
     ) -> Result<Offset, AppendFailure> {
-        if let Some(failure) = self.refuses {
+        if let Some(failure) = self.append_failure {
             return Err(failure);
         }
         self.batches.push(writer.batch(records, Compression::None, Timestamp(0)).unwrap());
-        if self.fast {
+        if self.auto_commit {
             self.commit();
         }
         Ok(self.end())
@@ -200,18 +200,18 @@ fn at(second: u64) -> Now {
 }
 
 /// Drains the driver; returns the responses with their request numbers.
-fn run(driver: &mut Driver<Numbers, u32>, log: &mut Memory) -> Vec<(u32, Answer)> {
+fn run(driver: &mut Driver<NumberStore, u32>, log: &mut MemoryLog) -> Vec<(u32, SetResult)> {
     let outputs = std::iter::from_fn(|| driver.poll(at(0), log));
-    let answers = outputs.map(|output| match output {
+    let responses = outputs.map(|output| match output {
         Output::Reply { caller, response } => (caller, response),
         Output::Effect(effect) => match effect {},
     });
-    answers.collect()
+    responses.collect()
 }
 
 /// An active driver that has loaded the log.
-fn serving(log: &mut Memory) -> Driver<Numbers, u32> {
-    let mut driver = Driver::new(Numbers::new(), LeaderEpoch(1));
+fn active_driver(log: &mut MemoryLog) -> Driver<NumberStore, u32> {
+    let mut driver = Driver::new(NumberStore::new(), LeaderEpoch(1));
     log.commit();
     driver.replayed(log.replay(), log.end());
     assert_eq!(run(&mut driver, log), []);
@@ -220,19 +220,19 @@ fn serving(log: &mut Memory) -> Driver<Numbers, u32> {
 }
 
 #[test]
-fn nothing_is_served_before_the_whole_log_is_committed() {
-    let mut log = Memory::default();
-    let mut first = serving(&mut log);
+fn requests_are_rejected_until_loaded_log_is_committed() {
+    let mut log = MemoryLog::default();
+    let mut first = active_driver(&mut log);
     for (number, value) in [(1, 10), (2, 20)] {
         first.handle(at(0), ("a", value), number);
         assert_eq!(run(&mut first, &mut log), []);
     }
-    let mut next = Driver::new(Numbers::new(), LeaderEpoch(2));
+    let mut next = Driver::new(NumberStore::new(), LeaderEpoch(2));
     next.handle(at(0), ("a", 30), 1);
     next.replayed(log.replay(), log.end());
     log.committed = 1;
     next.handle(at(0), ("a", 30), 2);
-    let loading = Err(Refused::Loading);
+    let loading = Err(Rejection::Loading);
     assert_eq!(run(&mut next, &mut log), [(1, loading), (2, loading)]);
     assert_eq!(next.next_uncommitted(), Some(Offset(2)));
     log.commit();
@@ -245,55 +245,55 @@ fn nothing_is_served_before_the_whole_log_is_committed() {
 }
 
 #[test]
-fn a_log_that_commits_at_once_answers_at_once() {
-    let mut log = Memory { fast: true, ..Memory::default() };
-    let mut driver = serving(&mut log);
+fn immediate_commit_yields_immediate_response() {
+    let mut log = MemoryLog { auto_commit: true, ..MemoryLog::default() };
+    let mut driver = active_driver(&mut log);
     driver.handle(at(0), ("a", 1), 1);
     driver.handle(at(0), ("a", 2), 2);
     assert_eq!(run(&mut driver, &mut log), [(1, Ok(None)), (2, Ok(Some(1)))]);
 }
 
 #[test]
-fn a_failed_append_is_undone_with_those_after_it() {
-    let mut log = Memory { fast: true, ..Memory::default() };
-    let mut driver = serving(&mut log);
+fn failed_append_rolls_back_itself_and_later_appends() {
+    let mut log = MemoryLog { auto_commit: true, ..MemoryLog::default() };
+    let mut driver = active_driver(&mut log);
     driver.handle(at(0), ("a", 1), 1);
     assert_eq!(run(&mut driver, &mut log), [(1, Ok(None))]);
-    log.refuses = Some(AppendFailure::Unavailable);
+    log.append_failure = Some(AppendFailure::Unavailable);
     driver.handle(at(0), ("a", 2), 2);
     driver.handle(at(0), ("a", 3), 3);
-    let refused = Err(Refused::Log(AppendFailure::Unavailable));
-    assert_eq!(run(&mut driver, &mut log), [(2, refused), (3, refused)]);
-    log.refuses = None;
+    let rejected = Err(Rejection::Log(AppendFailure::Unavailable));
+    assert_eq!(run(&mut driver, &mut log), [(2, rejected), (3, rejected)]);
+    log.append_failure = None;
     driver.handle(at(0), ("a", 4), 4);
     assert_eq!(run(&mut driver, &mut log), [(4, Ok(Some(1)))]);
 }
 
 #[test]
-fn a_request_that_waits_too_long_is_refused_and_its_change_stays() {
-    let mut log = Memory::default();
-    let mut driver = serving(&mut log);
+fn timed_out_request_is_rejected_but_its_change_remains() {
+    let mut log = MemoryLog::default();
+    let mut driver = active_driver(&mut log);
     driver.handle(at(0), ("a", 1), 1);
     assert_eq!(run(&mut driver, &mut log), []);
     assert_eq!(driver.poll_timeout(), Some(at(5).mono));
     driver.give_up_commits();
     assert_eq!(driver.next_uncommitted(), None);
     driver.handle_timeout(at(5));
-    assert_eq!(run(&mut driver, &mut log), [(1, Err(Refused::Late))]);
-    log.fast = true;
+    assert_eq!(run(&mut driver, &mut log), [(1, Err(Rejection::TimedOut))]);
+    log.auto_commit = true;
     driver.handle(at(5), ("a", 2), 2);
     assert_eq!(run(&mut driver, &mut log), [(2, Ok(Some(1)))]);
 }
 
 #[test]
-fn a_broker_that_loses_the_partition_refuses_what_waits() {
-    let mut log = Memory::default();
-    let mut driver = serving(&mut log);
+fn close_rejects_pending_requests() {
+    let mut log = MemoryLog::default();
+    let mut driver = active_driver(&mut log);
     driver.handle(at(0), ("a", 1), 1);
     assert_eq!(run(&mut driver, &mut log), []);
     driver.close(at(0));
     driver.handle(at(0), ("a", 2), 2);
-    let closed = Err(Refused::Closed);
+    let closed = Err(Rejection::Closed);
     assert_eq!(run(&mut driver, &mut log), [(1, closed), (2, closed)]);
     log.commit();
     driver.replayed(log.replay(), log.end());
@@ -303,8 +303,8 @@ fn a_broker_that_loses_the_partition_refuses_what_waits() {
 }
 
 #[test]
-fn an_epoch_that_is_skipped_may_have_been_another_brokers() {
-    let mut driver: Driver<Numbers, u32> = Driver::new(Numbers::new(), LeaderEpoch(1));
+fn skipped_epoch_signals_possible_other_leader() {
+    let mut driver: Driver<NumberStore, u32> = Driver::new(NumberStore::new(), LeaderEpoch(1));
     assert!(driver.leads_in(LeaderEpoch(2)));
     assert!(driver.leads_in(LeaderEpoch(1)), "a stale image is ignored");
     assert!(!driver.leads_in(LeaderEpoch(4)));

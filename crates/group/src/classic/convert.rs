@@ -20,32 +20,35 @@ impl ClassicGroup {
     /// `None` if they have no assignor in common.
     pub(crate) fn from_consumer(
         group: &ConsumerGroup,
-        gone: &BTreeSet<MemberId>,
+        leaving: &BTreeSet<MemberId>,
         topics: &dyn Topics,
         now: Now,
     ) -> Option<Self> {
-        let mut classic = Self::loaded(group.id.clone(), Some(now.wall));
+        let mut classic = Self::from_record(group.id.clone(), Some(now.wall));
         classic.generation = Generation::from_wire(group.epoch.0)?;
-        for (id, member) in group.members().filter(|(id, _)| !gone.contains(*id)) {
-            let said = &member.subscription;
-            let part = said.classic.as_ref()?;
-            let named = |(name, metadata): &(String, Bytes)| {
+        for (id, member) in group.members().filter(|(id, _)| !leaving.contains(*id)) {
+            let subscription = &member.subscription;
+            let classic_metadata = subscription.classic.as_ref()?;
+            let to_protocol = |(name, metadata): &(String, Bytes)| {
                 (ProtocolName::from(name.as_str()), metadata.clone())
             };
             let timeout = |millis: i32| Duration::from_millis(u64::try_from(millis).unwrap_or(0));
-            let member = Member::loaded(
+            let member = Member::from_record(
                 id.clone(),
                 // A corrupt log may contain duplicate instance ids.
-                said.instance.clone().filter(|instance| !classic.has_instance(instance)),
-                (said.client_id.clone(), said.client_host.clone()),
-                (timeout(part.session_timeout_ms), timeout(said.rebalance_timeout_ms)),
-                part.protocols.iter().map(named).collect(),
+                subscription.instance.clone().filter(|instance| !classic.has_instance(instance)),
+                (subscription.client_id.clone(), subscription.client_host.clone()),
+                (
+                    timeout(classic_metadata.session_timeout_ms),
+                    timeout(subscription.rebalance_timeout_ms),
+                ),
+                classic_metadata.protocols.iter().map(to_protocol).collect(),
                 Bytes::new(),
             );
-            classic.add(member, &ProtocolType::from(CONSUMER));
+            classic.add_member(member, &ProtocolType::from(CONSUMER));
         }
         classic.protocol_name = Some(classic.select_protocol()?);
-        classic.loaded_stable();
+        classic.mark_stable_after_load();
         classic.read_subscription();
         let protocol = classic.protocol_name.clone();
         for member in classic.members.values_mut() {
@@ -62,7 +65,7 @@ impl ClassicGroup {
         self.start_all_sessions(fx, now);
         match self.state {
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(fx, now),
-            State::PreparingRebalance(_) => self.wait_for_members(fx, now),
+            State::PreparingRebalance(_) => self.schedule_join_timeout(fx, now),
             State::Empty | State::Dead => {}
         }
     }

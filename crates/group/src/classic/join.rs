@@ -8,7 +8,7 @@ use crate::api::{GroupError, JoinGroup, JoinGroupResponse, Response};
 use crate::effects::Effects;
 use crate::history::GroupChange;
 use crate::names::{InstanceId, MemberId, Now, ProtocolName, Token};
-use crate::state::{Gathering, State};
+use crate::state::{JoinPhase, State};
 
 impl ClassicGroup {
     /// Handles a JoinGroup request. The response is sent immediately, or when the join phase of the rebalance
@@ -23,11 +23,11 @@ impl ClassicGroup {
         mut request: JoinGroup,
         token: Token,
     ) -> Result<(), (MemberId, GroupError)> {
-        own_protocols(&mut request.protocols);
+        detach_protocols(&mut request.protocols);
         if matches!(self.state, State::Dead) {
             return Err((request.member, GroupError::CoordinatorNotAvailable));
         }
-        if !self.has_room_for(fx, &request.member) {
+        if !self.accepts_member(fx, &request.member) {
             self.evict(fx, &request.member, GroupError::GroupMaxSizeReached);
             return Err((MemberId::default(), GroupError::GroupMaxSizeReached));
         }
@@ -35,15 +35,15 @@ impl ClassicGroup {
             return Err((request.member, GroupError::InconsistentGroupProtocol));
         }
         if request.member.is_empty() {
-            self.join_new(fx, now, request, token)
+            self.join_new_member(fx, now, request, token)
         } else {
-            self.join_known(fx, now, request, token)
+            self.join_existing_member(fx, now, request, token)
         }
     }
 
     /// Whether the size limit allows the member to join. During a rebalance only members that have rejoined are
     /// counted: if the limit was lowered below the group's size, the last members to rejoin are rejected.
-    fn has_room_for(&self, fx: &Effects, id: &MemberId) -> bool {
+    fn accepts_member(&self, fx: &Effects, id: &MemberId) -> bool {
         let member = self.members.get(id);
         match self.state {
             State::Empty | State::Dead => true,
@@ -57,7 +57,7 @@ impl ClassicGroup {
         }
     }
 
-    fn join_new(
+    fn join_new_member(
         &mut self,
         fx: &mut Effects,
         now: Now,
@@ -69,12 +69,12 @@ impl ClassicGroup {
             if let Some(old) = self.static_members.get(instance).cloned() {
                 self.replace_static(fx, now, request, &old, id, token);
             } else {
-                self.enter(fx, now, request, id, token);
+                self.add_member_and_rebalance(fx, now, request, id, token);
             }
             return Ok(());
         }
         if !request.member_id_required {
-            self.enter(fx, now, request, id, token);
+            self.add_member_and_rebalance(fx, now, request, id, token);
             return Ok(());
         }
         // The client must rejoin with its member id before it takes part in a rebalance. Otherwise a client that
@@ -84,11 +84,11 @@ impl ClassicGroup {
         }
         self.pending_join.insert(id.clone());
         fx.start_session(now, &self.id, &id, request.session_timeout);
-        fx.refuse_join(token, &id, GroupError::MemberIdRequired);
+        fx.reject_join(token, &id, GroupError::MemberIdRequired);
         Ok(())
     }
 
-    fn join_known(
+    fn join_existing_member(
         &mut self,
         fx: &mut Effects,
         now: Now,
@@ -101,24 +101,24 @@ impl ClassicGroup {
                 // Only dynamic members can be pending.
                 return Err((id, GroupError::UnknownServerError));
             }
-            self.enter(fx, now, request, id, token);
+            self.add_member_and_rebalance(fx, now, request, id, token);
             return Ok(());
         }
         if let Err(error) = self.check_member(&id, request.instance.as_ref()) {
             return Err((id, error));
         }
         let member = self.members.get(&id).expect("membership was checked above");
-        let same = member.protocols == request.protocols;
+        let same_protocols = member.protocols == request.protocols;
         match self.state {
             State::PreparingRebalance(_) => self.rejoin(fx, now, request, token),
             // The client may have missed its JoinGroup response.
-            State::CompletingRebalance if same => {
-                fx.reply(token, Response::JoinGroup(self.joined(&id)));
+            State::CompletingRebalance if same_protocols => {
+                fx.reply(token, Response::JoinGroup(self.join_response(&id)));
             }
             // A join from the leader triggers a rebalance even if its metadata is unchanged, because the partition
             // counts of its topics may have changed.
-            State::Stable if same && self.leader.as_ref() != Some(&id) => {
-                fx.reply(token, Response::JoinGroup(self.joined(&id)));
+            State::Stable if same_protocols && self.leader.as_ref() != Some(&id) => {
+                fx.reply(token, Response::JoinGroup(self.join_response(&id)));
             }
             State::CompletingRebalance | State::Stable => self.rejoin(fx, now, request, token),
             State::Empty | State::Dead => return Err((id, GroupError::UnknownMemberId)),
@@ -127,7 +127,7 @@ impl ClassicGroup {
     }
 
     /// Adds a new member and rebalances.
-    fn enter(
+    fn add_member_and_rebalance(
         &mut self,
         fx: &mut Effects,
         now: Now,
@@ -135,7 +135,7 @@ impl ClassicGroup {
         id: MemberId,
         token: Token,
     ) {
-        if let State::PreparingRebalance(Gathering::First { new_member }) = &mut self.state {
+        if let State::PreparingRebalance(JoinPhase::First { new_member }) = &mut self.state {
             *new_member = true;
         }
         let joined = GroupChange::Joined {
@@ -143,7 +143,7 @@ impl ClassicGroup {
             client_id: request.client_id.clone(),
             client_host: request.client_host.clone(),
         };
-        fx.history.note(now, &self.id, joined);
+        fx.history.record(now, &self.id, joined);
         let member = Member {
             id: id.clone(),
             instance: request.instance,
@@ -157,7 +157,7 @@ impl ClassicGroup {
             awaiting_join: None,
             awaiting_sync: None,
         };
-        self.add(member, &request.protocol_type);
+        self.add_member(member, &request.protocol_type);
         self.park_join(fx, &id, token);
         // The member cannot send heartbeats while its join is parked, and a lost connection goes unnoticed. A long
         // initial session timeout removes the member if it is dead.
@@ -168,15 +168,15 @@ impl ClassicGroup {
     fn rejoin(&mut self, fx: &mut Effects, now: Now, request: JoinGroup, token: Token) {
         let id = request.member.clone();
         if matches!(self.state, State::Stable) {
-            let asked = GroupChange::Asked(id.clone(), request.reason.clone());
-            fx.history.note(now, &self.id, asked);
+            let event = GroupChange::Asked(id.clone(), request.reason.clone());
+            fx.history.record(now, &self.id, event);
         }
-        self.update(fx, &id, request, token);
+        self.update_member(fx, &id, request, token);
         self.rebalance_or_complete(fx, now);
     }
 
     /// Updates a member's protocols and timeouts, and parks its join.
-    pub(super) fn update(
+    pub(super) fn update_member(
         &mut self,
         fx: &mut Effects,
         id: &MemberId,
@@ -187,14 +187,14 @@ impl ClassicGroup {
         let member = self.members.get_mut(id).expect("the member to update must exist");
         member.rebalance_timeout = request.rebalance_timeout;
         member.session_timeout = request.session_timeout;
-        let before = std::mem::replace(&mut member.protocols, request.protocols);
-        self.count_protocols(&before, false);
+        let old_protocols = std::mem::replace(&mut member.protocols, request.protocols);
+        self.count_protocols(&old_protocols, false);
         self.park_join(fx, id, token);
     }
 
     /// Builds the JoinGroup response for a member.
-    pub(super) fn joined(&self, id: &MemberId) -> JoinGroupResponse {
-        let leads = self.leader.as_ref() == Some(id);
+    pub(super) fn join_response(&self, id: &MemberId) -> JoinGroupResponse {
+        let is_leader = self.leader.as_ref() == Some(id);
         JoinGroupResponse {
             error: None,
             generation: Some(self.generation),
@@ -203,14 +203,14 @@ impl ClassicGroup {
             leader: self.leader.clone().unwrap_or_default(),
             skip_assignment: false,
             member: id.clone(),
-            members: if leads { self.roster() } else { Vec::new() },
+            members: if is_leader { self.joined_members() } else { Vec::new() },
         }
     }
 }
 
 /// Copies the metadata out of the request buffer, so that the member does not keep the buffer alive, and drops
 /// duplicate protocol names.
-pub(crate) fn own_protocols(protocols: &mut Vec<(ProtocolName, Bytes)>) {
+pub(crate) fn detach_protocols(protocols: &mut Vec<(ProtocolName, Bytes)>) {
     let mut owned: Vec<(ProtocolName, Bytes)> = Vec::with_capacity(protocols.len());
     for (name, metadata) in protocols.drain(..) {
         if owned.iter().all(|(seen, _)| *seen != name) {
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn member_ids_have_kafkas_form() {
+    fn member_ids_match_kafka_format() {
         let random = Uuid::from_parts(0x0123_4567_89ab_4def, 0x8123_4567_89ab_cdef);
         let id = new_member_id(None, "client", random);
         assert_eq!(id.as_str(), "client-01234567-89ab-4def-8123-456789abcdef");

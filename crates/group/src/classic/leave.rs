@@ -15,22 +15,26 @@ impl ClassicGroup {
         now: Now,
         leaving: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
-        let mut left = Vec::with_capacity(leaving.len());
-        for leaver in leaving {
-            let error = self.leave_one(fx, now, &leaver).err();
-            left.push(LeftMember { member: leaver.member, instance: leaver.instance, error });
+        let mut results = Vec::with_capacity(leaving.len());
+        for leaving_member in leaving {
+            let error = self.remove_leaving_member(fx, now, &leaving_member).err();
+            results.push(LeftMember {
+                member: leaving_member.member,
+                instance: leaving_member.instance,
+                error,
+            });
         }
-        if left.iter().any(|member| member.error.is_none()) {
+        if results.iter().any(|member| member.error.is_none()) {
             match self.state {
                 State::Stable | State::CompletingRebalance => self.prepare_rebalance(fx, now),
                 State::PreparingRebalance(_) => self.complete_if_all_joined(fx, now),
                 State::Empty | State::Dead => {}
             }
         }
-        left
+        results
     }
 
-    fn leave_one(
+    fn remove_leaving_member(
         &mut self,
         fx: &mut Effects,
         now: Now,
@@ -46,7 +50,7 @@ impl ClassicGroup {
             leaving.member.clone()
         };
         self.evict(fx, &id, GroupError::UnknownMemberId);
-        fx.history.note(now, &self.id, GroupChange::Left(id, leaving.reason.clone()));
+        fx.history.record(now, &self.id, GroupChange::Left(id, leaving.reason.clone()));
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use crate::effects::Effects;
 use crate::history::GroupChange;
 use crate::names::{MemberId, Now};
 use crate::records;
-use crate::state::{Gathering, State};
+use crate::state::{JoinPhase, State};
 use crate::timers::{Timer, TimerKey};
 
 impl ClassicGroup {
@@ -29,58 +29,61 @@ impl ClassicGroup {
     /// Completes the join phase early if all members have joined. The initial join phase always waits for its full
     /// delay.
     pub(super) fn complete_if_all_joined(&mut self, fx: &mut Effects, now: Now) {
-        let again = matches!(self.state, State::PreparingRebalance(Gathering::Again));
-        if again && self.all_joined() {
+        let is_rejoin_phase = matches!(self.state, State::PreparingRebalance(JoinPhase::Again));
+        if is_rejoin_phase && self.all_joined() {
             self.complete_join(fx, now);
         }
     }
 
     /// Starts a rebalance. Members learn of it from their heartbeat responses and rejoin.
     pub(crate) fn prepare_rebalance(&mut self, fx: &mut Effects, now: Now) {
-        fx.history.rebalancing(now, &self.id);
+        fx.history.record_rebalance_start(now, &self.id);
         if matches!(self.state, State::CompletingRebalance) {
-            self.drop_assignments(fx, now, GroupError::RebalanceInProgress);
+            self.reset_assignments(fx, now, GroupError::RebalanceInProgress);
         }
         self.pending_sync.clear();
         fx.timers.cancel(&TimerKey::Sync(self.id.clone()));
         if matches!(self.state, State::Empty) {
             let delay = fx.config.initial_rebalance_delay;
             let remaining = self.rebalance_timeout().saturating_sub(delay);
-            self.go_to(State::PreparingRebalance(Gathering::First { new_member: false }), now.wall);
-            self.wait_for_first_members(fx, now, delay, remaining);
+            self.transition_to(
+                State::PreparingRebalance(JoinPhase::First { new_member: false }),
+                now.wall,
+            );
+            self.schedule_initial_delay(fx, now, delay, remaining);
             return;
         }
-        self.go_to(State::PreparingRebalance(Gathering::Again), now.wall);
+        self.transition_to(State::PreparingRebalance(JoinPhase::Again), now.wall);
         if self.all_joined() {
             self.complete_join(fx, now);
         } else {
-            self.wait_for_members(fx, now);
+            self.schedule_join_timeout(fx, now);
         }
     }
 
     /// Handles expiry of the initial rebalance delay: extends it if new members have joined, otherwise completes the
     /// join phase.
-    pub(crate) fn first_members_timeout(
+    pub(crate) fn on_initial_delay_expired(
         &mut self,
         fx: &mut Effects,
         now: Now,
         delay: Duration,
         remaining: Duration,
     ) {
-        let State::PreparingRebalance(Gathering::First { new_member }) = &mut self.state else {
+        let State::PreparingRebalance(JoinPhase::First { new_member }) = &mut self.state else {
             return;
         };
         if *new_member && !remaining.is_zero() {
             *new_member = false;
             let next = fx.config.initial_rebalance_delay.min(remaining);
-            self.wait_for_first_members(fx, now, next, remaining.saturating_sub(delay));
+            self.schedule_initial_delay(fx, now, next, remaining.saturating_sub(delay));
         } else {
             self.complete_join(fx, now);
         }
     }
 
     /// Handles expiry of the rebalance timeout in the join phase.
-    pub(crate) fn join_timeout(&mut self, fx: &mut Effects, now: Now) {
+    pub(crate) fn on_join_timeout(&mut self, fx: &mut Effects, now: Now) {
         if matches!(self.state, State::PreparingRebalance(_)) {
             self.complete_join(fx, now);
         }
@@ -100,7 +103,7 @@ impl ClassicGroup {
             .filter(|member| member.awaiting_join.is_none() && member.instance.is_none());
         for id in missing.map(|member| member.id.clone()).collect::<Vec<_>>() {
             self.evict(fx, &id, GroupError::UnknownMemberId);
-            fx.history.note(now, &self.id, GroupChange::Late(id));
+            fx.history.record(now, &self.id, GroupChange::Late(id));
         }
         if self.members.is_empty() {
             self.become_empty(fx, now);
@@ -108,7 +111,7 @@ impl ClassicGroup {
             self.begin_generation(fx, now);
         } else {
             // Only static members remain and none has rejoined: wait for their sessions to expire.
-            self.wait_for_members(fx, now);
+            self.schedule_join_timeout(fx, now);
         }
     }
 
@@ -116,8 +119,8 @@ impl ClassicGroup {
         self.generation = self.generation.next();
         self.protocol_name = None;
         self.pending_sync.clear();
-        self.go_to(State::Empty, now.wall);
-        fx.history.rebalanced(now, &self.id, self.generation.0, 0);
+        self.transition_to(State::Empty, now.wall);
+        fx.history.record_rebalance_end(now, &self.id, self.generation.0, 0);
         self.read_subscription();
         // If this record cannot be written, the previous generation is loaded after a restart and
         // its members time out: nothing is lost.
@@ -130,11 +133,11 @@ impl ClassicGroup {
         self.protocol_name = self.select_protocol();
         assert!(self.protocol_name.is_some(), "admitted members must have a protocol in common");
         self.pending_sync.clear();
-        self.go_to(State::CompletingRebalance, now.wall);
+        self.transition_to(State::CompletingRebalance, now.wall);
         self.read_subscription();
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
-            let response = self.joined(&id);
-            self.answer_join(fx, &id, || response);
+            let response = self.join_response(&id);
+            self.respond_to_join(fx, &id, || response);
             let member = self.members.get_mut(&id).expect("the id was taken from the member map");
             member.is_new = false;
             fx.start_session(now, &self.id, &id, member.session_timeout);
@@ -146,27 +149,27 @@ impl ClassicGroup {
     }
 
     /// Removes members that did not fetch their assignment in time.
-    pub(crate) fn sync_timeout(&mut self, fx: &mut Effects, now: Now, generation: Generation) {
-        let in_time = matches!(self.state, State::CompletingRebalance | State::Stable);
-        if generation != self.generation || !in_time || self.pending_sync.is_empty() {
+    pub(crate) fn on_sync_timeout(&mut self, fx: &mut Effects, now: Now, generation: Generation) {
+        let is_past_join_phase = matches!(self.state, State::CompletingRebalance | State::Stable);
+        if generation != self.generation || !is_past_join_phase || self.pending_sync.is_empty() {
             return;
         }
         for id in std::mem::take(&mut self.pending_sync) {
             self.evict(fx, &id, GroupError::UnknownMemberId);
-            fx.history.note(now, &self.id, GroupChange::Late(id));
+            fx.history.record(now, &self.id, GroupChange::Late(id));
         }
         self.prepare_rebalance(fx, now);
     }
 
     /// Handles the session expiry of a member or pending member.
-    pub(crate) fn session_timeout(&mut self, fx: &mut Effects, now: Now, id: &MemberId) {
+    pub(crate) fn on_session_timeout(&mut self, fx: &mut Effects, now: Now, id: &MemberId) {
         if self.pending_join.contains(id) {
-            self.remove(id);
+            self.remove_member(id);
             if matches!(self.state, State::PreparingRebalance(_)) && self.all_joined() {
                 self.complete_join(fx, now);
             }
-        } else if self.members.get(id).is_some_and(|member| !member.may_be_silent()) {
-            fx.history.note(now, &self.id, GroupChange::Silent(id.clone()));
+        } else if self.members.get(id).is_some_and(|member| !member.survives_session_timeout()) {
+            fx.history.record(now, &self.id, GroupChange::Silent(id.clone()));
             self.remove_and_rebalance(fx, now, id);
         }
     }
@@ -184,14 +187,14 @@ impl ClassicGroup {
     /// Rejects a member's parked requests and removes the member.
     pub(super) fn evict(&mut self, fx: &mut Effects, id: &MemberId, error: GroupError) {
         if self.members.contains_key(id) {
-            self.refuse_parked(fx, id, error);
+            self.reject_parked(fx, id, error);
         }
         fx.end_session(&self.id, id);
-        self.remove(id);
+        self.remove_member(id);
     }
 
     /// Rejects parked syncs and clears all assignments.
-    pub(super) fn drop_assignments(&mut self, fx: &mut Effects, now: Now, error: GroupError) {
+    pub(super) fn reset_assignments(&mut self, fx: &mut Effects, now: Now, error: GroupError) {
         assert!(
             matches!(self.state, State::CompletingRebalance),
             "assignments can only be reset in CompletingRebalance"
@@ -199,10 +202,10 @@ impl ClassicGroup {
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
         }
-        self.hand_out(fx, now, Some(error));
+        self.propagate_assignment(fx, now, Some(error));
     }
 
-    fn wait_for_first_members(
+    fn schedule_initial_delay(
         &self,
         fx: &mut Effects,
         now: Now,
@@ -213,7 +216,7 @@ impl ClassicGroup {
         fx.timers.schedule(now.mono.after(delay), timer);
     }
 
-    pub(super) fn wait_for_members(&self, fx: &mut Effects, now: Now) {
+    pub(super) fn schedule_join_timeout(&self, fx: &mut Effects, now: Now) {
         let at = now.mono.after(self.rebalance_timeout());
         fx.timers.schedule(at, Timer::CompleteJoin(self.id.clone()));
     }

@@ -9,7 +9,7 @@ use super::ClassicGroup;
 use crate::api::{GroupError, JoinGroup, JoinGroupResponse, SyncGroupResponse};
 use crate::effects::Effects;
 use crate::history::GroupChange;
-use crate::journal::Done;
+use crate::journal::Completion;
 use crate::names::{InstanceId, MemberId, Now, ProtocolName, Token};
 use crate::records;
 use crate::state::State;
@@ -40,22 +40,22 @@ impl ClassicGroup {
     ) {
         // Requests parked under the old id are fenced.
         let fenced = GroupError::FencedInstanceId;
-        self.answer_join(fx, old, || JoinGroupResponse {
+        self.respond_to_join(fx, old, || JoinGroupResponse {
             error: Some(fenced),
             member: old.clone(),
             ..Default::default()
         });
-        let refused = SyncGroupResponse { error: Some(fenced), ..Default::default() };
-        self.answer_sync(fx, old, refused);
+        let response = SyncGroupResponse { error: Some(fenced), ..Default::default() };
+        self.respond_to_sync(fx, old, response);
         let joined = GroupChange::Joined {
             member: new.clone(),
             client_id: request.client_id.clone(),
             client_host: request.client_host.clone(),
         };
-        fx.history.note(now, &self.id, joined);
+        fx.history.record(now, &self.id, joined);
         let old_leader = self.leader.clone();
         let instance = request.instance.clone().expect("a static member must have an instance id");
-        self.rename(fx, now, &instance, old, &new);
+        self.rename_member(fx, now, &instance, old, &new);
         let member = self.members.get(&new).expect("the member was just renamed");
         let replacement = StaticReplacement {
             instance,
@@ -68,12 +68,12 @@ impl ClassicGroup {
             skip_assignment: request.skip_assignment,
             token,
         };
-        self.update(fx, &new, request, token);
+        self.update_member(fx, &new, request, token);
         match self.state {
             State::Stable if self.select_protocol() == self.protocol_name => {
                 let record = records::group_metadata(self, &self.assignments());
                 let group = self.id.clone();
-                let done = Done::StaticReplaced { group, replacement: Box::new(replacement) };
+                let done = Completion::StaticReplaced { group, replacement: Box::new(replacement) };
                 fx.append(vec![record], Vec::new(), vec![done]);
             }
             // In the sync phase the leader may already be computing an assignment for the old id.
@@ -86,7 +86,7 @@ impl ClassicGroup {
     }
 
     /// Completes a replacement once its record is committed or the write has failed.
-    pub(crate) fn replaced(
+    pub(crate) fn complete_replacement(
         &mut self,
         fx: &mut Effects,
         now: Now,
@@ -95,15 +95,15 @@ impl ClassicGroup {
     ) {
         let StaticReplacement { new, token, .. } = &replacement;
         // If a rebalance has begun since, the parked join is part of it.
-        let parked = self.joined_by(*token).as_ref() == Some(new);
+        let parked = self.member_awaiting_join(*token).as_ref() == Some(new);
         if !matches!(self.state, State::Stable) || !parked {
             return;
         }
         if let Err(error) = result {
-            self.take_back(fx, now, replacement, error);
+            self.revert_replacement(fx, now, replacement, error);
             return;
         }
-        let mut response = self.joined(new);
+        let mut response = self.join_response(new);
         if replacement.skip_assignment {
             // The leader receives the member list and is instructed to skip the assignment.
             response.skip_assignment = self.leader.as_ref() == Some(new);
@@ -112,10 +112,10 @@ impl ClassicGroup {
             response.leader = replacement.old_leader.clone().unwrap_or_default();
             response.members = Vec::new();
         }
-        self.answer_join(fx, new, || response);
+        self.respond_to_join(fx, new, || response);
     }
 
-    fn take_back(
+    fn revert_replacement(
         &mut self,
         fx: &mut Effects,
         now: Now,
@@ -128,20 +128,20 @@ impl ClassicGroup {
             member: MemberId::default(),
             members: Vec::new(),
             leader,
-            ..self.joined(&replacement.new)
+            ..self.join_response(&replacement.new)
         };
-        self.answer_join(fx, &replacement.new, || response);
-        self.rename(fx, now, &replacement.instance, &replacement.new, &replacement.old);
+        self.respond_to_join(fx, &replacement.new, || response);
+        self.rename_member(fx, now, &replacement.instance, &replacement.new, &replacement.old);
         self.count_protocols(&replacement.old_protocols, true);
         let member = self.members.get_mut(&replacement.old).expect("the member was just renamed");
         member.rebalance_timeout = replacement.old_rebalance_timeout;
         member.session_timeout = replacement.old_session_timeout;
-        let before = std::mem::replace(&mut member.protocols, replacement.old_protocols);
-        self.count_protocols(&before, false);
-        self.touch(fx, now, &replacement.old);
+        let new_protocols = std::mem::replace(&mut member.protocols, replacement.old_protocols);
+        self.count_protocols(&new_protocols, false);
+        self.restart_session(fx, now, &replacement.old);
     }
 
-    fn rename(
+    fn rename_member(
         &mut self,
         fx: &mut Effects,
         now: Now,

@@ -8,7 +8,7 @@ use ottla_types::Generation;
 use super::ClassicGroup;
 use crate::api::{GroupError, Heartbeat, Response, SyncGroup, SyncGroupResponse};
 use crate::effects::Effects;
-use crate::journal::Done;
+use crate::journal::Completion;
 use crate::names::{InstanceId, MemberId, Now, Token};
 use crate::records;
 use crate::state::State;
@@ -18,7 +18,7 @@ impl ClassicGroup {
     /// Handles a SyncGroup request. The response is sent once the leader's assignment is stored.
     pub(crate) fn sync(&mut self, fx: &mut Effects, request: SyncGroup, token: Token) {
         if let Err(error) = self.check_sync(&request) {
-            fx.refuse_sync(token, error);
+            fx.reject_sync(token, error);
             return;
         }
         match self.state {
@@ -29,19 +29,19 @@ impl ClassicGroup {
                 }
             }
             State::Stable => {
-                self.synced(fx, &request.member);
-                let response = self.assignment_of(&request.member);
+                self.mark_synced(fx, &request.member);
+                let response = self.sync_response(&request.member);
                 fx.reply(token, Response::SyncGroup(response));
             }
-            State::PreparingRebalance(_) => fx.refuse_sync(token, GroupError::RebalanceInProgress),
-            State::Empty | State::Dead => fx.refuse_sync(token, GroupError::UnknownMemberId),
+            State::PreparingRebalance(_) => fx.reject_sync(token, GroupError::RebalanceInProgress),
+            State::Empty | State::Dead => fx.reject_sync(token, GroupError::UnknownMemberId),
         }
     }
 
     fn check_sync(&self, request: &SyncGroup) -> Result<(), GroupError> {
         self.check_generation(&request.member, request.instance.as_ref(), request.generation)?;
-        let other_type = differ(request.protocol_type.as_ref(), self.protocol_type.as_ref());
-        if other_type || differ(request.protocol_name.as_ref(), self.protocol_name.as_ref()) {
+        let type_mismatch = differ(request.protocol_type.as_ref(), self.protocol_type.as_ref());
+        if type_mismatch || differ(request.protocol_name.as_ref(), self.protocol_name.as_ref()) {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         Ok(())
@@ -69,12 +69,12 @@ impl ClassicGroup {
         let member = self.members.get_mut(id).expect("the caller validated the member");
         if let Some(earlier) = member.awaiting_sync.replace(token) {
             // The client retried; its earlier request needs a response too.
-            fx.refuse_sync(earlier, GroupError::RebalanceInProgress);
+            fx.reject_sync(earlier, GroupError::RebalanceInProgress);
         }
-        self.synced(fx, id);
+        self.mark_synced(fx, id);
     }
 
-    fn synced(&mut self, fx: &mut Effects, id: &MemberId) {
+    fn mark_synced(&mut self, fx: &mut Effects, id: &MemberId) {
         self.pending_sync.remove(id);
         if self.pending_sync.is_empty() {
             fx.timers.cancel(&TimerKey::Sync(self.id.clone()));
@@ -91,12 +91,12 @@ impl ClassicGroup {
         }
         let record = records::group_metadata(self, &assignments);
         let group = self.id.clone();
-        let done = Done::Assigned { group, generation: self.generation, assignments };
+        let done = Completion::Assigned { group, generation: self.generation, assignments };
         fx.append(vec![record], Vec::new(), vec![done]);
     }
 
     /// Handles the result of writing the assignment to the log.
-    pub(crate) fn assigned(
+    pub(crate) fn on_assignment_stored(
         &mut self,
         fx: &mut Effects,
         now: Now,
@@ -109,35 +109,40 @@ impl ClassicGroup {
             return;
         }
         if let Err(error) = result {
-            self.drop_assignments(fx, now, error);
+            self.reset_assignments(fx, now, error);
             self.prepare_rebalance(fx, now);
             return;
         }
         for member in self.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
         }
-        self.hand_out(fx, now, None);
-        self.go_to(State::Stable, now.wall);
-        fx.history.rebalanced(now, &self.id, self.generation.0, self.members.len());
+        self.propagate_assignment(fx, now, None);
+        self.transition_to(State::Stable, now.wall);
+        fx.history.record_rebalance_end(now, &self.id, self.generation.0, self.members.len());
         fx.counters.completed_rebalances += 1;
     }
 
     /// Responds to parked syncs with the assignments or with an error. Restarts the sessions, because session timeouts
     /// are ignored while a member's sync is parked.
-    pub(super) fn hand_out(&mut self, fx: &mut Effects, now: Now, error: Option<GroupError>) {
+    pub(super) fn propagate_assignment(
+        &mut self,
+        fx: &mut Effects,
+        now: Now,
+        error: Option<GroupError>,
+    ) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             let response = match error {
-                None => self.assignment_of(&id),
+                None => self.sync_response(&id),
                 Some(error) => SyncGroupResponse { error: Some(error), ..Default::default() },
             };
-            if self.answer_sync(fx, &id, response) {
+            if self.respond_to_sync(fx, &id, response) {
                 let timeout = self.members.get(&id).map(|member| member.session_timeout);
                 fx.start_session(now, &self.id, &id, timeout.unwrap_or_default());
             }
         }
     }
 
-    fn assignment_of(&self, id: &MemberId) -> SyncGroupResponse {
+    fn sync_response(&self, id: &MemberId) -> SyncGroupResponse {
         SyncGroupResponse {
             error: None,
             protocol_type: self.protocol_type.clone(),
@@ -158,7 +163,7 @@ impl ClassicGroup {
     ) -> Result<(), GroupError> {
         let Heartbeat { member, instance, generation, .. } = request;
         self.check_generation(member, instance.as_ref(), *generation)?;
-        self.touch(fx, now, member);
+        self.restart_session(fx, now, member);
         match self.state {
             State::CompletingRebalance | State::Stable => Ok(()),
             State::PreparingRebalance(_) => Err(GroupError::RebalanceInProgress),
@@ -167,7 +172,7 @@ impl ClassicGroup {
     }
 
     /// Restarts a member's session timer.
-    pub(crate) fn touch(&self, fx: &mut Effects, now: Now, id: &MemberId) {
+    pub(crate) fn restart_session(&self, fx: &mut Effects, now: Now, id: &MemberId) {
         if let Some(member) = self.members.get(id) {
             fx.start_session(now, &self.id, id, member.session_timeout);
         }

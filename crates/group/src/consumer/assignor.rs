@@ -4,7 +4,7 @@
 //! places, in arbitrary order. Neither assignor is rack-aware (as in Kafka 4.3); a rack change only triggers a new
 //! target assignment.
 
-mod mixed;
+mod heterogeneous;
 mod range;
 mod uniform;
 
@@ -42,14 +42,14 @@ impl Assignor {
         }
     }
 
-    pub(crate) fn assign(self, group: &Spec) -> BTreeMap<MemberId, Partitions> {
+    pub(crate) fn assign(self, group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
         if group.members.is_empty() {
             return BTreeMap::new();
         }
         match self {
             Self::Range => range::assign(group),
             Self::Uniform if group.homogeneous => uniform::assign(group),
-            Self::Uniform => mixed::assign(group),
+            Self::Uniform => heterogeneous::assign(group),
         }
     }
 }
@@ -61,12 +61,12 @@ pub(crate) struct MemberSpec {
     /// Subscribed topics that exist.
     pub(crate) topics: BTreeSet<TopicId>,
     /// The member's previous target assignment.
-    pub(crate) before: Partitions,
+    pub(crate) previous_target: Partitions,
 }
 
 /// A group, as input to an assignor.
 #[derive(Clone, Debug)]
-pub(crate) struct Spec {
+pub(crate) struct GroupSpec {
     pub(crate) members: BTreeMap<MemberId, MemberSpec>,
     /// Number of partitions of each subscribed topic.
     pub(crate) partitions: BTreeMap<TopicId, u32>,

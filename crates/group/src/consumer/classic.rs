@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use ottla_types::{PartitionIndex, TopicId};
 
-use super::heartbeat::{Aim, Edit, Refused, check_instance, check_room};
-use super::member::{ClassicPart, Current, Held, Member, Partitions, Progress, Subscription};
-use super::partitions::Walk;
+use super::heartbeat::{GroupEditor, Refused, TargetUpdate, check_group_size, check_instance};
+use super::member::{
+    AssignedPartitions, ClassicMetadata, CurrentAssignment, Member, MemberState, Partitions,
+    Subscription,
+};
+use super::partitions::PartitionCursor;
 use super::{Change, ConsumerGroup};
 use crate::api::{GroupError, JoinGroup, SyncGroup};
 use crate::classic::ClassicGroup;
@@ -20,16 +23,16 @@ use crate::names::{Epoch, GroupId, InstanceId, MemberId, Now};
 use crate::state::State;
 use crate::subscription::CONSUMER;
 use crate::timers::{Timer, TimerKey};
-use crate::topics::{KnownTopics, Topics};
+use crate::topics::{TopicMetadata, Topics};
 
 /// A validated JoinGroup request from a classic member.
 #[derive(Debug)]
 pub(crate) struct ClassicJoin {
     pub(crate) member: MemberId,
-    pub(crate) wishes: Subscription,
+    pub(crate) subscription: Subscription,
     pub(crate) owned: Vec<(TopicId, Vec<PartitionIndex>)>,
     /// Whether the member replaces an earlier member with the same instance id.
-    pub(crate) replaces: bool,
+    pub(crate) replaces_static_member: bool,
     /// Whether no member uses the consumer protocol after this join.
     pub(crate) downgrades: bool,
 }
@@ -37,12 +40,13 @@ pub(crate) struct ClassicJoin {
 impl ConsumerGroup {
     /// Whether the group can be downgraded to a classic group once the members in `leaving` are removed. All other
     /// members must use the classic protocol.
-    pub(crate) fn may_be_classic(&self, config: &GroupConfig, gone: &BTreeSet<MemberId>) -> bool {
-        let mut rest = self.members.iter().filter(|(id, _)| !gone.contains(*id));
-        let left = self.members.len() - gone.iter().filter(|id| self.member(id).is_some()).count();
+    pub(crate) fn can_downgrade(&self, config: &GroupConfig, leaving: &BTreeSet<MemberId>) -> bool {
+        let mut rest = self.members.iter().filter(|(id, _)| !leaving.contains(*id));
+        let remaining =
+            self.members.len() - leaving.iter().filter(|id| self.member(id).is_some()).count();
         config.consumer_migration.downgrades()
-            && 0 < left
-            && left <= config.group_size_max
+            && 0 < remaining
+            && remaining <= config.group_size_max
             && rest.all(|(_, member)| member.subscription.classic.is_some())
     }
 
@@ -58,26 +62,31 @@ impl ConsumerGroup {
         id: &MemberId,
     ) -> Result<ClassicJoin, GroupError> {
         let instance = request.instance.as_ref();
-        let holder = instance.and_then(|instance| self.holder(instance));
+        let holder = instance.and_then(|instance| self.static_member(instance));
         if let Some(instance) = instance.filter(|_| !request.member.is_empty()) {
-            check_instance(self, instance, id).map_err(|refused| refused.error)?;
+            check_instance(self, instance, id).map_err(|rejected| rejected.error)?;
         }
         let (_, metadata) =
             request.protocols.first().ok_or(GroupError::InconsistentGroupProtocol)?;
         // Kafka 4.3 returns this error for malformed metadata; later versions return `INCONSISTENT_GROUP_PROTOCOL`.
-        let said = embedded::subscription(metadata).ok_or(GroupError::UnknownServerError)?;
+        let consumer_subscription =
+            embedded::subscription(metadata).ok_or(GroupError::UnknownServerError)?;
         let before = holder.map(|(_, member)| member).or_else(|| self.member(id));
-        let speaks_consumer = |member: &Member| member.subscription.classic.is_none();
+        let uses_consumer_protocol = |member: &Member| member.subscription.classic.is_none();
         let downgrades = holder.is_some_and(|(holder, member)| {
             let replaced = BTreeSet::from([holder.clone()]);
             let fits = self.members.len() <= config.group_size_max;
-            speaks_consumer(member) && fits && self.others_are_classic(config, &replaced)
+            uses_consumer_protocol(member) && fits && self.others_are_classic(config, &replaced)
         });
         Ok(ClassicJoin {
             member: id.clone(),
-            wishes: wishes(before.map(|member| &*member.subscription), request, &said),
-            owned: ids(&said.owned, topics),
-            replaces: request.member.is_empty() && holder.is_some(),
+            subscription: subscription_from_join(
+                before.map(|member| &*member.subscription),
+                request,
+                &consumer_subscription,
+            ),
+            owned: to_topic_ids(&consumer_subscription.owned, topics),
+            replaces_static_member: request.member.is_empty() && holder.is_some(),
             downgrades,
         })
     }
@@ -92,22 +101,25 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// Fails if the group is full, or if the client has no assignor in common with the classic members.
-    pub(crate) fn check_classic_newcomer(
+    pub(crate) fn check_classic_admission(
         &self,
         config: &GroupConfig,
         request: &JoinGroup,
         id: &MemberId,
     ) -> Result<(), GroupError> {
-        check_room(self, config, id, request.instance.as_ref()).map_err(|refused| refused.error)?;
-        let classic: Vec<&ClassicPart> = self
+        check_group_size(self, config, id, request.instance.as_ref())
+            .map_err(|rejected| rejected.error)?;
+        let classic: Vec<&ClassicMetadata> = self
             .members
             .values()
             .filter_map(|member| member.subscription.classic.as_ref())
             .collect();
-        let has =
-            |part: &ClassicPart, name: &str| part.protocols.iter().any(|(own, _)| own == name);
+        let supports = |classic_metadata: &ClassicMetadata, name: &str| {
+            classic_metadata.protocols.iter().any(|(supported, _)| supported == name)
+        };
         let mut names = request.protocols.iter().map(|(name, _)| name);
-        let common = names.any(|name| classic.iter().all(|part| has(part, name)));
+        let common = names
+            .any(|name| classic.iter().all(|classic_metadata| supports(classic_metadata, name)));
         if &*request.protocol_type == CONSUMER && common {
             Ok(())
         } else {
@@ -121,16 +133,17 @@ impl ConsumerGroup {
         id: &MemberId,
         instance: Option<&InstanceId>,
         generation: Option<ottla_types::Generation>,
-    ) -> Result<(&Member, &ClassicPart), GroupError> {
+    ) -> Result<(&Member, &ClassicMetadata), GroupError> {
         if let Some(instance) = instance {
-            check_instance(self, instance, id).map_err(|refused| refused.error)?;
+            check_instance(self, instance, id).map_err(|rejected| rejected.error)?;
         }
         let member = self.member(id).ok_or(GroupError::UnknownMemberId)?;
-        let part = member.subscription.classic.as_ref().ok_or(GroupError::UnknownMemberId)?;
+        let classic_metadata =
+            member.subscription.classic.as_ref().ok_or(GroupError::UnknownMemberId)?;
         if generation.map(ottla_types::Generation::to_wire) != Some(member.current.epoch.0) {
             return Err(GroupError::IllegalGeneration);
         }
-        Ok((member, part))
+        Ok((member, classic_metadata))
     }
 
     /// Handles a heartbeat from a classic member.
@@ -144,19 +157,20 @@ impl ConsumerGroup {
         request: &crate::api::Heartbeat,
     ) -> Result<(), GroupError> {
         let id = &request.member;
-        let (member, part) =
+        let (member, classic_metadata) =
             self.classic_member(id, request.instance.as_ref(), request.generation)?;
-        fx.start_session(now, &self.id, id, millis(part.session_timeout_ms));
+        fx.start_session(now, &self.id, id, from_millis(classic_metadata.session_timeout_ms));
         let current = &member.current;
         // Kafka compares only with the assignment epoch. But if all members are classic, none of them would trigger a
         // new target assignment, and a departed member's partitions would stay unassigned.
         let all_are_classic = || self.members().all(|(_, m)| m.subscription.classic.is_some());
         let rejoin = current.epoch < self.target_epoch
             || current.epoch < self.epoch && all_are_classic()
-            || current.progress == Progress::Unrevoked
-            || current.progress == Progress::Unreleased && !self.waits_for_others(id, current);
+            || current.state == MemberState::Unrevoked
+            || current.state == MemberState::Unreleased
+                && !self.has_unreleased_partitions(id, current);
         if rejoin {
-            self.expect_join(fx, now, id, member);
+            self.schedule_join_timeout(fx, now, id, member);
             return Err(GroupError::RebalanceInProgress);
         }
         Ok(())
@@ -174,42 +188,43 @@ impl ConsumerGroup {
         request: &SyncGroup,
     ) -> Result<bytes::Bytes, GroupError> {
         let id = &request.member;
-        let (member, part) =
+        let (member, classic_metadata) =
             self.classic_member(id, request.instance.as_ref(), request.generation)?;
-        let chosen = part.protocols.first();
-        let other_type = request.protocol_type.as_ref().is_some_and(|own| &**own != CONSUMER);
-        let other_name = request
+        let chosen = classic_metadata.protocols.first();
+        let type_mismatch =
+            request.protocol_type.as_ref().is_some_and(|requested| &**requested != CONSUMER);
+        let name_mismatch = request
             .protocol_name
             .as_ref()
-            .is_some_and(|own| chosen.is_none_or(|(name, _)| **name != **own));
-        if other_type || other_name {
+            .is_some_and(|requested| chosen.is_none_or(|(name, _)| **name != **requested));
+        if type_mismatch || name_mismatch {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         let current = &member.current;
-        if current.epoch < self.target_epoch && current.progress != Progress::Unrevoked {
-            self.expect_join(fx, now, id, member);
+        if current.epoch < self.target_epoch && current.state != MemberState::Unrevoked {
+            self.schedule_join_timeout(fx, now, id, member);
             return Err(GroupError::RebalanceInProgress);
         }
         fx.timers.cancel(&TimerKey::MemberSync(self.id.clone(), id.clone()));
-        fx.start_session(now, &self.id, id, millis(part.session_timeout_ms));
+        fx.start_session(now, &self.id, id, from_millis(classic_metadata.session_timeout_ms));
         let metadata = chosen.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
-        let has = current.assigned.iter().map(|(topic, held)| (*topic, held.keys()));
-        Ok(embedded::write_assignment(&named(has, topics), &metadata))
+        let assigned = current.assigned.iter().map(|(topic, held)| (*topic, held.keys()));
+        Ok(embedded::write_assignment(&to_topic_names(assigned, topics), &metadata))
     }
 
-    fn waits_for_others(&self, id: &MemberId, current: &Current) -> bool {
+    fn has_unreleased_partitions(&self, id: &MemberId, current: &CurrentAssignment) -> bool {
         let target = self.targets.get(id);
         target.iter().flat_map(|target| target.iter()).any(|(topic, partitions)| {
-            let mut own = Walk::over(current.assigned.get(topic));
-            let mut held = Walk::over(self.held.get(topic));
-            partitions.iter().any(|index| !own.comes_to(index) && held.comes_to(index))
+            let mut assigned = PartitionCursor::new(current.assigned.get(topic));
+            let mut held = PartitionCursor::new(self.partition_epochs.get(topic));
+            partitions.iter().any(|index| !assigned.seek(index) && held.seek(index))
         })
     }
 
     /// Starts the timer within which the member must rejoin, unless it is already running.
-    fn expect_join(&self, fx: &mut Effects, now: Now, id: &MemberId, member: &Member) {
+    fn schedule_join_timeout(&self, fx: &mut Effects, now: Now, id: &MemberId, member: &Member) {
         if !fx.timers.is_set(&TimerKey::MemberJoin(self.id.clone(), id.clone())) {
-            let at = now.mono.after(millis(member.subscription.rebalance_timeout_ms));
+            let at = now.mono.after(from_millis(member.subscription.rebalance_timeout_ms));
             fx.timers.schedule(at, Timer::MemberJoin(self.id.clone(), id.clone()));
         }
     }
@@ -222,26 +237,36 @@ impl ConsumerGroup {
     ) -> Vec<TopicPartitions> {
         let target = self.targets.get(id);
         let all = target.iter().flat_map(|target| target.iter());
-        named(all.map(|(topic, partitions)| (*topic, partitions.iter())), topics)
+        to_topic_names(all.map(|(topic, partitions)| (*topic, partitions.iter())), topics)
     }
 }
 
-impl Edit<'_> {
+impl GroupEditor<'_> {
     /// Applies a validated join and returns the member epoch.
     pub(crate) fn join_classic(
         &mut self,
         fx: &mut Effects,
-        topics: &mut KnownTopics,
+        topics: &mut TopicMetadata,
         now: Now,
         join: ClassicJoin,
     ) -> Epoch {
         let id = &join.member;
-        if let Some(instance) = join.wishes.instance.clone().filter(|_| join.replaces) {
+        if let Some(instance) =
+            join.subscription.instance.clone().filter(|_| join.replaces_static_member)
+        {
             self.replace_static(fx, &instance, id);
         }
-        let rebalance_timeout = millis(join.wishes.rebalance_timeout_ms);
-        let aim = if join.downgrades { Aim::Keep } else { Aim::Renew };
-        let (_, next) = self.settle(fx, topics, now, id, (join.wishes, aim), Some(&join.owned));
+        let rebalance_timeout = from_millis(join.subscription.rebalance_timeout_ms);
+        let target_update =
+            if join.downgrades { TargetUpdate::Keep } else { TargetUpdate::Recompute };
+        let (_, next) = self.update_member(
+            fx,
+            topics,
+            now,
+            id,
+            (join.subscription, target_update),
+            Some(&join.owned),
+        );
         fx.timers.cancel(&TimerKey::MemberJoin(self.group.id.clone(), id.clone()));
         let at = now.mono.after(rebalance_timeout);
         fx.timers.schedule(at, Timer::MemberSync(self.group.id.clone(), id.clone()));
@@ -249,27 +274,27 @@ impl Edit<'_> {
     }
 
     /// Imports the members of a classic group, with their assignments.
-    pub(crate) fn take_over(
+    pub(crate) fn import_classic_members(
         &mut self,
         fx: &mut Effects,
-        topics: &mut KnownTopics,
+        topics: &mut TopicMetadata,
         now: Now,
-        classic: &Converted,
+        classic: &ConvertedGroup,
     ) {
-        let Converted { epoch, members, .. } = classic;
+        let ConvertedGroup { epoch, members, .. } = classic;
         for member in members {
             self.apply(member.subscription());
         }
-        let hash = topics.group_hash(self.group.wanted.keys());
+        let hash = topics.group_hash(self.group.subscribed_topics.keys());
         self.apply(Change::Epoch(*epoch, hash));
         for member in members {
-            self.apply(Change::Target(member.id.clone(), Some(member.has.clone())));
+            self.apply(Change::Target(member.id.clone(), Some(member.assignment.clone())));
         }
         self.apply(Change::TargetEpoch(Some((*epoch, 0))));
         for member in members {
             self.apply(member.current(*epoch));
-            let known = self.group.member(&member.id);
-            let timeout = known.map(|member| session_of(fx, self.group, member));
+            let imported = self.group.member(&member.id);
+            let timeout = imported.map(|member| member_session_timeout(fx, self.group, member));
             fx.start_session(now, &self.group.id, &member.id, timeout.unwrap_or_default());
         }
     }
@@ -277,31 +302,31 @@ impl Edit<'_> {
     /// Completes a rebalance that the classic group had started, by triggering a new target assignment. The join that
     /// upgrades the group usually does this already, except when a static member rejoins with the same subscription. In
     /// that case Kafka leaves the partitions of removed members unassigned.
-    pub(crate) fn go_on(
+    pub(crate) fn resume_classic_rebalance(
         &mut self,
         fx: &mut Effects,
-        topics: &mut KnownTopics,
+        topics: &mut TopicMetadata,
         now: Now,
-        classic: &Converted,
+        classic: &ConvertedGroup,
     ) {
         if classic.rebalancing && self.group.epoch == classic.epoch {
-            self.look_at_topics(fx, topics, now, true);
+            self.refresh_topic_metadata(fx, topics, now, true);
         }
     }
 }
 
 /// The members of a classic group, converted for import into a consumer group.
 #[derive(Debug)]
-pub(crate) struct Converted {
+pub(crate) struct ConvertedGroup {
     epoch: Epoch,
     /// Whether a member has joined or left since the assignments were computed.
     rebalancing: bool,
-    members: Vec<Convert>,
+    members: Vec<ConvertedMember>,
 }
 
-impl Converted {
+impl ConvertedGroup {
     /// Builds a preview of the resulting consumer group, to validate the join that triggers the upgrade.
-    pub(crate) fn rehearsed(&self, id: &GroupId) -> ConsumerGroup {
+    pub(crate) fn preview(&self, id: &GroupId) -> ConsumerGroup {
         let mut group = ConsumerGroup::new(id.clone());
         for member in &self.members {
             group.apply(member.subscription());
@@ -312,24 +337,25 @@ impl Converted {
 }
 
 #[derive(Debug)]
-struct Convert {
+struct ConvertedMember {
     id: MemberId,
-    wishes: Subscription,
-    has: Partitions,
+    subscription: Subscription,
+    assignment: Partitions,
 }
 
-impl Convert {
+impl ConvertedMember {
     fn subscription(&self) -> Change {
-        Change::Subscription(self.id.clone(), Some(self.wishes.clone()))
+        Change::Subscription(self.id.clone(), Some(self.subscription.clone()))
     }
 
     fn current(&self, epoch: Epoch) -> Change {
-        let mut assigned = Held::new();
-        for (topic, partitions) in &self.has {
+        let mut assigned = AssignedPartitions::new();
+        for (topic, partitions) in &self.assignment {
             assigned.insert(*topic, partitions.iter().map(|index| (index, epoch)).collect());
         }
-        let (progress, revoking) = (Progress::Stable, Held::new());
-        let current = Current { epoch, previous: epoch, progress, assigned, revoking };
+        let (progress, revoking) = (MemberState::Stable, AssignedPartitions::new());
+        let current =
+            CurrentAssignment { epoch, previous_epoch: epoch, state: progress, assigned, revoking };
         Change::Current(self.id.clone(), Some(current))
     }
 }
@@ -342,111 +368,128 @@ pub(crate) fn convert(
     classic: &ClassicGroup,
     config: &GroupConfig,
     topics: &dyn Topics,
-) -> Result<Converted, Refused> {
-    let cannot = |why: &str| {
-        let text =
-            format!("Cannot upgrade classic group {} to consumer group because {why}.", classic.id);
+) -> Result<ConvertedGroup, Refused> {
+    let upgrade_error = |reason: &str| {
+        let text = format!(
+            "Cannot upgrade classic group {} to consumer group because {reason}.",
+            classic.id
+        );
         Refused::new(GroupError::GroupIdNotFound, text)
     };
     if !config.consumer_migration.upgrades() {
-        return Err(cannot("online upgrade is disabled"));
+        return Err(upgrade_error("online upgrade is disabled"));
     }
-    if !classic.is_of_consumers() {
-        return Err(cannot("the group does not use the consumer embedded protocol"));
+    if !classic.uses_consumer_protocol_type() {
+        return Err(upgrade_error("the group does not use the consumer embedded protocol"));
     }
     if config.consumer_group_size_max < classic.members().len() {
-        return Err(cannot("the group size exceeds the consumer group maximum size"));
+        return Err(upgrade_error("the group size exceeds the consumer group maximum size"));
     }
-    let malformed = || cannot("the embedded consumer protocol is malformed");
-    let mut all = Vec::with_capacity(classic.members().len());
+    let malformed = || upgrade_error("the embedded consumer protocol is malformed");
+    let mut converted_members = Vec::with_capacity(classic.members().len());
     for member in classic.members() {
         // A member that has never synced has no assignment.
-        let given = match member.assignment.is_empty() {
+        let consumer_assignment = match member.assignment.is_empty() {
             true => embedded::ConsumerAssignment::default(),
             false => embedded::assignment(&member.assignment).ok_or_else(malformed)?,
         };
-        if given.has_user_data {
-            let why = "an unsupported custom assignor is in use. Please refer to the documentation \
+        if consumer_assignment.has_user_data {
+            let reason = "an unsupported custom assignor is in use. Please refer to the documentation \
                        or switch to a default assignor before re-attempting the upgrade";
-            return Err(cannot(why));
+            return Err(upgrade_error(reason));
         }
         let metadata = match &classic.protocol_name {
             Some(name) => member.metadata(Some(name)),
             // The group is still in its first rebalance, so no protocol has been selected yet.
             None => member.protocols.first().map(|(_, m)| m.clone()).unwrap_or_default(),
         };
-        let said = embedded::subscription(&metadata).ok_or_else(malformed)?;
-        let mut has = Partitions::new();
-        for (topic, partitions) in ids(&given.partitions, topics) {
-            has.entry(topic).or_default().extend(partitions);
+        let consumer_subscription = embedded::subscription(&metadata).ok_or_else(malformed)?;
+        let mut assignment = Partitions::new();
+        for (topic, partitions) in to_topic_ids(&consumer_assignment.partitions, topics) {
+            assignment.entry(topic).or_default().extend(partitions);
         }
         let protocols = member.protocols.iter().map(|(name, m)| (name.to_string(), m.clone()));
-        let wishes = Subscription {
+        let member_subscription = Subscription {
             instance: member.instance.clone(),
-            rack: said.rack,
+            rack: consumer_subscription.rack,
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
-            topics: said.topics.into_iter().collect(),
+            topics: consumer_subscription.topics.into_iter().collect(),
             rebalance_timeout_ms: to_millis(member.rebalance_timeout),
-            classic: Some(ClassicPart {
+            classic: Some(ClassicMetadata {
                 session_timeout_ms: to_millis(member.session_timeout),
                 protocols: protocols.collect(),
             }),
             ..Subscription::default()
         };
-        has.retain(|_, partitions| !partitions.is_empty());
-        all.push(Convert { id: member.id.clone(), wishes, has });
+        assignment.retain(|_, partitions| !partitions.is_empty());
+        converted_members.push(ConvertedMember {
+            id: member.id.clone(),
+            subscription: member_subscription,
+            assignment,
+        });
     }
     let epoch = Epoch(classic.generation.to_wire());
-    Ok(Converted { epoch, rebalancing: !matches!(classic.state(), State::Stable), members: all })
+    Ok(ConvertedGroup {
+        epoch,
+        rebalancing: !matches!(classic.state(), State::Stable),
+        members: converted_members,
+    })
 }
 
 /// The session timeout of a member.
-pub(crate) fn session_of(fx: &Effects, group: &ConsumerGroup, member: &Member) -> Duration {
+pub(crate) fn member_session_timeout(
+    fx: &Effects,
+    group: &ConsumerGroup,
+    member: &Member,
+) -> Duration {
     match &member.subscription.classic {
-        Some(classic) => millis(classic.session_timeout_ms),
+        Some(classic) => from_millis(classic.session_timeout_ms),
         None => fx.config.consumer_session_timeout(&group.id),
     }
 }
 
-fn wishes(
+fn subscription_from_join(
     before: Option<&Subscription>,
     request: &JoinGroup,
-    said: &ConsumerSubscription,
+    consumer_subscription: &ConsumerSubscription,
 ) -> Subscription {
     let before = before.cloned().unwrap_or_default();
     let protocols = request.protocols.iter().map(|(name, m)| (name.to_string(), m.clone()));
     Subscription {
         instance: request.instance.clone().or(before.instance),
-        rack: said.rack.clone().or(before.rack),
+        rack: consumer_subscription.rack.clone().or(before.rack),
         client_id: request.client_id.clone(),
         client_host: request.client_host.clone(),
-        topics: said.topics.iter().cloned().collect(),
+        topics: consumer_subscription.topics.iter().cloned().collect(),
         regex: Some(Arc::from("")),
         rebalance_timeout_ms: to_millis(request.rebalance_timeout),
         assignor: before.assignor,
-        classic: Some(ClassicPart {
+        classic: Some(ClassicMetadata {
             session_timeout_ms: to_millis(request.session_timeout),
             protocols: protocols.collect(),
         }),
     }
 }
 
-fn ids(all: &[TopicPartitions], topics: &dyn Topics) -> Vec<(TopicId, Vec<PartitionIndex>)> {
-    let known = |(topic, partitions): &TopicPartitions| {
+fn to_topic_ids(
+    all: &[TopicPartitions],
+    topics: &dyn Topics,
+) -> Vec<(TopicId, Vec<PartitionIndex>)> {
+    let resolve = |(topic, partitions): &TopicPartitions| {
         topics.find(topic).map(|info| (info.id, partitions.clone()))
     };
-    all.iter().filter_map(known).collect()
+    all.iter().filter_map(resolve).collect()
 }
 
-fn named<P: Iterator<Item = PartitionIndex>>(
+fn to_topic_names<P: Iterator<Item = PartitionIndex>>(
     all: impl Iterator<Item = (TopicId, P)>,
     topics: &dyn Topics,
 ) -> Vec<TopicPartitions> {
     all.filter_map(|(id, partitions)| Some((topics.name_of(id)?, partitions.collect()))).collect()
 }
 
-fn millis(raw: i32) -> Duration {
+fn from_millis(raw: i32) -> Duration {
     Duration::from_millis(u64::try_from(raw).unwrap_or(0))
 }
 

@@ -28,16 +28,21 @@ impl ConsumerGroup {
             assignor,
             members: self
                 .members()
-                .map(|(id, member)| self.member_of(id, member, topics))
+                .map(|(id, member)| self.describe_member(id, member, topics))
                 .collect(),
         }
     }
 
-    fn member_of(&self, id: &MemberId, member: &Member, topics: &dyn Topics) -> ConsumerMember {
+    fn describe_member(
+        &self,
+        id: &MemberId,
+        member: &Member,
+        topics: &dyn Topics,
+    ) -> ConsumerMember {
         // The member still owns partitions that are pending revocation.
-        let mut has = Partitions::new();
+        let mut owned = Partitions::new();
         for (topic, held) in member.current.assigned.iter().chain(&member.current.revoking) {
-            has.entry(*topic).or_default().extend(held.keys());
+            owned.entry(*topic).or_default().extend(held.keys());
         }
         let subscription = &member.subscription;
         ConsumerMember {
@@ -49,8 +54,12 @@ impl ConsumerGroup {
             client_host: subscription.client_host.clone(),
             topics: subscription.topics.iter().cloned().collect(),
             regex: subscription.regex.as_deref().map(str::to_owned),
-            assignment: named(&has, topics),
-            target: self.targets.get(id).map(|target| named(target, topics)).unwrap_or_default(),
+            assignment: to_named_assignment(&owned, topics),
+            target: self
+                .targets
+                .get(id)
+                .map(|target| to_named_assignment(target, topics))
+                .unwrap_or_default(),
             is_classic: subscription.classic.is_some(),
         }
     }
@@ -81,13 +90,13 @@ impl ConsumerGroup {
             // An older epoch is valid for partitions that the member has owned since then.
             std::cmp::Ordering::Less => {
                 let since = |topic: TopicId, index: PartitionIndex| {
-                    member.current.held_since(topic, index).filter(|since| *since <= epoch)
+                    member.current.assignment_epoch(topic, index).filter(|since| *since <= epoch)
                 };
-                let fine = commit.topics.iter().all(|topic| {
+                let valid = commit.topics.iter().all(|topic| {
                     let all = &topic.partitions;
                     all.iter().all(|part| since(topic.topic_id, part.partition).is_some())
                 });
-                if fine { Ok(()) } else { Err(stale) }
+                if valid { Ok(()) } else { Err(stale) }
             }
         }
     }
@@ -110,7 +119,7 @@ impl ConsumerGroup {
     }
 }
 
-fn named(partitions: &Partitions, topics: &dyn Topics) -> Vec<ConsumerAssignment> {
+fn to_named_assignment(partitions: &Partitions, topics: &dyn Topics) -> Vec<ConsumerAssignment> {
     let mut all = BTreeMap::new();
     for (id, partitions) in partitions {
         if let Some(topic) = topics.name_of(*id) {

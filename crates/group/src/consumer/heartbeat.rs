@@ -1,6 +1,6 @@
 //! ConsumerGroupHeartbeat: a member joins, stays, or leaves.
 //!
-//! [`check_beat`] performs all validation up front, so applying the heartbeat cannot fail.
+//! [`check_heartbeat`] performs all validation up front, so applying the heartbeat cannot fail.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ottla_types::{PartitionIndex, TopicId};
 
-use super::classic::session_of;
-use super::current::Step;
-use super::member::{Current, Held, Member, Progress, Subscription};
+use super::classic::member_session_timeout;
+use super::member::{AssignedPartitions, CurrentAssignment, Member, MemberState, Subscription};
+use super::reconcile::Reconciliation;
 use super::{Change, ConsumerGroup, records, regex};
 use crate::api::{
     Beat, ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, GroupError, Record, TopicView,
@@ -20,10 +20,10 @@ use crate::effects::Effects;
 use crate::journal::Op;
 use crate::names::{Epoch, InstanceId, MemberId, Now};
 use crate::timers::{Timer, TimerKey};
-use crate::topics::KnownTopics;
+use crate::topics::TopicMetadata;
 
 /// How long a topic metadata refresh stays valid if no change is reported: `i32::MAX` milliseconds, as in Kafka.
-const FRESH_FOR: Duration = Duration::from_millis(2_147_483_647);
+const METADATA_REFRESH_INTERVAL: Duration = Duration::from_millis(2_147_483_647);
 
 /// The error code and error message of a rejected request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,29 +47,30 @@ impl From<GroupError> for Refused {
 }
 
 /// Validates a heartbeat against the group. A nonexistent group is passed as an empty group.
-pub(crate) fn check_beat(
+pub(crate) fn check_heartbeat(
     group: &ConsumerGroup,
     config: &GroupConfig,
-    beat: &ConsumerGroupHeartbeat,
+    heartbeat: &ConsumerGroupHeartbeat,
 ) -> Result<(), Refused> {
-    match beat.beat {
-        Beat::Leave | Beat::LeaveForNow => return check_leave(group, beat),
+    match heartbeat.beat {
+        Beat::Leave | Beat::LeaveForNow => return check_leave(group, heartbeat),
         Beat::Join | Beat::Stay(_) => {}
     }
-    check_room(group, config, &beat.member, beat.instance.as_ref())?;
-    let member = check_member(group, beat)?;
-    let unknown = member.is_some_and(|member| member.current.progress == Progress::Unknown);
-    if unknown && beat.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
+    check_group_size(group, config, &heartbeat.member, heartbeat.instance.as_ref())?;
+    let member = check_member(group, heartbeat)?;
+    let is_unknown_state =
+        member.is_some_and(|member| member.current.state == MemberState::Unknown);
+    if is_unknown_state && heartbeat.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
         let text = "The consumer group member is in a unknown state. The member must abandon all \
                     its partitions and rejoin.";
         return Err(Refused::new(GroupError::FencedMemberEpoch, text));
     }
     let before = member.and_then(|member| member.subscription.regex.as_deref()).unwrap_or("");
-    match beat.regex.as_deref() {
+    match heartbeat.regex.as_deref() {
         Some(new) if new != before && !new.is_empty() && !group.regexes.contains_key(new) => {
-            regex::compile(new).map(drop).map_err(|why| {
+            regex::compile(new).map(drop).map_err(|reason| {
                 let text = format!(
-                    "SubscribedTopicRegex `{new}` is not a valid regular expression: {why}."
+                    "SubscribedTopicRegex `{new}` is not a valid regular expression: {reason}."
                 );
                 Refused::new(GroupError::InvalidRegularExpression, text)
             })
@@ -79,13 +80,13 @@ pub(crate) fn check_beat(
 }
 
 /// Rejects a new member if the group is full.
-pub(super) fn check_room(
+pub(super) fn check_group_size(
     group: &ConsumerGroup,
     config: &GroupConfig,
     id: &MemberId,
     instance: Option<&InstanceId>,
 ) -> Result<(), Refused> {
-    let known_instance = instance.is_some_and(|instance| group.holder(instance).is_some());
+    let known_instance = instance.is_some_and(|instance| group.static_member(instance).is_some());
     let is_full = config.consumer_group_size_max <= group.members().len();
     if is_full && !known_instance && group.member(id).is_none() {
         let text = format!(
@@ -100,17 +101,17 @@ pub(super) fn check_room(
 /// Finds the existing member that a heartbeat belongs to.
 fn check_member<'a>(
     group: &'a ConsumerGroup,
-    beat: &ConsumerGroupHeartbeat,
+    heartbeat: &ConsumerGroupHeartbeat,
 ) -> Result<Option<&'a Member>, Refused> {
-    let id = &beat.member;
-    match (&beat.instance, beat.beat) {
+    let id = &heartbeat.member;
+    match (&heartbeat.instance, heartbeat.beat) {
         (None, Beat::Join) => Ok(group.member(id)),
         (None, Beat::Stay(epoch)) => {
-            let member = group.member(id).ok_or_else(|| no_member(group, id))?;
-            check_epoch(&member.current, epoch, beat)?;
+            let member = group.member(id).ok_or_else(|| unknown_member_error(group, id))?;
+            check_epoch(&member.current, epoch, heartbeat)?;
             Ok(Some(member))
         }
-        (Some(instance), Beat::Join) => match group.holder(instance) {
+        (Some(instance), Beat::Join) => match group.static_member(instance) {
             None => Ok(group.member(id)),
             Some((holder, member)) => {
                 let classic = member.subscription.classic.is_some();
@@ -126,18 +127,18 @@ fn check_member<'a>(
         },
         (Some(instance), Beat::Stay(epoch)) => {
             let member = check_instance(group, instance, id)?;
-            check_epoch(&member.current, epoch, beat)?;
+            check_epoch(&member.current, epoch, heartbeat)?;
             Ok(Some(member))
         }
         (_, Beat::Leave | Beat::LeaveForNow) => Ok(group.member(id)),
     }
 }
 
-fn check_leave(group: &ConsumerGroup, beat: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
-    match &beat.instance {
-        Some(instance) => check_instance(group, instance, &beat.member).map(drop),
-        None if group.member(&beat.member).is_some() => Ok(()),
-        None => Err(no_member(group, &beat.member)),
+fn check_leave(group: &ConsumerGroup, heartbeat: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
+    match &heartbeat.instance {
+        Some(instance) => check_instance(group, instance, &heartbeat.member).map(drop),
+        None if group.member(&heartbeat.member).is_some() => Ok(()),
+        None => Err(unknown_member_error(group, &heartbeat.member)),
     }
 }
 
@@ -146,7 +147,7 @@ pub(super) fn check_instance<'a>(
     instance: &InstanceId,
     id: &MemberId,
 ) -> Result<&'a Member, Refused> {
-    let Some((holder, member)) = group.holder(instance) else {
+    let Some((holder, member)) = group.static_member(instance) else {
         let text = format!("Instance id {instance} is unknown.");
         return Err(Refused::new(GroupError::UnknownMemberId, text));
     };
@@ -159,7 +160,7 @@ pub(super) fn check_instance<'a>(
     Ok(member)
 }
 
-fn no_member(group: &ConsumerGroup, id: &MemberId) -> Refused {
+fn unknown_member_error(group: &ConsumerGroup, id: &MemberId) -> Refused {
     let text = format!("Member {id} is not a member of group {}.", group.id);
     Refused::new(GroupError::UnknownMemberId, text)
 }
@@ -167,31 +168,31 @@ fn no_member(group: &ConsumerGroup, id: &MemberId) -> Refused {
 /// Validates the member epoch. The previous epoch is accepted, since the last response may have been lost, but only if
 /// the member owns a subset of its assigned partitions.
 fn check_epoch(
-    current: &Current,
+    current: &CurrentAssignment,
     epoch: Epoch,
-    beat: &ConsumerGroupHeartbeat,
+    heartbeat: &ConsumerGroupHeartbeat,
 ) -> Result<(), Refused> {
-    let known = current.epoch;
-    let word = match epoch.cmp(&known) {
+    let current_epoch = current.epoch;
+    let comparison = match epoch.cmp(&current_epoch) {
         std::cmp::Ordering::Equal => return Ok(()),
         std::cmp::Ordering::Greater => "greater",
         std::cmp::Ordering::Less => {
-            let owned = beat.owned.as_ref();
+            let owned = heartbeat.owned.as_ref();
             let subset = owned.is_some_and(|owned| is_subset(owned, &current.assigned));
-            if epoch == current.previous && subset {
+            if epoch == current.previous_epoch && subset {
                 return Ok(());
             }
             "smaller"
         }
     };
     let text = format!(
-        "The consumer group member has a {word} member epoch ({epoch}) than the one known by the \
-         group coordinator ({known}). The member must abandon all its partitions and rejoin."
+        "The consumer group member has a {comparison} member epoch ({epoch}) than the one known by the \
+         group coordinator ({current_epoch}). The member must abandon all its partitions and rejoin."
     );
     Err(Refused::new(GroupError::FencedMemberEpoch, text))
 }
 
-fn is_subset(owned: &[(TopicId, Vec<PartitionIndex>)], held: &Held) -> bool {
+fn is_subset(owned: &[(TopicId, Vec<PartitionIndex>)], held: &AssignedPartitions) -> bool {
     owned.iter().all(|(topic, partitions)| {
         let held = held.get(topic);
         held.is_some_and(|held| partitions.iter().all(|index| held.contains(*index)))
@@ -200,15 +201,15 @@ fn is_subset(owned: &[(TopicId, Vec<PartitionIndex>)], held: &Held) -> bool {
 
 /// Whether a heartbeat may change the target assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Aim {
+pub(super) enum TargetUpdate {
     /// Compute a new target assignment if needed.
-    Renew,
+    Recompute,
     /// Keep the target assignment, because the group is about to be downgraded.
     Keep,
 }
 
 /// Mutates a group and collects the resulting records and undo operations.
-pub(crate) struct Edit<'a> {
+pub(crate) struct GroupEditor<'a> {
     pub(crate) group: &'a mut ConsumerGroup,
     pub(crate) records: Vec<Record>,
     pub(crate) ops: Vec<Op>,
@@ -216,7 +217,7 @@ pub(crate) struct Edit<'a> {
     pub(crate) view: TopicView,
 }
 
-impl<'a> Edit<'a> {
+impl<'a> GroupEditor<'a> {
     pub(crate) fn new(group: &'a mut ConsumerGroup) -> Self {
         Self { group, records: Vec::new(), ops: Vec::new(), view: TopicView::default() }
     }
@@ -229,87 +230,95 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Applies a heartbeat that [`check_beat`] has accepted.
-    pub(crate) fn beat(
+    /// Applies a heartbeat that [`check_heartbeat`] has accepted.
+    pub(crate) fn handle_heartbeat(
         &mut self,
         fx: &mut Effects,
-        topics: &mut KnownTopics,
+        topics: &mut TopicMetadata,
         now: Now,
-        beat: &ConsumerGroupHeartbeat,
+        heartbeat: &ConsumerGroupHeartbeat,
     ) -> ConsumerGroupHeartbeatResponse {
-        let left = |epoch| ConsumerGroupHeartbeatResponse {
-            member: beat.member.clone(),
+        let leave_response = |epoch| ConsumerGroupHeartbeatResponse {
+            member: heartbeat.member.clone(),
             epoch,
             interval: None,
             assignment: None,
         };
-        match beat.beat {
+        match heartbeat.beat {
             // The shard removes the member, because that may downgrade the group to a classic group.
-            Beat::Leave => left(Epoch::LEFT),
+            Beat::Leave => leave_response(Epoch::LEFT),
             Beat::LeaveForNow => {
-                if let Some(member) = self.group.member(&beat.member) {
-                    let away = member.current.away();
-                    self.apply(Change::Current(beat.member.clone(), Some(away)));
+                if let Some(member) = self.group.member(&heartbeat.member) {
+                    let away = member.current.temporarily_left();
+                    self.apply(Change::Current(heartbeat.member.clone(), Some(away)));
                 }
-                left(Epoch::AWAY)
+                leave_response(Epoch::AWAY)
             }
-            Beat::Join | Beat::Stay(_) => self.stay(fx, topics, now, beat),
+            Beat::Join | Beat::Stay(_) => self.join_or_stay(fx, topics, now, heartbeat),
         }
     }
 
-    fn stay(
+    fn join_or_stay(
         &mut self,
         fx: &mut Effects,
-        topics: &mut KnownTopics,
+        topics: &mut TopicMetadata,
         now: Now,
-        beat: &ConsumerGroupHeartbeat,
+        heartbeat: &ConsumerGroupHeartbeat,
     ) -> ConsumerGroupHeartbeatResponse {
-        let id = &beat.member;
-        let joining = beat.beat == Beat::Join;
-        if joining && let Some(instance) = &beat.instance {
+        let id = &heartbeat.member;
+        let joining = heartbeat.beat == Beat::Join;
+        if joining && let Some(instance) = &heartbeat.instance {
             self.replace_static(fx, instance, id);
         }
         let before = self.group.member(id).cloned().unwrap_or_default();
-        let wishes = updated(&before.subscription, beat);
-        let (before, next) =
-            self.settle(fx, topics, now, id, (wishes, Aim::Renew), beat.owned.as_deref());
-        let full = beat.rebalance_timeout.is_some()
-            && (beat.topics.is_some() || beat.regex.is_some())
-            && beat.owned.is_some();
-        let tell = joining || full || next.assigned != before.current.assigned;
+        let subscription = updated_subscription(&before.subscription, heartbeat);
+        let (before, next) = self.update_member(
+            fx,
+            topics,
+            now,
+            id,
+            (subscription, TargetUpdate::Recompute),
+            heartbeat.owned.as_deref(),
+        );
+        let is_full_request = heartbeat.rebalance_timeout.is_some()
+            && (heartbeat.topics.is_some() || heartbeat.regex.is_some())
+            && heartbeat.owned.is_some();
+        let send_assignment =
+            joining || is_full_request || next.assigned != before.current.assigned;
         ConsumerGroupHeartbeatResponse {
             member: id.clone(),
             epoch: next.epoch,
             interval: Some(fx.config.consumer_heartbeat_interval(&self.group.id)),
-            assignment: tell.then(|| told(&next.assigned)),
+            assignment: send_assignment.then(|| to_response_assignment(&next.assigned)),
         }
     }
 
     /// Stores a member's new subscription and moves the member one step towards its target assignment. Returns the
     /// member's previous state and its new current assignment.
-    pub(super) fn settle(
+    pub(super) fn update_member(
         &mut self,
         fx: &mut Effects,
-        topics: &mut KnownTopics,
+        topics: &mut TopicMetadata,
         now: Now,
         id: &MemberId,
-        (wishes, aim): (Subscription, Aim),
+        (subscription, target_update): (Subscription, TargetUpdate),
         owned: Option<&[(TopicId, Vec<PartitionIndex>)]>,
-    ) -> (Member, Arc<Current>) {
+    ) -> (Member, Arc<CurrentAssignment>) {
         let before = self.group.member(id).cloned().unwrap_or_default();
-        let names_changed = wishes.topics != before.subscription.topics;
-        let (old, new) = (before.subscription.regex().cloned(), wishes.regex().cloned());
-        let regex_changed = wishes.regex.as_deref().unwrap_or("")
+        let names_changed = subscription.topics != before.subscription.topics;
+        let (old, new) = (before.subscription.regex().cloned(), subscription.regex().cloned());
+        let regex_changed = subscription.regex.as_deref().unwrap_or("")
             != before.subscription.regex.as_deref().unwrap_or("");
-        let others = |regex: &Arc<str>| self.group.regexes.get(regex).copied().unwrap_or(0);
-        let last_of_old = old.as_ref().is_some_and(|old| others(old) == 1);
-        let new_to_group = new.as_ref().is_some_and(|new| others(new) == 0);
-        if wishes != *before.subscription || self.group.member(id).is_none() {
-            self.apply(Change::Subscription(id.clone(), Some(wishes)));
+        let subscriber_count =
+            |regex: &Arc<str>| self.group.regexes.get(regex).copied().unwrap_or(0);
+        let is_last_subscriber = old.as_ref().is_some_and(|old| subscriber_count(old) == 1);
+        let new_to_group = new.as_ref().is_some_and(|new| subscriber_count(new) == 0);
+        if subscription != *before.subscription || self.group.member(id).is_none() {
+            self.apply(Change::Subscription(id.clone(), Some(subscription)));
         }
         let mut resolved = false;
         if regex_changed {
-            if let Some(old) = old.clone().filter(|_| last_of_old) {
+            if let Some(old) = old.clone().filter(|_| is_last_subscriber) {
                 self.apply(Change::Regex(old, None));
             }
             resolved = match &new {
@@ -319,15 +328,16 @@ impl<'a> Edit<'a> {
         }
         self.schedule_resolve(fx, topics, now, regex_changed && new_to_group);
         let bump = names_changed || resolved;
-        if bump || self.group.needs_look(now) {
-            self.look_at_topics(fx, topics, now, bump);
+        if bump || self.group.needs_metadata_refresh(now) {
+            self.refresh_topic_metadata(fx, topics, now, bump);
         }
-        if aim == Aim::Renew {
-            self.renew_target(fx, topics, now);
+        if target_update == TargetUpdate::Recompute {
+            self.update_target_assignment(fx, topics, now);
         }
         let changed = names_changed || regex_changed;
         let next = self.reconcile(fx, topics, now, id, changed, owned);
-        let timeout = self.group.member(id).map(|member| session_of(fx, self.group, member));
+        let timeout =
+            self.group.member(id).map(|member| member_session_timeout(fx, self.group, member));
         fx.start_session(now, &self.group.id, id, timeout.unwrap_or_default());
         (before, next)
     }
@@ -339,12 +349,16 @@ impl<'a> Edit<'a> {
         instance: &InstanceId,
         id: &MemberId,
     ) {
-        let Some((holder, member)) = self.group.holder(instance) else { return };
+        let Some((holder, member)) = self.group.static_member(instance) else { return };
         let (holder, member) = (holder.clone(), member.clone());
         let target = self.group.targets.get(&holder).cloned().unwrap_or_default();
         self.remove_member(&holder);
-        forget_timers(fx, self.group, &holder);
-        let current = Current { epoch: Epoch(0), previous: Epoch(0), ..(*member.current).clone() };
+        cancel_member_timers(fx, self.group, &holder);
+        let current = CurrentAssignment {
+            epoch: Epoch(0),
+            previous_epoch: Epoch(0),
+            ..(*member.current).clone()
+        };
         self.apply(Change::Subscription(id.clone(), Some((*member.subscription).clone())));
         self.apply(Change::Target(id.clone(), Some((*target).clone())));
         self.apply(Change::Current(id.clone(), Some(current)));
@@ -360,7 +374,7 @@ impl<'a> Edit<'a> {
     pub(crate) fn fence(
         &mut self,
         fx: &mut Effects,
-        topics: &mut KnownTopics,
+        topics: &mut TopicMetadata,
         ids: &BTreeSet<MemberId>,
     ) {
         let mut regexes = BTreeSet::new();
@@ -368,7 +382,7 @@ impl<'a> Edit<'a> {
             let Some(member) = self.group.member(id) else { continue };
             regexes.extend(member.subscription.regex().cloned());
             self.remove_member(id);
-            forget_timers(fx, self.group, id);
+            cancel_member_timers(fx, self.group, id);
         }
         for regex in regexes {
             if !self.group.regexes.contains_key(&regex) {
@@ -376,30 +390,30 @@ impl<'a> Edit<'a> {
             }
         }
         if !self.records.is_empty() {
-            let hash = topics.group_hash(self.group.wanted.keys());
+            let hash = topics.group_hash(self.group.subscribed_topics.keys());
             self.apply(Change::Epoch(self.group.epoch.next(), hash));
         }
     }
 
-    /// Bumps the group epoch if `bump` is set or the topic metadata hash differs from the stored hash.
-    pub(super) fn look_at_topics(
+    /// Bumps the group epoch if `bump_epoch` is set or the topic metadata hash differs from the stored hash.
+    pub(super) fn refresh_topic_metadata(
         &mut self,
         fx: &mut Effects,
-        topics: &mut KnownTopics,
+        topics: &mut TopicMetadata,
         now: Now,
         bump: bool,
     ) {
-        let hash = topics.group_hash(self.group.wanted.keys());
-        if bump || hash != self.group.hash {
-            self.bump(fx, hash);
+        let hash = topics.group_hash(self.group.subscribed_topics.keys());
+        if bump || hash != self.group.metadata_hash {
+            self.bump_epoch(fx, hash);
         }
-        self.group.note_look(now);
-        if self.group.old_metadata {
-            self.apply(Change::OldMetadata(false));
+        self.group.mark_metadata_refreshed(now);
+        if self.group.has_legacy_metadata {
+            self.apply(Change::LegacyMetadata(false));
         }
     }
 
-    pub(super) fn bump(&mut self, fx: &mut Effects, hash: i64) {
+    pub(super) fn bump_epoch(&mut self, fx: &mut Effects, hash: i64) {
         self.apply(Change::Epoch(self.group.epoch.next(), hash));
         fx.counters.consumer_rebalances += 1;
     }
@@ -407,26 +421,26 @@ impl<'a> Edit<'a> {
     fn reconcile(
         &mut self,
         fx: &mut Effects,
-        topics: &KnownTopics,
+        topics: &TopicMetadata,
         now: Now,
         id: &MemberId,
         changed: bool,
         owned: Option<&[(TopicId, Vec<PartitionIndex>)]>,
-    ) -> Arc<Current> {
+    ) -> Arc<CurrentAssignment> {
         let group = &*self.group;
         let Some(member) = group.member(id) else { return Arc::default() };
         let current = member.current.clone();
         if !changed && current.is_reconciled_to(group.target_epoch) {
             return current;
         }
-        let nothing = Arc::default();
-        let step = Step {
+        let empty_target = Arc::default();
+        let step = Reconciliation {
             current: &current,
             target_epoch: group.target_epoch,
-            target: group.targets.get(id).unwrap_or(&nothing),
+            target: group.targets.get(id).unwrap_or(&empty_target),
             subscription_changed: changed,
             subscribed: group.subscribed_ids(&member.subscription, topics),
-            taken: &group.held,
+            partition_epochs: &group.partition_epochs,
             owned,
         };
         let next = step.next();
@@ -438,7 +452,7 @@ impl<'a> Edit<'a> {
         let is_classic = member.subscription.classic.is_some();
         if is_classic {
             // Classic members have join and sync timeouts instead.
-        } else if next.progress == Progress::Unrevoked {
+        } else if next.state == MemberState::Unrevoked {
             let timer = Timer::Rebalance(group.id.clone(), id.clone(), next.epoch);
             fx.timers.schedule(now.mono.after(timeout), timer);
         } else {
@@ -451,17 +465,19 @@ impl<'a> Edit<'a> {
 
 impl ConsumerGroup {
     /// Records that the topic metadata was refreshed in the current group epoch.
-    pub(super) fn note_look(&mut self, now: Now) {
-        self.fresh = Some((now.mono.after(FRESH_FOR), self.epoch));
+    pub(super) fn mark_metadata_refreshed(&mut self, now: Now) {
+        self.metadata_refresh_deadline =
+            Some((now.mono.after(METADATA_REFRESH_INTERVAL), self.epoch));
     }
 
-    fn needs_look(&self, now: Now) -> bool {
-        self.fresh.is_none_or(|(until, epoch)| until <= now.mono || self.epoch < epoch)
+    fn needs_metadata_refresh(&self, now: Now) -> bool {
+        self.metadata_refresh_deadline
+            .is_none_or(|(until, epoch)| until <= now.mono || self.epoch < epoch)
     }
 }
 
 /// Cancels all timers of a member.
-pub(crate) fn forget_timers(fx: &mut Effects, group: &ConsumerGroup, member: &MemberId) {
+pub(crate) fn cancel_member_timers(fx: &mut Effects, group: &ConsumerGroup, member: &MemberId) {
     fx.end_session(&group.id, member);
     fx.timers.cancel(&TimerKey::Rebalance(group.id.clone(), member.clone()));
     fx.timers.cancel(&TimerKey::MemberJoin(group.id.clone(), member.clone()));
@@ -469,33 +485,33 @@ pub(crate) fn forget_timers(fx: &mut Effects, group: &ConsumerGroup, member: &Me
 }
 
 /// Merges a heartbeat, which may omit unchanged fields, into the member's subscription.
-fn updated(before: &Subscription, beat: &ConsumerGroupHeartbeat) -> Subscription {
-    let mut wishes = before.clone();
+fn updated_subscription(before: &Subscription, heartbeat: &ConsumerGroupHeartbeat) -> Subscription {
+    let mut subscription = before.clone();
     let millis = |timeout: Duration| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    if let Some(instance) = &beat.instance {
-        wishes.instance = Some(instance.clone());
+    if let Some(instance) = &heartbeat.instance {
+        subscription.instance = Some(instance.clone());
     }
-    if let Some(rack) = &beat.rack {
-        wishes.rack = Some(rack.clone());
+    if let Some(rack) = &heartbeat.rack {
+        subscription.rack = Some(rack.clone());
     }
-    if let Some(timeout) = beat.rebalance_timeout {
-        wishes.rebalance_timeout_ms = millis(timeout);
+    if let Some(timeout) = heartbeat.rebalance_timeout {
+        subscription.rebalance_timeout_ms = millis(timeout);
     }
-    if let Some(assignor) = beat.assignor {
-        wishes.assignor = Some(assignor.name().to_owned());
+    if let Some(assignor) = heartbeat.assignor {
+        subscription.assignor = Some(assignor.name().to_owned());
     }
-    if let Some(topics) = &beat.topics {
-        wishes.topics = topics.iter().cloned().collect();
+    if let Some(topics) = &heartbeat.topics {
+        subscription.topics = topics.iter().cloned().collect();
     }
-    if let Some(regex) = &beat.regex {
-        wishes.regex = Some(regex.as_str().into());
+    if let Some(regex) = &heartbeat.regex {
+        subscription.regex = Some(regex.as_str().into());
     }
-    wishes.client_id.clone_from(&beat.client_id);
-    wishes.client_host.clone_from(&beat.client_host);
-    wishes.classic = None;
-    wishes
+    subscription.client_id.clone_from(&heartbeat.client_id);
+    subscription.client_host.clone_from(&heartbeat.client_host);
+    subscription.classic = None;
+    subscription
 }
 
-fn told(held: &Held) -> Vec<(TopicId, Vec<PartitionIndex>)> {
+fn to_response_assignment(held: &AssignedPartitions) -> Vec<(TopicId, Vec<PartitionIndex>)> {
     held.iter().map(|(topic, partitions)| (*topic, partitions.keys().collect())).collect()
 }

@@ -13,11 +13,11 @@ use crate::names::{Epoch, InstanceId, Topic};
 pub(crate) type Partitions = BTreeMap<TopicId, PartitionSet>;
 
 /// Partitions by topic, each with the epoch in which it was assigned to the member.
-pub(crate) type Held = BTreeMap<TopicId, PartitionMap<Epoch>>;
+pub(crate) type AssignedPartitions = BTreeMap<TopicId, PartitionMap<Epoch>>;
 
 /// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum MemberState {
     /// The member owns its entire target assignment.
     Stable,
     /// The member must revoke partitions first.
@@ -28,7 +28,7 @@ pub(crate) enum Progress {
     Unknown,
 }
 
-impl Progress {
+impl MemberState {
     pub(crate) const fn to_wire(self) -> i8 {
         match self {
             Self::Stable => 0,
@@ -50,7 +50,7 @@ impl Progress {
 
 /// Additional metadata of a member that uses the classic protocol.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct ClassicPart {
+pub(crate) struct ClassicMetadata {
     pub(crate) session_timeout_ms: i32,
     pub(crate) protocols: Vec<(String, Bytes)>,
 }
@@ -68,7 +68,7 @@ pub(crate) struct Subscription {
     pub(crate) regex: Option<Arc<str>>,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) assignor: Option<String>,
-    pub(crate) classic: Option<ClassicPart>,
+    pub(crate) classic: Option<ClassicMetadata>,
 }
 
 impl Default for Subscription {
@@ -96,46 +96,53 @@ impl Subscription {
 
 /// The current assignment of a member.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Current {
+pub(crate) struct CurrentAssignment {
     pub(crate) epoch: Epoch,
-    pub(crate) previous: Epoch,
-    pub(crate) progress: Progress,
-    pub(crate) assigned: Held,
-    pub(crate) revoking: Held,
+    pub(crate) previous_epoch: Epoch,
+    pub(crate) state: MemberState,
+    pub(crate) assigned: AssignedPartitions,
+    pub(crate) revoking: AssignedPartitions,
 }
 
-impl Default for Current {
+impl Default for CurrentAssignment {
     fn default() -> Self {
         Self {
             epoch: Epoch(0),
-            previous: Epoch(-1),
-            progress: Progress::Stable,
-            assigned: Held::new(),
-            revoking: Held::new(),
+            previous_epoch: Epoch(-1),
+            state: MemberState::Stable,
+            assigned: AssignedPartitions::new(),
+            revoking: AssignedPartitions::new(),
         }
     }
 }
 
-impl Current {
+impl CurrentAssignment {
     /// The state of a member whose current assignment record is deleted but whose subscription record is not yet.
     pub(crate) fn left() -> Self {
-        Self { epoch: Epoch::LEFT, previous: Epoch::LEFT, ..Self::default() }
+        Self { epoch: Epoch::LEFT, previous_epoch: Epoch::LEFT, ..Self::default() }
     }
 
     /// Whether the member owns its entire target assignment for this epoch.
     pub(crate) fn is_reconciled_to(&self, epoch: Epoch) -> bool {
-        self.progress == Progress::Stable && self.epoch == epoch
+        self.state == MemberState::Stable && self.epoch == epoch
     }
 
     /// The epoch in which a partition was assigned to the member, even if it is pending revocation.
-    pub(crate) fn held_since(&self, topic: TopicId, partition: PartitionIndex) -> Option<Epoch> {
-        let in_part = |part: &Held| part.get(&topic).and_then(|held| held.get(partition));
-        in_part(&self.assigned).or_else(|| in_part(&self.revoking))
+    pub(crate) fn assignment_epoch(
+        &self,
+        topic: TopicId,
+        partition: PartitionIndex,
+    ) -> Option<Epoch> {
+        let lookup = |partitions: &AssignedPartitions| {
+            partitions.get(&topic).and_then(|held| held.get(partition))
+        };
+        lookup(&self.assigned).or_else(|| lookup(&self.revoking))
     }
 
     /// The state of a static member that has left temporarily.
-    pub(crate) fn away(&self) -> Self {
-        let mut away = Self { epoch: Epoch::AWAY, revoking: Held::new(), ..self.clone() };
+    pub(crate) fn temporarily_left(&self) -> Self {
+        let mut away =
+            Self { epoch: Epoch::AWAY, revoking: AssignedPartitions::new(), ..self.clone() };
         away.assigned.values_mut().for_each(|held| held.fill(Epoch(0)));
         away
     }
@@ -145,5 +152,5 @@ impl Current {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Member {
     pub(crate) subscription: Arc<Subscription>,
-    pub(crate) current: Arc<Current>,
+    pub(crate) current: Arc<CurrentAssignment>,
 }

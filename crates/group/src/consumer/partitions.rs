@@ -20,7 +20,7 @@ impl<V: Copy> PartitionMap<V> {
         self.0.is_empty()
     }
 
-    fn place(&self, index: PartitionIndex) -> Result<usize, usize> {
+    fn search(&self, index: PartitionIndex) -> Result<usize, usize> {
         match self.0.last() {
             Some((last, _)) if *last >= index => {
                 self.0.binary_search_by_key(&index, |(index, _)| *index)
@@ -31,23 +31,23 @@ impl<V: Copy> PartitionMap<V> {
 
     /// Returns the value for a partition.
     pub(crate) fn get(&self, index: PartitionIndex) -> Option<V> {
-        let place = self.place(index).ok()?;
-        self.0.get(place).map(|(_, value)| *value)
+        let position = self.search(index).ok()?;
+        self.0.get(position).map(|(_, value)| *value)
     }
 
     pub(crate) fn contains(&self, index: PartitionIndex) -> bool {
-        self.place(index).is_ok()
+        self.search(index).is_ok()
     }
 
     /// Inserts or replaces the value of a partition.
     pub(crate) fn insert(&mut self, index: PartitionIndex, value: V) {
-        match self.place(index) {
-            Ok(place) => {
-                if let Some(found) = self.0.get_mut(place) {
+        match self.search(index) {
+            Ok(position) => {
+                if let Some(found) = self.0.get_mut(position) {
                     found.1 = value;
                 }
             }
-            Err(place) => self.0.insert(place, (index, value)),
+            Err(position) => self.0.insert(position, (index, value)),
         }
     }
 
@@ -55,12 +55,16 @@ impl<V: Copy> PartitionMap<V> {
     pub(crate) fn merge(
         &mut self,
         other: impl IntoIterator<Item = (PartitionIndex, V)>,
-        both: impl Fn(V, V) -> V,
+        combine: impl Fn(V, V) -> V,
     ) {
         let sorted = self.0.len();
         self.0.extend(other);
-        let whole = |pair: &[(PartitionIndex, V)]| matches!(pair, [a, b] if a.0 < b.0);
-        if self.0.get(sorted.saturating_sub(1)..).is_some_and(|new| new.windows(2).all(whole)) {
+        let is_ascending = |pair: &[(PartitionIndex, V)]| matches!(pair, [a, b] if a.0 < b.0);
+        if self
+            .0
+            .get(sorted.saturating_sub(1)..)
+            .is_some_and(|new| new.windows(2).all(is_ascending))
+        {
             return;
         }
         // The sort is stable, so for duplicate partitions the earlier entry comes first.
@@ -68,20 +72,20 @@ impl<V: Copy> PartitionMap<V> {
         self.0.dedup_by(|later, earlier| {
             let same = later.0 == earlier.0;
             if same {
-                earlier.1 = both(earlier.1, later.1);
+                earlier.1 = combine(earlier.1, later.1);
             }
             same
         });
     }
 
     /// Retains the entries for which `predicate` returns true.
-    pub(crate) fn retain(&mut self, mut is: impl FnMut(PartitionIndex, V) -> bool) {
-        self.0.retain(|(index, value)| is(*index, *value));
+    pub(crate) fn retain(&mut self, mut predicate: impl FnMut(PartitionIndex, V) -> bool) {
+        self.0.retain(|(index, value)| predicate(*index, *value));
     }
 
     /// Sets every value to `value`.
     pub(crate) fn fill(&mut self, value: V) {
-        self.0.iter_mut().for_each(|(_, known)| *known = value);
+        self.0.iter_mut().for_each(|(_, entry_value)| *entry_value = value);
     }
 
     /// Iterates over the entries in partition order.
@@ -114,16 +118,16 @@ impl<'a, V: Copy> IntoIterator for &'a PartitionMap<V> {
 
 /// Looks up partitions in ascending order, in one pass over a map.
 #[derive(Debug)]
-pub(crate) struct Walk<'a, V>(&'a [(PartitionIndex, V)]);
+pub(crate) struct PartitionCursor<'a, V>(&'a [(PartitionIndex, V)]);
 
-impl<'a, V> Walk<'a, V> {
+impl<'a, V> PartitionCursor<'a, V> {
     /// Creates a cursor over `map`; `None` is treated as empty.
-    pub(crate) fn over(map: Option<&'a PartitionMap<V>>) -> Self {
+    pub(crate) fn new(map: Option<&'a PartitionMap<V>>) -> Self {
         Self(map.map_or(&[], |map| &map.0))
     }
 
     /// Advances to `index` and returns whether the map contains it. Indexes must be passed in ascending order.
-    pub(crate) fn comes_to(&mut self, index: PartitionIndex) -> bool {
+    pub(crate) fn seek(&mut self, index: PartitionIndex) -> bool {
         while let Some(((first, _), rest)) = self.0.split_first() {
             if index <= *first {
                 return index == *first;
@@ -197,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn as_a_tree(steps in prop::collection::vec(step(), 0..40)) {
+        fn partition_map_matches_btree_map(steps in prop::collection::vec(step(), 0..40)) {
             let mut map = PartitionMap::default();
             let mut tree: BTreeMap<PartitionIndex, u8> = BTreeMap::new();
             for step in steps {
@@ -210,19 +214,19 @@ mod tests {
                         let items = items.into_iter().map(|(index, value)| (PartitionIndex(index), value));
                         map.merge(items.clone(), u8::wrapping_add);
                         for (index, value) in items {
-                            let known = tree.get(&index).copied();
-                            tree.insert(index, known.map_or(value, |known| known.wrapping_add(value)));
+                            let existing = tree.get(&index).copied();
+                            tree.insert(index, existing.map_or(value, |existing| existing.wrapping_add(value)));
                         }
                     }
-                    Step::Retain(least) => {
-                        map.retain(|_, value| value >= least);
-                        tree.retain(|_, value| *value >= least);
+                    Step::Retain(threshold) => {
+                        map.retain(|_, value| value >= threshold);
+                        tree.retain(|_, value| *value >= threshold);
                     }
                 }
                 prop_assert!(map.iter().eq(tree.iter().map(|(index, value)| (*index, *value))));
-                let mut walk = Walk::over(Some(&map));
+                let mut cursor = PartitionCursor::new(Some(&map));
                 for index in (0..40).map(PartitionIndex) {
-                    prop_assert_eq!(walk.comes_to(index), tree.contains_key(&index));
+                    prop_assert_eq!(cursor.seek(index), tree.contains_key(&index));
                     prop_assert_eq!(map.get(index), tree.get(&index).copied());
                 }
             }

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use ottla_codec::{DecodeError, Message, Reader, Str};
 use ottla_types::{PartitionIndex, TopicId};
 
-use super::member::{ClassicPart, Current, Held, Partitions, Progress, Subscription};
+use super::member::{
+    AssignedPartitions, ClassicMetadata, CurrentAssignment, MemberState, Partitions, Subscription,
+};
 use super::partitions::{PartitionMap, PartitionSet};
-use super::{Change, Resolved};
+use super::{Change, ResolvedRegex};
 use crate::api::Record;
 use crate::generated::consumer_group_current_member_assignment_value::TopicPartitions;
 use crate::generated::consumer_group_member_metadata_value::{
@@ -36,7 +38,7 @@ const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
 
 /// Whether the id is that of a consumer group record.
-pub(crate) fn is_known(id: i16) -> bool {
+pub(crate) fn is_consumer_record(id: i16) -> bool {
     matches!(id, METADATA..=CURRENT | REGEX)
 }
 
@@ -51,8 +53,10 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
                 Some(versioned(0, &value)),
             )
         }
-        Change::End => (versioned(METADATA, &ConsumerGroupMetadataKey { group_id }), None),
-        Change::OldMetadata(_) => {
+        Change::GroupTombstone => {
+            (versioned(METADATA, &ConsumerGroupMetadataKey { group_id }), None)
+        }
+        Change::LegacyMetadata(_) => {
             (versioned(PARTITION_METADATA, &ConsumerGroupPartitionMetadataKey { group_id }), None)
         }
         Change::Subscription(member, subscription) => {
@@ -60,12 +64,13 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
             let value = subscription.as_ref().map(|value| versioned(0, &write_member(value)));
             (versioned(MEMBER, &key), value)
         }
-        Change::TargetEpoch(made) => {
+        Change::TargetEpoch(epoch_and_timestamp) => {
             let key = ConsumerGroupTargetAssignmentMetadataKey { group_id };
-            let value = made.map(|(epoch, at)| ConsumerGroupTargetAssignmentMetadataValue {
-                assignment_epoch: epoch.0,
-                assignment_timestamp: at,
-            });
+            let value =
+                epoch_and_timestamp.map(|(epoch, at)| ConsumerGroupTargetAssignmentMetadataValue {
+                    assignment_epoch: epoch.0,
+                    assignment_timestamp: at,
+                });
             (versioned(TARGET_EPOCH, &key), value.map(|value| versioned(0, &value)))
         }
         Change::Target(member, target) => {
@@ -86,7 +91,7 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
             let value = resolved.as_ref().map(|resolved| ConsumerGroupRegularExpressionValue {
                 topics: resolved.topics.iter().map(|topic| text(topic)).collect(),
                 version: resolved.version,
-                timestamp: resolved.at,
+                timestamp: resolved.timestamp,
             });
             (versioned(REGEX, &key), value.map(|value| versioned(0, &value)))
         }
@@ -126,8 +131,8 @@ fn write_target((topic, partitions): (&TopicId, &PartitionSet)) -> TopicPartitio
     TopicPartition { topic_id: topic.0, partitions }
 }
 
-fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue {
-    let held = |held: &Held| {
+fn write_current(current: &CurrentAssignment) -> ConsumerGroupCurrentMemberAssignmentValue {
+    let held = |held: &AssignedPartitions| {
         let topic = |(topic, partitions): (&TopicId, &PartitionMap<Epoch>)| TopicPartitions {
             topic_id: topic.0,
             partitions: partitions.keys().map(|index| index.to_wire()).collect(),
@@ -137,14 +142,14 @@ fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue
     };
     ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch.0,
-        previous_member_epoch: current.previous.0,
-        state: current.progress.to_wire(),
+        previous_member_epoch: current.previous_epoch.0,
+        state: current.state.to_wire(),
         assigned_partitions: held(&current.assigned),
         partitions_pending_revocation: held(&current.revoking),
     }
 }
 
-/// Decodes a record whose id satisfies [`is_known`]. The reader must be positioned after the id.
+/// Decodes a record whose id satisfies [`is_consumer_record`]. The reader must be positioned after the id.
 ///
 /// # Errors
 /// Fails if the record is corrupt or has an unknown version.
@@ -157,7 +162,7 @@ pub(crate) fn read(
         PARTITION_METADATA => {
             let key = ConsumerGroupPartitionMetadataKey::decode(reader, 0)?;
             value.map(read_versioned::<ConsumerGroupPartitionMetadataValue>).transpose()?;
-            (group(&key.group_id), Change::OldMetadata(value.is_some()))
+            (group(&key.group_id), Change::LegacyMetadata(value.is_some()))
         }
         MEMBER => {
             let key = ConsumerGroupMemberMetadataKey::decode(reader, 0)?;
@@ -171,9 +176,9 @@ pub(crate) fn read(
             let value = value
                 .map(read_versioned::<ConsumerGroupTargetAssignmentMetadataValue>)
                 .transpose()?;
-            let made =
+            let epoch_and_timestamp =
                 value.map(|value| (Epoch(value.assignment_epoch), value.assignment_timestamp));
-            (group(&key.group_id), Change::TargetEpoch(made))
+            (group(&key.group_id), Change::TargetEpoch(epoch_and_timestamp))
         }
         TARGET => {
             let key = ConsumerGroupTargetAssignmentMemberKey::decode(reader, 0)?;
@@ -195,17 +200,17 @@ pub(crate) fn read(
             let key = ConsumerGroupRegularExpressionKey::decode(reader, 0)?;
             let value =
                 value.map(read_versioned::<ConsumerGroupRegularExpressionValue>).transpose()?;
-            let resolved = value.map(|value| Resolved {
+            let resolved = value.map(|value| ResolvedRegex {
                 topics: value.topics.iter().map(|topic| Topic::from(&**topic)).collect(),
                 version: value.version,
-                at: value.timestamp,
+                timestamp: value.timestamp,
             });
             (group(&key.group_id), Change::Regex(Arc::from(&*key.regular_expression), resolved))
         }
         _ => {
             let key = ConsumerGroupMetadataKey::decode(reader, 0)?;
             let value = value.map(read_versioned::<ConsumerGroupMetadataValue>).transpose()?;
-            let change = value.map_or(Change::End, |value| {
+            let change = value.map_or(Change::GroupTombstone, |value| {
                 Change::Epoch(Epoch(value.epoch), value.metadata_hash)
             });
             (group(&key.group_id), change)
@@ -222,8 +227,8 @@ fn member(name: &str) -> MemberId {
 }
 
 fn read_member(value: ConsumerGroupMemberMetadataValue) -> Subscription {
-    let own = |text: Str| text.to_string();
-    let classic = value.classic_member_metadata.map(|classic| ClassicPart {
+    let to_string = |text: Str| text.to_string();
+    let classic = value.classic_member_metadata.map(|classic| ClassicMetadata {
         session_timeout_ms: classic.session_timeout_ms,
         protocols: classic
             .supported_protocols
@@ -233,13 +238,13 @@ fn read_member(value: ConsumerGroupMemberMetadataValue) -> Subscription {
     });
     Subscription {
         instance: value.instance_id.as_deref().map(InstanceId::from),
-        rack: value.rack_id.map(own),
-        client_id: own(value.client_id),
-        client_host: own(value.client_host),
+        rack: value.rack_id.map(to_string),
+        client_id: to_string(value.client_id),
+        client_host: to_string(value.client_host),
         topics: value.subscribed_topic_names.iter().map(|topic| Topic::from(&**topic)).collect(),
         regex: value.subscribed_topic_regex.as_deref().map(Arc::from),
         rebalance_timeout_ms: value.rebalance_timeout_ms,
-        assignor: value.server_assignor.map(own),
+        assignor: value.server_assignor.map(to_string),
         classic,
     }
 }
@@ -256,27 +261,27 @@ fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions {
     target
 }
 
-fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> Current {
+fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
     // Records written before Kafka 4.2 do not contain per-partition assignment epochs.
     let default = Epoch(value.member_epoch.max(0));
     let held = |topics: Vec<TopicPartitions>| {
-        let mut held = Held::new();
+        let mut held = AssignedPartitions::new();
         for topic in topics {
             let epochs = topic.assignment_epochs.unwrap_or_default();
-            let all_known = epochs.len() == topic.partitions.len();
+            let has_all_epochs = epochs.len() == topic.partitions.len();
             for (at, raw) in topic.partitions.iter().enumerate() {
                 let Some(index) = PartitionIndex::from_wire(*raw) else { continue };
-                let known = epochs.get(at).filter(|_| all_known);
-                let since = known.map_or(default, |epoch| Epoch(*epoch));
+                let stored_epoch = epochs.get(at).filter(|_| has_all_epochs);
+                let since = stored_epoch.map_or(default, |epoch| Epoch(*epoch));
                 held.entry(TopicId(topic.topic_id)).or_default().insert(index, since);
             }
         }
         held
     };
-    Current {
+    CurrentAssignment {
         epoch: Epoch(value.member_epoch),
-        previous: Epoch(value.previous_member_epoch),
-        progress: Progress::from_wire(value.state),
+        previous_epoch: Epoch(value.previous_member_epoch),
+        state: MemberState::from_wire(value.state),
         assigned: held(value.assigned_partitions),
         revoking: held(value.partitions_pending_revocation),
     }

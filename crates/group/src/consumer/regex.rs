@@ -13,14 +13,14 @@ const NESTING_MAX: u32 = 250;
 /// # Errors
 /// Returns RE2's error message if the expression is invalid.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
-    let pattern = unquoted(pattern);
+    let pattern = expand_quoted_literals(pattern);
     if let Err(error) =
         ast::parse::ParserBuilder::new().nest_limit(NESTING_MAX).build().parse(&pattern)
     {
-        return Err(words(error.kind()).to_owned());
+        return Err(re2_message(error.kind()).to_owned());
     }
-    let whole = format!(r"\A(?:{pattern})\z");
-    RegexBuilder::new(&whole)
+    let anchored = format!(r"\A(?:{pattern})\z");
+    RegexBuilder::new(&anchored)
         .size_limit(COMPILED_BYTES_MAX)
         .nest_limit(NESTING_MAX + 2)
         .build()
@@ -39,7 +39,7 @@ pub fn check(pattern: &str) -> Result<(), String> {
 }
 
 /// Replaces quoted literals (`\Q...\E`) with their escaped equivalents.
-fn unquoted(pattern: &str) -> String {
+fn expand_quoted_literals(pattern: &str) -> String {
     let mut plain = String::with_capacity(pattern.len());
     let mut rest = pattern;
     while let Some(at) = rest.find('\\') {
@@ -51,8 +51,8 @@ fn unquoted(pattern: &str) -> String {
             rest = after;
         } else {
             // Copies the backslash and the character it escapes.
-            let taken: usize = from.chars().take(2).map(char::len_utf8).sum();
-            let (escape, after) = from.split_at(taken);
+            let escape_len: usize = from.chars().take(2).map(char::len_utf8).sum();
+            let (escape, after) = from.split_at(escape_len);
             plain.push_str(escape);
             rest = after;
         }
@@ -61,7 +61,7 @@ fn unquoted(pattern: &str) -> String {
     plain
 }
 
-fn words(kind: &ErrorKind) -> &'static str {
+fn re2_message(kind: &ErrorKind) -> &'static str {
     match kind {
         ErrorKind::ClassUnclosed => "missing closing ]",
         ErrorKind::ClassRangeInvalid
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_names_match_and_errors_have_words() {
+    fn matches_entire_names_and_reports_re2_errors() {
         let matches = |pattern: &str, name: &str| compile(pattern).unwrap().is_match(name);
         assert!(matches("foo.*", "foobar"));
         assert!(!matches("foo", "foobar"));

@@ -4,24 +4,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::heartbeat::Edit;
-use super::{Change, ConsumerGroup, Resolved, regex};
+use super::heartbeat::GroupEditor;
+use super::{Change, ConsumerGroup, ResolvedRegex, regex};
 use crate::api::TopicView;
 use crate::effects::Effects;
 use crate::names::{Now, Topic};
 use crate::timers::Timer;
-use crate::topics::KnownTopics;
+use crate::topics::TopicMetadata;
 
 /// The minimum time between two regex resolutions for one group, in milliseconds.
 const REFRESH_MILLIS_MIN: i64 = 10_000;
 
-impl Edit<'_> {
+impl GroupEditor<'_> {
     /// Schedules regex resolution if needed. The result is a separate change, so the heartbeat response does not wait
     /// for it.
     pub(super) fn schedule_resolve(
         &mut self,
         fx: &mut Effects,
-        topics: &KnownTopics,
+        topics: &TopicMetadata,
         now: Now,
         new_to_group: bool,
     ) {
@@ -31,18 +31,18 @@ impl Edit<'_> {
         }
         let wall = now.wall.as_millis();
         let first = group.resolved.values().next();
-        let since = first.map(|resolved| wall.saturating_sub(resolved.at));
-        if since.is_some_and(|since| since <= REFRESH_MILLIS_MIN) {
+        let elapsed = first.map(|resolved| wall.saturating_sub(resolved.timestamp));
+        if elapsed.is_some_and(|elapsed| elapsed <= REFRESH_MILLIS_MIN) {
             return;
         }
         let interval = fx.config.consumer_regex_refresh_interval.as_millis();
         let interval = i64::try_from(interval).unwrap_or(i64::MAX);
-        let seen = first.map_or(0, |resolved| resolved.version);
-        let created = topics.created_at.and_then(|version| i64::try_from(version).ok());
+        let resolved_version = first.map_or(0, |resolved| resolved.version);
+        let created = topics.last_creation_version.and_then(|version| i64::try_from(version).ok());
         let needed = new_to_group
             || group.regexes.len() != group.resolved.len()
-            || created.is_some_and(|created| seen < created)
-            || since.is_none_or(|since| interval < since);
+            || created.is_some_and(|created| resolved_version < created)
+            || elapsed.is_none_or(|elapsed| interval < elapsed);
         if needed {
             group.resolving = group.regexes.keys().cloned().collect();
             // As in Kafka, this member's permissions apply to the expressions of all members.
@@ -52,10 +52,10 @@ impl Edit<'_> {
     }
 
     /// Resolves the scheduled expressions to topics.
-    pub(crate) fn resolve(&mut self, fx: &mut Effects, topics: &mut KnownTopics, now: Now) {
-        let asked = std::mem::take(&mut self.group.resolving);
+    pub(crate) fn resolve(&mut self, fx: &mut Effects, topics: &mut TopicMetadata, now: Now) {
+        let patterns = std::mem::take(&mut self.group.resolving);
         let view = std::mem::take(&mut self.group.view);
-        let found = matching(&asked, topics, &view);
+        let found = resolve_patterns(&patterns, topics, &view);
         let mut bump = false;
         for (regex, names) in found {
             // The last member with this expression may have left in the meantime.
@@ -64,40 +64,40 @@ impl Edit<'_> {
             }
             let before = self.group.resolved.get(&regex);
             bump |= before.map_or(!names.is_empty(), |before| before.topics != names);
-            let resolved = Resolved {
+            let resolved = ResolvedRegex {
                 topics: names,
-                version: i64::try_from(topics.now.version()).unwrap_or(i64::MAX),
-                at: now.wall.as_millis(),
+                version: i64::try_from(topics.image.version()).unwrap_or(i64::MAX),
+                timestamp: now.wall.as_millis(),
             };
             self.apply(Change::Regex(regex, Some(resolved)));
         }
-        let hash = topics.group_hash(self.group.wanted.keys());
-        if bump || hash != self.group.hash {
-            self.bump(fx, hash);
-            self.group.note_look(now);
+        let hash = topics.group_hash(self.group.subscribed_topics.keys());
+        if bump || hash != self.group.metadata_hash {
+            self.bump_epoch(fx, hash);
+            self.group.mark_metadata_refreshed(now);
         }
     }
 }
 
-fn matching(
-    asked: &BTreeSet<Arc<str>>,
-    topics: &KnownTopics,
+fn resolve_patterns(
+    patterns: &BTreeSet<Arc<str>>,
+    topics: &TopicMetadata,
     view: &TopicView,
 ) -> BTreeMap<Arc<str>, BTreeSet<Topic>> {
-    let names = topics.now.names();
-    let of = |pattern: &Arc<str>| {
+    let names = topics.image.names();
+    let resolve_pattern = |pattern: &Arc<str>| {
         // An expression in the log was valid when it was written; if it no longer compiles, it
         // matches nothing.
         let Ok(regex) = regex::compile(pattern) else { return BTreeSet::new() };
         let found = names.iter().filter(|name| regex.is_match(name) && view.sees(name));
         found.cloned().collect()
     };
-    asked.iter().map(|pattern| (pattern.clone(), of(pattern))).collect()
+    patterns.iter().map(|pattern| (pattern.clone(), resolve_pattern(pattern))).collect()
 }
 
 impl ConsumerGroup {
     /// Clears the scheduled resolutions after a change is undone, so that they are rescheduled.
-    pub(crate) fn forget_resolving(&mut self) {
+    pub(crate) fn clear_resolving(&mut self) {
         self.resolving.clear();
     }
 }

@@ -4,37 +4,38 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{TopicId, java_string_hash};
 
-use super::assignor::{Assignor, MemberSpec, Spec};
-use super::heartbeat::Edit;
+use super::assignor::{Assignor, GroupSpec, MemberSpec};
+use super::heartbeat::GroupEditor;
 use super::member::{Partitions, Subscription};
 use super::partitions::PartitionSet;
 use super::{Change, ConsumerGroup};
 use crate::effects::Effects;
 use crate::names::{MemberId, Now};
-use crate::topics::KnownTopics;
+use crate::topics::TopicMetadata;
 
 impl ConsumerGroup {
     /// The ids of the subscribed topics that exist.
     pub(super) fn subscribed_ids(
         &self,
         subscription: &Subscription,
-        topics: &KnownTopics,
+        topics: &TopicMetadata,
     ) -> BTreeSet<TopicId> {
         let resolved = subscription.regex().and_then(|regex| self.resolved.get(regex));
         let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
         let names = subscription.topics.iter().chain(by_regex);
-        names.filter_map(|name| topics.now.find(name)).map(|info| info.id).collect()
+        names.filter_map(|name| topics.image.find(name)).map(|info| info.id).collect()
     }
 
     /// Whether all members subscribe to the same topics.
     fn is_homogeneous(&self) -> bool {
         let members = self.members.len();
         match self.regexes.values().next() {
-            None => self.wanted.values().all(|wanted| wanted.by_name == members),
+            None => self.subscribed_topics.values().all(|counts| counts.by_name == members),
             // All members use the same expression and no topic names.
-            Some(count) if *count == members => {
-                self.wanted.values().all(|wanted| wanted.by_regex == 1 && wanted.by_name == 0)
-            }
+            Some(count) if *count == members => self
+                .subscribed_topics
+                .values()
+                .all(|counts| counts.by_regex == 1 && counts.by_name == 0),
             Some(_) => false,
         }
     }
@@ -50,17 +51,17 @@ impl ConsumerGroup {
         names.sort_by_key(|(name, _)| bucket(name));
         let mut best: Option<(&String, &usize)> = None;
         for (name, count) in names {
-            if best.is_none_or(|(_, most)| most < count) {
+            if best.is_none_or(|(_, max_count)| max_count < count) {
                 best = Some((name, count));
             }
         }
         best.map(|(name, _)| name.as_str())
     }
 
-    fn spec(&self, topics: &KnownTopics) -> Spec {
+    fn spec(&self, topics: &TopicMetadata) -> GroupSpec {
         let mut partitions = BTreeMap::new();
-        for name in self.wanted.keys() {
-            if let Some(info) = topics.now.find(name) {
+        for name in self.subscribed_topics.keys() {
+            if let Some(info) = topics.image.find(name) {
                 partitions.insert(info.id, info.partitions);
             }
         }
@@ -73,37 +74,43 @@ impl ConsumerGroup {
         let mut members = BTreeMap::new();
         for (id, member) in &self.members {
             let mut before = Partitions::new();
-            for (topic, promised) in self.targets.get(id).into_iter().flat_map(|all| all.iter()) {
+            for (topic, previous) in self.targets.get(id).into_iter().flat_map(|all| all.iter()) {
                 let Some(free) = free.get_mut(topic) else { continue };
-                let promised: PartitionSet = promised
+                let previous: PartitionSet = previous
                     .iter()
                     .filter(|index| {
-                        let place = usize::try_from(index.0).ok().and_then(|at| free.get_mut(at));
-                        place.is_some_and(std::mem::take)
+                        let slot = usize::try_from(index.0).ok().and_then(|at| free.get_mut(at));
+                        slot.is_some_and(std::mem::take)
                     })
                     .collect();
-                if !promised.is_empty() {
-                    before.insert(*topic, promised);
+                if !previous.is_empty() {
+                    before.insert(*topic, previous);
                 }
             }
             let topics = self.subscribed_ids(&member.subscription, topics);
             let instance = member.subscription.instance.clone();
-            members.insert(id.clone(), MemberSpec { instance, topics, before });
+            members.insert(id.clone(), MemberSpec { instance, topics, previous_target: before });
         }
-        Spec { members, partitions, homogeneous: self.is_homogeneous() }
+        GroupSpec { members, partitions, homogeneous: self.is_homogeneous() }
     }
 }
 
-impl Edit<'_> {
+impl GroupEditor<'_> {
     /// Computes a new target assignment if the current one is stale and the assignment interval has passed.
-    pub(super) fn renew_target(&mut self, fx: &Effects, topics: &KnownTopics, now: Now) {
+    pub(super) fn update_target_assignment(
+        &mut self,
+        fx: &Effects,
+        topics: &TopicMetadata,
+        now: Now,
+    ) {
         let group = &*self.group;
         if group.epoch <= group.target_epoch {
             return;
         }
         let interval = fx.config.consumer_assignment_interval(&group.id).as_millis();
-        let due = group.target_at.saturating_add(i64::try_from(interval).unwrap_or(i64::MAX));
-        if group.target_at != 0 && interval != 0 && now.wall.as_millis() < due {
+        let due =
+            group.target_timestamp.saturating_add(i64::try_from(interval).unwrap_or(i64::MAX));
+        if group.target_timestamp != 0 && interval != 0 && now.wall.as_millis() < due {
             return;
         }
         let preferred = group.preferred_assignor().and_then(Assignor::named);

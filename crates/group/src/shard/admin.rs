@@ -7,7 +7,7 @@ use crate::api::{
     DescribedGroup, DescribedMember, GroupError, GroupKind, ListGroups, ListedGroup, Response,
 };
 use crate::classic::{ClassicGroup, Member};
-use crate::journal::{Done, Op};
+use crate::journal::{Completion, Op};
 use crate::names::{GroupId, ProtocolName, ProtocolType, Token};
 use crate::registry::Group;
 use crate::state::State;
@@ -19,32 +19,32 @@ impl GroupShard {
     }
 
     pub(super) fn describe(&self, id: GroupId) -> DescribedGroup {
-        match self.groups.shown(&id) {
+        match self.groups.visible(&id) {
             Some(Group::Classic(group)) => describe_classic(id, group),
             Some(Group::Consumer(_) | Group::Share(_) | Group::Streams(_)) => {
                 let message = format!("Group {id} is not a classic group.");
-                not_described(id, message)
+                not_found_description(id, message)
             }
             None => {
                 let message = format!("Group {id} not found.");
-                not_described(id, message)
+                not_found_description(id, message)
             }
         }
     }
 
     pub(super) fn list(&self, filter: &ListGroups) -> Vec<ListedGroup> {
-        let wanted = |filter: &[String], name: &str| {
+        let matches_filter = |filter: &[String], name: &str| {
             filter.is_empty() || filter.iter().any(|text| text.trim().eq_ignore_ascii_case(name))
         };
-        let mut listed: Vec<ListedGroup> = self
+        let mut groups: Vec<ListedGroup> = self
             .groups
-            .all_shown()
-            .map(|(id, group)| listed(id, group))
-            .filter(|group| wanted(&filter.states, group.state))
-            .filter(|group| wanted(&filter.kinds, group.kind.name()))
+            .all_visible()
+            .map(|(id, group)| to_listed_group(id, group))
+            .filter(|group| matches_filter(&filter.states, group.state))
+            .filter(|group| matches_filter(&filter.kinds, group.kind.name()))
             .collect();
-        listed.sort_by(|one, other| one.group.cmp(&other.group));
-        listed
+        groups.sort_by(|one, other| one.group.cmp(&other.group));
+        groups
     }
 
     pub(super) fn delete_groups(&mut self, groups: Vec<GroupId>, token: Token) {
@@ -62,7 +62,7 @@ impl GroupShard {
         if records.is_empty() {
             self.fx.reply(token, response);
         } else {
-            self.fx.append(records, ops, vec![Done::Reply { token, response }]);
+            self.fx.append(records, ops, vec![Completion::Reply { token, response }]);
         }
     }
 
@@ -89,11 +89,11 @@ impl GroupShard {
         records: &mut Vec<crate::api::Record>,
         ops: &mut Vec<Op>,
     ) {
-        let stored = self.offsets.newest_of(group).into_iter().flatten();
+        let stored = self.offsets.newest_group_offsets(group).into_iter().flatten();
         let mut all: Vec<_> = stored
             .flat_map(|(topic, partitions)| partitions.keys().map(|index| (topic.clone(), *index)))
             .collect();
-        all.extend(self.offsets.open_only(group));
+        all.extend(self.offsets.pending_only(group));
         for (topic, partition) in all {
             self.remove_offset(group, &topic, partition, records, ops);
         }
@@ -123,7 +123,7 @@ fn describe_classic(id: GroupId, group: &ClassicGroup) -> DescribedGroup {
     }
 }
 
-fn not_described(group: GroupId, message: String) -> DescribedGroup {
+fn not_found_description(group: GroupId, message: String) -> DescribedGroup {
     DescribedGroup {
         group,
         error: Some(GroupError::GroupIdNotFound),
@@ -135,7 +135,7 @@ fn not_described(group: GroupId, message: String) -> DescribedGroup {
     }
 }
 
-fn listed(id: &GroupId, group: &Group) -> ListedGroup {
+fn to_listed_group(id: &GroupId, group: &Group) -> ListedGroup {
     let (kind, protocol_type) = match group {
         Group::Classic(group) => {
             (GroupKind::Classic, group.protocol_type.clone().unwrap_or_default())

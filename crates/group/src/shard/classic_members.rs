@@ -5,23 +5,23 @@ use std::collections::BTreeSet;
 use ottla_types::Generation;
 
 use super::GroupShard;
-use super::consumer::watch;
+use super::consumer::restart_member_timers;
 use crate::api::{
     GroupError, JoinGroup, JoinGroupResponse, LeavingMember, LeftMember, Record, Response,
     SyncGroup, SyncGroupResponse,
 };
-use crate::classic::{ClassicGroup, own_protocols};
+use crate::classic::{ClassicGroup, detach_protocols};
 use crate::config::MigrationPolicy;
-use crate::consumer::{ConsumerGroup, Edit};
+use crate::consumer::{ConsumerGroup, GroupEditor};
 use crate::history::GroupChange;
-use crate::journal::{Done, Op};
+use crate::journal::{Completion, Op};
 use crate::names::{GroupId, MemberId, Now, Token};
 use crate::records;
 use crate::registry::Group;
 
 impl GroupShard {
     /// Handles a classic member's JoinGroup request to a non-empty consumer group.
-    pub(super) fn join_consumer(
+    pub(super) fn classic_join_consumer_group(
         &mut self,
         now: Now,
         mut request: JoinGroup,
@@ -32,31 +32,31 @@ impl GroupShard {
         if fx.config.consumer_migration == MigrationPolicy::Disabled {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        own_protocols(&mut request.protocols);
+        detach_protocols(&mut request.protocols);
         let member = match request.member.is_empty() {
             true => MemberId::from(request.random.to_string()),
             false => request.member.clone(),
         };
-        group.check_classic_newcomer(&fx.config, &request, &member)?;
+        group.check_classic_admission(&fx.config, &request, &member)?;
         let is_new = request.member.is_empty() && request.instance.is_none();
         if is_new && request.member_id_required {
-            fx.refuse_join(token, &member, GroupError::MemberIdRequired);
+            fx.reject_join(token, &member, GroupError::MemberIdRequired);
             return Ok(());
         }
-        let (before, known) = (group.epoch, group.member(&member).is_some());
-        let join = group.check_classic_join(&fx.config, &*topics.now, &request, &member)?;
+        let (before, is_member) = (group.epoch, group.member(&member).is_some());
+        let join = group.check_classic_join(&fx.config, &*topics.image, &request, &member)?;
         let downgrades = join.downgrades;
-        let mut edit = Edit::new(group);
+        let mut edit = GroupEditor::new(group);
         let epoch = edit.join_classic(fx, topics, now, join);
-        let Edit { records, ops, .. } = edit;
-        let stale = group.is_stale();
-        if !known {
+        let GroupEditor { records, ops, .. } = edit;
+        let stale = group.is_target_stale();
+        if !is_member {
             let joined = GroupChange::Joined {
                 member: member.clone(),
                 client_id: request.client_id,
                 client_host: request.client_host,
             };
-            fx.history.note(now, &request.group, joined);
+            fx.history.record(now, &request.group, joined);
         }
         let name = request.protocols.first().map(|(name, _)| name.clone());
         let response = Response::JoinGroup(JoinGroupResponse {
@@ -66,14 +66,15 @@ impl GroupShard {
             protocol_name: name,
             ..JoinGroupResponse::default()
         });
-        let downgraded = downgrades.then(|| self.as_classic(&request.group, &BTreeSet::new(), now));
+        let downgraded =
+            downgrades.then(|| self.to_classic_group(&request.group, &BTreeSet::new(), now));
         match downgraded.flatten() {
             Some(classic) => {
-                let done = vec![Done::Reply { token, response }];
+                let done = vec![Completion::Reply { token, response }];
                 self.downgrade(now, classic, (records, ops, done), stale);
             }
             None => {
-                self.note_progress(now, &request.group, before);
+                self.record_rebalance_progress(now, &request.group, before);
                 self.append_then_reply(records, ops, token, response);
             }
         }
@@ -81,11 +82,16 @@ impl GroupShard {
     }
 
     /// Responds to a classic member's SyncGroup request with its assignment.
-    pub(super) fn sync_consumer(&mut self, now: Now, request: &SyncGroup, token: Token) {
+    pub(super) fn classic_sync_consumer_group(
+        &mut self,
+        now: Now,
+        request: &SyncGroup,
+        token: Token,
+    ) {
         let Self { groups, fx, topics, .. } = self;
         let Some(group) = groups.consumer_mut(&request.group) else { return };
-        match group.classic_sync(fx, &*topics.now, now, request) {
-            Err(error) => fx.refuse_sync(token, error),
+        match group.classic_sync(fx, &*topics.image, now, request) {
+            Err(error) => fx.reject_sync(token, error),
             Ok(assignment) => {
                 let response = Response::SyncGroup(SyncGroupResponse {
                     error: None,
@@ -93,33 +99,33 @@ impl GroupShard {
                     protocol_name: request.protocol_name.clone(),
                     assignment,
                 });
-                self.reply_after_all(token, response);
+                self.reply_when_committed(token, response);
             }
         }
     }
 
     /// Removes members that leave or that an administrator removes, with a single epoch bump.
-    pub(super) fn leave_consumer(
+    pub(super) fn classic_leave_consumer_group(
         &mut self,
         now: Now,
         id: &GroupId,
         leaving: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
         let Some(group) = self.groups.consumer_mut(id) else { return Vec::new() };
-        let mut gone = BTreeSet::new();
+        let mut removed = BTreeSet::new();
         let history = &mut self.fx.history;
-        let leave = |asked: LeavingMember| {
-            let found = leaver(group, &asked);
+        let leave = |leaving_member: LeavingMember| {
+            let found = find_leaving_member(group, &leaving_member);
             let error = found.as_ref().err().copied();
             if let Ok(member) = found {
-                history.note(now, id, GroupChange::Left(member.clone(), asked.reason));
-                gone.insert(member);
+                history.record(now, id, GroupChange::Left(member.clone(), leaving_member.reason));
+                removed.insert(member);
             }
-            LeftMember { member: asked.member, instance: asked.instance, error }
+            LeftMember { member: leaving_member.member, instance: leaving_member.instance, error }
         };
-        let left = leaving.into_iter().map(leave).collect();
-        self.fence_consumers(now, id, &gone, None);
-        left
+        let results = leaving.into_iter().map(leave).collect();
+        self.fence_consumers(now, id, &removed, None);
+        results
     }
 
     /// Removes members. If all remaining members use the classic protocol, the group is downgraded to a classic group.
@@ -127,17 +133,19 @@ impl GroupShard {
         &mut self,
         now: Now,
         id: &GroupId,
-        gone: &BTreeSet<MemberId>,
+        removed: &BTreeSet<MemberId>,
         reply: Option<(Token, Response)>,
     ) {
         let Some(Group::Consumer(group)) = self.groups.get(id) else { return };
-        if gone.iter().all(|member| group.member(member).is_none()) {
+        if removed.iter().all(|member| group.member(member).is_none()) {
             return;
         }
-        let done: Vec<Done> =
-            reply.map(|(token, response)| Done::Reply { token, response }).into_iter().collect();
-        if group.may_be_classic(&self.fx.config, gone)
-            && let Some(classic) = self.as_classic(id, gone, now)
+        let done: Vec<Completion> = reply
+            .map(|(token, response)| Completion::Reply { token, response })
+            .into_iter()
+            .collect();
+        if group.can_downgrade(&self.fx.config, removed)
+            && let Some(classic) = self.to_classic_group(id, removed, now)
         {
             self.downgrade(now, classic, (Vec::new(), Vec::new(), done), true);
             return;
@@ -145,21 +153,21 @@ impl GroupShard {
         let Self { groups, fx, topics, .. } = self;
         let Some(group) = groups.consumer_mut(id) else { return };
         let epoch = group.epoch;
-        let mut edit = Edit::new(group);
-        edit.fence(fx, topics, gone);
-        let Edit { records, ops, .. } = edit;
+        let mut edit = GroupEditor::new(group);
+        edit.fence(fx, topics, removed);
+        let GroupEditor { records, ops, .. } = edit;
         self.fx.append(records, ops, done);
-        self.note_progress(now, id, epoch);
+        self.record_rebalance_progress(now, id, epoch);
     }
 
-    fn as_classic(
+    fn to_classic_group(
         &self,
         id: &GroupId,
-        gone: &BTreeSet<MemberId>,
+        removed: &BTreeSet<MemberId>,
         now: Now,
     ) -> Option<ClassicGroup> {
         let Some(Group::Consumer(group)) = self.groups.get(id) else { return None };
-        ClassicGroup::from_consumer(group, gone, &*self.topics.now, now)
+        ClassicGroup::from_consumer(group, removed, &*self.topics.image, now)
     }
 
     /// Replaces a consumer group with a classic group that has the same members.
@@ -167,13 +175,13 @@ impl GroupShard {
         &mut self,
         now: Now,
         classic: ClassicGroup,
-        (mut records, mut ops, done): (Vec<Record>, Vec<Op>, Vec<Done>),
+        (mut records, mut ops, done): (Vec<Record>, Vec<Op>, Vec<Completion>),
         rebalance: bool,
     ) {
         let id = classic.id.clone();
         self.remove_group(&id, &mut records, &mut ops);
         records.push(records::group_metadata(&classic, &classic.assignments()));
-        ops.push(Op::Created(id.clone()));
+        ops.push(Op::GroupCreated(id.clone()));
         self.groups.create(id.clone(), Group::Classic(Box::new(classic)));
         self.fx.append(records, ops, done);
         let Self { groups, fx, .. } = self;
@@ -193,7 +201,7 @@ impl GroupShard {
             Some(Group::Consumer(group)) => {
                 let members: Vec<MemberId> = group.members().map(|(id, _)| id.clone()).collect();
                 for member in members {
-                    watch(fx, now, group, &member);
+                    restart_member_timers(fx, now, group, &member);
                 }
             }
             Some(Group::Share(_) | Group::Streams(_)) | None => {}
@@ -202,12 +210,15 @@ impl GroupShard {
 }
 
 /// Finds the member that a LeaveGroup entry refers to, by instance id if one is given.
-fn leaver(group: &ConsumerGroup, leaving: &LeavingMember) -> Result<MemberId, GroupError> {
+fn find_leaving_member(
+    group: &ConsumerGroup,
+    leaving: &LeavingMember,
+) -> Result<MemberId, GroupError> {
     let Some(instance) = &leaving.instance else {
         let member = group.member(&leaving.member);
         return member.map(|_| leaving.member.clone()).ok_or(GroupError::UnknownMemberId);
     };
-    let (holder, _) = group.holder(instance).ok_or(GroupError::UnknownMemberId)?;
+    let (holder, _) = group.static_member(instance).ok_or(GroupError::UnknownMemberId)?;
     if !leaving.member.is_empty() && *holder != leaving.member {
         return Err(GroupError::FencedInstanceId);
     }

@@ -5,8 +5,8 @@ use ottla_types::Offset;
 
 use super::{GroupShard, Phase};
 use crate::api::{AppendFailure, GroupError};
-use crate::failed;
-use crate::journal::{Done, Op};
+use crate::error_response;
+use crate::journal::{Completion, Op};
 use crate::names::{AppendId, Now};
 use crate::registry::Group;
 use crate::timers::{Timer, TimerKey};
@@ -19,7 +19,7 @@ impl GroupShard {
     /// Panics if no append is outstanding, or if the outstanding append has a different id.
     pub fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
         self.fx.journal.appended(id, end, now.mono, self.fx.config.commit_timeout);
-        self.release(now);
+        self.complete_committed(now);
     }
 
     /// Reports the high watermark of the partition.
@@ -27,7 +27,7 @@ impl GroupShard {
         // A new leader may not know the latest high watermark and report an older one.
         if self.high_watermark < high_watermark {
             self.high_watermark = high_watermark;
-            self.release(now);
+            self.complete_committed(now);
         }
     }
 
@@ -44,29 +44,29 @@ impl GroupShard {
             self.undo(now, op, error);
         }
         for done in failed.waiting {
-            self.finish(now, done, Err(error));
+            self.run_completion(now, done, Err(error));
         }
     }
 
-    fn release(&mut self, now: Now) {
+    fn complete_committed(&mut self, now: Now) {
         while let Some(committed) = self.fx.journal.next_committed(self.high_watermark) {
             match committed {
                 Committed::Change(op) => self.commit(op),
-                Committed::Waiting(done) => self.finish(now, done, Ok(())),
+                Committed::Waiting(done) => self.run_completion(now, done, Ok(())),
             }
         }
-        self.watch_commits();
+        self.schedule_commit_timeout();
     }
 
     /// Fails the requests that timed out waiting for a commit. Their records stay in the log.
-    pub(super) fn give_up(&mut self, now: Now) {
+    pub(super) fn fail_timed_out_commits(&mut self, now: Now) {
         for done in self.fx.journal.give_up(now.mono) {
-            self.finish(now, done, Err(GroupError::CoordinatorNotAvailable));
+            self.run_completion(now, done, Err(GroupError::CoordinatorNotAvailable));
         }
-        self.watch_commits();
+        self.schedule_commit_timeout();
     }
 
-    fn watch_commits(&mut self) {
+    fn schedule_commit_timeout(&mut self) {
         match self.fx.journal.give_up_at() {
             Some(at) => self.fx.timers.schedule(at, Timer::Commit),
             None => self.fx.timers.cancel(&TimerKey::Commit),
@@ -80,14 +80,14 @@ impl GroupShard {
             Op::Offset { group, topic, partition } => {
                 self.offsets.commit(&group, &topic, partition);
             }
-            Op::Held { .. } => {}
-            Op::Ended { producer, committed, marked_at } => {
+            Op::PendingOffset { .. } => {}
+            Op::TransactionEnded { producer, committed, marked_at } => {
                 for group in self.offsets.end_transaction(producer, committed, marked_at) {
                     self.ensure_group(&group);
                 }
             }
-            Op::Created(group) => self.groups.commit_create(&group),
-            Op::Removed(group) => self.groups.commit_remove(&group),
+            Op::GroupCreated(group) => self.groups.commit_create(&group),
+            Op::GroupRemoved(group) => self.groups.commit_remove(&group),
         }
     }
 
@@ -97,54 +97,56 @@ impl GroupShard {
             Op::Share { group, undo } => self.undo_share(now, &group, *undo),
             Op::Streams { group, undo } => self.undo_streams(now, &group, *undo),
             Op::Offset { group, topic, partition } => self.offsets.undo(&group, &topic, partition),
-            Op::Held { producer, key, before } => self.offsets.undo_hold(producer, key, before),
+            Op::PendingOffset { producer, key, before } => {
+                self.offsets.undo_pending(producer, key, before)
+            }
             // A marker takes effect only when it is committed, so there is nothing to undo.
-            Op::Ended { .. } => {}
-            Op::Created(id) => {
-                let watched = match self.groups.undo_create(&id) {
+            Op::TransactionEnded { .. } => {}
+            Op::GroupCreated(id) => {
+                let member_ids = match self.groups.undo_create(&id) {
                     Group::Classic(mut group) => {
-                        group.refuse_all_parked(&mut self.fx, error);
-                        group.watched()
+                        group.reject_all_parked(&mut self.fx, error);
+                        group.session_member_ids()
                     }
                     Group::Consumer(group) => group.members().map(|(id, _)| id.clone()).collect(),
                     Group::Share(group) => group.members.into_keys().collect(),
                     Group::Streams(group) => group.members.into_keys().collect(),
                 };
-                self.forget_timers(&id, watched);
+                self.cancel_group_timers(&id, member_ids);
             }
-            Op::Removed(group) => {
+            Op::GroupRemoved(group) => {
                 self.groups.undo_remove(&group);
                 self.resume(now, &group);
             }
         }
     }
 
-    fn finish(&mut self, now: Now, done: Done, result: Result<(), GroupError>) {
+    fn run_completion(&mut self, now: Now, done: Completion, result: Result<(), GroupError>) {
         assert!(self.phase == Phase::Active, "only an active shard can complete appends");
         let Self { groups, fx, .. } = self;
         match done {
-            Done::Reply { token, response } => match result {
+            Completion::Reply { token, response } => match result {
                 Ok(()) => fx.reply(token, response),
-                Err(error) => fx.reply(token, failed::fail(response, error)),
+                Err(error) => fx.reply(token, error_response::into_error_response(response, error)),
             },
-            Done::Assigned { group, generation, assignments } => {
+            Completion::Assigned { group, generation, assignments } => {
                 if let Some(group) = groups.classic_mut(&group) {
-                    group.assigned(fx, now, generation, assignments, result);
+                    group.on_assignment_stored(fx, now, generation, assignments, result);
                 }
             }
-            Done::StaticReplaced { group, replacement } => {
+            Completion::StaticReplaced { group, replacement } => {
                 if let Some(group) = groups.classic_mut(&group) {
-                    group.replaced(fx, now, *replacement, result);
+                    group.complete_replacement(fx, now, *replacement, result);
                 }
             }
-            Done::GroupCreated { group, token } => {
+            Completion::GroupCreated { group, token } => {
                 // This handles commit timeouts. If the append failed, the group is already gone and its members'
                 // requests were rejected.
                 if let Err(error) = result
                     && let Some(group) = groups.classic_mut(&group)
-                    && let Some(member) = group.joined_by(token)
+                    && let Some(member) = group.member_awaiting_join(token)
                 {
-                    group.refuse_parked(fx, &member, error);
+                    group.reject_parked(fx, &member, error);
                     group.remove_and_rebalance(fx, now, &member);
                 }
             }

@@ -9,76 +9,77 @@ use crate::api::{
     Beat, ConsumerGroupHeartbeat, DescribedConsumerGroup, GroupError, Record, Refused, Response,
     TopicView,
 };
-use crate::consumer::member::Progress;
+use crate::consumer::member::MemberState;
 use crate::consumer::{
-    Change, ConsumerGroup, Converted, Edit, Undo, check_beat, convert, session_of,
+    Change, ConsumerGroup, ConvertedGroup, GroupEditor, Undo, check_heartbeat, convert,
+    member_session_timeout,
 };
 use crate::history::GroupChange;
-use crate::journal::{Done, Op};
+use crate::journal::{Completion, Op};
 use crate::names::{Epoch, GroupId, MemberId, Now, Token, Topic};
 use crate::registry::Group;
 use crate::timers::Timer;
 use crate::topics::Topics;
 
 impl GroupShard {
-    pub(super) fn consumer_beat(
+    pub(super) fn handle_consumer_heartbeat(
         &mut self,
         now: Now,
-        beat: &ConsumerGroupHeartbeat,
+        heartbeat: &ConsumerGroupHeartbeat,
         view: TopicView,
         token: Token,
     ) {
         let (mut records, mut ops) = (Vec::new(), Vec::new());
         let mut converted = None;
-        match self.admit(beat) {
-            Err(refused) => {
-                self.fx.reply(token, Response::ConsumerGroupHeartbeat(Err(refused)));
+        match self.admit_consumer_heartbeat(heartbeat) {
+            Err(rejected) => {
+                self.fx.reply(token, Response::ConsumerGroupHeartbeat(Err(rejected)));
                 return;
             }
-            Ok(Admitted::Known) => {}
-            Ok(Admitted::New(members)) => {
+            Ok(HeartbeatAdmission::ExistingGroup) => {}
+            Ok(HeartbeatAdmission::NewGroup(members)) => {
                 converted = members;
                 // The consumer group replaces a classic group of the same id.
-                self.remove_group(&beat.group, &mut records, &mut ops);
-                let group = ConsumerGroup::new(beat.group.clone());
-                self.groups.create(beat.group.clone(), Group::Consumer(Box::new(group)));
-                ops.push(Op::Created(beat.group.clone()));
+                self.remove_group(&heartbeat.group, &mut records, &mut ops);
+                let group = ConsumerGroup::new(heartbeat.group.clone());
+                self.groups.create(heartbeat.group.clone(), Group::Consumer(Box::new(group)));
+                ops.push(Op::GroupCreated(heartbeat.group.clone()));
             }
         }
         let Self { groups, fx, topics, .. } = self;
-        let group = groups.consumer_mut(&beat.group).expect("the admitted group must exist");
-        let (epoch, is_new) = (group.epoch, group.member(&beat.member).is_none());
-        let mut edit = Edit::new(group);
+        let group = groups.consumer_mut(&heartbeat.group).expect("the admitted group must exist");
+        let (epoch, is_new) = (group.epoch, group.member(&heartbeat.member).is_none());
+        let mut edit = GroupEditor::new(group);
         edit.view = view;
         if let Some(converted) = &converted {
-            edit.take_over(fx, topics, now, converted);
+            edit.import_classic_members(fx, topics, now, converted);
         }
-        let response = edit.beat(fx, topics, now, beat);
+        let response = edit.handle_heartbeat(fx, topics, now, heartbeat);
         if let Some(converted) = &converted {
-            edit.go_on(fx, topics, now, converted);
+            edit.resume_classic_rebalance(fx, topics, now, converted);
         }
-        let Edit { records: more, ops: changed, .. } = edit;
-        records.extend(more);
-        ops.extend(changed);
+        let GroupEditor { records: edit_records, ops: edit_ops, .. } = edit;
+        records.extend(edit_records);
+        ops.extend(edit_ops);
         let response = Response::ConsumerGroupHeartbeat(Ok(response));
-        let member = beat.member.clone();
-        let change = match beat.beat {
+        let member = heartbeat.member.clone();
+        let change = match heartbeat.beat {
             Beat::Join if is_new => Some(GroupChange::Joined {
                 member,
-                client_id: beat.client_id.clone(),
-                client_host: beat.client_host.clone(),
+                client_id: heartbeat.client_id.clone(),
+                client_host: heartbeat.client_host.clone(),
             }),
             Beat::Leave => Some(GroupChange::Left(member, None)),
             Beat::LeaveForNow => Some(GroupChange::Away(member)),
             Beat::Join | Beat::Stay(_) => None,
         };
         if let Some(change) = change {
-            fx.history.note(now, &beat.group, change);
+            fx.history.record(now, &heartbeat.group, change);
         }
-        self.note_progress(now, &beat.group, epoch);
-        if beat.beat == Beat::Leave {
-            let gone = BTreeSet::from([beat.member.clone()]);
-            self.fence_consumers(now, &beat.group, &gone, Some((token, response)));
+        self.record_rebalance_progress(now, &heartbeat.group, epoch);
+        if heartbeat.beat == Beat::Leave {
+            let gone = BTreeSet::from([heartbeat.member.clone()]);
+            self.fence_consumers(now, &heartbeat.group, &gone, Some((token, response)));
         } else {
             self.append_then_reply(records, ops, token, response);
         }
@@ -94,59 +95,64 @@ impl GroupShard {
         response: Response,
     ) {
         if records.is_empty() {
-            self.reply_after_all(token, response);
+            self.reply_when_committed(token, response);
         } else {
-            self.fx.append(records, ops, vec![Done::Reply { token, response }]);
+            self.fx.append(records, ops, vec![Completion::Reply { token, response }]);
         }
     }
 
-    fn admit(&self, beat: &ConsumerGroupHeartbeat) -> Result<Admitted, Refused> {
-        let id = &beat.group;
+    fn admit_consumer_heartbeat(
+        &self,
+        heartbeat: &ConsumerGroupHeartbeat,
+    ) -> Result<HeartbeatAdmission, Refused> {
+        let id = &heartbeat.group;
         let not_found = |text: String| Refused::new(GroupError::GroupIdNotFound, text);
-        let joining = beat.beat == Beat::Join;
+        let joining = heartbeat.beat == Beat::Join;
         let (group, members) = match self.groups.get(id) {
             Some(Group::Consumer(group)) => {
-                return check_beat(group, &self.fx.config, beat).map(|()| Admitted::Known);
+                return check_heartbeat(group, &self.fx.config, heartbeat)
+                    .map(|()| HeartbeatAdmission::ExistingGroup);
             }
             None if joining => (ConsumerGroup::new(id.clone()), None),
-            None if matches!(beat.beat, Beat::Stay(_)) => {
+            None if matches!(heartbeat.beat, Beat::Stay(_)) => {
                 return Err(not_found(format!("Consumer group {id} not found.")));
             }
             None => return Err(not_found(format!("Group {id} not found."))),
-            Some(Group::Classic(group)) if joining && group.is_vacant() => {
+            Some(Group::Classic(group)) if joining && group.is_replaceable() => {
                 (ConsumerGroup::new(id.clone()), None)
             }
             Some(Group::Classic(group)) if joining => {
-                let converted = convert(group, &self.fx.config, &*self.topics.now)?;
-                (converted.rehearsed(id), Some(converted))
+                let converted = convert(group, &self.fx.config, &*self.topics.image)?;
+                (converted.preview(id), Some(converted))
             }
             Some(Group::Classic(_) | Group::Share(_) | Group::Streams(_)) => {
                 return Err(not_found(format!("Group {id} is not a consumer group.")));
             }
         };
-        if !self.has_room_for_group(id) {
+        if !self.is_within_group_limit(id) {
             return Err(GroupError::CoordinatorNotAvailable.into());
         }
-        check_beat(&group, &self.fx.config, beat).map(|()| Admitted::New(members))
+        check_heartbeat(&group, &self.fx.config, heartbeat)
+            .map(|()| HeartbeatAdmission::NewGroup(members))
     }
 
-    pub(super) fn describe_consumers(&mut self, groups: Vec<GroupId>, token: Token) {
+    pub(super) fn describe_consumer_groups(&mut self, groups: Vec<GroupId>, token: Token) {
         let describe = |id: GroupId| {
-            let described = self.describe_consumer(&id);
+            let described = self.describe_consumer_group(&id);
             (id, described)
         };
         let described = groups.into_iter().map(describe).collect();
         // The description reflects the newest state, so the response waits until that state is committed.
-        self.reply_after_all(token, Response::ConsumerGroupDescribe(described));
+        self.reply_when_committed(token, Response::ConsumerGroupDescribe(described));
     }
 
-    fn describe_consumer(&self, id: &GroupId) -> Result<DescribedConsumerGroup, Refused> {
+    fn describe_consumer_group(&self, id: &GroupId) -> Result<DescribedConsumerGroup, Refused> {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId.into());
         }
         let text = match self.groups.get(id) {
             Some(Group::Consumer(group)) => {
-                return Ok(group.describe(self.fx.config.consumer_assignor, &*self.topics.now));
+                return Ok(group.describe(self.fx.config.consumer_assignor, &*self.topics.image));
             }
             Some(_) => format!("Group {id} is not a consumer group."),
             None => format!("Group {id} not found."),
@@ -160,46 +166,55 @@ impl GroupShard {
         self.topics.replace(topics, changed, created);
         for group in self.groups.consumer_groups() {
             if changed.iter().any(|topic| group.is_subscribed_to(topic)) {
-                group.topics_changed();
+                group.request_metadata_refresh();
             }
         }
     }
 
     /// Fences a member that did not revoke its partitions within the rebalance timeout.
-    pub(super) fn consumer_late(
+    pub(super) fn on_consumer_rebalance_timeout(
         &mut self,
         now: Now,
         group: &GroupId,
         member: &MemberId,
         epoch: Epoch,
     ) {
-        let Some(Group::Consumer(known)) = self.groups.get(group) else { return };
-        if known.member(member).is_some_and(|member| member.current.epoch == epoch) {
-            self.fx.history.note(now, group, GroupChange::Late(member.clone()));
+        let Some(Group::Consumer(consumer_group)) = self.groups.get(group) else { return };
+        if consumer_group.member(member).is_some_and(|member| member.current.epoch == epoch) {
+            self.fx.history.record(now, group, GroupChange::Late(member.clone()));
             self.fence_consumers(now, group, &BTreeSet::from([member.clone()]), None);
         }
     }
 
-    pub(super) fn consumer_resolve(&mut self, now: Now, group: &GroupId) {
-        let Some(Group::Consumer(known)) = self.groups.get(group) else { return };
-        let epoch = known.epoch;
+    pub(super) fn resolve_consumer_regexes(&mut self, now: Now, group: &GroupId) {
+        let Some(Group::Consumer(consumer_group)) = self.groups.get(group) else { return };
+        let epoch = consumer_group.epoch;
         self.edit_consumer(group, |edit, fx, topics| edit.resolve(fx, topics, now));
-        self.note_progress(now, group, epoch);
+        self.record_rebalance_progress(now, group, epoch);
     }
 
     /// Records in the history that a rebalance has started since epoch `before`, or has completed.
-    pub(super) fn note_progress(&mut self, now: Now, id: &GroupId, before: Epoch) {
+    pub(super) fn record_rebalance_progress(&mut self, now: Now, id: &GroupId, before: Epoch) {
         let (epoch, members, group) = match self.groups.get(id) {
-            Some(all @ Group::Consumer(group)) => (group.epoch, group.members().len(), all),
-            Some(all @ Group::Streams(group)) => (group.epoch(), group.members.len(), all),
+            Some(any_group @ Group::Consumer(group)) => {
+                (group.epoch, group.members().len(), any_group)
+            }
+            Some(any_group @ Group::Streams(group)) => {
+                (group.epoch(), group.members.len(), any_group)
+            }
             Some(Group::Classic(_) | Group::Share(_)) | None => return,
         };
         let history = &mut self.fx.history;
         if epoch != before {
-            history.rebalancing(now, id);
+            history.record_rebalance_start(now, id);
         }
         if history.is_rebalancing(id) && matches!(group.state(), "Stable" | "Empty") {
-            history.rebalanced(now, id, u32::try_from(epoch.0).unwrap_or_default(), members);
+            history.record_rebalance_end(
+                now,
+                id,
+                u32::try_from(epoch.0).unwrap_or_default(),
+                members,
+            );
         }
     }
 
@@ -207,16 +222,16 @@ impl GroupShard {
         &mut self,
         id: &GroupId,
         change: impl FnOnce(
-            &mut Edit<'_>,
+            &mut GroupEditor<'_>,
             &mut crate::effects::Effects,
-            &mut crate::topics::KnownTopics,
+            &mut crate::topics::TopicMetadata,
         ),
     ) {
         let Self { groups, fx, topics, .. } = self;
         let Some(group) = groups.consumer_mut(id) else { return };
-        let mut edit = Edit::new(group);
+        let mut edit = GroupEditor::new(group);
         change(&mut edit, fx, topics);
-        let Edit { records, ops, .. } = edit;
+        let GroupEditor { records, ops, .. } = edit;
         if !records.is_empty() {
             fx.append(records, ops, Vec::new());
         }
@@ -232,44 +247,44 @@ impl GroupShard {
             _ => None,
         };
         group.undo(undo);
-        group.forget_resolving();
-        group.topics_changed();
+        group.clear_resolving();
+        group.request_metadata_refresh();
         if let Some(member) = member {
-            watch(fx, now, group, &member);
+            restart_member_timers(fx, now, group, &member);
         }
     }
 
     /// Applies a change from the log while loading.
-    pub(super) fn apply_consumer(&mut self, id: &GroupId, change: Change) {
-        let live = !matches!(
+    pub(super) fn replay_consumer_change(&mut self, id: &GroupId, change: Change) {
+        let has_value = !matches!(
             change,
-            Change::End
-                | Change::OldMetadata(false)
+            Change::GroupTombstone
+                | Change::LegacyMetadata(false)
                 | Change::Subscription(_, None)
                 | Change::TargetEpoch(None)
                 | Change::Target(_, None)
                 | Change::Current(_, None)
                 | Change::Regex(_, None)
         );
-        let ends = change == Change::End;
+        let removes_group = change == Change::GroupTombstone;
         match self.groups.get_mut(id) {
-            Some(Group::Consumer(group)) if !ends => {
+            Some(Group::Consumer(group)) if !removes_group => {
                 group.apply(change);
                 return;
             }
             Some(Group::Consumer(_)) => {}
             // In a compacted log, offset records may precede the group's records.
-            Some(Group::Classic(group)) if group.is_simple() && live => {}
-            None if live => {}
+            Some(Group::Classic(group)) if group.is_simple() && has_value => {}
+            None if has_value => {}
             Some(Group::Classic(_)) | None => return,
             Some(Group::Share(_) | Group::Streams(_)) => {
                 self.fx.counters.skipped_records += 1;
                 return;
             }
         }
-        if ends {
+        if removes_group {
             self.groups.replay_remove(id);
-            if self.offsets.newest_of(id).is_some() {
+            if self.offsets.newest_group_offsets(id).is_some() {
                 self.ensure_group(id);
             }
             return;
@@ -280,38 +295,38 @@ impl GroupShard {
     }
 
     /// Starts the session timers of all members after loading.
-    pub(super) fn consumers_loaded(&mut self, now: Now) {
+    pub(super) fn finish_loading_consumer_groups(&mut self, now: Now) {
         let Self { groups, fx, .. } = self;
         for group in groups.consumer_groups() {
-            group.loaded();
+            group.finish_loading();
             let members: Vec<MemberId> = group.members().map(|(id, _)| id.clone()).collect();
             for member in members {
-                watch(fx, now, group, &member);
+                restart_member_timers(fx, now, group, &member);
             }
         }
     }
 }
 
 /// Whether an accepted heartbeat is for an existing group or a new one.
-enum Admitted {
-    Known,
+enum HeartbeatAdmission {
+    ExistingGroup,
     /// The group must be created, with the members of the classic group that it replaces, if any.
-    New(Option<Converted>),
+    NewGroup(Option<ConvertedGroup>),
 }
 
 /// Restarts a member's session timer and rebalance timer.
-pub(super) fn watch(
+pub(super) fn restart_member_timers(
     fx: &mut crate::effects::Effects,
     now: Now,
     group: &ConsumerGroup,
     id: &MemberId,
 ) {
     let Some(member) = group.member(id) else { return };
-    fx.start_session(now, &group.id, id, session_of(fx, group, member));
+    fx.start_session(now, &group.id, id, member_session_timeout(fx, group, member));
     if member.subscription.classic.is_some() {
         return;
     }
-    if member.current.progress == Progress::Unrevoked {
+    if member.current.state == MemberState::Unrevoked {
         let timeout = u64::try_from(member.subscription.rebalance_timeout_ms).unwrap_or(0);
         let at = now.mono.after(std::time::Duration::from_millis(timeout));
         let epoch = member.current.epoch;

@@ -24,25 +24,25 @@ impl GroupShard {
             self.fx.reply(token, Response::OffsetFetch(Err(error)));
             return;
         }
-        let known = self.has_offsets_of(view, &request.group);
+        let group_exists = self.group_exists_in(view, &request.group);
         let topics = match request.topics {
-            None if known => self.fetch_all(view, &request.group),
+            None if group_exists => self.fetch_all(view, &request.group),
             None => Vec::new(),
             Some(topics) => topics
                 .into_iter()
-                .map(|topic| self.fetch_some(view, known, &request.group, topic))
+                .map(|topic| self.fetch_topic(view, group_exists, &request.group, topic))
                 .collect(),
         };
         let response = Response::OffsetFetch(Ok(topics));
         if request.require_stable {
             // The offsets may not be committed yet; the response waits until they are.
-            self.reply_after_all(token, response);
+            self.reply_when_committed(token, response);
         } else {
             self.fx.reply(token, response);
         }
     }
 
-    fn has_offsets_of(&self, view: View, id: &GroupId) -> bool {
+    fn group_exists_in(&self, view: View, id: &GroupId) -> bool {
         let group = match view {
             View::Newest => self.groups.get(id),
             View::Committed => self.groups.committed(id),
@@ -55,10 +55,10 @@ impl GroupShard {
     }
 
     fn fetch_all(&self, view: View, group: &GroupId) -> Vec<OffsetFetchTopicResult> {
-        let all = self.offsets.of_group(view, group);
+        let all = self.offsets.group_offsets(view, group);
         let topic = |(topic, partitions): (Topic, std::collections::BTreeMap<_, _>)| {
             let partition = |(index, value): (PartitionIndex, &OffsetValue)| {
-                let value = self.stable(view, group, &topic, index, Some(value));
+                let value = self.check_stable(view, group, &topic, index, Some(value));
                 (index, value.map(|value| value.cloned()))
             };
             let partitions = partitions.into_iter().map(partition).collect();
@@ -67,25 +67,26 @@ impl GroupShard {
         all.into_iter().map(topic).collect()
     }
 
-    fn fetch_some(
+    fn fetch_topic(
         &self,
         view: View,
-        known: bool,
+        group_exists: bool,
         group: &GroupId,
-        wanted: OffsetFetchTopic,
+        requested: OffsetFetchTopic,
     ) -> OffsetFetchTopicResult {
-        let OffsetFetchTopic { topic, topic_id, partitions } = wanted;
+        let OffsetFetchTopic { topic, topic_id, partitions } = requested;
         let mut results = Vec::with_capacity(partitions.len());
         for partition in partitions {
             let stored = self.offsets.get(view, group, &topic, partition);
-            let stored = stored.filter(|value| known && !is_other(value.topic_id, topic_id));
-            let value = self.stable(view, group, &topic, partition, stored);
+            let stored =
+                stored.filter(|value| group_exists && !topic_ids_differ(value.topic_id, topic_id));
+            let value = self.check_stable(view, group, &topic, partition, stored);
             results.push((partition, value.map(|value| value.cloned())));
         }
         OffsetFetchTopicResult { topic, topic_id, partitions: results }
     }
 
-    fn stable<'a>(
+    fn check_stable<'a>(
         &self,
         view: View,
         group: &GroupId,
@@ -93,7 +94,7 @@ impl GroupShard {
         partition: PartitionIndex,
         value: Option<&'a OffsetValue>,
     ) -> Result<Option<&'a OffsetValue>, GroupError> {
-        if view == View::Newest && self.offsets.is_open(group, topic, partition) {
+        if view == View::Newest && self.offsets.is_pending(group, topic, partition) {
             return Err(GroupError::UnstableOffsetCommit);
         }
         Ok(value)
@@ -101,6 +102,6 @@ impl GroupShard {
 }
 
 /// Whether both ids are known and differ.
-fn is_other(stored: TopicId, wanted: TopicId) -> bool {
-    !stored.0.is_zero() && !wanted.0.is_zero() && stored != wanted
+fn topic_ids_differ(stored: TopicId, requested: TopicId) -> bool {
+    !stored.0.is_zero() && !requested.0.is_zero() && stored != requested
 }

@@ -6,7 +6,7 @@ use ottla_types::{Offset, ProducerId};
 use super::{GroupShard, Phase};
 use crate::classic::ClassicGroup;
 use crate::names::{GroupId, Now};
-use crate::records::{self, Replayed};
+use crate::records::{self, ReplayedRecord};
 use crate::registry::Group;
 
 /// A record read from the partition's log.
@@ -33,36 +33,38 @@ impl GroupShard {
             self.phase == Phase::Loading,
             "records can only be replayed while the shard is loading"
         );
-        let read = record.key.as_ref().map(|key| records::read(key, record.value.as_ref()));
-        match read {
+        let decoded = record.key.as_ref().map(|key| records::read(key, record.value.as_ref()));
+        match decoded {
             Some(Ok(Some(replayed))) => self.apply(record, replayed),
             _ => self.fx.counters.skipped_records += 1,
         }
     }
 
-    fn apply(&mut self, record: &LoggedRecord, replayed: Replayed) {
+    fn apply(&mut self, record: &LoggedRecord, replayed: ReplayedRecord) {
         match replayed {
-            Replayed::Offset { group, topic, partition, value } => {
+            ReplayedRecord::Offset { group, topic, partition, value } => {
                 if value.is_some() {
                     self.ensure_group(&group);
                 }
                 let producer = record.transaction_of;
                 self.offsets.replay(&group, &topic, partition, value, record.offset, producer);
             }
-            Replayed::Group(group) => {
+            ReplayedRecord::Group(group) => {
                 self.groups.replay_set(group.id.clone(), Group::Classic(group));
             }
-            Replayed::GroupEnd(group) => {
+            ReplayedRecord::GroupTombstone(group) => {
                 if let Some(Group::Classic(_)) = self.groups.get(&group) {
                     self.groups.replay_remove(&group);
                 }
             }
-            Replayed::Consumer { group, change } => self.apply_consumer(&group, change),
-            Replayed::Share { group, change } => {
-                self.apply_share(&group, change, record.value.is_none())
+            ReplayedRecord::Consumer { group, change } => {
+                self.replay_consumer_change(&group, change)
             }
-            Replayed::Streams { group, change } => {
-                self.apply_streams(&group, change, record.value.is_none())
+            ReplayedRecord::Share { group, change } => {
+                self.replay_share_change(&group, change, record.value.is_none())
+            }
+            ReplayedRecord::Streams { group, change } => {
+                self.replay_streams_change(&group, change, record.value.is_none())
             }
         }
     }
@@ -70,7 +72,7 @@ impl GroupShard {
     /// Creates a simple group to hold offsets if the group does not exist. Such a group has no group metadata record.
     pub(super) fn ensure_group(&mut self, id: &GroupId) {
         if self.groups.get(id).is_none() {
-            let group = ClassicGroup::loaded(id.clone(), None);
+            let group = ClassicGroup::from_record(id.clone(), None);
             self.groups.replay_set(id.clone(), Group::Classic(Box::new(group)));
         }
     }
@@ -84,7 +86,7 @@ impl GroupShard {
             self.phase == Phase::Loading,
             "markers can only be replayed while the shard is loading"
         );
-        let marked_at = self.offsets.note_marker();
+        let marked_at = self.offsets.next_marker_position();
         for group in self.offsets.end_transaction(producer, committed, marked_at) {
             self.ensure_group(&group);
         }
@@ -107,11 +109,11 @@ impl GroupShard {
                 group.prepare_rebalance(fx, now);
             }
         }
-        self.consumers_loaded(now);
-        self.shares_loaded(now);
-        self.streams_loaded(now);
+        self.finish_loading_consumer_groups(now);
+        self.finish_loading_share_groups(now);
+        self.finish_loading_streams_groups(now);
         self.schedule_retention(now);
-        let deleted = std::mem::take(&mut self.deleted);
+        let deleted = std::mem::take(&mut self.deleted_topics);
         self.topics_deleted(&deleted);
     }
 }

@@ -39,7 +39,7 @@ impl Machine for GroupShard {
     fn begin(&mut self, before: Self, now: Now, end: Offset) {
         self.fx.config = before.fx.config;
         self.topics = before.topics;
-        self.deleted = before.deleted;
+        self.deleted_topics = before.deleted_topics;
         self.loaded(now, end);
     }
 

@@ -6,7 +6,7 @@ use crate::api::{
     SyncGroup,
 };
 use crate::classic::ClassicGroup;
-use crate::journal::{Done, Op};
+use crate::journal::{Completion, Op};
 use crate::names::{GroupId, MemberId, Now, Token};
 use crate::records;
 use crate::registry::Group;
@@ -16,7 +16,7 @@ impl GroupShard {
     pub(super) fn join_group(&mut self, now: Now, request: JoinGroup, token: Token) {
         let member = request.member.clone();
         if let Err((member, error)) = self.try_join(now, request, token, member) {
-            self.fx.refuse_join(token, &member, error);
+            self.fx.reject_join(token, &member, error);
         }
     }
 
@@ -39,7 +39,7 @@ impl GroupShard {
         match self.groups.get_mut(&id) {
             Some(Group::Classic(group)) => return group.join(&mut self.fx, now, request, token),
             Some(Group::Consumer(group)) if !group.is_empty() => {
-                let joined = self.join_consumer(now, request, token);
+                let joined = self.classic_join_consumer_group(now, request, token);
                 return joined.map_err(|error| (MemberId::default(), error));
             }
             Some(Group::Share(_)) => {
@@ -63,7 +63,7 @@ impl GroupShard {
         token: Token,
     ) -> Result<(), (MemberId, GroupError)> {
         let id = request.group.clone();
-        if !self.has_room_for_group(&id) {
+        if !self.is_within_group_limit(&id) {
             return Err((request.member, GroupError::CoordinatorNotAvailable));
         }
         let (mut records, mut ops) = (Vec::new(), Vec::new());
@@ -72,14 +72,14 @@ impl GroupShard {
         let mut group = ClassicGroup::new(id.clone(), now.wall);
         let joined = group.join(&mut self.fx, now, request, token);
         records.push(records::new_group(&group));
-        ops.push(Op::Created(id.clone()));
+        ops.push(Op::GroupCreated(id.clone()));
         self.groups.create(id.clone(), Group::Classic(Box::new(group)));
-        self.fx.append(records, ops, vec![Done::GroupCreated { group: id, token }]);
+        self.fx.append(records, ops, vec![Completion::GroupCreated { group: id, token }]);
         joined
     }
 
     /// Whether the group exists or can be created without exceeding the group limit.
-    pub(super) fn has_room_for_group(&self, id: &GroupId) -> bool {
+    pub(super) fn is_within_group_limit(&self, id: &GroupId) -> bool {
         self.groups.get(id).is_some() || self.groups.len() < self.fx.config.groups_max
     }
 
@@ -90,14 +90,14 @@ impl GroupShard {
         records: &mut Vec<crate::api::Record>,
         ops: &mut Vec<Op>,
     ) {
-        let watched = match self.groups.get_mut(id) {
+        let member_ids = match self.groups.get_mut(id) {
             None => return,
             Some(Group::Classic(group)) => {
                 records.push(records::group_tombstone(id));
-                group.refuse_all_parked(&mut self.fx, GroupError::RebalanceInProgress);
-                let watched = group.watched();
-                group.forget_pending();
-                watched
+                group.reject_all_parked(&mut self.fx, GroupError::RebalanceInProgress);
+                let member_ids = group.session_member_ids();
+                group.clear_pending_members();
+                member_ids
             }
             Some(Group::Consumer(group)) => {
                 records.extend(group.tombstones());
@@ -112,14 +112,14 @@ impl GroupShard {
                 Vec::new()
             }
         };
-        self.forget_timers(id, watched);
+        self.cancel_group_timers(id, member_ids);
         self.groups.remove(id);
-        ops.push(Op::Removed(id.clone()));
+        ops.push(Op::GroupRemoved(id.clone()));
     }
 
     /// Cancels all timers of a group.
-    pub(super) fn forget_timers(&mut self, id: &GroupId, members: Vec<MemberId>) {
-        self.fx.history.removed(id);
+    pub(super) fn cancel_group_timers(&mut self, id: &GroupId, members: Vec<MemberId>) {
+        self.fx.history.remove_group(id);
         self.fx.timers.cancel(&TimerKey::Join(id.clone()));
         self.fx.timers.cancel(&TimerKey::Sync(id.clone()));
         self.fx.timers.cancel(&TimerKey::Resolve(id.clone()));
@@ -133,14 +133,14 @@ impl GroupShard {
 
     pub(super) fn sync_group(&mut self, now: Now, request: SyncGroup, token: Token) {
         if request.group.is_empty() {
-            self.fx.refuse_sync(token, GroupError::InvalidGroupId);
+            self.fx.reject_sync(token, GroupError::InvalidGroupId);
             return;
         }
         match self.groups.get_mut(&request.group) {
             Some(Group::Classic(group)) => group.sync(&mut self.fx, request, token),
-            Some(Group::Consumer(_)) => self.sync_consumer(now, &request, token),
+            Some(Group::Consumer(_)) => self.classic_sync_consumer_group(now, &request, token),
             Some(Group::Share(_) | Group::Streams(_)) | None => {
-                self.fx.refuse_sync(token, GroupError::UnknownMemberId)
+                self.fx.reject_sync(token, GroupError::UnknownMemberId)
             }
         }
     }
@@ -148,7 +148,7 @@ impl GroupShard {
     pub(super) fn heartbeat(&mut self, now: Now, request: &Heartbeat, token: Token) {
         if let Some(group) = self.groups.consumer_mut(&request.group) {
             let result = group.classic_heartbeat(&mut self.fx, now, request);
-            self.reply_after_all(token, Response::Heartbeat(result));
+            self.reply_when_committed(token, Response::Heartbeat(result));
             return;
         }
         let result = if request.group.is_empty() {
@@ -170,7 +170,8 @@ impl GroupShard {
         } else if let Some(group) = self.groups.classic_mut(&request.group) {
             response.members = group.leave(&mut self.fx, now, request.members);
         } else if self.groups.consumer_mut(&request.group).is_some() {
-            response.members = self.leave_consumer(now, &request.group, request.members);
+            response.members =
+                self.classic_leave_consumer_group(now, &request.group, request.members);
         } else {
             let unknown = request.members.into_iter().map(|leaving| LeftMember {
                 member: leaving.member,
@@ -183,14 +184,14 @@ impl GroupShard {
         if pushed == self.fx.journal.pushed() {
             self.fx.reply(token, response);
         } else {
-            self.reply_after_all(token, response);
+            self.reply_when_committed(token, response);
         }
     }
 
     /// Responds when all uncommitted records are committed.
-    pub(super) fn reply_after_all(&mut self, token: Token, response: Response) {
-        if let Some(Done::Reply { token, response }) =
-            self.fx.journal.after_all(Done::Reply { token, response })
+    pub(super) fn reply_when_committed(&mut self, token: Token, response: Response) {
+        if let Some(Completion::Reply { token, response }) =
+            self.fx.journal.after_all(Completion::Reply { token, response })
         {
             self.fx.reply(token, response);
         }

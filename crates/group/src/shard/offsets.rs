@@ -12,7 +12,7 @@ use crate::api::{
     Writer,
 };
 use crate::classic::ClassicGroup;
-use crate::journal::{Done, Op};
+use crate::journal::{Completion, Op};
 use crate::names::{GroupId, Now, Token, Topic};
 use crate::offsets::{OffsetKey, View};
 use crate::records;
@@ -41,7 +41,7 @@ impl GroupShard {
             Ok(create) => create,
             Err(error) => {
                 let request = crate::api::Request::OffsetCommit(request);
-                self.fx.reply(token, crate::failed::refuse(request, error));
+                self.fx.reply(token, crate::error_response::reject(request, error));
                 return;
             }
         };
@@ -49,7 +49,7 @@ impl GroupShard {
         if create {
             let group = ClassicGroup::new(request.group.clone(), now.wall);
             self.groups.create(request.group.clone(), Group::Classic(Box::new(group)));
-            ops.push(Op::Created(request.group.clone()));
+            ops.push(Op::GroupCreated(request.group.clone()));
         }
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
@@ -65,7 +65,7 @@ impl GroupShard {
                 let value = offset_value(partition, topic.topic_id, now, request.retention);
                 let (group, topic) = (request.group.clone(), topic.topic.clone());
                 records.push(records::offset_commit(&group, &topic, index, &value));
-                ops.push(self.store(producer, (group, topic, index), value));
+                ops.push(self.store_offset(producer, (group, topic, index), value));
                 partitions.push((index, Ok(())));
             }
             let (topic, topic_id) = (topic.topic, topic.topic_id);
@@ -82,10 +82,10 @@ impl GroupShard {
         }
         self.fx.counters.offset_commits += u64::try_from(records.len()).unwrap_or(u64::MAX);
         let writer = producer.map_or(Writer::Coordinator, Writer::Transaction);
-        self.fx.append_as(writer, records, ops, vec![Done::Reply { token, response }]);
+        self.fx.append_as(writer, records, ops, vec![Completion::Reply { token, response }]);
     }
 
-    fn store(
+    fn store_offset(
         &mut self,
         producer: Option<TransactionProducer>,
         key: OffsetKey,
@@ -93,8 +93,8 @@ impl GroupShard {
     ) -> Op {
         match producer {
             Some(TransactionProducer { id, .. }) => {
-                let before = self.offsets.hold(id, key.clone(), value);
-                Op::Held { producer: id, key, before }
+                let before = self.offsets.write_pending(id, key.clone(), value);
+                Op::PendingOffset { producer: id, key, before }
             }
             None => {
                 let (group, topic, partition) = key;
@@ -106,9 +106,10 @@ impl GroupShard {
 
     /// Writes a transaction marker. Once the marker is committed, the transaction's offsets are applied or discarded.
     pub(super) fn end_transaction(&mut self, end: EndTransaction, token: Token) {
-        let marked_at = self.offsets.note_marker();
-        let ended = Op::Ended { producer: end.producer.id, committed: end.committed, marked_at };
-        let done = Done::Reply { token, response: Response::EndTransaction(Ok(())) };
+        let marked_at = self.offsets.next_marker_position();
+        let ended =
+            Op::TransactionEnded { producer: end.producer.id, committed: end.committed, marked_at };
+        let done = Completion::Reply { token, response: Response::EndTransaction(Ok(())) };
         self.fx.append_as(Writer::Marker(end), Vec::new(), vec![ended], vec![done]);
     }
 
@@ -125,8 +126,8 @@ impl GroupShard {
         let Self { groups, fx, .. } = self;
         match groups.get_mut(group) {
             None if generation.is_none() => {
-                let room = self.has_room_for_group(group);
-                if room { Ok(true) } else { Err(GroupError::CoordinatorNotAvailable) }
+                let within_limit = self.is_within_group_limit(group);
+                if within_limit { Ok(true) } else { Err(GroupError::CoordinatorNotAvailable) }
             }
             None if request.knows_group_id_not_found => Err(GroupError::GroupIdNotFound),
             None => Err(GroupError::IllegalGeneration),
@@ -155,7 +156,7 @@ impl GroupShard {
                     return Err(GroupError::RebalanceInProgress);
                 }
                 // A commit restarts the session, as a heartbeat does.
-                group.touch(fx, now, member);
+                group.restart_session(fx, now, member);
                 Ok(false)
             }
         }
@@ -187,7 +188,7 @@ impl GroupShard {
         if records.is_empty() {
             self.fx.reply(token, response);
         } else {
-            self.fx.append(records, ops, vec![Done::Reply { token, response }]);
+            self.fx.append(records, ops, vec![Completion::Reply { token, response }]);
         }
     }
 
@@ -202,7 +203,7 @@ impl GroupShard {
             Some(Group::Classic(group)) => match group.state() {
                 State::Dead => Err(GroupError::GroupIdNotFound),
                 State::Empty => Ok(()),
-                _ if group.is_of_consumers() => Ok(()),
+                _ if group.uses_consumer_protocol_type() => Ok(()),
                 _ => Err(GroupError::NonEmptyGroup),
             },
         }
@@ -228,7 +229,7 @@ impl GroupShard {
         ops: &mut Vec<Op>,
     ) {
         let stored = self.offsets.get(View::Newest, group, topic, partition).is_some();
-        if stored || self.offsets.is_open(group, topic, partition) {
+        if stored || self.offsets.is_pending(group, topic, partition) {
             records.push(records::offset_tombstone(group, topic, partition));
             self.offsets.write(group, topic, partition, None);
             ops.push(Op::Offset { group: group.clone(), topic: topic.clone(), partition });
@@ -240,7 +241,7 @@ impl GroupShard {
     /// completes.
     pub fn topics_deleted(&mut self, topics: &[DeletedTopic]) {
         match self.phase {
-            Phase::Loading => return self.deleted.extend_from_slice(topics),
+            Phase::Loading => return self.deleted_topics.extend_from_slice(topics),
             Phase::Closed => return,
             Phase::Active => {}
         }
@@ -248,26 +249,28 @@ impl GroupShard {
         for topic in topics {
             deleted.entry(&topic.topic).or_default().insert(topic.topic_id);
         }
-        let means_nothing = |topic: &Topic, value: &OffsetValue| {
+        let is_for_deleted_topic = |topic: &Topic, value: &OffsetValue| {
             let ids = deleted.get(topic);
             ids.is_some_and(|ids| value.topic_id.0.is_zero() || ids.contains(&value.topic_id))
         };
-        let mut gone = BTreeSet::new();
+        let mut obsolete = BTreeSet::new();
         for (group, offsets) in self.offsets.groups() {
             for topic in deleted.keys().copied() {
                 let stored = offsets.get(topic).into_iter().flatten();
-                let stored = stored.filter(|(_, entry)| means_nothing(topic, &entry.value));
-                gone.extend(stored.map(|(index, _)| (group.clone(), topic.clone(), *index)));
+                let stored = stored.filter(|(_, entry)| is_for_deleted_topic(topic, &entry.value));
+                obsolete.extend(stored.map(|(index, _)| (group.clone(), topic.clone(), *index)));
             }
         }
-        for (key, value) in self.offsets.open() {
+        for (key, value) in self.offsets.pending() {
             let (group, topic, partition) = key;
             let stored = self.offsets.get(View::Newest, group, topic, *partition);
-            if means_nothing(topic, value) && stored.is_none_or(|it| means_nothing(topic, it)) {
-                gone.insert(key.clone());
+            if is_for_deleted_topic(topic, value)
+                && stored.is_none_or(|it| is_for_deleted_topic(topic, it))
+            {
+                obsolete.insert(key.clone());
             }
         }
-        for (group, topic, partition) in gone {
+        for (group, topic, partition) in obsolete {
             let (mut records, mut ops) = (Vec::new(), Vec::new());
             self.remove_offset(&group, &topic, partition, &mut records, &mut ops);
             if !records.is_empty() {
@@ -288,7 +291,7 @@ fn offset_value(
         leader_epoch: partition.leader_epoch,
         metadata: partition.metadata.into(),
         committed_at: now.wall.timestamp(),
-        expires_at: retention.map(|keep| Timestamp(now.wall.plus(keep).as_millis())),
+        expires_at: retention.map(|duration| Timestamp(now.wall.plus(duration).as_millis())),
         topic_id,
     }
 }

@@ -12,7 +12,7 @@ use crate::timers::Timer;
 
 /// When the retention time of an offset starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Began {
+enum RetentionStart {
     /// When the offset was committed.
     AtCommit,
     /// When the group became empty.
@@ -30,25 +30,28 @@ impl GroupShard {
         let mut ids: Vec<GroupId> = self.groups.all().map(|(id, _)| id.clone()).collect();
         ids.sort();
         for id in ids {
-            self.expire_offsets_of(&id, now);
+            self.expire_group_offsets(&id, now);
         }
         self.schedule_retention(now);
     }
 
-    fn expire_offsets_of(&mut self, id: &GroupId, now: Now) {
+    fn expire_group_offsets(&mut self, id: &GroupId, now: Now) {
         let Some(group) = self.groups.get(id) else { return };
         let mut expired = Vec::new();
-        let mut all = !self.offsets.has_open(id);
-        if let Some(topics) = self.offsets.newest_of(id) {
-            let Some(began) = began(group) else { return };
+        let mut all_expired = !self.offsets.has_pending(id);
+        if let Some(topics) = self.offsets.newest_group_offsets(id) {
+            let Some(start) = retention_start(group) else { return };
             for (topic, partitions) in topics {
                 let subscribed = is_subscribed(group, topic);
                 for (partition, entry) in partitions {
-                    let open = || self.offsets.is_open(id, topic, *partition);
-                    if !subscribed && self.is_expired(&entry.value, began, now.wall) && !open() {
+                    let has_pending_commit = || self.offsets.is_pending(id, topic, *partition);
+                    if !subscribed
+                        && self.is_expired(&entry.value, start, now.wall)
+                        && !has_pending_commit()
+                    {
                         expired.push((topic.clone(), *partition));
                     } else {
-                        all = false;
+                        all_expired = false;
                     }
                 }
             }
@@ -68,7 +71,7 @@ impl GroupShard {
             self.remove_offset(id, &topic, partition, &mut records, &mut ops);
             self.fx.counters.offset_expirations += 1;
         }
-        if all && unused {
+        if all_expired && unused {
             self.remove_group(id, &mut records, &mut ops);
         }
         if !records.is_empty() {
@@ -76,32 +79,36 @@ impl GroupShard {
         }
     }
 
-    fn is_expired(&self, value: &OffsetValue, began: Began, now: WallTime) -> bool {
+    fn is_expired(&self, value: &OffsetValue, start: RetentionStart, now: WallTime) -> bool {
         if let Some(Timestamp(at)) = value.expires_at {
             return at <= now.as_millis();
         }
-        let began = match began {
-            Began::AtCommit => WallTime::from_millis(value.committed_at.0),
-            Began::AtEmpty(at) => at,
+        let start = match start {
+            RetentionStart::AtCommit => WallTime::from_millis(value.committed_at.0),
+            RetentionStart::AtEmpty(at) => at,
         };
-        began.plus(self.fx.config.offsets_retention) <= now
+        start.plus(self.fx.config.offsets_retention) <= now
     }
 }
 
 /// When the retention time starts; `None` if nothing may expire.
-fn began(group: &Group) -> Option<Began> {
+fn retention_start(group: &Group) -> Option<RetentionStart> {
     let group: &ClassicGroup = match group {
         Group::Classic(group) => group,
-        Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => return Some(Began::AtCommit),
+        Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => {
+            return Some(RetentionStart::AtCommit);
+        }
     };
     if group.protocol_type.is_none() {
-        return Some(Began::AtCommit);
+        return Some(RetentionStart::AtCommit);
     }
     match group.state() {
         // Old records do not contain the time when the group became empty.
-        State::Empty => Some(group.state_since.map_or(Began::AtCommit, Began::AtEmpty)),
-        State::Stable if group.is_of_consumers() && group.knows_subscription() => {
-            Some(Began::AtCommit)
+        State::Empty => {
+            Some(group.state_since.map_or(RetentionStart::AtCommit, RetentionStart::AtEmpty))
+        }
+        State::Stable if group.uses_consumer_protocol_type() && group.has_known_subscription() => {
+            Some(RetentionStart::AtCommit)
         }
         _ => None,
     }

@@ -6,7 +6,7 @@ use crate::history::GroupChange;
 use crate::journal::Op;
 use crate::names::{Epoch, GroupId, MemberId, Now, Token};
 use crate::registry::Group;
-use crate::share::{Change, Edit, ShareGroup, check};
+use crate::share::{Change, GroupEditor, ShareGroup, check_heartbeat};
 
 impl GroupShard {
     /// Whether `id` is a share group, whose share-partition state must be deleted before the group itself.
@@ -14,63 +14,74 @@ impl GroupShard {
         matches!(self.groups.get(id), Some(Group::Share(_)))
     }
 
-    pub(super) fn share(&mut self, now: Now, id: &GroupId, request: ShareRequest, token: Token) {
+    pub(super) fn handle_share_request(
+        &mut self,
+        now: Now,
+        id: &GroupId,
+        request: ShareRequest,
+        token: Token,
+    ) {
         let mut ops = Vec::new();
         match self.admit_share(id, &request) {
-            Err(refused) => return self.reply_after_all(token, Response::Share(Err(refused))),
+            Err(rejected) => {
+                return self.reply_when_committed(token, Response::Share(Err(rejected)));
+            }
             Ok(Some(new)) => {
                 self.groups.create(id.clone(), Group::Share(Box::new(new)));
-                ops.push(Op::Created(id.clone()));
+                ops.push(Op::GroupCreated(id.clone()));
             }
             Ok(None) => {}
         }
         let Self { groups, fx, topics, .. } = self;
         let group = groups.share_mut(id).expect("the admitted group must exist");
-        let mut edit = Edit { group, records: Vec::new(), ops };
+        let mut edit = GroupEditor { group, records: Vec::new(), ops };
         let response = match request {
-            ShareRequest::Heartbeat(beat) => {
-                let member = beat.member.clone();
-                if beat.epoch == Epoch::LEFT {
-                    fx.history.note(now, id, GroupChange::Left(member, None));
+            ShareRequest::Heartbeat(heartbeat) => {
+                let member = heartbeat.member.clone();
+                if heartbeat.epoch == Epoch::LEFT {
+                    fx.history.record(now, id, GroupChange::Left(member, None));
                 } else if !edit.group.members.contains_key(&member) {
                     let (client_id, client_host) =
-                        (beat.client_id.clone(), beat.client_host.clone());
-                    fx.history.note(
+                        (heartbeat.client_id.clone(), heartbeat.client_host.clone());
+                    fx.history.record(
                         now,
                         id,
                         GroupChange::Joined { member, client_id, client_host },
                     );
                 }
-                let (response, work) = edit.beat(fx, topics, now, &beat);
+                let (response, work) = edit.handle_heartbeat(fx, topics, now, &heartbeat);
                 ShareResponse::Heartbeat(response, work)
             }
             ShareRequest::Describe => {
-                ShareResponse::Described(Box::new(edit.group.describe(&*topics.now)))
+                ShareResponse::Described(Box::new(edit.group.describe(&*topics.image)))
             }
             ShareRequest::Partitions => ShareResponse::Work(StateWork {
                 epoch: edit.group.epoch(),
                 partitions: edit.group.initialized(),
             }),
             ShareRequest::Reset(partitions) => {
-                ShareResponse::Work(edit.reset(&fx.config, &*topics.now, now, partitions))
+                ShareResponse::Work(edit.reset(&fx.config, &*topics.image, now, partitions))
             }
-            ShareRequest::Initialized { asked, done } => {
-                edit.initialized(&*topics.now, &asked, &done);
+            ShareRequest::Initialized { asked: requested, done } => {
+                edit.mark_initialized(&*topics.image, &requested, &done);
                 ShareResponse::Work(StateWork::default())
             }
             ShareRequest::CompleteInitialization { work, done } => {
-                let partitions = edit.complete_initialization(&*topics.now, work, done);
+                let partitions = edit.complete_initialization(&*topics.image, work, done);
                 ShareResponse::Work(StateWork { epoch: edit.group.epoch(), partitions })
             }
-            ShareRequest::Delete(chosen) => {
-                ShareResponse::Work(edit.delete(&fx.config, &*topics.now, now, chosen.as_deref()))
-            }
-            ShareRequest::Deleted(gone) => {
-                edit.deleted(&*topics.now, &gone);
+            ShareRequest::Delete(topic_ids) => ShareResponse::Work(edit.begin_deleting(
+                &fx.config,
+                &*topics.image,
+                now,
+                topic_ids.as_deref(),
+            )),
+            ShareRequest::Deleted(deleted_topics) => {
+                edit.mark_deleted(&*topics.image, &deleted_topics);
                 ShareResponse::Work(StateWork::default())
             }
         };
-        let Edit { records, ops, .. } = edit;
+        let GroupEditor { records, ops, .. } = edit;
         self.append_then_reply(records, ops, token, Response::Share(Ok(response)));
     }
 
@@ -82,7 +93,7 @@ impl GroupShard {
     ) -> Result<Option<ShareGroup>, Refused> {
         let not_found = |text: String| Err(Refused::new(GroupError::GroupIdNotFound, text));
         let creates = match request {
-            ShareRequest::Heartbeat(beat) => beat.epoch == Epoch(0),
+            ShareRequest::Heartbeat(heartbeat) => heartbeat.epoch == Epoch(0),
             other => matches!(other, ShareRequest::Reset(_)),
         };
         let new = ShareGroup::new(id.clone());
@@ -91,13 +102,15 @@ impl GroupShard {
             Some(Group::Share(group)) => (&**group, false),
             Some(_) => return not_found(format!("Group {id} is not a share group.")),
             None if !creates => return not_found(format!("Group {id} not found.")),
-            None if !self.has_room_for_group(id) => {
+            None if !self.is_within_group_limit(id) => {
                 return Err(GroupError::CoordinatorNotAvailable.into());
             }
             None => (&new, true),
         };
         match request {
-            ShareRequest::Heartbeat(beat) => check(group, &self.fx.config, beat)?,
+            ShareRequest::Heartbeat(heartbeat) => {
+                check_heartbeat(group, &self.fx.config, heartbeat)?
+            }
             ShareRequest::Reset(_) | ShareRequest::Delete(_) if !group.is_empty() => {
                 return Err(GroupError::NonEmptyGroup.into());
             }
@@ -107,12 +120,12 @@ impl GroupShard {
     }
 
     /// Removes a member whose session has expired.
-    pub(super) fn share_silent(&mut self, id: &GroupId, member: &MemberId) {
+    pub(super) fn expire_share_member(&mut self, id: &GroupId, member: &MemberId) {
         let Self { groups, fx, topics, .. } = self;
         let Some(group) = groups.share_mut(id).filter(|it| it.members.contains_key(member)) else {
             return;
         };
-        let mut edit = Edit { group, records: Vec::new(), ops: Vec::new() };
+        let mut edit = GroupEditor { group, records: Vec::new(), ops: Vec::new() };
         edit.remove(fx, topics, member);
         fx.append(edit.records, edit.ops, Vec::new());
     }
@@ -123,11 +136,11 @@ impl GroupShard {
         }
         let group = self.groups.share_mut(id).expect("the changed group must exist");
         group.apply(undo);
-        group.work_has_failed();
+        group.allow_work_retry();
     }
 
     /// Applies a record from the log.
-    pub(super) fn apply_share(&mut self, id: &GroupId, change: Change, is_tombstone: bool) {
+    pub(super) fn replay_share_change(&mut self, id: &GroupId, change: Change, is_tombstone: bool) {
         match self.groups.get_mut(id) {
             Some(Group::Share(_)) if change == Change::Metadata(None) => {
                 self.groups.replay_remove(id)
@@ -147,10 +160,10 @@ impl GroupShard {
         }
     }
 
-    pub(super) fn shares_loaded(&mut self, now: Now) {
+    pub(super) fn finish_loading_share_groups(&mut self, now: Now) {
         let mut members = Vec::new();
         for group in self.groups.share_groups() {
-            group.loaded();
+            group.finish_loading();
             members.extend(group.members.keys().map(|member| (group.id.clone(), member.clone())));
         }
         // Sort for determinism.

@@ -15,38 +15,48 @@ pub(super) fn assign(
     topics: impl Iterator<Item = (Vec<(TopicId, PartitionIndex)>, Vec<usize>)>,
     before: &[PartitionSet],
 ) -> Vec<PartitionSet> {
-    let mut classes: BTreeMap<Vec<usize>, Vec<_>> = BTreeMap::new();
-    topics.for_each(|(partitions, members)| classes.entry(members).or_default().extend(partitions));
+    let mut by_subscribers: BTreeMap<Vec<usize>, Vec<_>> = BTreeMap::new();
+    topics.for_each(|(partitions, members)| {
+        by_subscribers.entry(members).or_default().extend(partitions)
+    });
     let mut after = vec![PartitionSet::new(); before.len()];
-    for (members, partitions) in classes.iter().filter(|it| !it.0.is_empty() && !it.1.is_empty()) {
-        let sharing = members.len().div_ceil(partitions.len());
-        let slots = sharing * partitions.len();
-        let mut room: BTreeMap<_, _> = partitions.iter().map(|it| (*it, sharing)).collect();
-        let mut lacking = Vec::new();
-        for (place, member) in members.iter().enumerate() {
-            let (Some(had), Some(has)) = (before.get(*member), after.get_mut(*member)) else {
+    for (members, partitions) in
+        by_subscribers.iter().filter(|it| !it.0.is_empty() && !it.1.is_empty())
+    {
+        let members_per_partition = members.len().div_ceil(partitions.len());
+        let slots = members_per_partition * partitions.len();
+        let mut capacity: BTreeMap<_, _> =
+            partitions.iter().map(|it| (*it, members_per_partition)).collect();
+        let mut unfilled = Vec::new();
+        for (position, member) in members.iter().enumerate() {
+            let (Some(previous), Some(assigned)) = (before.get(*member), after.get_mut(*member))
+            else {
                 continue;
             };
-            let mut left = slots / members.len() + usize::from(place < slots % members.len());
-            for key in had.iter().flat_map(|(id, all)| all.iter().map(|index| (*id, *index))) {
-                if let Some(room) = room.get_mut(&key).filter(|room| 0 < **room && 0 < left) {
-                    (*room, left) = (*room - 1, left - 1);
-                    has.entry(key.0).or_default().insert(key.1);
+            let mut quota = slots / members.len() + usize::from(position < slots % members.len());
+            for key in previous.iter().flat_map(|(id, all)| all.iter().map(|index| (*id, *index))) {
+                if let Some(capacity) =
+                    capacity.get_mut(&key).filter(|capacity| 0 < **capacity && 0 < quota)
+                {
+                    (*capacity, quota) = (*capacity - 1, quota - 1);
+                    assigned.entry(key.0).or_default().insert(key.1);
                 }
             }
-            lacking.push((*member, left));
+            unfilled.push((*member, quota));
         }
-        let rounds = (0..sharing).flat_map(|round| room.iter().filter(move |it| round < *it.1));
+        let rounds = (0..members_per_partition)
+            .flat_map(|round| capacity.iter().filter(move |it| round < *it.1));
         let mut free: VecDeque<_> = rounds.map(|(key, _)| *key).collect();
-        for (member, left) in lacking {
-            let Some(has) = after.get_mut(member) else { continue };
-            for _ in 0..left {
-                let is_new = |key: &(_, _)| has.get(&key.0).is_none_or(|all| !all.contains(&key.1));
+        for (member, quota) in unfilled {
+            let Some(assigned) = after.get_mut(member) else { continue };
+            for _ in 0..quota {
+                let is_new =
+                    |key: &(_, _)| assigned.get(&key.0).is_none_or(|all| !all.contains(&key.1));
                 let Some((id, index)) = free.iter().position(is_new).and_then(|at| free.remove(at))
                 else {
                     break;
                 };
-                has.entry(id).or_default().insert(index);
+                assigned.entry(id).or_default().insert(index);
             }
         }
     }
@@ -58,26 +68,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_are_served_evenly_and_nothing_moves_without_a_reason() {
+    fn assignment_is_complete_balanced_and_sticky() {
         for count in 1..=12 {
             let partitions =
                 Vec::from_iter((0..count).map(|it| (TopicId::default(), PartitionIndex(it))));
-            let mut has = Vec::new();
+            let mut assigned = Vec::new();
             for members in (1..=30).chain((1..30).rev()) {
-                has.resize(members, PartitionSet::new());
+                assigned.resize(members, PartitionSet::new());
                 let topics = || [(partitions.clone(), Vec::from_iter(0..members))].into_iter();
-                has = assign(topics(), &has);
-                let sizes = has.iter().map(|all| all.values().flatten().count());
-                let (least, most) = (sizes.clone().min().unwrap(), sizes.max().unwrap());
+                assigned = assign(topics(), &assigned);
+                let sizes = assigned.iter().map(|all| all.values().flatten().count());
+                let (min_size, max_size) = (sizes.clone().min().unwrap(), sizes.max().unwrap());
                 assert!(
-                    0 < least && most <= least + 1,
-                    "unbalanced assignment of {count} partitions to {members} members: {has:?}"
+                    0 < min_size && max_size <= min_size + 1,
+                    "unbalanced assignment of {count} partitions to {members} members: {assigned:?}"
                 );
                 for (id, index) in &partitions {
-                    let readers = has.iter().filter(|all| all[id].contains(index)).count();
-                    assert!(0 < readers && readers <= members.div_ceil(partitions.len()));
+                    let owner_count = assigned.iter().filter(|all| all[id].contains(index)).count();
+                    assert!(0 < owner_count && owner_count <= members.div_ceil(partitions.len()));
                 }
-                assert_eq!(assign(topics(), &has), has);
+                assert_eq!(assign(topics(), &assigned), assigned);
             }
         }
     }

@@ -6,7 +6,7 @@ use ottla_codec::{DecodeError, Reader};
 use super::Change;
 use crate::api::Record;
 use crate::names::{GroupId, MemberId};
-use crate::records::{key_of, read_owned, value_of};
+use crate::records::{encode_key, encode_value, read_owned};
 
 pub(crate) const MEMBER: i16 = 10;
 const METADATA: i16 = 11;
@@ -17,14 +17,14 @@ pub(crate) const PARTITIONS: i16 = 15;
 
 pub(super) fn write(group: &GroupId, change: &Change) -> Record {
     let (id, member, value) = match change {
-        Change::Metadata(new) => (METADATA, None, new.as_ref().map(value_of)),
-        Change::TargetEpoch(new) => (TARGET_EPOCH, None, new.as_ref().map(value_of)),
-        Change::Partitions(new) => (PARTITIONS, None, new.as_ref().map(value_of)),
-        Change::Member(member, new) => (MEMBER, Some(member), new.as_ref().map(value_of)),
-        Change::Target(member, new) => (TARGET, Some(member), new.as_ref().map(value_of)),
-        Change::Current(member, new) => (CURRENT, Some(member), new.as_ref().map(value_of)),
+        Change::Metadata(new) => (METADATA, None, new.as_ref().map(encode_value)),
+        Change::TargetEpoch(new) => (TARGET_EPOCH, None, new.as_ref().map(encode_value)),
+        Change::Partitions(new) => (PARTITIONS, None, new.as_ref().map(encode_value)),
+        Change::Member(member, new) => (MEMBER, Some(member), new.as_ref().map(encode_value)),
+        Change::Target(member, new) => (TARGET, Some(member), new.as_ref().map(encode_value)),
+        Change::Current(member, new) => (CURRENT, Some(member), new.as_ref().map(encode_value)),
     };
-    Record { key: key_of(id, group, member), value }
+    Record { key: encode_key(id, group, member), value }
 }
 
 /// Decodes a record whose id is between [`MEMBER`] and [`PARTITIONS`]. `key` must be positioned after the id.

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::{PartitionIndex, TopicId};
 
-use super::{Change, Edit, Partitions, ShareGroup, set_of, wire};
+use super::{Change, GroupEditor, Partitions, ShareGroup, to_partition_set, to_wire};
 use crate::api::{PartitionSet, StateWork};
 use crate::config::GroupConfig;
 use crate::generated::share_group_state_partition_metadata_value::{
@@ -22,18 +22,18 @@ use crate::records::text;
 use crate::topics::Topics;
 
 #[derive(Clone, Default, PartialEq)]
-struct Stages {
+struct StatePartitions {
     initializing: PartitionSet,
     initialized: PartitionSet,
     deleting: BTreeSet<TopicId>,
 }
 
 impl ShareGroup {
-    fn stages(&self) -> Stages {
+    fn state_partitions(&self) -> StatePartitions {
         let set = |all: &[TopicPartitionsInfo]| {
-            set_of(all.iter().map(|it| (it.topic_id, &it.partitions)))
+            to_partition_set(all.iter().map(|it| (it.topic_id, &it.partitions)))
         };
-        self.partitions.as_ref().map_or_else(Stages::default, |it| Stages {
+        self.partitions.as_ref().map_or_else(StatePartitions::default, |it| StatePartitions {
             initializing: set(&it.initializing_topics),
             initialized: set(&it.initialized_topics),
             deleting: it.deleting_topics.iter().map(|it| TopicId(it.topic_id)).collect(),
@@ -41,21 +41,21 @@ impl ShareGroup {
     }
 
     pub(crate) fn initialized(&self) -> PartitionSet {
-        self.stages().initialized
+        self.state_partitions().initialized
     }
 
     /// Whether a share coordinator may have state of this group.
     pub(crate) fn has_state(&self) -> bool {
-        self.stages() != Stages::default()
+        self.state_partitions() != StatePartitions::default()
     }
 
     /// Allows the next heartbeat to retry, because the request that would have issued the work has failed.
-    pub(crate) fn work_has_failed(&mut self) {
-        self.busy_until = None;
+    pub(crate) fn allow_work_retry(&mut self) {
+        self.work_retry_deadline = None;
     }
 
     /// Records the group epoch at the end of loading.
-    pub(crate) fn loaded(&mut self) {
+    pub(crate) fn finish_loading(&mut self) {
         self.epoch_at_load = self.epoch();
     }
 
@@ -75,15 +75,19 @@ impl ShareGroup {
         topics: &dyn Topics,
         names: &BTreeSet<Topic>,
     ) -> PartitionSet {
-        let mut missing = names.iter().filter_map(|name| all_of(topics, name)).collect();
+        let mut missing = names.iter().filter_map(|name| all_partitions(topics, name)).collect();
         subtract(&mut missing, &self.initialized());
         missing
     }
 }
 
-impl Edit<'_> {
-    fn restage(&mut self, topics: &dyn Topics, change: impl FnOnce(&mut Stages)) {
-        let before = self.group.stages();
+impl GroupEditor<'_> {
+    fn update_state_partitions(
+        &mut self,
+        topics: &dyn Topics,
+        change: impl FnOnce(&mut StatePartitions),
+    ) {
+        let before = self.group.state_partitions();
         let mut after = before.clone();
         change(&mut after);
         if after == before {
@@ -91,8 +95,8 @@ impl Edit<'_> {
         }
         // The share coordinators clean up deleted topics on their own.
         let name = |id| topics.name_of(TopicId(id)).map(|name| text(&name));
-        let named = |all: &PartitionSet| {
-            Vec::from_iter(wire(all).filter_map(|(topic_id, partitions)| {
+        let with_names = |all: &PartitionSet| {
+            Vec::from_iter(to_wire(all).filter_map(|(topic_id, partitions)| {
                 Some(TopicPartitionsInfo { topic_id, topic_name: name(topic_id)?, partitions })
             }))
         };
@@ -101,15 +105,21 @@ impl Edit<'_> {
             .iter()
             .filter_map(|id| Some(TopicInfo { topic_id: id.0, topic_name: name(id.0)? }));
         self.set(Change::Partitions(Some(Partitions {
-            initializing_topics: named(&after.initializing),
-            initialized_topics: named(&after.initialized),
+            initializing_topics: with_names(&after.initializing),
+            initialized_topics: with_names(&after.initialized),
             deleting_topics: deleting.collect(),
         })));
     }
 
-    fn hand_out(&mut self, config: &GroupConfig, now: Now, partitions: PartitionSet) -> StateWork {
+    fn issue_work(
+        &mut self,
+        config: &GroupConfig,
+        now: Now,
+        partitions: PartitionSet,
+    ) -> StateWork {
         if !partitions.is_empty() {
-            self.group.busy_until = Some(now.mono.after(config.share_initialize_retry_interval));
+            self.group.work_retry_deadline =
+                Some(now.mono.after(config.share_initialize_retry_interval));
         }
         StateWork { epoch: self.group.epoch(), partitions }
     }
@@ -121,14 +131,14 @@ impl Edit<'_> {
         now: Now,
         partitions: PartitionSet,
     ) -> StateWork {
-        self.restage(topics, |stages| {
-            add(&mut stages.initializing, &partitions);
-            stages.deleting.retain(|id| !partitions.contains_key(id));
+        self.update_state_partitions(topics, |state| {
+            add(&mut state.initializing, &partitions);
+            state.deleting.retain(|id| !partitions.contains_key(id));
         });
         let (epoch, pending) = (self.group.epoch(), &mut self.group.pending_state_epochs);
         pending.retain(|(id, _), _| topics.name_of(*id).is_some());
         pending.extend(flatten(&partitions).map(|key| (key, epoch)));
-        self.hand_out(config, now, partitions)
+        self.issue_work(config, now, partitions)
     }
 
     /// Starts reinitializing `partitions` in a new group epoch, which fences leaders that still have the old state.
@@ -139,7 +149,7 @@ impl Edit<'_> {
         now: Now,
         partitions: PartitionSet,
     ) -> StateWork {
-        self.bump(self.group.hash());
+        self.bump_epoch(self.group.hash());
         self.begin_initializing(config, topics, now, partitions)
     }
 
@@ -150,65 +160,69 @@ impl Edit<'_> {
         work: StateWork,
         mut done: PartitionSet,
     ) -> PartitionSet {
-        let (mut asked, superseded) = (work.partitions, self.group.superseded(work.epoch, &done));
-        let replaced = self.group.superseded(work.epoch, &asked);
-        subtract(&mut asked, &replaced);
+        let (mut requested, superseded) =
+            (work.partitions, self.group.superseded(work.epoch, &done));
+        let replaced = self.group.superseded(work.epoch, &requested);
+        subtract(&mut requested, &replaced);
         subtract(&mut done, &superseded);
-        self.initialized(topics, &asked, &done);
+        self.mark_initialized(topics, &requested, &done);
         superseded
     }
 
     /// Marks the partitions in `done` as initialized. Failed partitions remain initializing, since they may have state.
-    pub(crate) fn initialized(
+    pub(crate) fn mark_initialized(
         &mut self,
         topics: &dyn Topics,
-        asked: &PartitionSet,
+        requested: &PartitionSet,
         done: &PartitionSet,
     ) {
-        self.group.busy_until.take_if(|_| !asked.is_empty());
+        self.group.work_retry_deadline.take_if(|_| !requested.is_empty());
         for key in flatten(done) {
             self.group.pending_state_epochs.remove(&key);
         }
-        self.restage(topics, |stages| {
+        self.update_state_partitions(topics, |state| {
             // The group's state may have been deleted in the meantime.
             let mut done = done.clone();
-            done.retain(|id, _| stages.initializing.contains_key(id));
-            subtract(&mut stages.initializing, &done);
-            add(&mut stages.initialized, &done);
+            done.retain(|id, _| state.initializing.contains_key(id));
+            subtract(&mut state.initializing, &done);
+            add(&mut state.initialized, &done);
         });
     }
 
-    pub(crate) fn delete(
+    pub(crate) fn begin_deleting(
         &mut self,
         config: &GroupConfig,
         topics: &dyn Topics,
         now: Now,
-        chosen: Option<&[TopicId]>,
+        topic_ids: Option<&[TopicId]>,
     ) -> StateWork {
         let mut partitions = PartitionSet::new();
-        self.restage(topics, |stages| {
-            let known =
-                stages.initialized.keys().chain(stages.initializing.keys()).chain(&stages.deleting);
+        self.update_state_partitions(topics, |state| {
+            let tracked =
+                state.initialized.keys().chain(state.initializing.keys()).chain(&state.deleting);
             for id in Vec::from_iter(
-                known.copied().filter(|id| chosen.is_none_or(|all| all.contains(id))),
+                tracked.copied().filter(|id| topic_ids.is_none_or(|all| all.contains(id))),
             ) {
-                stages.initialized.remove(&id);
-                stages.initializing.remove(&id);
-                stages.deleting.remove(&id);
-                partitions.extend(topics.name_of(id).and_then(|name| all_of(topics, &name)));
+                state.initialized.remove(&id);
+                state.initializing.remove(&id);
+                state.deleting.remove(&id);
+                partitions
+                    .extend(topics.name_of(id).and_then(|name| all_partitions(topics, &name)));
             }
-            stages.deleting.extend(partitions.keys());
+            state.deleting.extend(partitions.keys());
         });
-        self.hand_out(config, now, partitions)
+        self.issue_work(config, now, partitions)
     }
 
-    pub(crate) fn deleted(&mut self, topics: &dyn Topics, gone: &[TopicId]) {
-        self.group.busy_until = None;
-        self.restage(topics, |stages| stages.deleting.retain(|id| !gone.contains(id)));
+    pub(crate) fn mark_deleted(&mut self, topics: &dyn Topics, topic_ids: &[TopicId]) {
+        self.group.work_retry_deadline = None;
+        self.update_state_partitions(topics, |state| {
+            state.deleting.retain(|id| !topic_ids.contains(id))
+        });
     }
 }
 
-fn all_of(topics: &dyn Topics, name: &str) -> Option<(TopicId, BTreeSet<PartitionIndex>)> {
+fn all_partitions(topics: &dyn Topics, name: &str) -> Option<(TopicId, BTreeSet<PartitionIndex>)> {
     topics.find(name).map(|topic| (topic.id, (0..topic.partitions).map(PartitionIndex).collect()))
 }
 
@@ -216,13 +230,13 @@ fn flatten(all: &PartitionSet) -> impl Iterator<Item = (TopicId, PartitionIndex)
     all.iter().flat_map(|(id, partitions)| partitions.iter().map(|index| (*id, *index)))
 }
 
-fn add(all: &mut PartitionSet, more: &PartitionSet) {
-    more.iter().for_each(|(id, more)| all.entry(*id).or_default().extend(more));
+fn add(all: &mut PartitionSet, added: &PartitionSet) {
+    added.iter().for_each(|(id, added)| all.entry(*id).or_default().extend(added));
 }
 
-fn subtract(all: &mut PartitionSet, less: &PartitionSet) {
+fn subtract(all: &mut PartitionSet, removed: &PartitionSet) {
     all.retain(|id, partitions| {
-        partitions.retain(|index| less.get(id).is_none_or(|less| !less.contains(index)));
+        partitions.retain(|index| removed.get(id).is_none_or(|removed| !removed.contains(index)));
         !partitions.is_empty()
     });
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use ottla_types::WallTime;
 
-use super::assignor::{self, Thread};
-use super::current::Progress;
-use super::topology::{Layout, are_same, validate};
-use super::{Change, Edit, Member, Metadata, StreamsGroup, TargetEpoch, Topology};
+use super::assignor::{self, StreamThread};
+use super::reconcile::MemberState;
+use super::topology::{ResolvedTopology, topologies_equal, validate};
+use super::{Change, GroupEditor, Member, Metadata, StreamsGroup, TargetEpoch, Topology};
 use crate::api::{
     GroupError, Refused, StreamsAssignment, StreamsHeartbeat, StreamsResponse, StreamsStatus, Tasks,
 };
@@ -20,44 +20,50 @@ use crate::generated::streams_group_metadata_value::LastAssignmentConfig;
 use crate::names::{Epoch, MemberId, Now};
 use crate::records::text;
 use crate::timers::{Timer, TimerKey};
-use crate::topics::KnownTopics;
+use crate::topics::TopicMetadata;
 
 /// The heartbeat interval while the member is waiting for tasks.
-const SOON: Duration = Duration::from_millis(500);
+const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The response to a rejected heartbeat.
 pub(crate) type Rejection = Result<StreamsResponse, Refused>;
 
 /// Validates a heartbeat and returns the group's resulting resolved topology, which is empty if the member is leaving.
-pub(crate) fn check(
+pub(crate) fn check_heartbeat(
     group: &StreamsGroup,
     config: &GroupConfig,
-    topics: &mut KnownTopics,
-    beat: &StreamsHeartbeat,
-) -> Result<Arc<Layout>, Rejection> {
-    check_member(group, config, beat).map_err(Err)?;
-    if beat.epoch == Epoch::LEFT {
+    topics: &mut TopicMetadata,
+    heartbeat: &StreamsHeartbeat,
+) -> Result<Arc<ResolvedTopology>, Rejection> {
+    check_member(group, config, heartbeat).map_err(Err)?;
+    if heartbeat.epoch == Epoch::LEFT {
         return Ok(Arc::default());
     }
     let invalid = |text| Ok(StreamsResponse::InvalidTopology(text));
-    beat.topology.iter().try_for_each(validate).map_err(invalid)?;
-    let new = group.new_topology(beat);
+    heartbeat.topology.iter().try_for_each(validate).map_err(invalid)?;
+    let new = group.new_topology(heartbeat);
     if new.is_some() && !group.is_empty() && group.topology.is_some() {
         let text = "The topology differs from the one that the group's members are running. Stop all members before \
              changing the topology.";
         return Err(Ok(StreamsResponse::InvalidRequest(text.to_owned())));
     }
-    let known =
-        group.layout.as_ref().filter(|it| new.is_none() && it.version == topics.now.version());
-    let layout = match (known, new.or(group.topology.as_ref())) {
-        (Some(layout), _) => layout.clone(),
-        (None, Some(topology)) => Arc::new(Layout::of(topology, topics).map_err(invalid)?),
+    let cached = group
+        .resolved_topology
+        .as_ref()
+        .filter(|it| new.is_none() && it.version == topics.image.version());
+    let resolved = match (cached, new.or(group.topology.as_ref())) {
+        (Some(resolved), _) => resolved.clone(),
+        (None, Some(topology)) => {
+            Arc::new(ResolvedTopology::resolve(topology, topics).map_err(invalid)?)
+        }
         // The topology record was corrupt. The member resends the topology when it rejoins.
         (None, None) => return Err(Err(GroupError::FencedMemberEpoch.into())),
     };
-    for (_, task) in beat.owned.iter().flatten().filter(|_| layout.obstacle.is_none()) {
+    for (_, task) in
+        heartbeat.owned.iter().flatten().filter(|_| resolved.not_ready_status.is_none())
+    {
         let (id, partition) = (&task.subtopology, task.partition);
-        let text = match layout.tasks.get(id) {
+        let text = match resolved.tasks.get(id) {
             Some((count, _)) if (0..*count).contains(&partition) => continue,
             Some((count, _)) => format!(
                 "Task {partition} for subtopology {id} is invalid. Number of tasks for this subtopology: {count}"
@@ -66,37 +72,38 @@ pub(crate) fn check(
         };
         return Err(Ok(StreamsResponse::InvalidRequest(text)));
     }
-    Ok(layout)
+    Ok(resolved)
 }
 
 fn check_member(
     group: &StreamsGroup,
     config: &GroupConfig,
-    beat: &StreamsHeartbeat,
+    heartbeat: &StreamsHeartbeat,
 ) -> Result<(), Refused> {
-    let (id, member, most) = (&group.id, &beat.member, config.streams_group_size_max);
+    let (id, member, max_size) = (&group.id, &heartbeat.member, config.streams_group_size_max);
     if !group.members.contains_key(member) {
-        if beat.epoch != Epoch(0) {
+        if heartbeat.epoch != Epoch(0) {
             let text = format!("Member {member} is not a member of group {id}.");
             return Err(Refused::new(GroupError::UnknownMemberId, text));
         }
-        if most <= group.members.len() {
+        if max_size <= group.members.len() {
             let text = format!(
-                "Streams group {id} has reached its maximum of {most} members (group.streams.max.size)."
+                "Streams group {id} has reached its maximum of {max_size} members (group.streams.max.size)."
             );
             return Err(Refused::new(GroupError::GroupMaxSizeReached, text));
         }
     }
-    let fits = group.currents.get(member).is_some_and(|it| {
+    let is_valid_epoch = group.current_assignments.get(member).is_some_and(|it| {
         // The response that carried the latest epoch may have been lost.
-        let has_no_more = |owned: &Tasks| owned.iter().all(|task| it.assigned.contains_key(task));
-        beat.epoch == it.epoch
-            || (beat.epoch == it.previous && beat.owned.as_ref().is_some_and(has_no_more))
+        let is_subset = |owned: &Tasks| owned.iter().all(|task| it.assigned.contains_key(task));
+        heartbeat.epoch == it.epoch
+            || (heartbeat.epoch == it.previous_epoch
+                && heartbeat.owned.as_ref().is_some_and(is_subset))
     });
-    if 0 < beat.epoch.0 && !fits {
+    if 0 < heartbeat.epoch.0 && !is_valid_epoch {
         let text = format!(
             "Member {member} sent the invalid member epoch {}. It must abandon all its tasks and rejoin.",
-            beat.epoch
+            heartbeat.epoch
         );
         return Err(Refused::new(GroupError::FencedMemberEpoch, text));
     }
@@ -105,18 +112,25 @@ fn check_member(
 
 impl StreamsGroup {
     /// The heartbeat's topology, if it differs from the group's topology and is not older.
-    fn new_topology<'a>(&self, beat: &'a StreamsHeartbeat) -> Option<&'a Topology> {
+    fn new_topology<'a>(&self, heartbeat: &'a StreamsHeartbeat) -> Option<&'a Topology> {
         let is_new = |new: &&Topology| {
-            self.topology.as_ref().is_none_or(|old| old.epoch <= new.epoch && !are_same(old, new))
+            self.topology
+                .as_ref()
+                .is_none_or(|old| old.epoch <= new.epoch && !topologies_equal(old, new))
         };
-        beat.topology.as_ref().filter(is_new)
+        heartbeat.topology.as_ref().filter(is_new)
     }
 
     /// Restarts a member's session timer and, if it is revoking tasks, its rebalance timer.
-    pub(crate) fn watch(&self, fx: &mut Effects, now: Now, id: &MemberId) {
+    pub(crate) fn restart_member_timers(&self, fx: &mut Effects, now: Now, id: &MemberId) {
         let Some(member) = self.members.get(id) else { return };
-        fx.start_session(now, &self.id, id, fx.config.streams_of(&self.id).times.session_timeout);
-        match self.currents.get(id).filter(|it| it.progress == Progress::Unrevoked) {
+        fx.start_session(
+            now,
+            &self.id,
+            id,
+            fx.config.streams_settings(&self.id).times.session_timeout,
+        );
+        match self.current_assignments.get(id).filter(|it| it.state == MemberState::Unrevoked) {
             Some(current) => {
                 let millis = u64::try_from(member.rebalance_timeout_ms).unwrap_or(0);
                 let timer = Timer::Rebalance(self.id.clone(), id.clone(), current.epoch);
@@ -128,15 +142,15 @@ impl StreamsGroup {
 
     /// Whether the member is still revoking tasks in this epoch.
     pub(crate) fn is_revoking(&self, id: &MemberId, epoch: Epoch) -> bool {
-        self.currents
+        self.current_assignments
             .get(id)
-            .is_some_and(|it| (it.progress, it.epoch) == (Progress::Unrevoked, epoch))
+            .is_some_and(|it| (it.state, it.epoch) == (MemberState::Unrevoked, epoch))
     }
 
     fn status(
         &self,
         id: &MemberId,
-        layout: &Layout,
+        resolved: &ResolvedTopology,
         delay: Option<&str>,
     ) -> Vec<(StreamsStatus, String)> {
         let epochs = self
@@ -144,9 +158,9 @@ impl StreamsGroup {
             .get(id)
             .map(|it| it.topology_epoch)
             .zip(self.topology.as_ref().map(|it| it.epoch));
-        let stale = epochs.filter(|(own, newest)| own < newest).map(|(own, newest)| {
+        let stale = epochs.filter(|(member_epoch, newest)| member_epoch < newest).map(|(member_epoch, newest)| {
             let text = format!(
-                "The member's topology epoch {own} is behind the group's topology epoch {newest}."
+                "The member's topology epoch {member_epoch} is behind the group's topology epoch {newest}."
             );
             (StreamsStatus::StaleTopology, text)
         });
@@ -156,85 +170,96 @@ impl StreamsGroup {
                 format!("Assignment delayed due to the configured {cause}."),
             )
         });
-        let shutdown = self.shut_down_by.as_ref().map(|member| {
+        let shutdown = self.shutdown_requested_by.as_ref().map(|member| {
             let text = format!(
                 "Member {member} encountered a fatal error and requested a shutdown of the entire application."
             );
             (StreamsStatus::ShutdownApplication, text)
         });
-        [stale, delayed, layout.obstacle.clone(), shutdown].into_iter().flatten().collect()
+        [stale, delayed, resolved.not_ready_status.clone(), shutdown]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 }
 
-impl Edit<'_> {
-    /// Handles a heartbeat that has passed [`check`].
-    pub(crate) fn beat(
+impl GroupEditor<'_> {
+    /// Handles a heartbeat that has passed [`check_heartbeat`].
+    pub(crate) fn handle_heartbeat(
         &mut self,
         fx: &mut Effects,
-        topics: &KnownTopics,
+        topics: &TopicMetadata,
         now: Now,
-        (beat, layout): (&StreamsHeartbeat, Arc<Layout>),
+        (heartbeat, resolved): (&StreamsHeartbeat, Arc<ResolvedTopology>),
     ) -> StreamsAssignment {
-        let (id, settings) = (&beat.member, *fx.config.streams_of(&self.group.id));
+        let (id, settings) = (&heartbeat.member, *fx.config.streams_settings(&self.group.id));
         if self.group.is_empty() {
-            self.group.gathers_until = Some(now.mono.after(settings.initial_delay));
-            self.group.shut_down_by = None;
+            self.group.initial_delay_deadline = Some(now.mono.after(settings.initial_delay));
+            self.group.shutdown_requested_by = None;
         }
-        if beat.shuts_down {
-            self.group.shut_down_by.get_or_insert_with(|| id.clone());
+        if heartbeat.shuts_down {
+            self.group.shutdown_requested_by.get_or_insert_with(|| id.clone());
         }
-        if beat.epoch == Epoch::LEFT {
+        if heartbeat.epoch == Epoch::LEFT {
             self.remove(fx, id);
             return StreamsAssignment { epoch: Epoch::LEFT, ..Default::default() };
         }
-        beat.offsets.iter().for_each(|told| self.group.note_offsets(id, told, &layout));
-        let has_changed = self.update_member(beat) || self.group.has_caught_up(id, &settings);
-        if let Some(new) = self.group.new_topology(beat) {
+        heartbeat
+            .offsets
+            .iter()
+            .for_each(|reported| self.group.update_task_offsets(id, reported, &resolved));
+        let has_changed = self.update_member(heartbeat) || self.group.has_caught_up(id, &settings);
+        if let Some(new) = self.group.new_topology(heartbeat) {
             self.set(Change::Topology(Some(new.clone())));
         }
-        if self.group.layout.replace(layout.clone()).is_none_or(|old| old.hash != layout.hash) {
+        if self
+            .group
+            .resolved_topology
+            .replace(resolved.clone())
+            .is_none_or(|old| old.hash != resolved.hash)
+        {
             self.group.endpoints = None;
         }
-        self.update_epoch(fx, has_changed, &layout, &settings);
-        let delay = self.assign(now, &layout, &settings);
-        let step = self.group.step(id, beat.owned.as_ref());
-        let knows = self.group.currents.get(id).is_some_and(|old| {
-            let tasks = || step.as_ref().unwrap_or(old).assigned.keys();
+        self.update_epoch(fx, has_changed, &resolved, &settings);
+        let delay = self.assign(now, &resolved, &settings);
+        let next_assignment = self.group.next_assignment(id, heartbeat.owned.as_ref());
+        let is_up_to_date = self.group.current_assignments.get(id).is_some_and(|old| {
+            let tasks = || next_assignment.as_ref().unwrap_or(old).assigned.keys();
             // After a lost response, the client sends its previous epoch or reports different tasks.
-            beat.epoch == old.epoch
+            heartbeat.epoch == old.epoch
                 && old.assigned.keys().eq(tasks())
-                && beat.owned.as_ref().is_none_or(|owned| owned.iter().eq(tasks()))
+                && heartbeat.owned.as_ref().is_none_or(|owned| owned.iter().eq(tasks()))
         });
-        if step.is_some() {
-            self.set(Change::Current(id.clone(), step));
-            self.group.watch(fx, now, id);
+        if next_assignment.is_some() {
+            self.set(Change::Current(id.clone(), next_assignment));
+            self.group.restart_member_timers(fx, now, id);
         } else {
             fx.start_session(now, &self.group.id, id, settings.times.session_timeout);
         }
-        let (endpoints_epoch, endpoints) = self.group.endpoints(&*topics.now);
+        let (endpoints_epoch, endpoints) = self.group.endpoints(&*topics.image);
         let current = self
             .group
-            .currents
+            .current_assignments
             .get(id)
             .expect("reconciliation always gives a new member a current assignment");
         // The client waits two heartbeat intervals for missing source topics, so the interval is not shortened in that
         // case.
-        let waits = layout.obstacle.is_none()
-            && (delay.is_some() || current.progress == Progress::Unreleased);
+        let is_waiting = resolved.not_ready_status.is_none()
+            && (delay.is_some() || current.state == MemberState::Unreleased);
         StreamsAssignment {
             epoch: current.epoch,
-            interval: settings.times.heartbeat_interval.min(if waits {
-                SOON
+            interval: settings.times.heartbeat_interval.min(if is_waiting {
+                FAST_HEARTBEAT_INTERVAL
             } else {
                 Duration::MAX
             }),
             recovery_lag: settings.recovery_lag,
             offsets_interval: settings.offsets_interval,
-            tasks: (!knows).then(|| current.tasks()),
-            status: self.group.status(id, &layout, delay),
+            tasks: (!is_up_to_date).then(|| current.tasks()),
+            status: self.group.status(id, &resolved, delay),
             endpoints_epoch,
-            endpoints: (endpoints_epoch != beat.endpoints_epoch).then_some(endpoints),
-            missing_topics: layout.missing.clone(),
+            endpoints: (endpoints_epoch != heartbeat.endpoints_epoch).then_some(endpoints),
+            missing_topics: resolved.missing_internal_topics.clone(),
         }
     }
 
@@ -243,12 +268,12 @@ impl Edit<'_> {
         self.set(Change::Current(id.clone(), None));
         self.set(Change::Target(id.clone(), None));
         self.set(Change::Member(id.clone(), None));
-        self.bump(fx, self.group.metadata.clone().unwrap_or_default());
+        self.bump_epoch(fx, self.group.metadata.clone().unwrap_or_default());
         fx.end_session(&self.group.id, id);
         fx.timers.cancel(&TimerKey::Rebalance(self.group.id.clone(), id.clone()));
     }
 
-    fn bump(&mut self, fx: &mut Effects, metadata: Metadata) {
+    fn bump_epoch(&mut self, fx: &mut Effects, metadata: Metadata) {
         fx.streams_rebalances += 1;
         self.set(Change::Metadata(Some(Metadata {
             epoch: self.group.epoch().next().0,
@@ -257,24 +282,26 @@ impl Edit<'_> {
     }
 
     /// Stores the member's metadata and returns whether it changed.
-    fn update_member(&mut self, beat: &StreamsHeartbeat) -> bool {
-        let known = self.group.members.get(&beat.member);
-        let first = || Member { instance_id: None, rack_id: None, ..Member::default() };
-        let old = known.cloned().unwrap_or_else(first);
+    fn update_member(&mut self, heartbeat: &StreamsHeartbeat) -> bool {
+        let existing = self.group.members.get(&heartbeat.member);
+        let initial = || Member { instance_id: None, rack_id: None, ..Member::default() };
+        let old = existing.cloned().unwrap_or_else(initial);
         let new = Member {
             instance_id: old.instance_id,
-            rack_id: beat.rack.clone().or(old.rack_id),
-            client_id: text(&beat.client_id),
-            client_host: text(&beat.client_host),
-            rebalance_timeout_ms: beat.rebalance_timeout_ms.unwrap_or(old.rebalance_timeout_ms),
-            topology_epoch: beat.topology.as_ref().map_or(old.topology_epoch, |it| it.epoch),
-            process_id: beat.process.clone().unwrap_or(old.process_id),
-            user_endpoint: beat.endpoint.clone().or(old.user_endpoint),
-            client_tags: beat.tags.clone().unwrap_or(old.client_tags),
+            rack_id: heartbeat.rack.clone().or(old.rack_id),
+            client_id: text(&heartbeat.client_id),
+            client_host: text(&heartbeat.client_host),
+            rebalance_timeout_ms: heartbeat
+                .rebalance_timeout_ms
+                .unwrap_or(old.rebalance_timeout_ms),
+            topology_epoch: heartbeat.topology.as_ref().map_or(old.topology_epoch, |it| it.epoch),
+            process_id: heartbeat.process.clone().unwrap_or(old.process_id),
+            user_endpoint: heartbeat.endpoint.clone().or(old.user_endpoint),
+            client_tags: heartbeat.tags.clone().unwrap_or(old.client_tags),
         };
-        let has_changed = known != Some(&new);
+        let has_changed = existing != Some(&new);
         if has_changed {
-            self.set(Change::Member(beat.member.clone(), Some(new)));
+            self.set(Change::Member(heartbeat.member.clone(), Some(new)));
         }
         has_changed
     }
@@ -284,22 +311,22 @@ impl Edit<'_> {
         &mut self,
         fx: &mut Effects,
         has_changed: bool,
-        layout: &Layout,
+        resolved: &ResolvedTopology,
         settings: &StreamsSettings,
     ) {
-        let ready = self.group.topology.as_ref().filter(|_| layout.obstacle.is_none());
+        let ready = self.group.topology.as_ref().filter(|_| resolved.not_ready_status.is_none());
         let standbys = LastAssignmentConfig {
             key: text("num.standby.replicas"),
             value: text(&settings.standbys.to_string()),
         };
         let new = Metadata {
-            metadata_hash: layout.hash,
+            metadata_hash: resolved.hash,
             validated_topology_epoch: ready.map_or(-1, |it| it.epoch),
             last_assignment_configs: Some(vec![standbys]),
             ..self.group.metadata.clone().unwrap_or_default()
         };
         if has_changed || self.group.metadata.as_ref() != Some(&new) {
-            self.bump(fx, new);
+            self.bump_epoch(fx, new);
         }
     }
 
@@ -307,14 +334,14 @@ impl Edit<'_> {
     fn assign(
         &mut self,
         now: Now,
-        layout: &Layout,
+        resolved: &ResolvedTopology,
         settings: &StreamsSettings,
     ) -> Option<&'static str> {
         let group = &*self.group;
         if group.epoch() <= group.assignment_epoch() {
             return None;
         }
-        if group.gathers_until.is_some_and(|until| now.mono < until) {
+        if group.initial_delay_deadline.is_some_and(|until| now.mono < until) {
             return Some("initial rebalance delay");
         }
         let last = WallTime::from_millis(
@@ -323,15 +350,15 @@ impl Edit<'_> {
         if (last..last.plus(settings.times.assignment_interval)).contains(&now.wall) {
             return Some("assignment interval");
         }
-        let nothing = Tasks::new();
-        let threads = group.members.iter().map(|(id, member)| Thread {
+        let no_tasks = Tasks::new();
+        let threads = group.members.iter().map(|(id, member)| StreamThread {
             process: &member.process_id,
-            before: group.targets.get(id).unwrap_or(&nothing),
+            previous_tasks: group.targets.get(id).unwrap_or(&no_tasks),
         });
-        let after = assignor::assign(&layout.tasks, &Vec::from_iter(threads), settings.standbys);
+        let after = assignor::assign(&resolved.tasks, &Vec::from_iter(threads), settings.standbys);
         let mut targets: BTreeMap<_, _> = group.members.keys().cloned().zip(after).collect();
         if 0 < settings.warmups {
-            group.hold_back(&mut targets, layout, settings);
+            group.defer_cold_moves(&mut targets, resolved, settings);
         }
         targets.retain(|id, tasks| group.targets.get(id) != Some(tasks));
         for (id, tasks) in targets {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ottla_codec::{DecodeError, Reader};
 
 use super::Change;
-use super::current::{Current, Held, Progress};
+use super::reconcile::{AssignedTasks, CurrentAssignment, MemberState};
 use crate::api::{Record, Task, TaskRole, Tasks};
 use crate::generated::{
     StreamsGroupCurrentMemberAssignmentValue as CurrentValue,
@@ -13,7 +13,7 @@ use crate::generated::{
     streams_group_target_assignment_member_value as target,
 };
 use crate::names::{Epoch, GroupId, MemberId};
-use crate::records::{key_of, read_owned, value_of};
+use crate::records::{encode_key, encode_value, read_owned};
 
 pub(crate) const METADATA: i16 = 17;
 pub(crate) const MEMBER: i16 = 19;
@@ -24,30 +24,30 @@ pub(crate) const TOPOLOGY: i16 = 23;
 
 pub(super) fn write(group: &GroupId, change: &Change) -> Record {
     let (id, member, value) = match change {
-        Change::Metadata(new) => (METADATA, None, new.as_ref().map(value_of)),
-        Change::Topology(new) => (TOPOLOGY, None, new.as_ref().map(value_of)),
-        Change::TargetEpoch(new) => (TARGET_EPOCH, None, new.as_ref().map(value_of)),
-        Change::Member(member, new) => (MEMBER, Some(member), new.as_ref().map(value_of)),
+        Change::Metadata(new) => (METADATA, None, new.as_ref().map(encode_value)),
+        Change::Topology(new) => (TOPOLOGY, None, new.as_ref().map(encode_value)),
+        Change::TargetEpoch(new) => (TARGET_EPOCH, None, new.as_ref().map(encode_value)),
+        Change::Member(member, new) => (MEMBER, Some(member), new.as_ref().map(encode_value)),
         Change::Target(member, new) => (TARGET, Some(member), new.as_ref().map(write_target)),
         Change::Current(member, new) => (CURRENT, Some(member), new.as_ref().map(write_current)),
     };
-    Record { key: key_of(id, group, member), value }
+    Record { key: encode_key(id, group, member), value }
 }
 
 fn write_target(tasks: &Tasks) -> Bytes {
     let ids = |(subtopology_id, partitions)| target::TaskIds { subtopology_id, partitions };
     let [active_tasks, standby_tasks, warmup_tasks] =
         TaskRole::ALL.map(|role| role.among(tasks).into_iter().map(ids).collect());
-    value_of(&TargetValue { active_tasks, standby_tasks, warmup_tasks })
+    encode_value(&TargetValue { active_tasks, standby_tasks, warmup_tasks })
 }
 
-fn write_current(it: &Current) -> Bytes {
+fn write_current(it: &CurrentAssignment) -> Bytes {
     let [active_tasks, standby_tasks, warmup_tasks] = write_held(&it.assigned);
     let [active, standby, warmup] = write_held(&it.revoking);
-    value_of(&CurrentValue {
+    encode_value(&CurrentValue {
         member_epoch: it.epoch.0,
-        previous_member_epoch: it.previous.0,
-        state: it.progress as i8,
+        previous_member_epoch: it.previous_epoch.0,
+        state: it.state as i8,
         active_tasks,
         standby_tasks,
         warmup_tasks,
@@ -57,7 +57,7 @@ fn write_current(it: &Current) -> Bytes {
     })
 }
 
-fn write_held(held: &Held) -> [Vec<current::TaskIds>; 3] {
+fn write_held(held: &AssignedTasks) -> [Vec<current::TaskIds>; 3] {
     TaskRole::ALL.map(|role| {
         let all = role.among(held.keys()).into_iter().map(|(subtopology_id, partitions)| {
             let epochs = role.of(&subtopology_id, &partitions).map(|task| held[&task].0);
@@ -97,10 +97,10 @@ fn read_target(it: TargetValue) -> Tasks {
     tasks
 }
 
-fn read_current(it: CurrentValue) -> Current {
+fn read_current(it: CurrentValue) -> CurrentAssignment {
     let epoch = Epoch(it.member_epoch);
     let held = |lists: [Vec<current::TaskIds>; 3]| {
-        let mut held = Held::new();
+        let mut held = AssignedTasks::new();
         for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
             for ids in list {
                 // Records written by Kafka 4.1 have no assignment epochs.
@@ -111,14 +111,14 @@ fn read_current(it: CurrentValue) -> Current {
         }
         held
     };
-    Current {
+    CurrentAssignment {
         epoch,
-        previous: Epoch(it.previous_member_epoch),
+        previous_epoch: Epoch(it.previous_member_epoch),
         // Treat a state from a newer Kafka version as unreleased, so that the member is reconciled again.
-        progress: match it.state {
-            1 => Progress::Stable,
-            2 => Progress::Unrevoked,
-            _ => Progress::Unreleased,
+        state: match it.state {
+            1 => MemberState::Stable,
+            2 => MemberState::Unrevoked,
+            _ => MemberState::Unreleased,
         },
         assigned: held([it.active_tasks, it.standby_tasks, it.warmup_tasks]),
         revoking: held([

@@ -6,28 +6,39 @@
 use std::collections::BTreeMap;
 
 use super::StreamsGroup;
-use super::topology::Layout;
+use super::topology::ResolvedTopology;
 use crate::api::{Task, TaskOffsets, TaskRole, Tasks};
 use crate::config::StreamsSettings;
 use crate::names::MemberId;
 
 impl StreamsGroup {
     /// Merges the offsets that a member reported, ignoring tasks that are not in the topology.
-    pub(super) fn note_offsets(&mut self, id: &MemberId, told: &TaskOffsets, layout: &Layout) {
-        let own = |all: &BTreeMap<Task, i64>| {
-            let known = all.iter().filter_map(|(task, offset)| {
+    pub(super) fn update_task_offsets(
+        &mut self,
+        id: &MemberId,
+        reported: &TaskOffsets,
+        layout: &ResolvedTopology,
+    ) {
+        let in_topology = |all: &BTreeMap<Task, i64>| {
+            let entries = all.iter().filter_map(|(task, offset)| {
                 let (subtopology, (count, _)) = layout.tasks.get_key_value(&task.subtopology)?;
                 let task = Task { subtopology: subtopology.clone(), partition: task.partition };
                 (0..*count).contains(&task.partition).then_some((task, *offset))
             });
-            known.collect()
+            entries.collect()
         };
-        let known = self.offsets.entry(id.clone()).or_default();
-        known.reached = told.reached.as_ref().map(own).or_else(|| known.reached.take());
-        known.ends = told.ends.as_ref().map(own).or_else(|| known.ends.take());
+        let entries = self.offsets.entry(id.clone()).or_default();
+        entries.reached =
+            reported.reached.as_ref().map(in_topology).or_else(|| entries.reached.take());
+        entries.ends = reported.ends.as_ref().map(in_topology).or_else(|| entries.ends.take());
     }
 
-    fn is_warm(&self, id: &MemberId, task: &Task, settings: &StreamsSettings) -> bool {
+    fn is_within_recovery_lag(
+        &self,
+        id: &MemberId,
+        task: &Task,
+        settings: &StreamsSettings,
+    ) -> bool {
         let lag = |it: &TaskOffsets| {
             let (reached, end) = (it.reached.as_ref()?.get(task)?, it.ends.as_ref()?.get(task)?);
             Some(end.saturating_sub(*reached))
@@ -40,20 +51,20 @@ impl StreamsGroup {
         let mut warming =
             self.targets.get(id).into_iter().flatten().filter(|it| it.0 == TaskRole::Warmup);
         self.epoch() <= self.assignment_epoch()
-            && warming.any(|(_, task)| self.is_warm(id, task, settings))
+            && warming.any(|(_, task)| self.is_within_recovery_lag(id, task, settings))
     }
 
     /// Keeps tasks with their current owners if `targets` would move them to a process without their state. The number
     /// of concurrent warm-up tasks is limited; tasks that are already warming up take priority.
-    pub(super) fn hold_back(
+    pub(super) fn defer_cold_moves(
         &self,
         targets: &mut BTreeMap<MemberId, Tasks>,
-        layout: &Layout,
+        layout: &ResolvedTopology,
         settings: &StreamsSettings,
     ) {
-        let (before, process) = (active(&self.targets), |id: &MemberId| self.process_of(id));
+        let (before, process) = (active_owners(&self.targets), |id: &MemberId| self.process_of(id));
         let mut moves = Vec::new();
-        for (task, to) in active(targets) {
+        for (task, to) in active_owners(targets) {
             let Some(from) = before.get(&task).filter(|from| process(from) != process(&to)) else {
                 continue;
             };
@@ -62,11 +73,11 @@ impl StreamsGroup {
                 .get(&to)
                 .is_some_and(|it| it.contains(&(TaskRole::Warmup, task.clone())));
             let has_state = layout.tasks.get(&task.subtopology).is_some_and(|it| it.1);
-            let tells = is_warming || self.offsets.contains_key(&to);
+            let reports_offsets = is_warming || self.offsets.contains_key(&to);
             if has_state
-                && tells
+                && reports_offsets
                 && targets.contains_key(from)
-                && !self.is_warm(&to, &task, settings)
+                && !self.is_within_recovery_lag(&to, &task, settings)
             {
                 moves.push((!is_warming, task, from, to));
             }
@@ -74,13 +85,17 @@ impl StreamsGroup {
         moves.sort();
         let mut threads: BTreeMap<_, Vec<_>> = BTreeMap::new();
         self.members.keys().for_each(|id| threads.entry(process(id)).or_default().push(id));
-        for (place, (_, task, from, to)) in moves.into_iter().enumerate() {
+        for (position, (_, task, from, to)) in moves.into_iter().enumerate() {
             let mut change = |id: &MemberId, old, new: Option<TaskRole>| {
                 let Some(tasks) = targets.get_mut(id) else { return };
                 tasks.remove(&(old, task.clone()));
                 tasks.extend(new.map(|role| (role, task.clone())));
             };
-            change(&to, TaskRole::Active, (place < settings.warmups).then_some(TaskRole::Warmup));
+            change(
+                &to,
+                TaskRole::Active,
+                (position < settings.warmups).then_some(TaskRole::Warmup),
+            );
             for thread in threads.get(&process(from)).into_iter().flatten() {
                 change(thread, TaskRole::Standby, (*thread == from).then_some(TaskRole::Active));
             }
@@ -88,7 +103,7 @@ impl StreamsGroup {
     }
 }
 
-fn active(targets: &BTreeMap<MemberId, Tasks>) -> BTreeMap<Task, MemberId> {
+fn active_owners(targets: &BTreeMap<MemberId, Tasks>) -> BTreeMap<Task, MemberId> {
     let all = targets.iter().flat_map(|(id, tasks)| tasks.iter().map(move |task| (task, id)));
     all.filter(|(it, _)| it.0 == TaskRole::Active)
         .map(|(it, id)| (it.1.clone(), id.clone()))

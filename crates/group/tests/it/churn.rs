@@ -18,7 +18,7 @@ use crate::consumer::{Cluster, id};
 const TOPICS: u64 = 10;
 const PARTITIONS: u32 = 100;
 const SESSION_MILLIS: u64 = 45_000;
-const BEAT_MILLIS: u64 = 3_000;
+const HEARTBEAT_MILLIS: u64 = 3_000;
 
 type Owned = BTreeSet<(TopicId, PartitionIndex)>;
 
@@ -29,13 +29,13 @@ struct Client {
     instance: Option<String>,
     epoch: Option<Epoch>,
     topics: BTreeSet<u64>,
-    changed: bool,
+    subscription_changed: bool,
     /// The partitions that the client consumes. Those not in `assigned` are pending revocation.
     owned: Owned,
-    told: Owned,
-    heard_at: u64,
+    assigned: Owned,
+    last_response_at: u64,
     /// Whether the last response was lost.
-    unsure: bool,
+    response_lost: bool,
 }
 
 struct World {
@@ -52,7 +52,7 @@ struct World {
 
 impl World {
     fn new(seed: u64, clients: usize) -> Self {
-        let topic = |number: u64| (name(number), id(number), PARTITIONS, None);
+        let topic = |number: u64| (topic_name(number), id(number), PARTITIONS, None);
         let cluster = Cluster { version: 1, topics: (1..=TOPICS).map(topic).collect() };
         let mut world = Self {
             shard: GroupShard::new(GroupConfig::default()),
@@ -73,16 +73,16 @@ impl World {
         world
     }
 
-    fn draw(&mut self, below: u64) -> u64 {
+    fn random_below(&mut self, below: u64) -> u64 {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
         self.random % below
     }
 
-    fn client(&mut self) -> usize {
+    fn random_client(&mut self) -> usize {
         let count = u64::try_from(self.clients.len()).unwrap();
-        usize::try_from(self.draw(count)).unwrap()
+        usize::try_from(self.random_below(count)).unwrap()
     }
 
     fn now(&self) -> Now {
@@ -102,8 +102,8 @@ impl World {
                 last.insert(record.key.clone().unwrap(), at);
             }
             let log = std::mem::take(&mut self.log);
-            let kept = log.into_iter().enumerate();
-            self.log = kept
+            let records = log.into_iter().enumerate();
+            self.log = records
                 .filter(|(at, record)| last[record.key.as_ref().unwrap()] == *at)
                 .map(|(_, record)| record)
                 .collect();
@@ -118,11 +118,11 @@ impl World {
     }
 
     fn drive(&mut self) -> Vec<Response> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Some(output) = self.shard.poll_output() {
             let now = self.now();
             match output {
-                Output::Reply { response, .. } => answers.push(response),
+                Output::Reply { response, .. } => responses.push(response),
                 Output::Append { id, .. } if std::mem::take(&mut self.fail_next) => {
                     self.shard.append_failed(now, id, AppendFailure::Unavailable);
                 }
@@ -138,13 +138,13 @@ impl World {
                 }
             }
         }
-        answers
+        responses
     }
 
     fn wait(&mut self, millis: u64) {
         let until = self.now + millis;
         while self.now < until {
-            let to = until.min(self.now + BEAT_MILLIS);
+            let to = until.min(self.now + HEARTBEAT_MILLIS);
             while let Some(at) = self.shard.poll_timeout().filter(|at| at.as_millis() <= to) {
                 self.now = self.now.max(at.as_millis());
                 self.shard.handle_timeout(self.now());
@@ -153,13 +153,13 @@ impl World {
             self.now = to;
             // A client that has not heartbeated for a session timeout knows that it has lost its partitions.
             for client in &mut self.clients {
-                if !client.alive && SESSION_MILLIS <= self.now - client.heard_at {
+                if !client.alive && SESSION_MILLIS <= self.now - client.last_response_at {
                     client.owned.clear();
                 }
             }
             for number in 0..self.clients.len() {
                 if self.clients[number].alive {
-                    self.beat(number);
+                    self.heartbeat(number);
                 }
             }
         }
@@ -170,85 +170,85 @@ impl World {
         let client = &mut self.clients[number];
         // A restarted process owns nothing, and a dynamic member gets a new id.
         client.owned.clear();
-        client.told.clear();
+        client.assigned.clear();
         client.alive = true;
         client.epoch = None;
-        client.changed = false;
-        client.heard_at = self.now;
+        client.subscription_changed = false;
+        client.last_response_at = self.now;
         client.member = format!("m{}", self.members).as_str().into();
     }
 
-    fn beat(&mut self, number: usize) {
+    fn heartbeat(&mut self, number: usize) {
         let client = &mut self.clients[number];
         // The client revokes partitions before the next heartbeat acknowledges the revocation.
-        client.owned = client.owned.intersection(&client.told).copied().collect();
+        client.owned = client.owned.intersection(&client.assigned).copied().collect();
         let joining = client.epoch.is_none();
-        let whole = joining || client.unsure || client.changed;
+        let full_request = joining || client.response_lost || client.subscription_changed;
         let mut owned: BTreeMap<TopicId, Vec<PartitionIndex>> = BTreeMap::new();
         for (topic, index) in client.owned.iter().filter(|_| !joining) {
             owned.entry(*topic).or_default().push(*index);
         }
-        let names = || client.topics.iter().map(|number| name(*number)).collect::<Vec<_>>();
-        let beat = ConsumerGroupHeartbeat {
+        let names = || client.topics.iter().map(|number| topic_name(*number)).collect::<Vec<_>>();
+        let heartbeat = ConsumerGroupHeartbeat {
             group: "g".into(),
             member: client.member.clone(),
             beat: client.epoch.map_or(Beat::Join, Beat::Stay),
             instance: client.instance.as_deref().map(Into::into),
             rack: None,
-            rebalance_timeout: whole.then_some(Duration::from_secs(60)),
-            topics: whole.then(names),
+            rebalance_timeout: full_request.then_some(Duration::from_secs(60)),
+            topics: full_request.then(names),
             regex: None,
             assignor: None,
             owned: Some(owned.into_iter().collect()),
             client_id: "c".into(),
             client_host: "/h".into(),
         };
-        let lost = self.draw(20) == 0;
-        let answer = self.ask(beat);
-        self.answered(number, answer, lost);
+        let lost = self.random_below(20) == 0;
+        let response = self.send(heartbeat);
+        self.handle_response(number, response, lost);
     }
 
-    fn ask(
+    fn send(
         &mut self,
-        beat: ConsumerGroupHeartbeat,
+        heartbeat: ConsumerGroupHeartbeat,
     ) -> Result<ottla_group::ConsumerGroupHeartbeatResponse, GroupError> {
         self.tokens += 1;
         let (now, token) = (self.now(), Token(self.tokens));
-        self.shard.handle(now, Request::ConsumerGroupHeartbeat(Box::new(beat)), token);
+        self.shard.handle(now, Request::ConsumerGroupHeartbeat(Box::new(heartbeat)), token);
         match self.drive().pop() {
             Some(Response::ConsumerGroupHeartbeat(result)) => {
-                result.map_err(|refused| refused.error)
+                result.map_err(|rejected| rejected.error)
             }
             other => panic!("{other:?}"),
         }
     }
 
-    fn answered(
+    fn handle_response(
         &mut self,
         number: usize,
-        answer: Result<ottla_group::ConsumerGroupHeartbeatResponse, GroupError>,
+        response: Result<ottla_group::ConsumerGroupHeartbeatResponse, GroupError>,
         lost: bool,
     ) {
         let now = self.now;
         let client = &mut self.clients[number];
-        match answer {
-            _ if lost => client.unsure = true,
-            Ok(fine) => {
-                client.heard_at = now;
-                client.epoch = Some(fine.epoch);
-                (client.unsure, client.changed) = (false, false);
-                if let Some(topics) = fine.assignment {
+        match response {
+            _ if lost => client.response_lost = true,
+            Ok(reply) => {
+                client.last_response_at = now;
+                client.epoch = Some(reply.epoch);
+                (client.response_lost, client.subscription_changed) = (false, false);
+                if let Some(topics) = reply.assignment {
                     let all = topics.into_iter();
-                    client.told =
+                    client.assigned =
                         all.flat_map(|(id, all)| all.into_iter().map(move |p| (id, p))).collect();
-                    client.owned.extend(&client.told);
-                    self.check();
+                    client.owned.extend(&client.assigned);
+                    self.assert_no_double_ownership();
                 }
             }
-            Err(GroupError::CoordinatorNotAvailable) => client.unsure = true,
+            Err(GroupError::CoordinatorNotAvailable) => client.response_lost = true,
             Err(GroupError::FencedMemberEpoch | GroupError::UnknownMemberId) => {
                 client.owned.clear();
-                client.told.clear();
+                client.assigned.clear();
                 client.epoch = None;
             }
             // The session of the previous member with this instance id has not expired yet.
@@ -259,7 +259,7 @@ impl World {
         }
     }
 
-    fn check(&self) {
+    fn assert_no_double_ownership(&self) {
         let mut owners: BTreeMap<(TopicId, PartitionIndex), &MemberId> = BTreeMap::new();
         for client in &self.clients {
             for partition in &client.owned {
@@ -275,7 +275,7 @@ impl World {
         client.alive = false;
         client.owned.clear();
         let away = client.instance.is_some();
-        let beat = ConsumerGroupHeartbeat {
+        let heartbeat = ConsumerGroupHeartbeat {
             group: "g".into(),
             member: client.member.clone(),
             beat: if away { Beat::LeaveForNow } else { Beat::Leave },
@@ -289,13 +289,13 @@ impl World {
             client_id: "c".into(),
             client_host: "/h".into(),
         };
-        let _ = self.ask(beat);
+        let _ = self.send(heartbeat);
     }
 
-    fn act(&mut self) {
-        let number = self.client();
+    fn random_action(&mut self) {
+        let number = self.random_client();
         let alive = self.clients[number].alive;
-        match self.draw(12) {
+        match self.random_below(12) {
             0..=3 if !alive => self.start(number),
             4 if alive => self.leave(number),
             5 if alive => {
@@ -303,21 +303,21 @@ impl World {
                 self.clients[number].alive = false;
             }
             6 if alive => {
-                let topic = 1 + self.draw(TOPICS);
+                let topic = 1 + self.random_below(TOPICS);
                 let client = &mut self.clients[number];
                 if !client.topics.remove(&topic) {
                     client.topics.insert(topic);
                 }
-                client.changed = true;
+                client.subscription_changed = true;
             }
             7 => {
-                let compacted = self.draw(2) == 0;
+                let compacted = self.random_below(2) == 0;
                 self.restart(compacted);
             }
             8 => self.fail_next = true,
             9 => {
                 let mut cluster = (*self.cluster).clone();
-                let at = usize::try_from(self.draw(TOPICS)).unwrap();
+                let at = usize::try_from(self.random_below(TOPICS)).unwrap();
                 cluster.version += 1;
                 cluster.topics[at].2 += 1;
                 let changed = [cluster.topics[at].0.clone()];
@@ -325,15 +325,15 @@ impl World {
                 self.shard.topics_changed(self.cluster.clone(), &changed, false);
             }
             _ => {
-                let millis = self.draw(12_000);
+                let millis = self.random_below(12_000);
                 self.wait(millis);
             }
         }
     }
 
     /// Checks that each subscribed partition has one owner.
-    fn check_settled(&self) {
-        let wanted: BTreeSet<u64> = self
+    fn assert_converged(&self) {
+        let subscribed: BTreeSet<u64> = self
             .clients
             .iter()
             .filter(|client| client.alive)
@@ -341,19 +341,24 @@ impl World {
             .collect();
         let mut owned = Owned::new();
         for client in self.clients.iter().filter(|client| client.alive) {
-            assert_eq!(client.owned, client.told, "{} has not finished reconciling", client.member);
+            assert_eq!(
+                client.owned, client.assigned,
+                "{} has not finished reconciling",
+                client.member
+            );
             owned.extend(&client.owned);
         }
-        let all = self.cluster.topics.iter().zip(1..).filter(|(_, number)| wanted.contains(number));
+        let all =
+            self.cluster.topics.iter().zip(1..).filter(|(_, number)| subscribed.contains(number));
         let all: Owned = all
             .flat_map(|(topic, _)| (0..topic.2).map(|index| (topic.1, PartitionIndex(index))))
             .collect();
         assert!(owned == all, "only {} of {} partitions are owned", owned.len(), all.len());
-        self.check();
+        self.assert_no_double_ownership();
     }
 }
 
-fn name(number: u64) -> Topic {
+fn topic_name(number: u64) -> Topic {
     format!("t{number}").as_str().into()
 }
 
@@ -363,21 +368,21 @@ fn churn(seed: u64, clients: usize, steps: usize) {
         world.start(number);
     }
     for _ in 0..steps {
-        world.act();
+        world.random_action();
     }
     world.fail_next = false;
     world.wait(200_000);
-    world.check_settled();
+    world.assert_converged();
     assert!(world.cluster.names().len() == 10);
 }
 
 #[test]
-fn a_hundred_members_share_a_thousand_partitions() {
+fn large_group_converges_after_churn() {
     churn(1, 100, 150);
 }
 
 #[test]
-fn small_groups_churn_hard() {
+fn small_groups_converge_after_heavy_churn() {
     for seed in 2..14 {
         churn(seed, 6, 200);
     }

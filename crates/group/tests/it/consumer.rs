@@ -30,11 +30,11 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Parses a line like `topics t:3 u:2@rack v=7`.
-    pub(crate) fn read(line: &Line) -> Arc<Self> {
+    pub(crate) fn parse(line: &Line) -> Arc<Self> {
         let mut cluster = Self { version: 1, topics: Vec::new() };
         cluster.version = u64::try_from(line.number("v", 1)).unwrap();
-        for (number, word) in (1..).zip(line.words(0)) {
-            let (name, rest) = word.split_once(':').unwrap();
+        for (number, item) in (1..).zip(line.words(0)) {
+            let (name, rest) = item.split_once(':').unwrap();
             let (count, rack) = rest.split_once('@').unwrap_or((rest, ""));
             let rack = (!rack.is_empty()).then(|| rack.to_owned());
             cluster.topics.push((name.into(), id(number), count.parse().unwrap(), rack));
@@ -77,84 +77,89 @@ impl Topics for Cluster {
 
 /// Parses a heartbeat request. `sees=t,u` restricts the topics that the member is authorized to see.
 pub(crate) fn request(line: &Line) -> Request {
-    let beat = Box::new(beat(line));
-    let Some(topics) = line.get("sees") else { return Request::ConsumerGroupHeartbeat(beat) };
+    let heartbeat = Box::new(heartbeat(line));
+    let Some(topics) = line.get("sees") else { return Request::ConsumerGroupHeartbeat(heartbeat) };
     let topics: Vec<String> = topics.split(',').map(str::to_owned).collect();
-    let view = TopicView::new(move |topic| topics.iter().any(|known| known == topic));
-    Request::LimitedConsumerGroupHeartbeat(beat, view)
+    let view = TopicView::new(move |topic| topics.iter().any(|allowed| allowed == topic));
+    Request::LimitedConsumerGroupHeartbeat(heartbeat, view)
 }
 
 /// Parses a line like `beat g m epoch=0 topics=t,u regex= owned=1-0,1-1 instance= rack= rebalance= assignor=`.
-pub(crate) fn beat(line: &Line) -> ConsumerGroupHeartbeat {
-    let beat = match line.number("epoch", 0) {
+pub(crate) fn heartbeat(line: &Line) -> ConsumerGroupHeartbeat {
+    let heartbeat = match line.number("epoch", 0) {
         0 => Beat::Join,
         -1 => Beat::Leave,
         -2 => Beat::LeaveForNow,
         epoch => Beat::Stay(Epoch(i32::try_from(epoch).unwrap())),
     };
-    let joining = beat == Beat::Join;
-    let words = |key: &str| -> Option<Vec<String>> {
+    let joining = heartbeat == Beat::Join;
+    let list = |key: &str| -> Option<Vec<String>> {
         line.get(key).map(|text| text.split_terminator(',').map(str::to_owned).collect())
     };
     let mut owned: Option<Vec<(TopicId, Vec<PartitionIndex>)>> = joining.then(Vec::new);
-    for word in words("owned").unwrap_or_default() {
-        let (topic, index) = word.split_once('-').unwrap_or(("", ""));
+    for item in list("owned").unwrap_or_default() {
+        let (topic, index) = item.split_once('-').unwrap_or(("", ""));
         let owned = owned.get_or_insert_default();
         if let (Ok(topic), Ok(index)) = (topic.parse(), index.parse()) {
             owned.push((id(topic), vec![PartitionIndex(index)]));
         }
     }
-    let all = |words: Vec<String>| words.iter().map(|word| word.as_str().into()).collect();
+    let to_topics = |list: Vec<String>| list.iter().map(|item| item.as_str().into()).collect();
     ConsumerGroupHeartbeat {
         group: line.word(0).into(),
         member: line.word(1).into(),
-        beat,
+        beat: heartbeat,
         instance: line.get("instance").map(Into::into),
         rack: line.get("rack").map(Into::into),
         rebalance_timeout: (joining || line.get("rebalance").is_some())
             .then(|| line.millis("rebalance", 60_000)),
-        topics: words("topics").map(all),
+        topics: list("topics").map(to_topics),
         regex: line.get("regex").map(Into::into),
         assignor: line.get("assignor").and_then(Assignor::named),
         owned,
-        client_id: line.or("client", "c").into(),
+        client_id: line.get_or("client", "c").into(),
         client_host: "/10.0.0.1".into(),
     }
 }
 
-pub(crate) fn show_beat(result: &Result<ConsumerGroupHeartbeatResponse, Refused>) -> String {
+pub(crate) fn format_heartbeat(result: &Result<ConsumerGroupHeartbeatResponse, Refused>) -> String {
     match result {
-        Err(refused) => {
-            format!("beat {:?} ({})", refused.error, refused.message.as_deref().unwrap_or("-"))
+        Err(rejected) => {
+            format!("beat {:?} ({})", rejected.error, rejected.message.as_deref().unwrap_or("-"))
         }
-        Ok(fine) => {
-            let interval = fine.interval.map_or(0, |interval| interval.as_millis());
-            let assignment = match &fine.assignment {
+        Ok(response) => {
+            let interval = response.interval.map_or(0, |interval| interval.as_millis());
+            let assignment = match &response.assignment {
                 None => "as before".to_owned(),
-                Some(topics) => topics.iter().map(|(id, all)| partitions(*id, all)).collect(),
+                Some(topics) => {
+                    topics.iter().map(|(id, all)| format_partitions(*id, all)).collect()
+                }
             };
-            format!("beat {} epoch={} interval={interval} {assignment}", fine.member, fine.epoch)
+            format!(
+                "beat {} epoch={} interval={interval} {assignment}",
+                response.member, response.epoch
+            )
         }
     }
 }
 
-fn partitions(id: TopicId, all: &[PartitionIndex]) -> String {
+fn format_partitions(id: TopicId, all: &[PartitionIndex]) -> String {
     let all: Vec<String> = all.iter().map(ToString::to_string).collect();
     format!("{}[{}]", number(id), all.join(","))
 }
 
-pub(crate) fn show_group(
+pub(crate) fn format_group(
     (id, described): &(GroupId, Result<DescribedConsumerGroup, Refused>),
 ) -> String {
     let group = match described {
-        Err(refused) => {
-            let text = refused.message.as_deref().unwrap_or("-");
-            return format!("describe {id} {:?} ({text})", refused.error);
+        Err(rejected) => {
+            let text = rejected.message.as_deref().unwrap_or("-");
+            return format!("describe {id} {:?} ({text})", rejected.error);
         }
         Ok(group) => group,
     };
     let assignment = |all: &[ConsumerAssignment]| -> String {
-        all.iter().map(|topic| partitions(topic.topic_id, &topic.partitions)).collect()
+        all.iter().map(|topic| format_partitions(topic.topic_id, &topic.partitions)).collect()
     };
     let mut out = format!(
         "describe {id} {} epoch={} assignment={} {}",
@@ -176,14 +181,14 @@ pub(crate) fn show_group(
 }
 
 /// Formats a record. Decodes it with the generated types, independently of the coordinator's code.
-pub(crate) fn show_record(id: i16, key: &mut Reader, record: &Record) -> String {
+pub(crate) fn format_record(id: i16, key: &mut Reader, record: &Record) -> String {
     let text = |body: Option<String>| body.unwrap_or_else(|| "gone".to_owned());
     let topics = |topics: &[(Uuid, Vec<i32>)]| -> String {
         let topic = |(id, all): &(Uuid, Vec<i32>)| format!("{}{all:?}", number(TopicId(*id)));
         topics.iter().map(topic).collect()
     };
     match id {
-        5 => show_member(key, record),
+        5 => format_member(key, record),
         6 => {
             let body = value::<ConsumerGroupTargetAssignmentMetadataValue>(record);
             let body = body.map(|(_, value)| {
@@ -203,7 +208,7 @@ pub(crate) fn show_record(id: i16, key: &mut Reader, record: &Record) -> String 
         8 => {
             let key = ConsumerGroupCurrentMemberAssignmentKey::decode(key, 0).unwrap();
             let body = value::<ConsumerGroupCurrentMemberAssignmentValue>(record).map(|(_, value)| {
-                let held = |all: &[_]| -> String {
+                let format_topics = |all: &[_]| -> String {
                     let topic = |topic: &ottla_group::generated::consumer_group_current_member_assignment_value::TopicPartitions| {
                         let epochs = topic.assignment_epochs.as_ref();
                         format!("{}{:?}@{:?}", number(TopicId(topic.topic_id)), topic.partitions, epochs.unwrap())
@@ -215,8 +220,8 @@ pub(crate) fn show_record(id: i16, key: &mut Reader, record: &Record) -> String 
                     value.member_epoch,
                     value.previous_member_epoch,
                     value.state,
-                    held(&value.assigned_partitions),
-                    held(&value.partitions_pending_revocation)
+                    format_topics(&value.assigned_partitions),
+                    format_topics(&value.partitions_pending_revocation)
                 )
             });
             format!("8 current {} {}", &*key.member_id, text(body))
@@ -239,7 +244,7 @@ pub(crate) fn show_record(id: i16, key: &mut Reader, record: &Record) -> String 
     }
 }
 
-fn show_member(key: &mut Reader, record: &Record) -> String {
+fn format_member(key: &mut Reader, record: &Record) -> String {
     let key = ConsumerGroupMemberMetadataKey::decode(key, 0).unwrap();
     let body = value::<ConsumerGroupMemberMetadataValue>(record).map(|(_, value)| {
         let topics: Vec<&str> = value.subscribed_topic_names.iter().map(|topic| &**topic).collect();

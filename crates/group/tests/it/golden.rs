@@ -1,7 +1,7 @@
 //! Compares every record that the coordinator writes with the same record written by Kafka 4.3.1.
 
 use bytes::Bytes;
-use ottla_testkit::{Form, check_example, hex_dump};
+use ottla_testkit::{FieldEncoding, check_example, hex_dump};
 
 use crate::script;
 
@@ -20,11 +20,11 @@ delete h
 ";
 
 #[test]
-fn records_are_kafkas() {
-    let kafkas =
+fn records_match_kafka() {
+    let expected_lines =
         include_str!("../golden/records.txt").lines().filter(|line| !line.starts_with('#'));
     let log = script::log_of(SCRIPT);
-    assert_eq!(log.len(), kafkas.clone().count());
+    assert_eq!(log.len(), expected_lines.clone().count());
     // The record names, in script order.
     let names = [
         "offset",
@@ -36,10 +36,11 @@ fn records_are_kafkas() {
         "group-gone",
     ];
     for (record, name) in log.iter().zip(names) {
-        let line = kafkas.clone().find(|line| line.split(' ').next() == Some(name)).unwrap();
+        let line =
+            expected_lines.clone().find(|line| line.split(' ').next() == Some(name)).unwrap();
         let hex = |bytes: Option<&Bytes>| bytes.map_or_else(|| "-".to_owned(), hex);
-        let ours = format!("{name} {} {}", hex(record.key.as_ref()), hex(record.value.as_ref()));
-        assert_eq!(ours, line);
+        let actual = format!("{name} {} {}", hex(record.key.as_ref()), hex(record.value.as_ref()));
+        assert_eq!(actual, line);
     }
 }
 
@@ -48,24 +49,24 @@ fn hex(bytes: &Bytes) -> String {
 }
 
 #[test]
-fn the_page_shows_a_committed_offset() {
+fn format_doc_example_matches_offset_record() {
     let log = script::log_of("at 1000\ncommit readers orders-0:5@3:hello id=7");
     let key = [
-        ("id", Form::Int(2)),
-        ("group", Form::String),
-        ("topic", Form::String),
-        ("partition", Form::Int(4)),
+        ("id", FieldEncoding::Int(2)),
+        ("group", FieldEncoding::String),
+        ("topic", FieldEncoding::String),
+        ("partition", FieldEncoding::Int(4)),
     ];
     let value = [
-        ("version", Form::Int(2)),
-        ("offset", Form::Int(8)),
-        ("leaderEpoch", Form::Int(4)),
-        ("metadata", Form::CompactString),
-        ("commitTimestamp", Form::Int(8)),
-        ("tagged fields", Form::Uvarint),
-        ("tag", Form::Uvarint),
-        ("length", Form::Uvarint),
-        ("topicId", Form::Bytes(16)),
+        ("version", FieldEncoding::Int(2)),
+        ("offset", FieldEncoding::Int(8)),
+        ("leaderEpoch", FieldEncoding::Int(4)),
+        ("metadata", FieldEncoding::CompactString),
+        ("commitTimestamp", FieldEncoding::Int(8)),
+        ("tagged fields", FieldEncoding::Uvarint),
+        ("tag", FieldEncoding::Uvarint),
+        ("length", FieldEncoding::Uvarint),
+        ("topicId", FieldEncoding::Bytes(16)),
     ];
     let key = hex_dump(log[0].key.as_ref().unwrap(), &key);
     let value = hex_dump(log[0].value.as_ref().unwrap(), &value);

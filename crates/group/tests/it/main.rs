@@ -10,8 +10,8 @@
 
 mod churn;
 mod consumer;
-mod driven;
 mod golden;
+mod harness;
 mod migration;
 mod model;
 mod parse;

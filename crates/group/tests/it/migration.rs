@@ -19,16 +19,16 @@ use crate::consumer::{Cluster, id};
 
 const TOPIC: &str = "t";
 const SESSION_MILLIS: u64 = 45_000;
-const BEAT_MILLIS: u64 = 3_000;
+const HEARTBEAT_MILLIS: u64 = 3_000;
 /// The time for the group to settle: one session timeout to remove a dead member, a second in case it died while its
 /// join was parked, and time for the other members to notice.
-const QUIET_MILLIS: u64 = 2 * SESSION_MILLIS + 10 * BEAT_MILLIS;
+const SETTLE_MILLIS: u64 = 2 * SESSION_MILLIS + 10 * HEARTBEAT_MILLIS;
 
 type Owned = BTreeSet<u32>;
 
 /// The rebalance protocol that a client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Speech {
+enum Protocol {
     /// Classic protocol; revokes all partitions before it rejoins.
     Eager,
     /// Classic protocol; revokes only the partitions that are reassigned.
@@ -39,24 +39,24 @@ enum Speech {
 #[derive(Clone, Debug)]
 struct Client {
     alive: bool,
-    speech: Speech,
+    protocol: Protocol,
     member: MemberId,
     instance: Option<String>,
     /// The generation or member epoch; `None` until the client has joined.
     epoch: Option<i32>,
     /// The client's in-flight request.
-    waits: Option<Token>,
+    in_flight: Option<Token>,
     /// The partitions that the client consumes. Those not in `assigned` are pending revocation.
     owned: Owned,
-    told: Owned,
+    assigned: Owned,
     /// When the client last saw its session renewed.
-    heard_at: u64,
+    last_response_at: u64,
     /// The step at which the client last received an assignment.
-    told_at: u64,
+    assigned_at_step: u64,
     /// Whether the last response was lost.
-    unsure: bool,
+    response_lost: bool,
     /// Whether the client must rejoin because the group leader may not know all partitions yet.
-    stale: bool,
+    needs_rejoin: bool,
 }
 
 struct World {
@@ -67,7 +67,7 @@ struct World {
     log: Vec<LoggedRecord>,
     clients: Vec<Client>,
     /// The client that sent each in-flight request.
-    asked: BTreeMap<Token, usize>,
+    pending_requests: BTreeMap<Token, usize>,
     now: u64,
     tokens: u64,
     members: u64,
@@ -79,34 +79,34 @@ struct World {
     /// The number of inputs to the shard so far; `changed_at` is its value when the group last changed its type.
     steps: u64,
     changed_at: u64,
-    seen: Seen,
+    events: EventCounts,
 }
 
 /// Counts events, so that a test can check that they occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct EventCounts {
     upgrades: u32,
     downgrades: u32,
-    consumers_refused: u32,
-    classics_refused: u32,
+    consumers_rejected: u32,
+    classics_rejected: u32,
 }
 
 impl World {
-    fn new(seed: u64, policy: MigrationPolicy, clients: usize, speeches: &[Speech]) -> Self {
+    fn new(seed: u64, policy: MigrationPolicy, clients: usize, protocols: &[Protocol]) -> Self {
         let cluster = Cluster { version: 1, topics: vec![(TOPIC.into(), id(1), 20, None)] };
         let client = |number: usize| Client {
             alive: false,
-            speech: speeches[number % speeches.len()],
+            protocol: protocols[number % protocols.len()],
             member: MemberId::default(),
             instance: (number.is_multiple_of(3)).then(|| format!("i{number}")),
             epoch: None,
-            waits: None,
+            in_flight: None,
             owned: Owned::new(),
-            told: Owned::new(),
-            heard_at: 0,
-            told_at: 0,
-            unsure: false,
-            stale: false,
+            assigned: Owned::new(),
+            last_response_at: 0,
+            assigned_at_step: 0,
+            response_lost: false,
+            needs_rejoin: false,
         };
         let mut world = Self {
             seed,
@@ -115,7 +115,7 @@ impl World {
             cluster: Arc::new(cluster),
             log: Vec::new(),
             clients: (0..clients).map(client).collect(),
-            asked: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             now: 1_000,
             tokens: 0,
             members: 0,
@@ -125,13 +125,13 @@ impl World {
             kind: None,
             steps: 0,
             changed_at: 0,
-            seen: Seen::default(),
+            events: EventCounts::default(),
         };
         world.restart(false);
         world
     }
 
-    fn draw(&mut self, below: u64) -> u64 {
+    fn random_below(&mut self, below: u64) -> u64 {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
@@ -164,19 +164,19 @@ impl World {
         self.shard.topics_changed(self.cluster.clone(), &[], false);
         let (now, end) = (self.now(), self.end());
         self.shard.loaded(now, end);
-        for token in std::mem::take(&mut self.asked).into_keys() {
-            for client in self.clients.iter_mut().filter(|client| client.waits == Some(token)) {
-                (client.waits, client.epoch) = (None, None);
+        for token in std::mem::take(&mut self.pending_requests).into_keys() {
+            for client in self.clients.iter_mut().filter(|client| client.in_flight == Some(token)) {
+                (client.in_flight, client.epoch) = (None, None);
             }
         }
-        self.note_kind();
+        self.track_group_kind();
     }
 
-    fn ask(&mut self, number: usize, request: Request) {
+    fn send(&mut self, number: usize, request: Request) {
         self.tokens += 1;
         let token = Token(self.tokens);
-        self.asked.insert(token, number);
-        self.clients[number].waits = Some(token);
+        self.pending_requests.insert(token, number);
+        self.clients[number].in_flight = Some(token);
         let now = self.now();
         self.shard.handle(now, request, token);
         self.drive();
@@ -187,15 +187,15 @@ impl World {
         self.steps += 1;
         // A client that has not heartbeated for a session timeout knows that it has lost its partitions.
         for client in &mut self.clients {
-            if !client.alive && SESSION_MILLIS <= self.now - client.heard_at {
+            if !client.alive && SESSION_MILLIS <= self.now - client.last_response_at {
                 client.owned.clear();
             }
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Some(output) = self.shard.poll_output() {
             let now = self.now();
             match output {
-                Output::Reply { token, response } => answers.push((token, response)),
+                Output::Reply { token, response } => responses.push((token, response)),
                 Output::Append { id, .. } if std::mem::take(&mut self.fail_next) => {
                     self.shard.append_failed(now, id, AppendFailure::Unavailable);
                 }
@@ -211,19 +211,19 @@ impl World {
                 }
             }
         }
-        self.note_kind();
-        for (token, response) in answers {
-            let Some(number) = self.asked.remove(&token) else { continue };
+        self.track_group_kind();
+        for (token, response) in responses {
+            let Some(number) = self.pending_requests.remove(&token) else { continue };
             // The client process may have exited or restarted in the meantime.
-            if self.clients[number].waits == Some(token) {
-                self.clients[number].waits = None;
-                self.answered(number, response);
+            if self.clients[number].in_flight == Some(token) {
+                self.clients[number].in_flight = None;
+                self.handle_response(number, response);
             }
         }
     }
 
     /// Counts the upgrades and downgrades of a non-empty group, so that tests can check them against the policy.
-    fn note_kind(&mut self) {
+    fn track_group_kind(&mut self) {
         let request = Request::ListGroups(ListGroups::default());
         let now = self.now();
         self.shard.handle(now, request, Token(0));
@@ -239,8 +239,8 @@ impl World {
         }
         let before = std::mem::replace(&mut self.changed_at, self.steps);
         match (self.kind, kind) {
-            (Some(GroupKind::Classic), Some(GroupKind::Consumer)) => self.seen.upgrades += 1,
-            (Some(GroupKind::Consumer), Some(GroupKind::Classic)) => self.seen.downgrades += 1,
+            (Some(GroupKind::Classic), Some(GroupKind::Consumer)) => self.events.upgrades += 1,
+            (Some(GroupKind::Consumer), Some(GroupKind::Classic)) => self.events.downgrades += 1,
             _ => self.changed_at = before,
         }
         self.kind = kind;
@@ -249,7 +249,7 @@ impl World {
     fn wait(&mut self, millis: u64) {
         let until = self.now + millis;
         while self.now < until {
-            let to = until.min(self.now + BEAT_MILLIS);
+            let to = until.min(self.now + HEARTBEAT_MILLIS);
             while let Some(at) = self.shard.poll_timeout().filter(|at| at.as_millis() <= to) {
                 self.now = self.now.max(at.as_millis());
                 let now = self.now();
@@ -258,20 +258,20 @@ impl World {
             }
             self.now = to;
             for number in 0..self.clients.len() {
-                if self.clients[number].alive && self.clients[number].waits.is_none() {
-                    self.beat(number);
+                if self.clients[number].alive && self.clients[number].in_flight.is_none() {
+                    self.heartbeat(number);
                 }
             }
         }
     }
-    fn check(&self) {
+    fn assert_no_double_ownership(&self) {
         let mut owners: BTreeMap<u32, &Client> = BTreeMap::new();
         // As in Kafka, a migrating group assumes that its classic members own their target assignments. A member that
         // owns more finds out with its next request, so it is ignored until then.
-        let told = |client: &&Client| {
-            client.speech == Speech::Consumer || self.changed_at < client.told_at
+        let has_current_assignment = |client: &&Client| {
+            client.protocol == Protocol::Consumer || self.changed_at < client.assigned_at_step
         };
-        for client in self.clients.iter().filter(told) {
+        for client in self.clients.iter().filter(has_current_assignment) {
             for partition in &client.owned {
                 if let Some(other) = owners.insert(*partition, client) {
                     panic!(
@@ -282,14 +282,14 @@ impl World {
             }
         }
     }
-    fn act(&mut self, speeches: &[Speech]) {
-        let number = self.draw(u64::try_from(self.clients.len()).unwrap());
+    fn random_action(&mut self, protocols: &[Protocol]) {
+        let number = self.random_below(u64::try_from(self.clients.len()).unwrap());
         let number = usize::try_from(number).unwrap();
         let alive = self.clients[number].alive;
-        match self.draw(12) {
+        match self.random_below(12) {
             0..=3 if !alive => {
-                let at = self.draw(u64::try_from(speeches.len()).unwrap());
-                self.start(number, speeches[usize::try_from(at).unwrap()]);
+                let at = self.random_below(u64::try_from(protocols.len()).unwrap());
+                self.start(number, protocols[usize::try_from(at).unwrap()]);
             }
             4..=5 if alive => self.leave(number),
             // The process is killed: its member keeps the partitions until the session expires.
@@ -297,7 +297,7 @@ impl World {
             // As in Kafka, a new coordinator does not know that a group was about to rebalance because its last
             // consumer protocol member had left.
             7 if self.kind != Some(GroupKind::Classic) || self.has_settled() => {
-                let compacted = self.draw(2) == 0;
+                let compacted = self.random_below(2) == 0;
                 self.restart(compacted);
             }
             8 => self.fail_next = true,
@@ -307,12 +307,12 @@ impl World {
                 cluster.topics[0].2 += 1;
                 self.cluster = Arc::new(cluster);
                 for client in &mut self.clients {
-                    client.stale = client.speech != Speech::Consumer;
+                    client.needs_rejoin = client.protocol != Protocol::Consumer;
                 }
                 self.shard.topics_changed(self.cluster.clone(), &[TOPIC.into()], false);
             }
             _ => {
-                let millis = self.draw(12_000);
+                let millis = self.random_below(12_000);
                 self.wait(millis);
             }
         }
@@ -320,14 +320,15 @@ impl World {
 
     /// Whether any client has received an assignment since the group changed its type.
     fn has_settled(&self) -> bool {
-        self.changed_at == 0 || self.clients.iter().any(|client| self.changed_at < client.told_at)
+        self.changed_at == 0
+            || self.clients.iter().any(|client| self.changed_at < client.assigned_at_step)
     }
 
     /// Checks that each partition has exactly one owner, if any client is alive.
-    fn check_settled(&self) {
+    fn assert_converged(&self) {
         let alive: Vec<&Client> = self.clients.iter().filter(|client| client.alive).collect();
         let owned: Owned = alive.iter().flat_map(|client| client.owned.clone()).collect();
-        self.check();
+        self.assert_no_double_ownership();
         let all = self.cluster.topics[0].2;
         assert!(
             alive.is_empty() || owned == (0..all).collect(),
@@ -336,63 +337,63 @@ impl World {
         );
     }
 }
-fn churn(seed: u64, policy: MigrationPolicy, speeches: &[Speech]) -> Seen {
-    let mut world = World::new(seed, policy, 6, speeches);
+fn churn(seed: u64, policy: MigrationPolicy, protocols: &[Protocol]) -> EventCounts {
+    let mut world = World::new(seed, policy, 6, protocols);
     for _ in 0..200 {
-        world.act(speeches);
+        world.random_action(protocols);
     }
     (world.fail_next, world.quiet) = (false, true);
-    world.wait(QUIET_MILLIS);
-    world.check_settled();
-    world.seen
+    world.wait(SETTLE_MILLIS);
+    world.assert_converged();
+    world.events
 }
 
 /// Runs several seeds with a policy and returns the total event counts.
-fn many(policy: MigrationPolicy, speeches: &[Speech]) -> Seen {
-    let mut all = Seen::default();
+fn run_seeds(policy: MigrationPolicy, protocols: &[Protocol]) -> EventCounts {
+    let mut all = EventCounts::default();
     for seed in 1..60 {
-        let seen = churn(seed, policy, speeches);
-        all.upgrades += seen.upgrades;
-        all.downgrades += seen.downgrades;
-        all.consumers_refused += seen.consumers_refused;
-        all.classics_refused += seen.classics_refused;
+        let events = churn(seed, policy, protocols);
+        all.upgrades += events.upgrades;
+        all.downgrades += events.downgrades;
+        all.consumers_rejected += events.consumers_rejected;
+        all.classics_rejected += events.classics_rejected;
     }
     all
 }
 
-const EAGER: [Speech; 2] = [Speech::Eager, Speech::Consumer];
+const EAGER: [Protocol; 2] = [Protocol::Eager, Protocol::Consumer];
 
 #[test]
-fn groups_go_both_ways() {
-    let seen = many(MigrationPolicy::Bidirectional, &EAGER);
-    assert!(20 < seen.upgrades && 20 < seen.downgrades, "{seen:?}");
-    assert_eq!((seen.consumers_refused, seen.classics_refused), (0, 0));
+fn bidirectional_policy_upgrades_and_downgrades() {
+    let events = run_seeds(MigrationPolicy::Bidirectional, &EAGER);
+    assert!(20 < events.upgrades && 20 < events.downgrades, "{events:?}");
+    assert_eq!((events.consumers_rejected, events.classics_rejected), (0, 0));
 }
 
 #[test]
-fn groups_that_are_only_upgraded_stay_so() {
-    let seen = many(MigrationPolicy::Upgrade, &EAGER);
-    assert!(5 < seen.upgrades && seen.downgrades == 0, "{seen:?}");
-    assert_eq!((seen.consumers_refused, seen.classics_refused), (0, 0));
+fn upgrade_policy_never_downgrades() {
+    let events = run_seeds(MigrationPolicy::Upgrade, &EAGER);
+    assert!(5 < events.upgrades && events.downgrades == 0, "{events:?}");
+    assert_eq!((events.consumers_rejected, events.classics_rejected), (0, 0));
 }
 
 #[test]
-fn groups_that_are_only_downgraded_refuse_consumers_then() {
-    let seen = many(MigrationPolicy::Downgrade, &EAGER);
-    assert!(5 < seen.downgrades && seen.upgrades == 0, "{seen:?}");
-    assert!(0 < seen.consumers_refused && seen.classics_refused == 0, "{seen:?}");
+fn downgrade_policy_rejects_consumer_members_in_classic_groups() {
+    let events = run_seeds(MigrationPolicy::Downgrade, &EAGER);
+    assert!(5 < events.downgrades && events.upgrades == 0, "{events:?}");
+    assert!(0 < events.consumers_rejected && events.classics_rejected == 0, "{events:?}");
 }
 
 #[test]
-fn without_migration_a_group_is_what_its_first_member_speaks() {
-    let seen = many(MigrationPolicy::Disabled, &EAGER);
-    assert_eq!((seen.upgrades, seen.downgrades), (0, 0));
-    assert!(0 < seen.consumers_refused && 0 < seen.classics_refused, "{seen:?}");
+fn disabled_policy_keeps_first_members_protocol() {
+    let events = run_seeds(MigrationPolicy::Disabled, &EAGER);
+    assert_eq!((events.upgrades, events.downgrades), (0, 0));
+    assert!(0 < events.consumers_rejected && 0 < events.classics_rejected, "{events:?}");
 }
 
 #[test]
-fn cooperative_members_take_part() {
-    let speeches = [Speech::Cooperative, Speech::Consumer, Speech::Cooperative];
-    let seen = many(MigrationPolicy::Bidirectional, &speeches);
-    assert!(20 < seen.upgrades && 20 < seen.downgrades, "{seen:?}");
+fn migration_works_with_cooperative_members() {
+    let protocols = [Protocol::Cooperative, Protocol::Consumer, Protocol::Cooperative];
+    let events = run_seeds(MigrationPolicy::Bidirectional, &protocols);
+    assert!(20 < events.upgrades && 20 < events.downgrades, "{events:?}");
 }

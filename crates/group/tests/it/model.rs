@@ -29,9 +29,9 @@ enum Action {
     Heartbeat(usize),
     Leave(usize),
     Commit { client: usize, partition: u32 },
-    CommitAlone { group: usize, partition: u32 },
+    CommitWithoutMember { group: usize, partition: u32 },
     Fetch { group: usize, stable: bool },
-    Forget(usize),
+    ResetClient(usize),
     Delete(usize),
     Wait(u16),
     Hold,
@@ -53,10 +53,10 @@ fn action() -> impl Strategy<Value = Action> {
         2 => (client.clone(), 0..3u32)
             .prop_map(|(client, partition)| Action::Commit { client, partition }),
         1 => (group.clone(), 0..3u32)
-            .prop_map(|(group, partition)| Action::CommitAlone { group, partition }),
+            .prop_map(|(group, partition)| Action::CommitWithoutMember { group, partition }),
         1 => (group.clone(), any::<bool>())
             .prop_map(|(group, stable)| Action::Fetch { group, stable }),
-        1 => client.prop_map(Action::Forget),
+        1 => client.prop_map(Action::ResetClient),
         1 => group.prop_map(Action::Delete),
         4 => (0..12_000u16).prop_map(Action::Wait),
         1 => Just(Action::Hold),
@@ -71,7 +71,7 @@ struct Client {
     member: MemberId,
     generation: Option<Generation>,
     /// All members, if the client is the leader.
-    roster: Vec<MemberId>,
+    group_members: Vec<MemberId>,
 }
 
 struct World {
@@ -79,14 +79,14 @@ struct World {
     now: u64,
     log: Vec<LoggedRecord>,
     clients: Vec<Client>,
-    asked: BTreeMap<Token, Option<usize>>,
+    pending_requests: BTreeMap<Token, Option<usize>>,
     tokens: u64,
     /// The leader of each generation, until the group is removed.
     leaders: BTreeMap<(usize, Generation), MemberId>,
     hold: bool,
     fail_next: bool,
     /// Whether a request timed out although its records are in the log, leaving the log ahead of the shard's state.
-    late: bool,
+    commit_timed_out: bool,
     offsets: i64,
     trace: Vec<String>,
 }
@@ -95,7 +95,7 @@ fn group_of(client: usize) -> usize {
     client % GROUPS
 }
 
-fn name(group: usize) -> String {
+fn group_name(group: usize) -> String {
     format!("g{group}")
 }
 
@@ -111,12 +111,12 @@ impl World {
             now: 0,
             log: Vec::new(),
             clients: vec![Client::default(); CLIENTS],
-            asked: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             tokens: 0,
             leaders: BTreeMap::new(),
             hold: false,
             fail_next: false,
-            late: false,
+            commit_timed_out: false,
             offsets: 0,
             trace: Vec::new(),
         }
@@ -131,10 +131,10 @@ impl World {
         Offset(u64::try_from(self.log.len()).unwrap())
     }
 
-    fn ask(&mut self, client: Option<usize>, request: Request) {
+    fn send(&mut self, client: Option<usize>, request: Request) {
         self.tokens += 1;
         let token = Token(self.tokens);
-        self.asked.insert(token, client);
+        self.pending_requests.insert(token, client);
         self.shard.handle(self.now(), request, token);
     }
 
@@ -154,25 +154,25 @@ impl World {
             }
             Action::Heartbeat(client) => {
                 let Client { member, generation, .. } = self.clients[client].clone();
-                let group = name(group_of(client)).into();
+                let group = group_name(group_of(client)).into();
                 let request = Heartbeat { group, generation, member, instance: None };
-                self.ask(None, Request::Heartbeat(request));
+                self.send(None, Request::Heartbeat(request));
             }
             Action::Leave(client) => {
                 let member = self.clients[client].member.clone();
                 let leaving = LeavingMember { member, instance: None, reason: None };
-                let group = name(group_of(client)).into();
-                self.ask(None, Request::LeaveGroup(LeaveGroup { group, members: vec![leaving] }));
+                let group = group_name(group_of(client)).into();
+                self.send(None, Request::LeaveGroup(LeaveGroup { group, members: vec![leaving] }));
             }
             Action::Commit { client, partition } => {
                 let Client { member, generation, .. } = self.clients[client].clone();
                 self.commit(group_of(client), member, generation, partition);
             }
-            Action::CommitAlone { group, partition } => {
+            Action::CommitWithoutMember { group, partition } => {
                 self.commit(group, MemberId::default(), None, partition);
             }
             Action::Fetch { group, stable } => {
-                let group = name(group).into();
+                let group = group_name(group).into();
                 let request = OffsetFetch {
                     group,
                     member: None,
@@ -180,11 +180,11 @@ impl World {
                     topics: None,
                     require_stable: stable,
                 };
-                self.ask(None, Request::OffsetFetch(request));
+                self.send(None, Request::OffsetFetch(request));
             }
-            Action::Forget(client) => self.clients[client] = Client::default(),
+            Action::ResetClient(client) => self.clients[client] = Client::default(),
             Action::Delete(group) => {
-                self.ask(None, Request::DeleteGroups(vec![name(group).into()]));
+                self.send(None, Request::DeleteGroups(vec![group_name(group).into()]));
             }
             Action::Wait(millis) => self.wait(u64::from(millis)),
             Action::Hold => self.hold = true,
@@ -201,7 +201,7 @@ impl World {
         // Half of the clients are static.
         let instance = (CLIENTS / 2 <= client).then(|| format!("i{client}").as_str().into());
         let request = JoinGroup {
-            group: name(group_of(client)).into(),
+            group: group_name(group_of(client)).into(),
             member: self.clients[client].member.clone(),
             instance,
             client_id: format!("c{client}"),
@@ -215,23 +215,26 @@ impl World {
             skip_assignment: true,
             reason: None,
         };
-        self.ask(Some(client), Request::JoinGroup(request));
+        self.send(Some(client), Request::JoinGroup(request));
     }
 
     fn sync(&mut self, client: usize) {
-        let Client { member, generation, roster } = self.clients[client].clone();
+        let Client { member, generation, group_members } = self.clients[client].clone();
         let Some(generation) = generation else { return };
         let assignment = Bytes::from(format!("@{generation}"));
         let request = SyncGroup {
-            group: name(group_of(client)).into(),
+            group: group_name(group_of(client)).into(),
             generation: Some(generation),
             member,
             instance: None,
             protocol_type: Some("consumer".into()),
             protocol_name: None,
-            assignments: roster.into_iter().map(|member| (member, assignment.clone())).collect(),
+            assignments: group_members
+                .into_iter()
+                .map(|member| (member, assignment.clone()))
+                .collect(),
         };
-        self.ask(Some(client), Request::SyncGroup(request));
+        self.send(Some(client), Request::SyncGroup(request));
     }
 
     fn commit(
@@ -254,7 +257,7 @@ impl World {
             partitions: vec![partition],
         };
         let request = OffsetCommit {
-            group: name(group).into(),
+            group: group_name(group).into(),
             generation,
             member,
             instance: None,
@@ -262,7 +265,7 @@ impl World {
             knows_group_id_not_found: true,
             topics: vec![topic],
         };
-        self.ask(None, Request::OffsetCommit(request));
+        self.send(None, Request::OffsetCommit(request));
     }
 
     fn wait(&mut self, millis: u64) {
@@ -286,10 +289,10 @@ impl World {
             match output {
                 Output::Reply { token, response } => {
                     let client = self
-                        .asked
+                        .pending_requests
                         .remove(&token)
                         .expect("each request should get only one response");
-                    self.answered(client, response);
+                    self.handle_response(client, response);
                 }
                 Output::Append { id, .. } if std::mem::take(&mut self.fail_next) => {
                     self.shard.append_failed(self.now(), id, AppendFailure::NotLeader);
@@ -298,9 +301,9 @@ impl World {
                     for record in records {
                         for group in 0..GROUPS {
                             // A recreated group starts again from the first generation.
-                            let key = [b"\0\x02\0\x02", name(group).as_bytes()].concat();
+                            let key = [b"\0\x02\0\x02", group_name(group).as_bytes()].concat();
                             if record.value.is_none() && record.key == key {
-                                self.leaders.retain(|(of, _), _| *of != group);
+                                self.leaders.retain(|(leader_group, _), _| *leader_group != group);
                             }
                         }
                         self.log.push(LoggedRecord {
@@ -319,22 +322,22 @@ impl World {
         }
     }
 
-    fn answered(&mut self, client: Option<usize>, response: Response) {
+    fn handle_response(&mut self, client: Option<usize>, response: Response) {
         match (client, response) {
             (Some(client), Response::JoinGroup(joined)) => {
-                self.late |= joined.error == Some(GroupError::CoordinatorNotAvailable);
+                self.commit_timed_out |= joined.error == Some(GroupError::CoordinatorNotAvailable);
                 match joined.error {
                     None => {
                         let generation =
                             joined.generation.expect("a successful join should have a generation");
                         if !joined.leader.is_empty() && !joined.skip_assignment {
-                            self.one_leader(client, generation, joined.leader.clone());
+                            self.assert_single_leader(client, generation, joined.leader.clone());
                         }
-                        let roster = joined.members.into_iter().map(|member| member.member);
+                        let group_members = joined.members.into_iter().map(|member| member.member);
                         self.clients[client] = Client {
                             member: joined.member,
                             generation: Some(generation),
-                            roster: roster.collect(),
+                            group_members: group_members.collect(),
                         };
                     }
                     Some(GroupError::MemberIdRequired) => {
@@ -347,8 +350,8 @@ impl World {
                 }
             }
             (Some(client), Response::SyncGroup(synced)) => {
-                self.late |= synced.error == Some(GroupError::CoordinatorNotAvailable);
-                if synced.error.is_none() && self.has_roster_in(client) {
+                self.commit_timed_out |= synced.error == Some(GroupError::CoordinatorNotAvailable);
+                if synced.error.is_none() && self.has_assignment(client) {
                     let generation = self.clients[client]
                         .generation
                         .expect("a synced client should have a generation");
@@ -361,7 +364,7 @@ impl World {
 
     /// Whether the client's group is stable and the leader gave the client an assignment. False if the leader lost its
     /// member list before it could assign.
-    fn has_roster_in(&self, client: usize) -> bool {
+    fn has_assignment(&self, client: usize) -> bool {
         let Client { member, generation, .. } = &self.clients[client];
         let group = self.describe(group_of(client));
         group.state == "Stable"
@@ -372,19 +375,20 @@ impl World {
                 .any(|described| described.member == *member && !described.assignment.is_empty())
     }
 
-    fn one_leader(&mut self, client: usize, generation: Generation, leader: MemberId) {
+    fn assert_single_leader(&mut self, client: usize, generation: Generation, leader: MemberId) {
         let group = group_of(client);
-        let known = self.leaders.entry((group, generation)).or_insert_with(|| leader.clone());
+        let known_leader =
+            self.leaders.entry((group, generation)).or_insert_with(|| leader.clone());
         // A static leader that rejoins gets a new id with the same prefix, and remains the leader.
         let prefix = |id: &MemberId| id.split('-').next().unwrap_or_default().to_owned();
         assert!(
-            *known == leader || prefix(known) == prefix(&leader),
-            "both {known} and {leader} lead the same generation"
+            *known_leader == leader || prefix(known_leader) == prefix(&leader),
+            "both {known_leader} and {leader} lead the same generation"
         );
     }
 
     fn describe(&self, group: usize) -> DescribedGroup {
-        describe(&self.shard, &name(group))
+        describe(&self.shard, &group_name(group))
     }
 
     fn check_timers(&self) {
@@ -400,8 +404,8 @@ impl World {
         self.drive();
         self.wait(700_000);
         self.drive();
-        let left: Vec<_> = self.asked.keys().collect();
-        assert!(left.is_empty(), "requests without a response: {left:?}");
+        let unanswered: Vec<_> = self.pending_requests.keys().collect();
+        assert!(unanswered.is_empty(), "requests without a response: {unanswered:?}");
     }
 }
 
@@ -411,7 +415,7 @@ fn describe(shard: &GroupShard, group: &str) -> DescribedGroup {
 }
 
 fn fetch(shard: &mut GroupShard, now: Now, group: usize) -> Vec<OffsetFetchTopicResult> {
-    let group = name(group).into();
+    let group = group_name(group).into();
     let request = OffsetFetch {
         group,
         member: None,
@@ -440,22 +444,22 @@ fn list(shard: &mut GroupShard, now: Now) -> BTreeSet<String> {
 /// whose state is not in the log.
 fn check_replay(world: &mut World) {
     let now = world.now();
-    let mut again = GroupShard::new(GroupConfig::default());
+    let mut replayed = GroupShard::new(GroupConfig::default());
     for record in &world.log {
-        again.replay(record);
+        replayed.replay(record);
     }
-    again.loaded(now, world.end());
-    assert_eq!(again.stats().counters.skipped_records, 0);
-    let (listed, listed_again) = (list(&mut world.shard, now), list(&mut again, now));
+    replayed.loaded(now, world.end());
+    assert_eq!(replayed.stats().counters.skipped_records, 0);
+    let (listed, listed_after_replay) = (list(&mut world.shard, now), list(&mut replayed, now));
     for group in 0..GROUPS {
         let offsets = fetch(&mut world.shard, now, group);
-        assert_eq!(offsets, fetch(&mut again, now, group));
-        let known = listed_again.contains(&name(group));
+        assert_eq!(offsets, fetch(&mut replayed, now, group));
+        let is_listed = listed_after_replay.contains(&group_name(group));
         // A group whose last offset was deleted has no record in the log.
-        assert!(known == listed.contains(&name(group)) || offsets.is_empty());
+        assert!(is_listed == listed.contains(&group_name(group)) || offsets.is_empty());
         let described = world.describe(group);
-        if described.state == "Stable" && !world.late {
-            assert_eq!(described, describe(&again, &name(group)));
+        if described.state == "Stable" && !world.commit_timed_out {
+            assert_eq!(described, describe(&replayed, &group_name(group)));
             for member in &described.members {
                 assert!(member.assignment.is_empty() || member.assignment.starts_with(b"@"));
             }
@@ -470,7 +474,7 @@ fn runner() -> TestRunner {
 }
 
 #[test]
-fn random_clients_find_every_promise_kept() {
+fn invariants_hold_under_random_clients() {
     let mut runner = runner();
     let actions = prop::collection::vec(action(), 1..120);
     runner
@@ -495,7 +499,7 @@ fn random_clients_find_every_promise_kept() {
 }
 
 #[test]
-fn random_clients_do_get_assignments() {
+fn random_clients_complete_rebalances() {
     // The test above would also pass if no rebalance ever completed.
     let mut runner = runner();
     let actions = prop::collection::vec(action(), 120);

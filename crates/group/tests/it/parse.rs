@@ -41,7 +41,7 @@ impl Line {
         self.pairs.get(key).map(String::as_str)
     }
 
-    pub(crate) fn or<'a>(&'a self, key: &str, default: &'a str) -> &'a str {
+    pub(crate) fn get_or<'a>(&'a self, key: &str, default: &'a str) -> &'a str {
         self.get(key).unwrap_or(default)
     }
 

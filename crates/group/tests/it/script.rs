@@ -39,15 +39,15 @@ pub(crate) fn check(name: &str) {
 
 /// Returns the commands with their results. `---` starts a new shard.
 pub(crate) fn run(script: &str) -> String {
-    play(script).out
+    execute(script).out
 }
 
 /// Runs a script and returns the log that it wrote.
 pub(crate) fn log_of(script: &str) -> Vec<LoggedRecord> {
-    play(script).log
+    execute(script).log
 }
 
-fn play(script: &str) -> World {
+fn execute(script: &str) -> World {
     let mut world = World::new();
     for line in script.lines() {
         world.out += line;
@@ -71,9 +71,9 @@ struct World {
     tokens: u64,
     random: u64,
     /// Do not advance the high watermark.
-    hold: bool,
+    hold_high_watermark: bool,
     /// Do not poll outputs.
-    wait: bool,
+    pause_polling: bool,
     fail_next: Option<AppendFailure>,
     topics: Option<std::sync::Arc<crate::consumer::Cluster>>,
     out: String,
@@ -90,8 +90,8 @@ impl World {
             log: Vec::new(),
             tokens: 0,
             random: 0,
-            hold: false,
-            wait: false,
+            hold_high_watermark: false,
+            pause_polling: false,
             fail_next: None,
             topics: None,
             out: String::new(),
@@ -127,11 +127,11 @@ impl World {
         match line.command.as_str() {
             "load" | "loading" => {}
             "at" => self.advance(line.word(0).parse().expect("the time should be a number")),
-            "hold" => self.hold = true,
-            "wait" => self.wait = true,
-            "poll" => self.wait = false,
+            "hold" => self.hold_high_watermark = true,
+            "wait" => self.pause_polling = true,
+            "poll" => self.pause_polling = false,
             "release" => {
-                self.hold = false;
+                self.hold_high_watermark = false;
                 let (now, end) = (self.now(), self.end());
                 self.shard.high_watermark(now, end);
             }
@@ -142,7 +142,7 @@ impl World {
             }
             "restart" => self.restart(),
             "topics" => {
-                let topics = crate::consumer::Cluster::read(line);
+                let topics = crate::consumer::Cluster::parse(line);
                 let changed = topics.names();
                 self.topics = Some(topics.clone());
                 self.shard.topics_changed(topics, &changed, line.get("created").is_some());
@@ -259,7 +259,7 @@ impl World {
     }
 
     fn drive(&mut self) {
-        while !self.wait
+        while !self.pause_polling
             && let Some(output) = self.shard.poll_output()
         {
             match output {
@@ -276,7 +276,7 @@ impl World {
                     self.append(writer, records);
                     let end = self.end();
                     self.shard.appended(now, id, end);
-                    if !self.hold {
+                    if !self.hold_high_watermark {
                         self.shard.high_watermark(now, end);
                     }
                 }
@@ -320,7 +320,7 @@ impl World {
             "fetch" => fetch(line),
             "offset-delete" => Request::OffsetDelete(OffsetDelete {
                 group: line.word(0).into(),
-                topics: line.words(1).iter().map(|word| topic_of_one(word)).collect(),
+                topics: line.words(1).iter().map(|word| single_partition_topic(word)).collect(),
             }),
             "describe" => Request::DescribeGroups(groups(line)),
             "list" => Request::ListGroups(ListGroups {
@@ -343,13 +343,13 @@ impl World {
             group: line.word(0).into(),
             member: line.word(1).into(),
             instance: line.get("instance").map(Into::into),
-            client_id: line.or("client", "c").into(),
+            client_id: line.get_or("client", "c").into(),
             client_host: "/10.0.0.1".into(),
             session_timeout: line.millis("session", 10_000),
             rebalance_timeout: line.millis("rebalance", 60_000),
-            protocol_type: line.or("type", "consumer").into(),
+            protocol_type: line.get_or("type", "consumer").into(),
             protocols: line
-                .or("protocols", "range:t")
+                .get_or("protocols", "range:t")
                 .split_terminator(',')
                 .map(protocol)
                 .collect(),
@@ -367,8 +367,8 @@ fn protocol(text: &str) -> (ottla_group::ProtocolName, Bytes) {
     if let Some((name, metadata)) = text.split_once('!') {
         return (name.into(), Bytes::copy_from_slice(metadata.as_bytes()));
     }
-    if let Some((name, said)) = text.split_once('%') {
-        return (name.into(), said_by_consumer(said));
+    if let Some((name, subscription)) = text.split_once('%') {
+        return (name.into(), consumer_subscription(subscription));
     }
     let (name, topics) = text.split_once(':').expect("name:topics");
     let topics: Vec<&str> = topics.split_terminator('+').collect();
@@ -382,7 +382,7 @@ fn protocol(text: &str) -> (ottla_group::ProtocolName, Bytes) {
     (name.into(), metadata.freeze())
 }
 
-fn said_by_consumer(text: &str) -> Bytes {
+fn consumer_subscription(text: &str) -> Bytes {
     let (topics, owned) = text.split_once('/').unwrap_or((text, ""));
     let mut metadata = BytesMut::from(&protocol(&format!("any:{topics}")).1[..]);
     metadata[1] = 1;
@@ -450,7 +450,7 @@ fn commit(line: &Line) -> Request {
     let commit = OffsetCommit {
         group: line.word(0).into(),
         generation: line.generation(),
-        member: expand(line.or("member", "")).as_str().into(),
+        member: expand(line.get_or("member", "")).as_str().into(),
         instance: line.get("instance").map(Into::into),
         retention: line.get("retention").map(|_| line.millis("retention", 0)),
         knows_group_id_not_found: 9 <= line.number("v", 9),
@@ -469,7 +469,7 @@ fn commit(line: &Line) -> Request {
 /// Parses a `fetch` command; `fetch g *` fetches all topics.
 fn fetch(line: &Line) -> Request {
     let topic = |word: &String| {
-        let (topic, partitions) = topic_of_one(word);
+        let (topic, partitions) = single_partition_topic(word);
         OffsetFetchTopic { topic, topic_id: topic_id(line), partitions }
     };
     let topics = (line.word(1) != "*").then(|| line.words(1).iter().map(topic).collect());
@@ -483,7 +483,7 @@ fn fetch(line: &Line) -> Request {
     })
 }
 
-fn topic_of_one(word: &str) -> (ottla_group::Topic, Vec<ottla_types::PartitionIndex>) {
+fn single_partition_topic(word: &str) -> (ottla_group::Topic, Vec<ottla_types::PartitionIndex>) {
     let (topic, partition) = partition(word);
     (topic.into(), vec![partition])
 }

@@ -8,29 +8,33 @@ use ottla_group::{
 };
 use ottla_types::PartitionIndex;
 
-use crate::driven::{Driven, id_of};
+use crate::harness::{Harness, topic_id};
 
-fn coordinator() -> Driven {
+fn coordinator() -> Harness {
     let mut config = GroupConfig::default();
     (config.share.assignment_interval, config.share_group_size_max) = (Duration::ZERO, 2);
-    Driven::new(config)
+    Harness::new(config)
 }
 
-impl Driven {
-    fn ask(&mut self, request: ShareRequest) -> Result<ShareResponse, GroupError> {
+impl Harness {
+    fn send_share_request(&mut self, request: ShareRequest) -> Result<ShareResponse, GroupError> {
         let Response::Share(result) = self.handle(Request::Share("g".into(), request)) else {
             panic!("expected a share group response")
         };
-        result.map_err(|refused| refused.error)
+        result.map_err(|rejected| rejected.error)
     }
 
     /// Sends a heartbeat and completes the resulting work immediately. Returns the member's epoch and partitions.
-    fn beat(&mut self, member: &str, epoch: i32) -> Result<(i32, Vec<u32>), GroupError> {
-        let (answer, work) = self.heartbeat(member, epoch)?;
+    fn heartbeat_and_complete(
+        &mut self,
+        member: &str,
+        epoch: i32,
+    ) -> Result<(i32, Vec<u32>), GroupError> {
+        let (response, work) = self.heartbeat(member, epoch)?;
         self.complete(&work)?;
         Ok((
-            answer.epoch.0,
-            answer.assignment.into_iter().flatten().flat_map(|it| it.1).map(|it| it.0).collect(),
+            response.epoch.0,
+            response.assignment.into_iter().flatten().flat_map(|it| it.1).map(|it| it.0).collect(),
         ))
     }
 
@@ -40,7 +44,7 @@ impl Driven {
         epoch: i32,
     ) -> Result<(ConsumerGroupHeartbeatResponse, StateWork), GroupError> {
         let (client_id, client_host) = Default::default();
-        let beat = ShareHeartbeat {
+        let heartbeat = ShareHeartbeat {
             member: member.into(),
             epoch: Epoch(epoch),
             rack: None,
@@ -48,16 +52,16 @@ impl Driven {
             client_id,
             client_host,
         };
-        let ShareResponse::Heartbeat(answer, work) =
-            self.ask(ShareRequest::Heartbeat(Box::new(beat)))?
+        let ShareResponse::Heartbeat(response, work) =
+            self.send_share_request(ShareRequest::Heartbeat(Box::new(heartbeat)))?
         else {
             panic!("expected a heartbeat response")
         };
-        Ok((answer, work))
+        Ok((response, work))
     }
 
-    fn work(&mut self, request: ShareRequest) -> Result<StateWork, GroupError> {
-        let ShareResponse::Work(work) = self.ask(request)? else {
+    fn request_work(&mut self, request: ShareRequest) -> Result<StateWork, GroupError> {
+        let ShareResponse::Work(work) = self.send_share_request(request)? else {
             panic!("expected a work response")
         };
         Ok(work)
@@ -66,14 +70,14 @@ impl Driven {
     /// Reports that all of the work succeeded, and returns the partitions for which it was superseded.
     fn complete(&mut self, work: &StateWork) -> Result<PartitionSet, GroupError> {
         let (work, done) = (work.clone(), work.partitions.clone());
-        Ok(self.work(ShareRequest::CompleteInitialization { work, done })?.partitions)
+        Ok(self.request_work(ShareRequest::CompleteInitialization { work, done })?.partitions)
     }
 
     fn initialized(&mut self) -> PartitionSet {
-        self.work(ShareRequest::Partitions).expect("the group should exist").partitions
+        self.request_work(ShareRequest::Partitions).expect("the group should exist").partitions
     }
 
-    pub(crate) fn delete(&mut self) -> Option<Result<(), GroupError>> {
+    pub(crate) fn delete_group(&mut self) -> Option<Result<(), GroupError>> {
         let Response::DeleteGroups(mut all) = self.handle(Request::DeleteGroups(vec!["g".into()]))
         else {
             return None;
@@ -83,38 +87,42 @@ impl Driven {
 }
 
 #[test]
-fn members_get_the_partitions_that_have_state() {
+fn members_are_assigned_only_initialized_partitions() {
     let mut it = coordinator();
-    assert_eq!(it.beat("a", 1), Err(GroupError::GroupIdNotFound));
-    assert_eq!(it.beat("a", 0), Ok((2, vec![])));
-    assert_eq!(it.beat("a", 2), Ok((3, vec![0, 1])));
-    assert_eq!(it.beat("b", 0), Ok((4, vec![1])));
+    assert_eq!(it.heartbeat_and_complete("a", 1), Err(GroupError::GroupIdNotFound));
+    assert_eq!(it.heartbeat_and_complete("a", 0), Ok((2, vec![])));
+    assert_eq!(it.heartbeat_and_complete("a", 2), Ok((3, vec![0, 1])));
+    assert_eq!(it.heartbeat_and_complete("b", 0), Ok((4, vec![1])));
     assert_eq!(
-        it.beat("a", 2),
+        it.heartbeat_and_complete("a", 2),
         Ok((4, vec![0])),
         "the previous epoch is accepted after a lost response"
     );
-    assert_eq!(it.beat("a", 2), Err(GroupError::FencedMemberEpoch));
-    assert_eq!(it.beat("c", 4), Err(GroupError::UnknownMemberId));
-    assert_eq!(it.beat("c", 0), Err(GroupError::GroupMaxSizeReached));
+    assert_eq!(it.heartbeat_and_complete("a", 2), Err(GroupError::FencedMemberEpoch));
+    assert_eq!(it.heartbeat_and_complete("c", 4), Err(GroupError::UnknownMemberId));
+    assert_eq!(it.heartbeat_and_complete("c", 0), Err(GroupError::GroupMaxSizeReached));
     let records = it.log.len();
-    assert_eq!((it.beat("a", 4), it.log.len()), (Ok((4, vec![0])), records));
+    assert_eq!((it.heartbeat_and_complete("a", 4), it.log.len()), (Ok((4, vec![0])), records));
     it.set_topic("t", 3);
-    assert_eq!(it.beat("a", 4), Ok((5, vec![0])));
-    assert_eq!(it.beat("a", 5), Ok((6, vec![0, 2])));
+    assert_eq!(it.heartbeat_and_complete("a", 4), Ok((5, vec![0])));
+    assert_eq!(it.heartbeat_and_complete("a", 5), Ok((6, vec![0, 2])));
 }
 
 #[test]
 fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscription() {
     let mut it = coordinator();
-    assert_eq!(it.beat("a", 0), Ok((2, vec![])));
-    assert_eq!(it.beat("a", 2), Ok((3, vec![0, 1])), "the response that the member will miss");
+    assert_eq!(it.heartbeat_and_complete("a", 0), Ok((2, vec![])));
+    assert_eq!(
+        it.heartbeat_and_complete("a", 2),
+        Ok((3, vec![0, 1])),
+        "the response that the member will miss"
+    );
     let mut has_assignment = |epoch| {
         let (member, epoch, (client_id, client_host)) =
             ("a".into(), Epoch(epoch), Default::default());
-        let beat =
+        let heartbeat =
             ShareHeartbeat { member, epoch, rack: None, topics: None, client_id, client_host };
-        let response = it.ask(ShareRequest::Heartbeat(Box::new(beat)));
+        let response = it.send_share_request(ShareRequest::Heartbeat(Box::new(heartbeat)));
         matches!(response, Ok(ShareResponse::Heartbeat(it, _)) if it.assignment.is_some())
     };
     assert_eq!([has_assignment(2), has_assignment(3)], [true, false]);
@@ -122,19 +130,21 @@ fn member_with_previous_epoch_gets_its_assignment_without_resending_its_subscrip
 
 #[test]
 fn overlapping_initializations_make_partitions_assignable_only_with_the_latest() {
-    let causes: [fn(&mut Driven); 3] = [
-        |it| it.pass(GroupConfig::default().share_initialize_retry_interval.as_secs() * 1000),
+    let causes: [fn(&mut Harness); 3] = [
+        |it| {
+            it.advance_time(GroupConfig::default().share_initialize_retry_interval.as_secs() * 1000)
+        },
         |it| *it = it.successor(),
         |it| {
-            it.fails = true;
+            it.fail_appends = true;
             it.heartbeat("b", 0).expect_err("the append should fail");
-            it.fails = false;
+            it.fail_appends = false;
         },
     ];
-    for start_again in causes {
+    for trigger_retry in causes {
         let mut it = coordinator();
         let (_, first) = it.heartbeat("a", 0).unwrap();
-        start_again(&mut it);
+        trigger_retry(&mut it);
         let (_, second) = it.heartbeat("b", 0).unwrap();
         assert!(first.epoch < second.epoch && first.partitions == second.partitions);
 
@@ -158,7 +168,7 @@ fn overlapping_initializations_make_partitions_assignable_only_with_the_latest()
 fn new_coordinator_ignores_initialization_that_its_predecessor_may_have_superseded() {
     let mut it = coordinator();
     let (_, first) = it.heartbeat("a", 0).unwrap();
-    it.pass(30_000);
+    it.advance_time(30_000);
     let (_, second) = it.heartbeat("b", 0).unwrap();
     let mut it = it.successor();
     assert_eq!(it.complete(&first), Ok(first.partitions));
@@ -171,59 +181,72 @@ fn new_coordinator_ignores_initialization_that_its_predecessor_may_have_supersed
 fn concurrent_resets_of_different_partitions_both_complete() {
     let mut it = coordinator();
     let resets = [0, 1].map(|index| {
-        let partitions = [(id_of("t"), [PartitionIndex(index)].into())].into();
-        it.work(ShareRequest::Reset(partitions)).unwrap()
+        let partitions = [(topic_id("t"), [PartitionIndex(index)].into())].into();
+        it.request_work(ShareRequest::Reset(partitions)).unwrap()
     });
     assert_eq!(it.complete(&resets[0]), Ok(PartitionSet::new()));
     let partitions = &resets[1].partitions;
-    it.work(ShareRequest::Initialized { asked: partitions.clone(), done: partitions.clone() })
-        .unwrap();
-    assert_eq!(it.initialized()[&id_of("t")].len(), 2);
+    it.request_work(ShareRequest::Initialized {
+        asked: partitions.clone(),
+        done: partitions.clone(),
+    })
+    .unwrap();
+    assert_eq!(it.initialized()[&topic_id("t")].len(), 2);
 }
 
 #[test]
-fn the_group_is_what_its_records_say_until_it_is_deleted() {
+fn group_state_matches_log_until_deletion() {
     let mut it = coordinator();
     for (member, epoch) in [("a", 0), ("a", 2), ("b", 0), ("b", -1), ("b", 0)] {
-        let before = it.ask(ShareRequest::Describe);
-        it.fails = true;
-        assert_eq!(it.beat(member, epoch), Err(GroupError::CoordinatorNotAvailable));
-        assert_eq!(it.ask(ShareRequest::Describe), before);
-        it.fails = false;
-        it.beat(member, epoch).expect("the heartbeat should succeed");
-        assert_eq!(it.successor().ask(ShareRequest::Describe), it.ask(ShareRequest::Describe));
+        let before = it.send_share_request(ShareRequest::Describe);
+        it.fail_appends = true;
+        assert_eq!(
+            it.heartbeat_and_complete(member, epoch),
+            Err(GroupError::CoordinatorNotAvailable)
+        );
+        assert_eq!(it.send_share_request(ShareRequest::Describe), before);
+        it.fail_appends = false;
+        it.heartbeat_and_complete(member, epoch).expect("the heartbeat should succeed");
+        assert_eq!(
+            it.successor().send_share_request(ShareRequest::Describe),
+            it.send_share_request(ShareRequest::Describe)
+        );
     }
     let mut it = it.successor();
-    assert_eq!(it.ask(ShareRequest::Delete(None)), Err(GroupError::NonEmptyGroup));
-    it.pass(45_000);
+    assert_eq!(it.send_share_request(ShareRequest::Delete(None)), Err(GroupError::NonEmptyGroup));
+    it.advance_time(45_000);
     assert_eq!(
-        it.delete(),
+        it.delete_group(),
         Some(Err(GroupError::NonEmptyGroup)),
         "the group's partitions still have state"
     );
-    let Ok(ShareResponse::Work(work)) = it.ask(ShareRequest::Delete(None)) else {
+    let Ok(ShareResponse::Work(work)) = it.send_share_request(ShareRequest::Delete(None)) else {
         panic!("all members should have expired")
     };
     assert_eq!(work.partitions.values().flatten().count(), 2);
-    it.ask(ShareRequest::Deleted(vec![id_of("t")]))
+    it.send_share_request(ShareRequest::Deleted(vec![topic_id("t")]))
         .expect("completing the deletion should succeed");
-    assert_eq!(it.delete(), Some(Ok(())));
-    assert_eq!(it.successor().ask(ShareRequest::Describe), Err(GroupError::GroupIdNotFound));
+    assert_eq!(it.delete_group(), Some(Ok(())));
+    assert_eq!(
+        it.successor().send_share_request(ShareRequest::Describe),
+        Err(GroupError::GroupIdNotFound)
+    );
 }
 
 #[test]
 fn ten_thousand_members_join_and_leave() {
     let mut config = GroupConfig::default();
     config.share_group_size_max = 200;
-    let mut it = Driven::new(config);
+    let mut it = Harness::new(config);
     for member in 0..10_200_u32 {
         if let Some(old) = member.checked_sub(200) {
-            it.beat(&old.to_string(), -1).expect("the member should be able to leave");
+            it.heartbeat_and_complete(&old.to_string(), -1)
+                .expect("the member should be able to leave");
         }
         if member < 10_000 {
-            it.beat(&member.to_string(), 0).expect("room");
+            it.heartbeat_and_complete(&member.to_string(), 0).expect("room");
         }
-        it.pass(20);
+        it.advance_time(20);
     }
     let stats = it.successor().shard.stats();
     assert_eq!((stats.members, stats.share_groups_empty, it.shard.stats().timers), (0, 1, 1));

@@ -24,8 +24,8 @@ pub(crate) fn response(response: &Response) -> String {
                 synced.protocol_name.as_deref().unwrap_or("-"),
             ),
         },
-        Response::Heartbeat(result) => format!("heartbeat {}", plain(result)),
-        Response::LeaveGroup(left) => leave(left),
+        Response::Heartbeat(result) => format!("heartbeat {}", format_result(result)),
+        Response::LeaveGroup(leave_response) => leave(leave_response),
         Response::OffsetCommit(topics) => {
             let topics = topics.iter().map(|topic| results(&topic.topic, &topic.partitions));
             format!("commit {}", topics.collect::<Vec<_>>().join(" "))
@@ -58,13 +58,13 @@ pub(crate) fn response(response: &Response) -> String {
         }
         Response::DeleteGroups(groups) => {
             let group = |(group, result): &(_, Result<(), GroupError>)| {
-                format!(" {group}={}", plain(result))
+                format!(" {group}={}", format_result(result))
             };
             format!("delete{}", groups.iter().map(group).collect::<String>())
         }
-        Response::ConsumerGroupHeartbeat(result) => crate::consumer::show_beat(result),
+        Response::ConsumerGroupHeartbeat(result) => crate::consumer::format_heartbeat(result),
         Response::ConsumerGroupDescribe(groups) => {
-            groups.iter().map(crate::consumer::show_group).collect::<Vec<_>>().join("\n")
+            groups.iter().map(crate::consumer::format_group).collect::<Vec<_>>().join("\n")
         }
         other => format!("{other:?}"),
     }
@@ -90,16 +90,16 @@ fn join(joined: &JoinGroupResponse) -> String {
     )
 }
 
-fn leave(left: &LeaveGroupResponse) -> String {
-    if let Some(error) = left.error {
+fn leave(leave_response: &LeaveGroupResponse) -> String {
+    if let Some(error) = leave_response.error {
         return format!("leave {error:?}");
     }
     let member = |member: &ottla_group::LeftMember| {
         let instance = member.instance.as_ref().map_or(String::new(), |id| format!("/{id}"));
         let result = member.error.map_or(Ok(()), Err);
-        format!(" {}{instance}={}", member.member, plain(&result))
+        format!(" {}{instance}={}", member.member, format_result(&result))
     };
-    format!("leave{}", left.members.iter().map(member).collect::<String>())
+    format!("leave{}", leave_response.members.iter().map(member).collect::<String>())
 }
 
 fn describe(group: &DescribedGroup) -> String {
@@ -127,12 +127,12 @@ fn describe(group: &DescribedGroup) -> String {
 
 fn results(topic: &str, partitions: &[(PartitionIndex, Result<(), GroupError>)]) -> String {
     let partition = |(partition, result): &(PartitionIndex, Result<(), GroupError>)| {
-        format!("{topic}-{partition}={}", plain(result))
+        format!("{topic}-{partition}={}", format_result(result))
     };
     partitions.iter().map(partition).collect::<Vec<_>>().join(" ")
 }
 
-fn plain(result: &Result<(), GroupError>) -> String {
+fn format_result(result: &Result<(), GroupError>) -> String {
     match result {
         Ok(()) => "ok".into(),
         Err(error) => format!("{error:?}"),
@@ -202,7 +202,7 @@ pub(crate) fn record(record: &Record) -> String {
                 Some((version, value)) => format!("{name} v{version} {}", group(&value)),
             }
         }
-        3..=8 | 16 => crate::consumer::show_record(id, &mut key, record),
+        3..=8 | 16 => crate::consumer::format_record(id, &mut key, record),
         id => format!("record {id} {}", if record.value.is_some() { "set" } else { "gone" }),
     }
 }

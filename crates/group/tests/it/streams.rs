@@ -10,9 +10,9 @@ use ottla_group::{
     DescribedStreamsGroup, Epoch, GroupConfig, GroupError, Request, Response, StreamsHeartbeat,
     StreamsRequest, StreamsResponse, Task, TaskOffsets, TaskRole, Tasks,
 };
-use ottla_testkit::{Random, Replay, cases, seed};
+use ottla_testkit::{Random, ReplayHint, cases, seed};
 
-use crate::driven::Driven;
+use crate::harness::Harness;
 
 /// A count by a different key: reads `t`, repartitions, and aggregates into a store with a changelog.
 fn topology() -> Topology {
@@ -38,18 +38,18 @@ struct Member {
     epoch: Epoch,
     owned: Tasks,
     /// The tasks that the coordinator has assigned, which the member eventually converges to.
-    given: Tasks,
+    assigned: Tasks,
     /// The tasks whose state the member has restored; `None` if it does not report task offsets.
     restored: Option<BTreeSet<Task>>,
 }
 
 impl Member {
-    fn new(process: u64, tells: bool) -> Self {
-        Self { process, restored: tells.then(BTreeSet::new), ..Self::default() }
+    fn new(process: u64, reports_offsets: bool) -> Self {
+        Self { process, restored: reports_offsets.then(BTreeSet::new), ..Self::default() }
     }
 
     fn catch_up(&mut self) {
-        self.owned = self.given.clone();
+        self.owned = self.assigned.clone();
         self.restored
             .iter_mut()
             .for_each(|all| all.extend(self.owned.iter().map(|it| it.1.clone())));
@@ -57,8 +57,8 @@ impl Member {
 
     fn offsets(&self) -> Option<TaskOffsets> {
         let restored = self.restored.as_ref()?;
-        let sums = |of: &dyn Fn(&Task) -> i64| {
-            Some(self.owned.iter().map(|it| (it.1.clone(), of(&it.1))).collect())
+        let sums = |offset_of: &dyn Fn(&Task) -> i64| {
+            Some(self.owned.iter().map(|it| (it.1.clone(), offset_of(&it.1))).collect())
         };
         Some(TaskOffsets {
             reached: sums(&|task| if restored.contains(task) { 45_000 } else { 0 }),
@@ -68,7 +68,7 @@ impl Member {
 }
 
 struct World {
-    it: Driven,
+    harness: Harness,
     members: BTreeMap<u64, Member>,
 }
 
@@ -76,21 +76,21 @@ impl World {
     fn new(partitions: u32, standbys: usize) -> Self {
         let mut config = GroupConfig::default();
         config.streams.standbys = standbys;
-        let mut it = Driven::new(config);
+        let mut it = Harness::new(config);
         it.set_topic("t", partitions);
-        Self { it, members: BTreeMap::new() }
+        Self { harness: it, members: BTreeMap::new() }
     }
 
-    fn ask(&mut self, request: StreamsRequest) -> Result<StreamsResponse, GroupError> {
-        let Response::Streams(result) = self.it.handle(Request::Streams("g".into(), request))
+    fn request(&mut self, request: StreamsRequest) -> Result<StreamsResponse, GroupError> {
+        let Response::Streams(result) = self.harness.handle(Request::Streams("g".into(), request))
         else {
             panic!("expected a streams group response")
         };
-        result.map_err(|refused| refused.error)
+        result.map_err(|rejected| rejected.error)
     }
 
-    fn described(&mut self) -> Option<Box<DescribedStreamsGroup>> {
-        let StreamsResponse::Described(group) = self.ask(StreamsRequest::Describe).ok()? else {
+    fn describe(&mut self) -> Option<Box<DescribedStreamsGroup>> {
+        let StreamsResponse::Described(group) = self.request(StreamsRequest::Describe).ok()? else {
             panic!("expected a describe response")
         };
         Some(group)
@@ -102,7 +102,7 @@ impl World {
         member: &Member,
         topology: Topology,
     ) -> Result<StreamsResponse, GroupError> {
-        self.ask(StreamsRequest::Heartbeat(Box::new(StreamsHeartbeat {
+        self.request(StreamsRequest::Heartbeat(Box::new(StreamsHeartbeat {
             member: id.to_string().as_str().into(),
             epoch: member.epoch,
             rebalance_timeout_ms: Some(30_000),
@@ -114,17 +114,18 @@ impl World {
         })))
     }
 
-    fn beat(&mut self, id: u64, is_lost: bool) {
+    fn heartbeat(&mut self, id: u64, is_lost: bool) {
         let mut member = self.members[&id].clone();
         match self.send(id, &member, topology()) {
             _ if is_lost => {}
-            Ok(StreamsResponse::Heartbeat(answer)) => {
-                for topic in &answer.missing_topics {
-                    self.it.set_topic(&topic.name, topic.partitions.unsigned_abs());
+            Ok(StreamsResponse::Heartbeat(response)) => {
+                for topic in &response.missing_topics {
+                    self.harness.set_topic(&topic.name, topic.partitions.unsigned_abs());
                 }
-                (member.epoch, member.given) = (answer.epoch, answer.tasks.unwrap_or(member.given));
+                (member.epoch, member.assigned) =
+                    (response.epoch, response.tasks.unwrap_or(member.assigned));
                 // The member starts new tasks immediately and revokes old ones later.
-                member.owned.extend(member.given.iter().cloned());
+                member.owned.extend(member.assigned.iter().cloned());
             }
             Err(GroupError::CoordinatorNotAvailable) => {}
             Err(GroupError::FencedMemberEpoch | GroupError::UnknownMemberId) => {
@@ -145,11 +146,11 @@ impl World {
 
     /// Asserts that task ownership is exclusive. Fenced members are ignored: they may keep running, but their commits
     /// are rejected.
-    fn check_holders(&mut self) {
-        let known = self.described().map(|it| it.members).unwrap_or_default();
-        let (mut active, mut homes) = (BTreeSet::new(), BTreeMap::new());
+    fn assert_exclusive_ownership(&mut self) {
+        let group_members = self.describe().map(|it| it.members).unwrap_or_default();
+        let (mut active, mut process_owners) = (BTreeSet::new(), BTreeMap::new());
         for (id, member) in &self.members {
-            if !known.iter().any(|it| it.member.as_str() == id.to_string()) {
+            if !group_members.iter().any(|it| it.member.as_str() == id.to_string()) {
                 continue;
             }
             for (role, task) in &member.owned {
@@ -158,7 +159,7 @@ impl World {
                     "{task:?} is active on two members"
                 );
                 assert_eq!(
-                    *homes.entry((task, member.process)).or_insert(id),
+                    *process_owners.entry((task, member.process)).or_insert(id),
                     id,
                     "{task:?} is owned twice within one process"
                 );
@@ -167,10 +168,10 @@ impl World {
     }
 
     fn round(&mut self) {
-        self.it.pass(1000);
+        self.harness.advance_time(1000);
         for id in Vec::from_iter(self.members.keys().copied()) {
             self.members.entry(id).and_modify(Member::catch_up);
-            self.beat(id, false);
+            self.heartbeat(id, false);
         }
     }
 
@@ -178,7 +179,7 @@ impl World {
     fn settle(&mut self) -> usize {
         let is_stable = (0..100).any(|_| {
             self.round();
-            self.described().is_some_and(|it| {
+            self.describe().is_some_and(|it| {
                 it.state == "Stable"
                     && it.members.len() == self.members.len()
                     && it
@@ -188,55 +189,55 @@ impl World {
                         .all(|it| it.0 != TaskRole::Warmup)
             })
         });
-        assert!(is_stable, "{:?}", self.described());
+        assert!(is_stable, "{:?}", self.describe());
         self.members.values().flat_map(|it| &it.owned).filter(|it| it.0 == TaskRole::Active).count()
     }
 }
 
 #[test]
-fn no_task_is_active_twice_and_all_are_in_the_end() {
+fn tasks_are_never_active_twice_and_all_become_active() {
     let first = seed(1);
     for seed in first..first + cases(100) {
-        let _again = Replay::with(format!(
+        let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES=1 cargo test -p ottla-group --test it streams"
         ));
         let (mut random, mut world) = (Random::new(seed), World::new(4, 1));
         world.members.insert(0, Member::default());
-        world.beat(0, false);
+        world.heartbeat(0, false);
         for step in 1..400 {
             let ids = Vec::from_iter(world.members.keys().copied());
-            let (id, before) = (*random.choose(&ids), world.described());
-            world.it.fails = random.once_in(15);
+            let (id, before) = (*random.choose(&ids), world.describe());
+            world.harness.fail_appends = random.once_in(15);
             match random.below(100) {
                 0..5 => drop(
                     world.members.insert(step, Member::new(random.below(3), !random.once_in(4))),
                 ),
                 5..7 if 1 < ids.len() => world.leave(id),
                 7 if 1 < ids.len() => drop(world.members.remove(&id)),
-                8..20 => world.it.pass(random.below(4000)),
+                8..20 => world.harness.advance_time(random.below(4000)),
                 20..40 => {
                     _ = world.members.entry(id).and_modify(Member::catch_up);
                 }
                 40..42 => {
-                    world.it = world.it.successor();
-                    assert_eq!(world.described(), before, "replaying the log changed the group");
+                    world.harness = world.harness.successor();
+                    assert_eq!(world.describe(), before, "replaying the log changed the group");
                 }
-                _ => world.beat(id, random.once_in(10)),
+                _ => world.heartbeat(id, random.once_in(10)),
             }
-            if std::mem::take(&mut world.it.fails) {
-                assert_eq!(world.described(), before, "a failed append changed the group");
+            if std::mem::take(&mut world.harness.fail_appends) {
+                assert_eq!(world.describe(), before, "a failed append changed the group");
             }
-            world.check_holders();
+            world.assert_exclusive_ownership();
         }
         assert_eq!(world.settle(), 8);
-        let most = 8_usize.div_ceil(world.members.len());
+        let max_active = 8_usize.div_ceil(world.members.len());
         assert!(
             world.members.values().all(|it| it
                 .owned
                 .iter()
                 .filter(|it| it.0 == TaskRole::Active)
                 .count()
-                <= most)
+                <= max_active)
         );
     }
 }
@@ -251,54 +252,57 @@ fn ten_thousand_members_join_and_leave() {
     (0..10_000).step_by(2).for_each(|id| world.leave(id));
     assert_eq!(world.settle(), 12_000);
     (1..10_000).step_by(2).for_each(|id| world.leave(id));
-    assert_eq!(world.it.shard.stats().timers, 1, "only the retention timer should remain");
-    assert_eq!(world.it.delete(), Some(Ok(())));
-    world.it = world.it.successor();
-    assert_eq!(world.described(), None);
+    assert_eq!(world.harness.shard.stats().timers, 1, "only the retention timer should remain");
+    assert_eq!(world.harness.delete_group(), Some(Ok(())));
+    world.harness = world.harness.successor();
+    assert_eq!(world.describe(), None);
 }
 
 #[test]
-fn tasks_with_state_move_once_their_new_member_has_caught_up() {
+fn stateful_tasks_move_after_new_owner_catches_up() {
     let mut world = World::new(8, 0);
     world.members.insert(0, Member::new(0, true));
     world.settle();
     world.members.insert(1, Member::new(1, true));
-    let new = |world: &World| {
-        TaskRole::ALL.map(|role| Vec::from_iter(role.among(&world.members[&1].given)).len())
+    let subtopologies_by_role = |world: &World| {
+        TaskRole::ALL.map(|role| Vec::from_iter(role.among(&world.members[&1].assigned)).len())
     };
     for _ in 0..10 {
-        world.it.pass(1000);
+        world.harness.advance_time(1000);
         world.members.entry(0).and_modify(Member::catch_up);
-        (0..2).for_each(|id| world.beat(id, false));
+        (0..2).for_each(|id| world.heartbeat(id, false));
     }
-    let warming = TaskRole::Warmup.among(&world.members[&1].given);
+    let warming = TaskRole::Warmup.among(&world.members[&1].assigned);
     assert_eq!(
-        (new(&world), &warming[&Str::from("1")][..]),
+        (subtopologies_by_role(&world), &warming[&Str::from("1")][..]),
         ([1, 0, 1], &[4, 5][..]),
         "only stateless tasks should have moved"
     );
-    assert_eq!((world.settle(), new(&world), world.members[&1].owned.len()), (16, [2, 0, 0], 8));
+    assert_eq!(
+        (world.settle(), subtopologies_by_role(&world), world.members[&1].owned.len()),
+        (16, [2, 0, 0], 8)
+    );
 }
 
 #[test]
-fn a_member_that_keeps_its_tasks_too_long_is_removed() {
+fn member_is_fenced_if_it_does_not_revoke_tasks_in_time() {
     let mut world = World::new(2, 0);
     world.members.insert(0, Member::default());
     assert_eq!(world.settle(), 4);
     world.members.insert(1, Member::default());
     for _ in 0..35 {
-        world.it.pass(1000);
-        world.beat(1, false);
+        world.harness.advance_time(1000);
+        world.heartbeat(1, false);
         let _ = world.send(0, &world.members[&0].clone(), topology());
     }
     assert_eq!(
-        (world.described().map(|it| it.members.len()), world.members[&1].owned.len()),
+        (world.describe().map(|it| it.members.len()), world.members[&1].owned.len()),
         (Some(1), 4)
     );
 }
 
 #[test]
-fn only_a_group_without_members_takes_another_topology() {
+fn only_empty_group_accepts_new_topology() {
     let (mut world, new) = (World::new(2, 0), Member::default());
     world.members.insert(0, Member::default());
     world.settle();
@@ -312,11 +316,11 @@ fn only_a_group_without_members_takes_another_topology() {
         panic!("the heartbeat was rejected")
     };
     assert_eq!(old.status[0].0, ottla_group::StreamsStatus::StaleTopology);
-    assert_eq!(world.described().map(|it| it.topology), Some(other));
+    assert_eq!(world.describe().map(|it| it.topology), Some(other));
 }
 
 #[test]
-fn topologies_that_cannot_run_leave_no_group() {
+fn invalid_topology_does_not_create_group() {
     let changes: [fn(&mut Topology); 7] = [
         |it| it.epoch = -1,
         |it| it.subtopologies[0].source_topics.clear(),
@@ -333,10 +337,13 @@ fn topologies_that_cannot_run_leave_no_group() {
         |it| it.subtopologies = vec![Subtopology::default(); 2001],
     ];
     for (number, change) in changes.into_iter().enumerate() {
-        let (mut world, mut wrong) = (World::new(2, 0), topology());
-        change(&mut wrong);
-        let answer = world.send(0, &Member::default(), wrong);
-        assert!(matches!(answer, Ok(StreamsResponse::InvalidTopology(_))), "{number}: {answer:?}");
-        assert_eq!((world.described(), world.it.log.len()), (None, 0));
+        let (mut world, mut invalid) = (World::new(2, 0), topology());
+        change(&mut invalid);
+        let response = world.send(0, &Member::default(), invalid);
+        assert!(
+            matches!(response, Ok(StreamsResponse::InvalidTopology(_))),
+            "{number}: {response:?}"
+        );
+        assert_eq!((world.describe(), world.harness.log.len()), (None, 0));
     }
 }

@@ -15,41 +15,41 @@ use ottla_types::{
 const NOW: Now = Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1_000_000) };
 
 /// A log entry: a record, or a marker with its producer.
-enum Logged {
+enum LogEntry {
     Record(LoggedRecord),
     Marker(ProducerId, bool),
 }
 
-struct Machine {
+struct Harness {
     shard: GroupShard,
-    log: Vec<Logged>,
-    answers: BTreeMap<Token, Response>,
-    fails: Option<AppendFailure>,
-    /// Whether the high watermark is held back until [`Machine::commit_to`] is called.
-    behind: bool,
+    log: Vec<LogEntry>,
+    responses: BTreeMap<Token, Response>,
+    fail_next: Option<AppendFailure>,
+    /// Whether the high watermark is held back until [`Harness::commit_to`] is called.
+    hold_high_watermark: bool,
     token: u64,
 }
 
-impl Machine {
+impl Harness {
     fn new() -> Self {
-        let mut machine = Self {
+        let mut harness = Self {
             shard: shard(),
             log: Vec::new(),
-            answers: BTreeMap::new(),
-            fails: None,
-            behind: false,
+            responses: BTreeMap::new(),
+            fail_next: None,
+            hold_high_watermark: false,
             token: 0,
         };
-        machine.shard.loaded(NOW, Offset(0));
-        machine
+        harness.shard.loaded(NOW, Offset(0));
+        harness
     }
 
     fn failover(&mut self) {
         self.shard = shard();
         for logged in &self.log {
             match logged {
-                Logged::Record(record) => self.shard.replay(record),
-                Logged::Marker(producer, committed) => {
+                LogEntry::Record(record) => self.shard.replay(record),
+                LogEntry::Marker(producer, committed) => {
                     self.shard.replay_marker(*producer, *committed);
                 }
             }
@@ -57,9 +57,9 @@ impl Machine {
         self.shard.loaded(NOW, Offset(self.log.len() as u64));
     }
 
-    fn ask(&mut self, request: Request) -> Response {
+    fn call(&mut self, request: Request) -> Response {
         let token = self.send(request);
-        self.answers.remove(&token).expect("the response should be immediate")
+        self.responses.remove(&token).expect("the response should be immediate")
     }
 
     /// Advances the high watermark.
@@ -80,17 +80,17 @@ impl Machine {
         while let Some(output) = self.shard.poll_output() {
             match output {
                 Output::Reply { token, response } => {
-                    self.answers.insert(token, response);
+                    self.responses.insert(token, response);
                 }
                 Output::Append { id, writer, records } => {
-                    if let Some(failure) = self.fails.take() {
+                    if let Some(failure) = self.fail_next.take() {
                         self.shard.append_failed(NOW, id, failure);
                         continue;
                     }
                     self.append(writer, records);
                     let end = Offset(self.log.len() as u64);
                     self.shard.appended(NOW, id, end);
-                    if !self.behind {
+                    if !self.hold_high_watermark {
                         self.shard.high_watermark(NOW, end);
                     }
                 }
@@ -104,12 +104,12 @@ impl Machine {
             Writer::Transaction(producer) => Some(producer.id),
             Writer::Marker(end) => {
                 assert_eq!(records, []);
-                self.log.push(Logged::Marker(end.producer.id, end.committed));
+                self.log.push(LogEntry::Marker(end.producer.id, end.committed));
                 return;
             }
         };
         for record in records {
-            self.log.push(Logged::Record(LoggedRecord {
+            self.log.push(LogEntry::Record(LoggedRecord {
                 offset: Offset(self.log.len() as u64),
                 transaction_of,
                 key: Some(record.key),
@@ -118,21 +118,21 @@ impl Machine {
         }
     }
 
-    fn store(&mut self, producer: Option<u64>, offset: i64) -> Result<(), GroupError> {
-        match self.ask(storing(producer, offset)) {
+    fn commit_offset(&mut self, producer: Option<u64>, offset: i64) -> Result<(), GroupError> {
+        match self.call(commit_request(producer, offset)) {
             Response::OffsetCommit(topics) => topics[0].partitions[0].1,
             other => panic!("{other:?}"),
         }
     }
 
     fn end(&mut self, id: u64, committed: bool) -> Result<(), GroupError> {
-        match self.ask(ending(id, committed)) {
+        match self.call(end_txn_request(id, committed)) {
             Response::EndTransaction(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
-    fn read(&mut self, require_stable: bool) -> Result<Option<i64>, GroupError> {
+    fn fetch_offset(&mut self, require_stable: bool) -> Result<Option<i64>, GroupError> {
         let topic = OffsetFetchTopic {
             topic: "t".into(),
             topic_id: TopicId::default(),
@@ -145,7 +145,7 @@ impl Machine {
             topics: Some(vec![topic]),
             require_stable,
         });
-        match self.ask(request) {
+        match self.call(request) {
             Response::OffsetFetch(Ok(topics)) => {
                 let value = topics[0].partitions[0].1.clone();
                 value.map(|value| value.map(|value| value.offset.0))
@@ -155,7 +155,7 @@ impl Machine {
     }
 }
 
-fn storing(producer: Option<u64>, offset: i64) -> Request {
+fn commit_request(producer: Option<u64>, offset: i64) -> Request {
     let commit = commit(offset);
     match producer.map(self::producer) {
         None => Request::OffsetCommit(commit),
@@ -163,7 +163,7 @@ fn storing(producer: Option<u64>, offset: i64) -> Request {
     }
 }
 
-fn ending(id: u64, committed: bool) -> Request {
+fn end_txn_request(id: u64, committed: bool) -> Request {
     let producer = producer(id);
     let end = EndTransaction { producer, committed, coordinator_epoch: 0, bumps_epochs: true };
     Request::EndTransaction(end)
@@ -202,78 +202,88 @@ fn commit(offset: i64) -> OffsetCommit {
 const UNSTABLE: Result<Option<i64>, GroupError> = Err(GroupError::UnstableOffsetCommit);
 
 #[test]
-fn a_transactions_offsets_count_once_it_is_committed() {
+fn transactional_offsets_take_effect_on_commit() {
     for failover in [false, true] {
-        let mut machine = Machine::new();
-        let again = |machine: &mut Machine| {
+        let mut harness = Harness::new();
+        let maybe_failover = |harness: &mut Harness| {
             if failover {
-                machine.failover();
+                harness.failover();
             }
         };
-        machine.store(None, 1).unwrap();
-        machine.store(Some(7), 5).unwrap();
-        again(&mut machine);
-        assert_eq!((machine.read(false), machine.read(true)), (Ok(Some(1)), UNSTABLE));
-        machine.end(7, false).unwrap();
-        again(&mut machine);
-        assert_eq!(machine.read(true), Ok(Some(1)), "the aborted offset should be discarded");
-        machine.store(Some(7), 6).unwrap();
-        machine.store(Some(7), 8).unwrap();
-        machine.end(7, true).unwrap();
-        again(&mut machine);
-        assert_eq!(machine.read(true), Ok(Some(8)));
+        harness.commit_offset(None, 1).unwrap();
+        harness.commit_offset(Some(7), 5).unwrap();
+        maybe_failover(&mut harness);
+        assert_eq!(
+            (harness.fetch_offset(false), harness.fetch_offset(true)),
+            (Ok(Some(1)), UNSTABLE)
+        );
+        harness.end(7, false).unwrap();
+        maybe_failover(&mut harness);
+        assert_eq!(
+            harness.fetch_offset(true),
+            Ok(Some(1)),
+            "the aborted offset should be discarded"
+        );
+        harness.commit_offset(Some(7), 6).unwrap();
+        harness.commit_offset(Some(7), 8).unwrap();
+        harness.end(7, true).unwrap();
+        maybe_failover(&mut harness);
+        assert_eq!(harness.fetch_offset(true), Ok(Some(8)));
     }
 }
 
 #[test]
-fn the_newest_record_wins_whichever_marker_comes_last() {
+fn newest_record_wins_regardless_of_marker_order() {
     for failover in [false, true] {
-        let mut machine = Machine::new();
-        machine.store(Some(7), 5).unwrap();
-        machine.store(Some(8), 6).unwrap();
-        machine.store(None, 7).unwrap();
-        machine.store(Some(9), 8).unwrap();
+        let mut harness = Harness::new();
+        harness.commit_offset(Some(7), 5).unwrap();
+        harness.commit_offset(Some(8), 6).unwrap();
+        harness.commit_offset(None, 7).unwrap();
+        harness.commit_offset(Some(9), 8).unwrap();
         if failover {
-            machine.failover();
+            harness.failover();
         }
-        machine.end(8, true).unwrap();
-        assert_eq!((machine.read(false), machine.read(true)), (Ok(Some(7)), UNSTABLE));
-        machine.end(9, true).unwrap();
-        machine.end(7, true).unwrap();
-        assert_eq!(machine.read(true), Ok(Some(8)));
+        harness.end(8, true).unwrap();
+        assert_eq!(
+            (harness.fetch_offset(false), harness.fetch_offset(true)),
+            (Ok(Some(7)), UNSTABLE)
+        );
+        harness.end(9, true).unwrap();
+        harness.end(7, true).unwrap();
+        assert_eq!(harness.fetch_offset(true), Ok(Some(8)));
     }
 }
 
 #[test]
-fn what_was_not_written_is_not_held() {
-    let mut machine = Machine::new();
-    machine.store(Some(7), 5).unwrap();
+fn failed_append_leaves_no_pending_offset() {
+    let mut harness = Harness::new();
+    harness.commit_offset(Some(7), 5).unwrap();
     let cases = [
         (AppendFailure::ProducerFenced, GroupError::InvalidProducerEpoch),
         (AppendFailure::NoTransaction, GroupError::InvalidTxnState),
         (AppendFailure::Unavailable, GroupError::CoordinatorNotAvailable),
     ];
     for (failure, error) in cases {
-        machine.fails = Some(failure);
-        assert_eq!(machine.store(Some(7), 6), Err(error));
-        machine.fails = Some(failure);
-        assert_eq!(machine.store(Some(8), 6), Err(error));
+        harness.fail_next = Some(failure);
+        assert_eq!(harness.commit_offset(Some(7), 6), Err(error));
+        harness.fail_next = Some(failure);
+        assert_eq!(harness.commit_offset(Some(8), 6), Err(error));
     }
-    machine.fails = Some(AppendFailure::CoordinatorFenced);
-    assert_eq!(machine.end(7, true), Err(GroupError::TransactionCoordinatorFenced));
-    assert_eq!(machine.read(true), UNSTABLE);
-    machine.end(7, true).unwrap();
-    assert_eq!(machine.read(true), Ok(Some(5)));
+    harness.fail_next = Some(AppendFailure::CoordinatorFenced);
+    assert_eq!(harness.end(7, true), Err(GroupError::TransactionCoordinatorFenced));
+    assert_eq!(harness.fetch_offset(true), UNSTABLE);
+    harness.end(7, true).unwrap();
+    assert_eq!(harness.fetch_offset(true), Ok(Some(5)));
 }
 
 #[test]
-fn who_says_who_it_is_must_be_right() {
-    let mut machine = Machine::new();
+fn transactional_commit_with_wrong_generation_is_rejected() {
+    let mut harness = Harness::new();
     let mut request = commit(5);
     request.generation = Some(Generation(3));
     request.member = "m".into();
     let request = TxnOffsetCommit { commit: request, producer: producer(7) };
-    match machine.ask(Request::TxnOffsetCommit(request)) {
+    match harness.call(Request::TxnOffsetCommit(request)) {
         Response::OffsetCommit(topics) => {
             assert_eq!(topics[0].partitions[0].1, Err(GroupError::IllegalGeneration));
         }
@@ -282,54 +292,61 @@ fn who_says_who_it_is_must_be_right() {
 }
 
 #[test]
-fn a_marker_that_was_written_twice_ends_nothing_that_came_after_it() {
-    let mut machine = Machine::new();
-    machine.store(Some(1), 5).unwrap();
-    machine.behind = true;
+fn duplicate_marker_does_not_end_next_transaction() {
+    let mut harness = Harness::new();
+    harness.commit_offset(Some(1), 5).unwrap();
+    harness.hold_high_watermark = true;
     // The transaction coordinator timed out and resent the marker.
-    let first = machine.send(ending(1, true));
-    let marked = machine.log.len();
-    machine.send(ending(1, true));
-    machine.commit_to(marked);
+    let first = harness.send(end_txn_request(1, true));
+    let first_marker_end = harness.log.len();
+    harness.send(end_txn_request(1, true));
+    harness.commit_to(first_marker_end);
     assert!(
-        machine.answers.contains_key(&first),
+        harness.responses.contains_key(&first),
         "the first marker should be acknowledged, so that the next transaction can begin"
     );
-    machine.send(storing(Some(1), 9));
-    machine.send(ending(1, false));
-    machine.commit_to(machine.log.len());
+    harness.send(commit_request(Some(1), 9));
+    harness.send(end_txn_request(1, false));
+    harness.commit_to(harness.log.len());
     assert_eq!(
-        machine.read(true),
+        harness.fetch_offset(true),
         Ok(Some(5)),
         "the second transaction's offset should be discarded"
     );
-    machine.failover();
-    assert_eq!(machine.read(true), Ok(Some(5)));
+    harness.failover();
+    assert_eq!(harness.fetch_offset(true), Ok(Some(5)));
 }
 
 #[test]
-fn a_deleted_topic_takes_what_open_transactions_hold() {
+fn topic_deletion_drops_pending_offsets() {
     for failover in [false, true] {
-        let mut machine = Machine::new();
-        machine.store(Some(7), 5).unwrap();
+        let mut harness = Harness::new();
+        harness.commit_offset(Some(7), 5).unwrap();
         let other = DeletedTopic { topic: "u".into(), topic_id: TopicId::default() };
-        machine.shard.topics_deleted(std::slice::from_ref(&other));
-        machine.drain();
+        harness.shard.topics_deleted(std::slice::from_ref(&other));
+        harness.drain();
         assert_eq!(
-            machine.read(true),
+            harness.fetch_offset(true),
             UNSTABLE,
             "deleting another topic should keep the pending offset"
         );
-        machine.shard.topics_deleted(&[other, DeletedTopic { topic: "t".into(), topic_id: ID }]);
-        machine.drain();
+        harness.shard.topics_deleted(&[
+            other,
+            DeletedTopic { topic: "t".into(), topic_id: DELETED_TOPIC_ID },
+        ]);
+        harness.drain();
         if failover {
-            machine.failover();
+            harness.failover();
         }
-        assert_eq!(machine.read(true), Ok(None));
-        machine.end(7, true).unwrap();
-        assert_eq!(machine.read(true), Ok(None), "the marker must not restore the deleted offset");
+        assert_eq!(harness.fetch_offset(true), Ok(None));
+        harness.end(7, true).unwrap();
+        assert_eq!(
+            harness.fetch_offset(true),
+            Ok(None),
+            "the marker must not restore the deleted offset"
+        );
     }
 }
 
 /// The id of the deleted topic. Offsets without a topic id match any topic of the same name.
-const ID: TopicId = TopicId(ottla_types::Uuid::from_parts(0, 1));
+const DELETED_TOPIC_ID: TopicId = TopicId(ottla_types::Uuid::from_parts(0, 1));

@@ -2,19 +2,21 @@
 //!
 //! Kafka's tool prints resources and ACLs in unspecified order; this one sorts them.
 
-mod wanted;
+mod selection;
 
 use std::io::BufRead as _;
 
 use ottla_auth::{Acl, AclFilter, PatternFilter, PatternType};
 use ottla_client::{Admin, Refusal};
 
-use crate::connect::{Properties, admin_of};
+use crate::connect::{Properties, admin_for};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::print_line;
-use wanted::{Entries, Entry, Pattern, Wanted, patterns, principals, wanted};
+use selection::{
+    AclEntries, AclEntry, AclsByResource, ResourcePattern, patterns, principals, requested_acls,
+};
 
 /// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
@@ -103,60 +105,61 @@ const ACTIONS: [&str; 3] = ["add", "remove", "list"];
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     help_or_version(&options, "This tool helps to manage acls on kafka.")?;
-    check(&options).map_err(EarlyExit::Usage)?;
-    carry_out(&options).await.map_err(|exit| {
-        exit.caught(|message, _| {
+    check_options(&options).map_err(EarlyExit::Usage)?;
+    execute(&options).await.map_err(|exit| {
+        exit.catch(|message, _| {
             EarlyExit::stdout(format!("Error while executing ACL command: {message}"))
         })
     })
 }
 
 /// Validates the combination of options.
-fn check(options: &Options) -> Result<(), String> {
-    let refuse = |refused: bool, text: &str| if refused { Err(text.to_owned()) } else { Ok(()) };
+fn check_options(options: &Options) -> Result<(), String> {
+    let fail_if =
+        |condition: bool, text: &str| if condition { Err(text.to_owned()) } else { Ok(()) };
     let has = |name| options.has(name);
-    refuse(
+    fail_if(
         has("bootstrap-server") && has("bootstrap-controller"),
         "Only one of --bootstrap-server or --bootstrap-controller must be specified",
     )?;
-    refuse(
+    fail_if(
         !has("bootstrap-server") && !has("bootstrap-controller"),
         "One of --bootstrap-server or --bootstrap-controller must be specified",
     )?;
-    refuse(
+    fail_if(
         options.count(&ACTIONS) != 1,
         "Command must include exactly one action: --list, --add, --remove. ",
     )?;
-    let of_changes =
+    let add_remove_options =
         ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
-    options.exclude("list", &of_changes)?;
+    options.exclude("list", &add_remove_options)?;
     for role in ["producer", "consumer"] {
         options.exclude(role, &["operation", "deny-principal", "deny-host"])?;
     }
-    refuse(
+    fail_if(
         has("principal") && !has("list"),
         "The --principal option is only available if --list is set",
     )?;
-    refuse(has("producer") && !has("topic"), "With --producer you must specify a --topic")?;
-    refuse(
+    fail_if(has("producer") && !has("topic"), "With --producer you must specify a --topic")?;
+    fail_if(
         has("idempotent") && !has("producer"),
         "The --idempotent option is only available if --producer is set",
     )?;
-    let of_producers = !has("producer") && (has("cluster") || has("transactional-id"));
-    refuse(
-        has("consumer") && (!has("topic") || !has("group") || of_producers),
+    let has_producer_resources = !has("producer") && (has("cluster") || has("transactional-id"));
+    fail_if(
+        has("consumer") && (!has("topic") || !has("group") || has_producer_resources),
         "With --consumer you must specify a --topic and a --group and no --cluster or \
          --transactional-id option should be specified.",
     )
 }
 
-async fn carry_out(options: &Options) -> ToolResult<()> {
-    let properties = Properties::of_file(options.one("command-config")?)?;
+async fn execute(options: &Options) -> ToolResult<()> {
+    let properties = Properties::load_optional(options.value("command-config")?)?;
     let controllers = options.has("bootstrap-controller");
-    let brokers = options.one("bootstrap-server")?;
-    let bootstrap = brokers.or(options.one("bootstrap-controller")?).unwrap_or_default();
-    let admin = admin_of(bootstrap, controllers, &properties, "adminclient-1")?;
-    match options.any_of(&ACTIONS) {
+    let brokers = options.value("bootstrap-server")?;
+    let bootstrap = brokers.or(options.value("bootstrap-controller")?).unwrap_or_default();
+    let admin = admin_for(bootstrap, controllers, &properties, "adminclient-1")?;
+    match options.first_present(&ACTIONS) {
         Some("add") => add(&admin, options).await,
         Some("remove") => remove(&admin, options).await,
         _ => list(&admin, options).await,
@@ -164,55 +167,56 @@ async fn carry_out(options: &Options) -> ToolResult<()> {
 }
 
 /// Builds one filter per entry for this pattern, or a single filter for all its ACLs if `entries` is empty.
-fn filters(pattern: &Pattern, entries: &Entries) -> Vec<AclFilter> {
-    let all = AclFilter {
+fn filters(pattern: &ResourcePattern, entries: &AclEntries) -> Vec<AclFilter> {
+    let pattern_filter = AclFilter {
         resource_type: Some(pattern.kind),
         resource_name: Some(pattern.name.clone()),
         pattern: pattern.filter,
         ..AclFilter::default()
     };
     if entries.is_empty() {
-        return vec![all];
+        return vec![pattern_filter];
     }
-    let one = |entry: &Entry| AclFilter {
+    let entry_filter = |entry: &AclEntry| AclFilter {
         principal: Some(entry.principal.to_string()),
         host: Some(entry.host.clone()),
         operation: Some(entry.operation),
         permission: Some(entry.permission),
-        ..all.clone()
+        ..pattern_filter.clone()
     };
-    entries.iter().map(one).collect()
+    entries.iter().map(entry_filter).collect()
 }
 
 async fn add(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let PatternFilter::Type(pattern_type) = wanted::pattern_filter(options)? else {
-        let given = wanted::pattern_filter(options)?;
+    let PatternFilter::Type(pattern_type) = selection::pattern_filter(options)? else {
+        let filter = selection::pattern_filter(options)?;
         return Err(EarlyExit::Usage(format!(
             "A '--resource-pattern-type' value of '{}' is not valid when adding acls.",
-            wanted::filter_name(given)
+            selection::filter_name(filter)
         )));
     };
-    let wanted = wanted(options)?;
-    if wanted.values().any(Entries::is_empty) {
+    let acls = requested_acls(options)?;
+    if acls.values().any(AclEntries::is_empty) {
         let text =
             "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.";
         return Err(EarlyExit::Usage(text.to_owned()));
     }
-    for (pattern, entries) in wanted {
-        add_to(admin, &pattern, pattern_type, entries).await?;
+    for (pattern, entries) in acls {
+        add_acls_for_pattern(admin, &pattern, pattern_type, entries).await?;
     }
     Ok(())
 }
 
-async fn add_to(
+async fn add_acls_for_pattern(
     admin: &Admin,
-    pattern: &Pattern,
+    pattern: &ResourcePattern,
     pattern_type: PatternType,
-    entries: Entries,
+    entries: AclEntries,
 ) -> ToolResult<()> {
-    let mut there = Vec::new();
-    for filter in filters(pattern, &Entries::new()) {
-        there.extend(admin.describe_acls(&filter).await.map_err(EarlyExit::of_future)?);
+    let mut existing = Vec::new();
+    for filter in filters(pattern, &AclEntries::new()) {
+        existing
+            .extend(admin.describe_acls(&filter).await.map_err(EarlyExit::execution_exception)?);
     }
     let mut missing = Vec::new();
     for entry in entries {
@@ -225,7 +229,7 @@ async fn add_to(
             operation: entry.operation,
             permission: entry.permission,
         };
-        if there.contains(&acl) {
+        if existing.contains(&acl) {
             print_line(&format!("Acl (pattern={pattern}, entry={entry}) already exists."));
         } else {
             missing.push((entry, acl));
@@ -234,78 +238,78 @@ async fn add_to(
     if missing.is_empty() {
         return Ok(());
     }
-    let lines = lines(missing.iter().map(|(entry, _)| entry));
+    let lines = format_entries(missing.iter().map(|(entry, _)| entry));
     print_line(&format!("Adding ACLs for resource `{pattern}`: \n {lines}\n"));
     let acls: Vec<Acl> = missing.into_iter().map(|(_, acl)| acl).collect();
-    let created = admin.create_acls(&acls).await.map_err(EarlyExit::of_future)?;
-    all_done(created)
+    let created = admin.create_acls(&acls).await.map_err(EarlyExit::execution_exception)?;
+    check_results(created)
 }
 
 /// Fails with the first error among `results`, if any.
-fn all_done<T>(results: Vec<Result<T, Refusal>>) -> ToolResult<()> {
+fn check_results<T>(results: Vec<Result<T, Refusal>>) -> ToolResult<()> {
     let failed = results.into_iter().find_map(Result::err);
-    failed.map_or(Ok(()), |refusal| Err(EarlyExit::from(refusal).in_future()))
+    failed.map_or(Ok(()), |rejection| Err(EarlyExit::from(rejection).wrap_in_execution_exception()))
 }
 
-fn lines<'a>(entries: impl Iterator<Item = &'a Entry>) -> String {
+fn format_entries<'a>(entries: impl Iterator<Item = &'a AclEntry>) -> String {
     entries.map(|entry| format!("\t{entry}")).collect::<Vec<_>>().join("\n")
 }
 
 async fn remove(admin: &Admin, options: &Options) -> ToolResult<()> {
-    for (pattern, entries) in wanted(options)? {
+    for (pattern, entries) in requested_acls(options)? {
         let question = match entries.is_empty() {
             true => format!(
                 "Are you sure you want to delete all ACLs for resource filter `{pattern}`? (y/n)"
             ),
             false => format!(
                 "Are you sure you want to remove ACLs: \n {}\n from resource filter `{pattern}`? (y/n)",
-                lines(entries.iter())
+                format_entries(entries.iter())
             ),
         };
-        if options.has("force") || confirmed(&question)? {
+        if options.has("force") || confirm(&question)? {
             let deleted = admin.delete_acls(&filters(&pattern, &entries)).await;
-            all_done(deleted.map_err(EarlyExit::of_future)?)?;
+            check_results(deleted.map_err(EarlyExit::execution_exception)?)?;
         }
     }
     Ok(())
 }
 
 /// Prompts for confirmation on the terminal. Anything but `y` means no.
-fn confirmed(question: &str) -> ToolResult<bool> {
+fn confirm(question: &str) -> ToolResult<bool> {
     print_line(question);
-    let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer)?;
-    Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
+    let mut reply = String::new();
+    std::io::stdin().lock().read_line(&mut reply)?;
+    Ok(reply.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }
 
 async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
     let patterns = patterns(options)?;
     let principals = principals(options, "principal")?;
-    let mut wanted: Vec<AclFilter> =
-        patterns.iter().flat_map(|pattern| filters(pattern, &Entries::new())).collect();
-    if wanted.is_empty() {
-        wanted.push(AclFilter::default());
+    let mut acl_filters: Vec<AclFilter> =
+        patterns.iter().flat_map(|pattern| filters(pattern, &AclEntries::new())).collect();
+    if acl_filters.is_empty() {
+        acl_filters.push(AclFilter::default());
     }
-    let mut found = Wanted::new();
-    for filter in wanted {
-        for acl in admin.describe_acls(&filter).await.map_err(EarlyExit::of_future)? {
-            let (pattern, entry) = wanted::parts(acl);
-            found.entry(pattern).or_default().insert(entry);
+    let mut acls = AclsByResource::new();
+    for filter in acl_filters {
+        for acl in admin.describe_acls(&filter).await.map_err(EarlyExit::execution_exception)? {
+            let (pattern, entry) = selection::split_acl(acl);
+            acls.entry(pattern).or_default().insert(entry);
         }
     }
     if principals.is_empty() {
-        print_found(&found, |_| true);
+        print_acls(&acls, |_| true);
     }
     for principal in &principals {
         print_line(&format!("ACLs for principal `{principal}`"));
-        print_found(&found, |entry| entry.principal == *principal);
+        print_acls(&acls, |entry| entry.principal == *principal);
     }
     Ok(())
 }
 
-fn print_found(found: &Wanted, shown: impl Fn(&Entry) -> bool) {
-    for (pattern, entries) in found {
-        let lines = lines(entries.iter().filter(|entry| shown(entry)));
+fn print_acls(acls: &AclsByResource, include: impl Fn(&AclEntry) -> bool) {
+    for (pattern, entries) in acls {
+        let lines = format_entries(entries.iter().filter(|entry| include(entry)));
         if !lines.is_empty() {
             print_line(&format!("Current ACLs for resource `{pattern}`:\n{lines}\n"));
         }

@@ -22,29 +22,32 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, "This tool helps to retrieve broker version information.")?;
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
-    let properties = Properties::of_file(options.one("command-config")?)?;
-    let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
+    let properties = Properties::load_optional(options.value("command-config")?)?;
+    let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let client = client(bootstrap, &properties, "admin-1")?;
     let metadata = client.metadata(Some(&[]), false).await;
-    let mut nodes = metadata.map_err(|_| no_metadata(&client))?.brokers;
+    let mut nodes = metadata.map_err(|_| metadata_failed(&client))?.brokers;
     nodes.sort_by_key(|node| node.id);
     for node in nodes {
         let rack = node.rack.as_deref().unwrap_or("null");
         let id = node.id;
-        let shown = match client.node(id).await {
-            Ok(connection) => text(connection.offered()),
+        let versions = match client.node(id).await {
+            Ok(connection) => format_api_versions(connection.offered()),
             Err(error) => format!("ERROR: {error}"),
         };
-        print_line(&format!("{} (id: {id} rack: {rack} isFenced: false) -> {shown}", node.address));
+        print_line(&format!(
+            "{} (id: {id} rack: {rack} isFenced: false) -> {versions}",
+            node.address
+        ));
     }
     Ok(())
 }
 
-fn no_metadata(client: &Client) -> EarlyExit {
-    let shown = |(index, address): (usize, &HostPort)| {
+fn metadata_failed(client: &Client) -> EarlyExit {
+    let format_node = |(index, address): (usize, &HostPort)| {
         format!("{address} (id: -{} rack: null isFenced: false)", index + 1)
     };
-    let servers: Vec<_> = client.options().bootstrap.iter().enumerate().map(shown).collect();
+    let servers: Vec<_> = client.options().bootstrap.iter().enumerate().map(format_node).collect();
     EarlyExit::Exception {
         class: "java.lang.RuntimeException".to_owned(),
         message: format!("Request METADATA failed on brokers [{}]", servers.join(", ")),
@@ -52,18 +55,18 @@ fn no_metadata(client: &Client) -> EarlyExit {
 }
 
 /// Formats a broker's API versions, each with the highest version that a Kafka 4.3 client can use.
-fn text(offered: &ApiVersionsResponse) -> String {
+fn format_api_versions(response: &ApiVersionsResponse) -> String {
     let mut lines = BTreeMap::new();
     for api in ApiKey::all().filter(|api| api.on_broker()) {
-        if newest_usable(api).is_some() {
+        if latest_usable_version(api).is_some() {
             lines.insert(api.key(), format!("{}({}): UNSUPPORTED", api.name(), api.key()));
         }
     }
-    for api in &offered.api_keys {
+    for api in &response.api_keys {
         let (low, high) = (api.min_version, api.max_version);
         let range = if low == high { low.to_string() } else { format!("{low} to {high}") };
         let known = ApiKey::from_key(api.api_key);
-        let line = match known.and_then(|known| Some((known, newest_usable(known)?))) {
+        let line = match known.and_then(|known| Some((known, latest_usable_version(known)?))) {
             None => format!("UNKNOWN({}): {range}", api.api_key),
             Some((known, newest)) => {
                 let usable = if newest < low {
@@ -84,7 +87,7 @@ fn text(offered: &ApiVersionsResponse) -> String {
 
 /// The latest version of an API that Kafka 4.3 clients support. Ottla's message definitions also include versions from
 /// later releases.
-fn newest_usable(api: ApiKey) -> Option<i16> {
+fn latest_usable_version(api: ApiKey) -> Option<i16> {
     match api {
         ApiKey::StreamsGroupTopologyDescriptionUpdate | ApiKey::UnregisterController => None,
         ApiKey::StreamsGroupHeartbeat | ApiKey::StreamsGroupDescribe => Some(0),
@@ -103,14 +106,14 @@ mod tests {
 
     fn check(api_key: i16, min_version: i16, max_version: i16, expected: &str) {
         let api = ApiVersion { api_key, min_version, max_version };
-        let offered = ApiVersionsResponse { api_keys: vec![api], ..Default::default() };
-        let text = text(&offered);
+        let response = ApiVersionsResponse { api_keys: vec![api], ..Default::default() };
+        let text = format_api_versions(&response);
         assert!(text.contains(&format!("\t{expected}")), "{expected} is not in {text}");
         assert!(text.contains("\tEndTxn(26): UNSUPPORTED,\n"), "{text}");
     }
 
     #[test]
-    fn versions_are_shown_as_kafka_shows_them() {
+    fn api_versions_use_kafka_format() {
         check(18, 0, 5, "ApiVersions(18): 0 to 5 [usable: 4],\n");
         check(1, 19, 20, "Fetch(1): 19 to 20 [unusable: node too new],\n");
         check(1, 0, 3, "Fetch(1): 0 to 3 [unusable: node too old],\n");

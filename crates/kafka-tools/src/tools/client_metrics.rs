@@ -47,34 +47,34 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         &options,
         "This tool helps to manipulate and describe client metrics configurations.",
     )?;
-    check(&options)?;
-    let properties = Properties::of_file(options.one("command-config")?)?;
-    let done = async {
+    check_options(&options)?;
+    let properties = Properties::load_optional(options.value("command-config")?)?;
+    let command = async {
         let admin = admin(
-            options.one("bootstrap-server")?.unwrap_or_default(),
+            options.value("bootstrap-server")?.unwrap_or_default(),
             &properties,
             "adminclient-1",
         )?;
-        match options.any_of(&["alter", "delete"]) {
-            Some(_) => change(&admin, &options).await,
-            None => show(&admin, &options).await,
+        match options.first_present(&["alter", "delete"]) {
+            Some(_) => alter_or_delete(&admin, &options).await,
+            None => list_or_describe(&admin, &options).await,
         }
     };
-    let failed = |message, _| {
+    let report_error = |message, _| {
         EarlyExit::stdout(format!("Error while executing client metrics command : {message}"))
     };
-    done.await.map_err(|exit| exit.caught(failed))
+    command.await.map_err(|exit| exit.catch(report_error))
 }
 
-fn check(options: &Options) -> ToolResult<()> {
+fn check_options(options: &Options) -> ToolResult<()> {
     if options.count(&["alter", "delete", "describe", "list"]) != 1 {
         let text =
             "Command must include exactly one action: --alter, --delete, --describe or --list.";
         return Err(EarlyExit::Usage(text.to_owned()));
     }
-    let wrong = |text| Err(EarlyExit::illegal_argument(text));
+    let invalid = |text| Err(EarlyExit::illegal_argument(text));
     if !options.has("bootstrap-server") {
-        return wrong("--bootstrap-server must be specified.");
+        return invalid("--bootstrap-server must be specified.");
     }
     options.exclude("list", &["name"]).map_err(EarlyExit::Usage)?;
     for action in ["delete", "describe", "list"] {
@@ -83,55 +83,59 @@ fn check(options: &Options) -> ToolResult<()> {
             .map_err(EarlyExit::Usage)?;
     }
     if options.has("alter") && options.count(&["name", "generate-name"]) != 1 {
-        return wrong("One of --name or --generate-name must be specified with --alter.");
+        return invalid("One of --name or --generate-name must be specified with --alter.");
     }
-    if options.one("interval")?.is_some_and(|text| !text.is_empty() && text.parse::<i32>().is_err())
+    if options
+        .value("interval")?
+        .is_some_and(|text| !text.is_empty() && text.parse::<i32>().is_err())
     {
-        return wrong("Invalid interval value. Enter an integer, or leave empty to reset.");
+        return invalid("Invalid interval value. Enter an integer, or leave empty to reset.");
     }
     if options.has("delete") && !options.has("name") {
-        return wrong("A client metrics resource name must be specified with --delete.");
+        return invalid("A client metrics resource name must be specified with --delete.");
     }
     Ok(())
 }
 
 /// Handles `--alter` and `--delete`. A subscription is deleted by deleting all its configs.
-async fn change(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let name = match options.one("name")? {
+async fn alter_or_delete(admin: &Admin, options: &Options) -> ToolResult<()> {
+    let name = match options.value("name")? {
         Some(name) => name.to_owned(),
-        None => ottla_console::random_uuid()?.to_string(),
+        None => ottla_cli_support::random_uuid()?.to_string(),
     };
-    let deletes = options.has("delete");
-    let changed = CONFIGS.into_iter().filter(|(option, _)| deletes || options.has(option));
+    let is_delete = options.has("delete");
+    let changed = CONFIGS.into_iter().filter(|(option, _)| is_delete || options.has(option));
     let changes = changed.map(|(option, config)| {
-        let value = Some(options.all(option).join(",")).filter(|value| !value.is_empty());
+        let value = Some(options.values(option).join(",")).filter(|value| !value.is_empty());
         let op = if value.is_some() { AlterOp::Set } else { AlterOp::Delete };
         ConfigAlteration { name: config.to_owned(), op, value }
     });
     let resource = ConfigResource::new(ResourceType::ClientMetrics, &name);
     admin.alter_configs(&resource, &changes.collect::<Vec<_>>(), false).await?;
-    let done = if deletes { "Deleted" } else { "Altered" };
-    print_line(&format!("{done} client metrics config for {name}."));
+    let action = if is_delete { "Deleted" } else { "Altered" };
+    print_line(&format!("{action} client metrics config for {name}."));
     Ok(())
 }
 
-async fn show(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let mut all = admin.list_config_resources(ResourceType::ClientMetrics).await?;
+async fn list_or_describe(admin: &Admin, options: &Options) -> ToolResult<()> {
+    let mut resources = admin.list_config_resources(ResourceType::ClientMetrics).await?;
     if options.has("list") {
-        print_line(&all.into_iter().map(|one| one.name).collect::<Vec<_>>().join("\n"));
+        print_line(
+            &resources.into_iter().map(|resource| resource.name).collect::<Vec<_>>().join("\n"),
+        );
         return Ok(());
     }
-    if let Some(name) = options.one("name")? {
-        all.retain(|one| one.name == name);
-        if all.is_empty() {
+    if let Some(name) = options.value("name")? {
+        resources.retain(|resource| resource.name == name);
+        if resources.is_empty() {
             print_line(&format!(
                 "The client metric resource {name} doesn't exist and doesn't have dynamic config."
             ));
         }
     }
-    for one in all {
-        print_line(&format!("Client metrics configs for {} are:", one.name));
-        let mut configs = admin.describe_configs(&one, None, false).await?;
+    for resource in resources {
+        print_line(&format!("Client metrics configs for {} are:", resource.name));
+        let mut configs = admin.describe_configs(&resource, None, false).await?;
         hash_order(&mut configs, 16, |config| &config.name);
         for config in configs {
             print_line(&format!("  {}={}", config.name, config.value.as_deref().unwrap_or("null")));

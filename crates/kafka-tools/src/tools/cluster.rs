@@ -3,8 +3,10 @@
 use ottla_client::Admin;
 use ottla_types::{ErrorCode, NodeId};
 
-use crate::argparse4j::{Argument, Grammar, Level, Refused, Words, flag, number, required, text};
-use crate::connect::{Properties, admin, described, nodes};
+use crate::argparse4j::{
+    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, number, required, text,
+};
+use crate::connect::{Properties, admin, describe_cluster, nodes};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::print_line;
 
@@ -17,13 +19,17 @@ const COMMAND_CONFIG: Argument =
 const FENCED: Argument = flag(&["--include-fenced-brokers"], "Also list fenced brokers.");
 const ID: Argument = required(number(&["--id", "-i"], "The broker to unregister."));
 
-const fn command(name: &'static str, about: &'static str, arguments: &'static [Argument]) -> Level {
+const fn command(
+    name: &'static str,
+    about: &'static str,
+    arguments: &'static [Argument],
+) -> CommandSpec {
     let exclusive = &["bootstrap-server", "bootstrap-controller"];
-    Level { name, about, arguments, exclusive, one_required: true }
+    CommandSpec { name, about, arguments, exclusive, one_required: true }
 }
 
 const GRAMMAR: Grammar = Grammar {
-    tool: Level {
+    tool: CommandSpec {
         name: "kafka-cluster",
         about: "The Kafka cluster tool.",
         arguments: &[],
@@ -51,66 +57,66 @@ const GRAMMAR: Grammar = Grammar {
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let words = GRAMMAR.parse(arguments).map_err(|refused| match refused {
-        Refused::Help(text) => EarlyExit::stdout(text.trim_end()),
-        wrong => GRAMMAR.exit(wrong),
+    let args = GRAMMAR.parse(arguments).map_err(|error| match error {
+        ParseError::Help(text) => EarlyExit::stdout(text.trim_end()),
+        invalid => GRAMMAR.exit(invalid),
     })?;
-    if words.has("config") && words.has("command-config") {
+    if args.has("config") && args.has("command-config") {
         return Err(EarlyExit::stderr(
             "--config and --command-config cannot be specified together.",
         ));
     }
-    if words.has("config") {
+    if args.has("config") {
         print_line(
             "Option --config has been deprecated and will be removed in a future version. Use \
              --command-config instead.",
         );
     }
-    let file = words.one("config").or_else(|| words.one("command-config"));
-    let properties = Properties::of_file(file)?;
-    let controllers = words.has("bootstrap-controller");
-    let bootstrap = words.one("bootstrap-server").or_else(|| words.one("bootstrap-controller"));
+    let file = args.value("config").or_else(|| args.value("command-config"));
+    let properties = Properties::load_optional(file)?;
+    let controllers = args.has("bootstrap-controller");
+    let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
     let admin = admin(bootstrap.unwrap_or_default(), &properties, "adminclient-1")?;
-    match words.command {
+    match args.command {
         "cluster-id" => {
-            let id = described(&admin, controllers).await.map_err(asked)?.id;
+            let id = describe_cluster(&admin, controllers).await.map_err(report_with_class)?.id;
             print_line(&format!("Cluster ID: {id}"));
             Ok(())
         }
-        "unregister" => unregister(&admin, &words, controllers).await,
-        _ => list(&admin, &words, controllers).await,
+        "unregister" => unregister(&admin, &args, controllers).await,
+        _ => list(&admin, &args, controllers).await,
     }
 }
 
 /// Reports an exception on stderr as `class: message`.
-fn asked(exit: EarlyExit) -> EarlyExit {
-    exit.caught(|_, full| EarlyExit::stderr(full))
+fn report_with_class(exit: EarlyExit) -> EarlyExit {
+    exit.catch(|_, full| EarlyExit::stderr(full))
 }
 
-async fn unregister(admin: &Admin, words: &Words, controllers: bool) -> ToolResult<()> {
-    let raw = words.number("id").unwrap_or_default();
-    let done = async {
-        described(admin, controllers).await?;
+async fn unregister(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult<()> {
+    let raw_id = args.number("id").unwrap_or_default();
+    let result = async {
+        describe_cluster(admin, controllers).await?;
         let unknown = || {
-            let text = format!("Broker ID {raw} is not currently registered");
+            let text = format!("Broker ID {raw_id} is not currently registered");
             EarlyExit::kafka(ErrorCode::BrokerIdNotRegistered, text)
         };
-        let id = NodeId::from_wire(raw).ok_or_else(unknown)?;
+        let id = NodeId::from_wire(raw_id).ok_or_else(unknown)?;
         Ok(admin.unregister_broker(id).await?)
     };
-    let done: ToolResult<()> = done.await;
-    match done {
-        Ok(()) => print_line(&format!("Broker {raw} is no longer registered.")),
+    let result: ToolResult<()> = result.await;
+    match result {
+        Ok(()) => print_line(&format!("Broker {raw_id} is no longer registered.")),
         Err(exit) if exit.is(ErrorCode::UnsupportedVersion) => {
             print_line("The target cluster does not support the broker unregistration API.");
         }
-        Err(exit) => return Err(asked(exit)),
+        Err(exit) => return Err(report_with_class(exit)),
     }
     Ok(())
 }
 
-async fn list(admin: &Admin, words: &Words, controllers: bool) -> ToolResult<()> {
-    let fenced = words.has("include-fenced-brokers");
+async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult<()> {
+    let fenced = args.has("include-fenced-brokers");
     if fenced && controllers {
         return Err(EarlyExit::illegal_argument(
             "The option --include-fenced-brokers is only supported with --bootstrap-server option",
@@ -119,9 +125,9 @@ async fn list(admin: &Admin, words: &Words, controllers: bool) -> ToolResult<()>
     let mut nodes = match nodes(admin, controllers).await {
         Ok(nodes) => nodes,
         Err(exit) if exit.is(ErrorCode::UnsupportedVersion) => {
-            return Err(exit.caught(|message, _| EarlyExit::success(message)));
+            return Err(exit.catch(|message, _| EarlyExit::success(message)));
         }
-        Err(exit) => return Err(asked(exit)),
+        Err(exit) => return Err(report_with_class(exit)),
     };
     nodes.retain(|node| fenced || !node.fenced);
     let longest = nodes.iter().map(|node| node.address.host.len()).max();

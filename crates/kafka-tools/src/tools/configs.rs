@@ -9,11 +9,11 @@ use std::net::ToSocketAddrs;
 
 use ottla_client::{QuotaMatch, QuotaType, ResourceType};
 
-use crate::connect::{Properties, admin_of};
+use crate::connect::{Properties, admin_for};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
-use crate::missing_topics::hint_missing;
+use crate::missing_topics::hint_missing_topics;
 
 /// The tool's options.
 pub(super) const OPTIONS: &[OptionSpec] = &[
@@ -69,10 +69,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 const ABOUT: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \
                      client-metrics or group";
 
-const TYPES: [&str; 8] =
+const ENTITY_TYPES: [&str; 8] =
     ["topics", "clients", "users", "brokers", "ips", "client-metrics", "groups", "broker-loggers"];
 /// Options that name an entity, in the order in which Kafka's tool checks them.
-const FLAGS: [(&str, &str); 8] = [
+const ENTITY_FLAGS: [(&str, &str); 8] = [
     ("topic", "topics"),
     ("client", "clients"),
     ("user", "users"),
@@ -83,33 +83,34 @@ const FLAGS: [(&str, &str); 8] = [
     ("group", "groups"),
 ];
 /// Options that name the default entity of a type.
-const DEFAULTS: [(&str, &str); 4] = [
+const DEFAULT_FLAGS: [(&str, &str); 4] = [
     ("client-defaults", "clients"),
     ("user-defaults", "users"),
     ("broker-defaults", "brokers"),
     ("ip-defaults", "ips"),
 ];
 /// Entity types that have a default entity.
-const WITH_DEFAULT: [&str; 4] = ["users", "clients", "brokers", "ips"];
+const TYPES_WITH_DEFAULT: [&str; 4] = ["users", "clients", "brokers", "ips"];
 const INVALID_TOPIC: &str = "org.apache.kafka.common.errors.InvalidTopicException";
 const INVALID_CONFIG: &str = "org.apache.kafka.common.errors.InvalidConfigurationException";
 const UNSUPPORTED: &str = "org.apache.kafka.common.errors.UnsupportedVersionException";
 
 /// Lowercase substrings that mark a config key as secret.
-const SECRETS: [&str; 5] = ["password", "secret", "jaas.config", "keystore.key", "scram-sha-"];
+const SECRET_KEY_PARTS: [&str; 5] =
+    ["password", "secret", "jaas.config", "keystore.key", "scram-sha-"];
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    commanded(arguments).await.map_err(|exit| match exit {
+    execute(arguments).await.map_err(|exit| match exit {
         EarlyExit::Exception { class, message } => {
             // `InvalidTopicException` is listed because it is a subclass of `InvalidConfigurationException`.
             let illegal = "java.lang.IllegalArgumentException";
-            let told = [illegal, INVALID_TOPIC, INVALID_CONFIG, UNSUPPORTED];
-            if told.contains(&class.as_str()) || class.starts_with("joptsimple.") {
+            let message_only = [illegal, INVALID_TOPIC, INVALID_CONFIG, UNSUPPORTED];
+            if message_only.contains(&class.as_str()) || class.starts_with("joptsimple.") {
                 return EarlyExit::stderr(message);
             }
-            let words = without_secrets(arguments);
-            let head = format!("Error while executing config command with args '{words}'");
+            let args = redact_secrets(arguments);
+            let head = format!("Error while executing config command with args '{args}'");
             EarlyExit::stderr(format!("{head}\n{class}: {message}"))
         }
         other => other,
@@ -118,41 +119,46 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 /// Joins the command line with secrets redacted. Everything after an argument's first secret key is hidden, since the
 /// end of a password cannot be found if the argument is malformed.
-fn without_secrets(arguments: &[String]) -> String {
-    let shown = arguments.iter().map(|argument| {
+fn redact_secrets(arguments: &[String]) -> String {
+    let redacted = arguments.iter().map(|argument| {
         let lower = argument.to_ascii_lowercase();
-        let behind = |key: &&str| {
+        let value_start = |key: &&str| {
             let at = lower.find(*key)?;
             lower.get(at..)?.find('=').map(|equals| at + equals + 1)
         };
-        match SECRETS.iter().filter_map(behind).min().and_then(|at| argument.get(..at)) {
+        match SECRET_KEY_PARTS
+            .iter()
+            .filter_map(value_start)
+            .min()
+            .and_then(|at| argument.get(..at))
+        {
             Some(before) => format!("{before}[hidden]"),
             None => argument.clone(),
         }
     });
-    shown.collect::<Vec<_>>().join(" ")
+    redacted.collect::<Vec<_>>().join(" ")
 }
 
-async fn commanded(arguments: &[String]) -> ToolResult<()> {
+async fn execute(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, ABOUT)?;
-    let entities = checked(&options)?;
-    let properties = Properties::of_file(options.one("command-config")?)?;
-    let server = options.one("bootstrap-server")?;
+    let entities = parse_entities(&options)?;
+    let properties = Properties::load_optional(options.value("command-config")?)?;
+    let server = options.value("bootstrap-server")?;
     let controllers = server.is_none();
-    let server = server.or(options.one("bootstrap-controller")?).unwrap_or_default();
-    let admin = admin_of(server, controllers, &properties, "adminclient-1")?;
+    let server = server.or(options.value("bootstrap-controller")?).unwrap_or_default();
+    let admin = admin_for(server, controllers, &properties, "adminclient-1")?;
     if options.has("alter") {
         if entities.types.len() != entities.names.len() {
             return Err(EarlyExit::illegal_argument(
                 "An entity name must be specified for every entity type",
             ));
         }
-        let done = alter::run(&admin, &options, &entities).await;
-        if done.is_err() && entities.has("topics") {
-            hint_missing(admin.client(), entities.names.iter().map(String::as_str)).await;
+        let result = alter::run(&admin, &options, &entities).await;
+        if result.is_err() && entities.has("topics") {
+            hint_missing_topics(admin.client(), entities.names.iter().map(String::as_str)).await;
         }
-        return done;
+        return result;
     }
     describe::run(&admin, &entities, options.has("all")).await
 }
@@ -167,22 +173,24 @@ struct Entities {
 
 impl Entities {
     fn types(options: &Options) -> Vec<String> {
-        let flags = FLAGS.iter().chain(&DEFAULTS).filter(|(flag, _)| options.has(flag));
-        let types = options.all("entity-type").into_iter().chain(flags.map(|(_, kind)| *kind));
+        let flags = ENTITY_FLAGS.iter().chain(&DEFAULT_FLAGS).filter(|(flag, _)| options.has(flag));
+        let types = options.values("entity-type").into_iter().chain(flags.map(|(_, kind)| *kind));
         types.map(str::to_owned).collect()
     }
 
     fn names(options: &Options) -> ToolResult<Vec<String>> {
-        let mut given = options.all("entity-name").into_iter();
+        let mut entity_names = options.values("entity-name").into_iter();
         let mut names: Vec<String> = Vec::new();
         for name in options.in_order(&["entity-name", "entity-default"]) {
-            let name = if name == "entity-name" { given.next() } else { None };
+            let name = if name == "entity-name" { entity_names.next() } else { None };
             names.push(name.unwrap_or_default().to_owned());
         }
-        for (flag, _) in FLAGS {
-            names.extend(options.one(flag)?.map(str::to_owned));
+        for (flag, _) in ENTITY_FLAGS {
+            names.extend(options.value(flag)?.map(str::to_owned));
         }
-        names.extend(DEFAULTS.iter().filter(|(flag, _)| options.has(flag)).map(|_| String::new()));
+        names.extend(
+            DEFAULT_FLAGS.iter().filter(|(flag, _)| options.has(flag)).map(|_| String::new()),
+        );
         Ok(names)
     }
 
@@ -212,19 +220,19 @@ impl Entities {
                 "More entity names specified than entity types",
             ));
         }
-        let wanted = |at: usize| match self.names.get(at).map(String::as_str) {
+        let match_at = |at: usize| match self.names.get(at).map(String::as_str) {
             None => QuotaMatch::Any,
             Some("") => QuotaMatch::Default,
             Some(name) => QuotaMatch::Exact(name.to_owned()),
         };
         let types = self.quota_types()?.into_iter().enumerate();
-        Ok(types.map(|(at, kind)| (kind, wanted(at))).collect())
+        Ok(types.map(|(at, kind)| (kind, match_at(at))).collect())
     }
 }
 
 /// The singular of an entity type: `topic` for `topics`.
 fn singular(kind: &str) -> &str {
-    kind.split_at_checked(kind.len().saturating_sub(1)).map_or(kind, |(one, _)| one)
+    kind.split_at_checked(kind.len().saturating_sub(1)).map_or(kind, |(stem, _)| stem)
 }
 
 /// The resource type of an entity type that has configs.
@@ -254,13 +262,13 @@ fn check_broker_id(kind: &str, name: &str) -> ToolResult<()> {
 }
 
 /// Validates the options and returns the entity that they select.
-fn checked(options: &Options) -> ToolResult<Entities> {
+fn parse_entities(options: &Options) -> ToolResult<Entities> {
     if options.count(&["alter", "describe"]) != 1 {
         let text = "Command must include exactly one action: --describe, --alter";
         return Err(EarlyExit::Usage(text.to_owned()));
     }
-    let unfit = ["alter", "add-config", "delete-config"];
-    options.exclude("describe", &unfit).map_err(EarlyExit::Usage)?;
+    let incompatible = ["alter", "add-config", "delete-config"];
+    options.exclude("describe", &incompatible).map_err(EarlyExit::Usage)?;
     let mut entities = Entities { types: Entities::types(options), names: Vec::new() };
     check_types(options, &entities)?;
     check_flags(options)?;
@@ -276,25 +284,25 @@ fn checked(options: &Options) -> ToolResult<Entities> {
 
 fn check_types(options: &Options, entities: &Entities) -> ToolResult<()> {
     let types = &entities.types;
-    let twice: Vec<&str> = types
+    let duplicates: Vec<&str> = types
         .iter()
         .enumerate()
         .filter(|(at, kind)| types.iter().take(*at).any(|other| other == *kind))
         .map(|(_, kind)| kind.as_str())
         .collect();
-    if !twice.is_empty() {
-        let text = format!("Duplicate entity type(s) specified: {}", twice.join(","));
+    if !duplicates.is_empty() {
+        let text = format!("Duplicate entity type(s) specified: {}", duplicates.join(","));
         return Err(EarlyExit::illegal_argument(text));
     }
     if options.count(&["bootstrap-server", "bootstrap-controller"]) == 0 {
         let text = "Either --bootstrap-server or --bootstrap-controller must be specified.";
         return Err(EarlyExit::illegal_argument(text));
     }
-    if let Some(kind) = types.iter().find(|kind| !TYPES.contains(&kind.as_str())) {
+    if let Some(kind) = types.iter().find(|kind| !ENTITY_TYPES.contains(&kind.as_str())) {
         return Err(EarlyExit::illegal_argument(format!(
             "Invalid entity type {kind}, the entity type must be one of {} with a --bootstrap-server or \
              --bootstrap-controller argument",
-            TYPES.join(", ")
+            ENTITY_TYPES.join(", ")
         )));
     }
     if types.is_empty() {
@@ -308,8 +316,9 @@ fn check_types(options: &Options, entities: &Entities) -> ToolResult<()> {
 }
 
 fn check_flags(options: &Options) -> ToolResult<()> {
-    let by_flag = FLAGS.iter().chain(&DEFAULTS).any(|(flag, _)| options.has(flag));
-    if by_flag && options.any_of(&["entity-name", "entity-type", "entity-default"]).is_some() {
+    let by_flag = ENTITY_FLAGS.iter().chain(&DEFAULT_FLAGS).any(|(flag, _)| options.has(flag));
+    if by_flag && options.first_present(&["entity-name", "entity-type", "entity-default"]).is_some()
+    {
         return Err(EarlyExit::illegal_argument(
             "--entity-{type,name,default} should not be used in conjunction with specific entity flags",
         ));
@@ -328,7 +337,7 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
     let kind = entities.kind();
     if ["brokers", "broker-loggers"].contains(&kind) {
         for flag in ["entity-name", "broker", "broker-logger"] {
-            if let Some(id) = options.one(flag)?.filter(|id| !is_int(id)) {
+            if let Some(id) = options.value(flag)?.filter(|id| !is_int(id)) {
                 return Err(EarlyExit::illegal_argument(format!(
                     "The entity name for {kind} must be a valid integer broker id, but it is: {id}"
                 )));
@@ -338,7 +347,7 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
     if kind == "ips" {
         for flag in ["entity-name", "ip"] {
             let unknown = |ip: &&str| !ip.is_empty() && (*ip, 0).to_socket_addrs().is_err();
-            if let Some(ip) = options.one(flag)?.filter(unknown) {
+            if let Some(ip) = options.value(flag)?.filter(unknown) {
                 return Err(EarlyExit::illegal_argument(format!(
                     "The entity name for {kind} must be a valid IP or resolvable host, but it is: {ip}"
                 )));
@@ -349,7 +358,7 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
 }
 
 fn check_describe(options: &Options, entities: &Entities) -> ToolResult<()> {
-    let has_default = WITH_DEFAULT.iter().any(|kind| entities.has(kind));
+    let has_default = TYPES_WITH_DEFAULT.iter().any(|kind| entities.has(kind));
     if !has_default && options.has("entity-default") {
         return Err(EarlyExit::illegal_argument(format!(
             "--entity-default must not be specified with --describe of {}",
@@ -366,7 +375,7 @@ fn check_describe(options: &Options, entities: &Entities) -> ToolResult<()> {
 }
 
 fn check_alter(options: &Options, entities: &Entities) -> ToolResult<()> {
-    if WITH_DEFAULT.iter().any(|kind| entities.has(kind)) {
+    if TYPES_WITH_DEFAULT.iter().any(|kind| entities.has(kind)) {
         if entities.names.is_empty() {
             return Err(EarlyExit::illegal_argument(
                 "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips",
@@ -382,7 +391,7 @@ fn check_alter(options: &Options, entities: &Entities) -> ToolResult<()> {
         let text = "Only one of --add-config or --add-config-file must be specified";
         return Err(EarlyExit::illegal_argument(text));
     }
-    if options.any_of(&["add-config", "add-config-file", "delete-config"]).is_none() {
+    if options.first_present(&["add-config", "add-config-file", "delete-config"]).is_none() {
         return Err(EarlyExit::illegal_argument(
             "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter",
         ));
@@ -395,10 +404,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_are_not_repeated() {
-        let check = |words: &[&str], expected: &str| {
-            let words: Vec<String> = words.iter().copied().map(str::to_owned).collect();
-            assert_eq!(without_secrets(&words), expected);
+    fn secrets_are_redacted_from_command_line() {
+        let check = |args: &[&str], expected: &str| {
+            let args: Vec<String> = args.iter().copied().map(str::to_owned).collect();
+            assert_eq!(redact_secrets(&args), expected);
         };
         check(&["--alter", "--topic", "t"], "--alter --topic t");
         check(

@@ -8,12 +8,12 @@ pub(super) mod formatter;
 use std::pin::pin;
 use std::time::Duration;
 
+use ottla_cli_support::Outage;
+use ottla_cli_support::Signals;
 use ottla_client::{
     Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
     OffsetSpec,
 };
-use ottla_console::Outage;
-use ottla_console::Signals;
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use regex::Regex;
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use crate::connect::{Properties, client};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
-use crate::missing_topics::hint_missing;
+use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_bytes, print_error, print_line};
 use formatter::Formatter;
 
@@ -96,7 +96,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     with_argument("group", "String: consumer group id", "The consumer group to join."),
 ];
 
-const KIP_848: &str = "The consumer rebalance protocol (KIP-848) is production-ready! Set \
+const KIP_848_NOTICE: &str = "The consumer rebalance protocol (KIP-848) is production-ready! Set \
     group.protocol=consumer to try it out. See \
     https://kafka.apache.org/documentation/#consumer_rebalance_protocol";
 
@@ -107,18 +107,18 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         &options,
         "This tool helps to read data from Kafka topics and outputs it to standard output.",
     )?;
-    let setup = Setup::new(&options)?;
-    if setup.partition.is_none() {
-        print_error(KIP_848);
+    let settings = ConsumerSettings::new(&options)?;
+    if settings.partition.is_none() {
+        print_error(KIP_848_NOTICE);
     }
     let mut count = 0;
-    let done = consume(&setup, &mut count).await;
+    let result = consume(&settings, &mut count).await;
     print_error(&format!("Processed a total of {count} messages"));
     if options.has("enable-systest-events") {
         print_line("shutdown_complete");
     }
-    done.map_err(|exit| {
-        exit.caught(|_, full| {
+    result.map_err(|exit| {
+        exit.catch(|_, full| {
             EarlyExit::stderr(format!("Unknown error when running consumer: {full}"))
         })
     })
@@ -126,43 +126,43 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 /// Start position for `--partition`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Begin {
+enum StartPosition {
     Spec(OffsetSpec),
     At(Offset),
 }
 
-struct Setup {
+struct ConsumerSettings {
     bootstrap: String,
     topic: Option<String>,
     include: Option<String>,
     partition: Option<PartitionIndex>,
-    begin: Begin,
+    start_position: StartPosition,
     reset: Option<OffsetSpec>,
     group: Option<String>,
-    max: Option<u64>,
+    max_messages: Option<u64>,
     timeout: Option<Duration>,
-    skip: bool,
-    committed: bool,
+    skip_on_error: bool,
+    read_committed: bool,
     properties: Properties,
     formatter: Formatter,
 }
 
-impl Setup {
+impl ConsumerSettings {
     fn new(options: &Options) -> ToolResult<Self> {
-        let partition: Option<i32> = required(options)?;
-        let properties = properties(options, "consumer.config")?;
-        let group = group(options, &properties, partition.is_some())?;
-        let reset = reset(options, &properties)?;
+        let partition: Option<i32> = check_required_options(options)?;
+        let properties = consumer_properties(options, "consumer.config")?;
+        let group = group_id(options, &properties, partition.is_some())?;
+        let reset = offset_reset(options, &properties)?;
         if properties.get("group.protocol").is_some_and(|it| !it.eq_ignore_ascii_case("classic")) {
             return Err(EarlyExit::stderr(
                 "group.protocol: this tool's consumer speaks classic only",
             ));
         }
-        let begin = begin(options)?;
+        let start_position = start_position(options)?;
         let timeout: Option<i64> = options.number("timeout-ms")?;
         let max: Option<i32> = options.number("max-messages")?;
-        let level = options.one("isolation-level")?.or_else(|| properties.get("isolation.level"));
-        let committed = match level.unwrap_or("read_uncommitted").trim() {
+        let level = options.value("isolation-level")?.or_else(|| properties.get("isolation.level"));
+        let read_committed = match level.unwrap_or("read_uncommitted").trim() {
             "read_committed" => true,
             "read_uncommitted" => false,
             other => {
@@ -174,7 +174,7 @@ impl Setup {
             }
         };
         let text = |name: &str| -> ToolResult<Option<String>> {
-            Ok(options.one(name)?.map(str::to_owned))
+            Ok(options.value(name)?.map(str::to_owned))
         };
         Ok(Self {
             bootstrap: text("bootstrap-server")?.unwrap_or_default(),
@@ -182,27 +182,27 @@ impl Setup {
             include: text("include")?,
             partition: partition
                 .map(|index| PartitionIndex::from_wire(index).unwrap_or(PartitionIndex(0))),
-            begin,
+            start_position,
             reset,
             group,
-            max: max.and_then(|max| u64::try_from(max).ok()),
+            max_messages: max.and_then(|max| u64::try_from(max).ok()),
             timeout: timeout.and_then(|it| u64::try_from(it).ok()).map(Duration::from_millis),
-            skip: options.has("skip-message-on-error"),
-            committed,
+            skip_on_error: options.has("skip-message-on-error"),
+            read_committed,
             properties,
             formatter: formatter(options)?,
         })
     }
 }
 
-fn required(options: &Options) -> ToolResult<Option<i32>> {
+fn check_required_options(options: &Options) -> ToolResult<Option<i32>> {
     if options.count(&["topic", "include"]) != 1 {
         return Err(EarlyExit::Usage(
             "Exactly one of the following arguments is required: [topic], [include]".to_owned(),
         ));
     }
     let partition = options.number("partition")?;
-    let complaint = match partition {
+    let error = match partition {
         Some(_) if !options.has("topic") => "The topic is required when partition is specified.",
         Some(_) if options.has("from-beginning") && options.has("offset") => {
             "Options from-beginning and offset cannot be specified together."
@@ -210,68 +210,76 @@ fn required(options: &Options) -> ToolResult<Option<i32>> {
         None if options.has("offset") => "The partition is required when offset is specified.",
         _ => "",
     };
-    if !complaint.is_empty() {
-        return Err(EarlyExit::Usage(complaint.to_owned()));
+    if !error.is_empty() {
+        return Err(EarlyExit::Usage(error.to_owned()));
     }
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     Ok(partition)
 }
 
-/// Collects the consumer configs from the options. `old_file` is the deprecated name of `--command-config`.
-pub(super) fn properties(options: &Options, old_file: &str) -> ToolResult<Properties> {
-    let pairs = [("consumer-property", "command-property"), (old_file, "command-config")];
+/// Collects the consumer configs from the options. `deprecated_config_option` is the deprecated name of `--command-config`.
+pub(super) fn consumer_properties(
+    options: &Options,
+    deprecated_config_option: &str,
+) -> ToolResult<Properties> {
+    let pairs =
+        [("consumer-property", "command-property"), (deprecated_config_option, "command-config")];
     if let Some((old, new)) = pairs.iter().find(|(old, new)| options.has(old) && options.has(new)) {
         return Err(EarlyExit::Usage(format!(
             "Options --{old} and --{new} cannot be specified together."
         )));
     }
     for (old, new) in pairs.iter().filter(|(old, _)| options.has(old)) {
-        print_line(&deprecated(old, new));
+        print_line(&deprecation_warning(old, new));
     }
-    let file = options.one("command-config")?.or(options.one(old_file)?);
-    let mut properties = Properties::of_file(file)?;
-    properties.extend(&options.all("command-property"));
-    properties.extend(&options.all("consumer-property"));
-    Ok(properties)
+    let file = options.value("command-config")?.or(options.value(deprecated_config_option)?);
+    let mut consumer_properties = Properties::load_optional(file)?;
+    consumer_properties.extend(&options.values("command-property"));
+    consumer_properties.extend(&options.values("consumer-property"));
+    Ok(consumer_properties)
 }
 
-fn deprecated(old: &str, new: &str) -> String {
+fn deprecation_warning(old: &str, new: &str) -> String {
     format!(
         "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
     )
 }
 
-pub(super) fn group(
+pub(super) fn group_id(
     options: &Options,
     properties: &Properties,
-    partition: bool,
+    has_partition: bool,
 ) -> ToolResult<Option<String>> {
-    let given = options.one("group")?;
-    let set = properties.get("group.id");
-    let differing = given.zip(set).filter(|(given, set)| given != set);
-    if let Some((given, set)) = differing {
+    let from_option = options.value("group")?;
+    let from_config = properties.get("group.id");
+    let differing = from_option
+        .zip(from_config)
+        .filter(|(from_option, from_config)| from_option != from_config);
+    if let Some((from_option, from_config)) = differing {
         return Err(EarlyExit::Usage(format!(
             "The group ids provided in different places (directly using '--group', via \
              '--consumer-property', or via '--consumer.config') do not match. Detected group ids: \
-             '{given}', '{set}'"
+             '{from_option}', '{from_config}'"
         )));
     }
-    let group = given.or(set);
-    if group.is_some() && partition {
+    let group_id = from_option.or(from_config);
+    if group_id.is_some() && has_partition {
         return Err(EarlyExit::Usage(
             "Options group and partition cannot be specified together.".to_owned(),
         ));
     }
-    Ok(group.map(str::to_owned))
+    Ok(group_id.map(str::to_owned))
 }
 
-fn reset(options: &Options, properties: &Properties) -> ToolResult<Option<OffsetSpec>> {
+fn offset_reset(options: &Options, properties: &Properties) -> ToolResult<Option<OffsetSpec>> {
     let beginning = options.has("from-beginning");
     match properties.get("auto.offset.reset") {
-        Some(set) if beginning && set != "earliest" => Err(EarlyExit::stderr(format!(
-            "Can't simultaneously specify --from-beginning and 'auto.offset.reset={set}', please \
+        Some(from_config) if beginning && from_config != "earliest" => {
+            Err(EarlyExit::stderr(format!(
+                "Can't simultaneously specify --from-beginning and 'auto.offset.reset={from_config}', please \
              remove one option"
-        ))),
+            )))
+        }
         Some("earliest") => Ok(Some(OffsetSpec::Earliest)),
         Some("latest") => Ok(Some(OffsetSpec::Latest)),
         Some("none") => Ok(None),
@@ -284,17 +292,21 @@ fn reset(options: &Options, properties: &Properties) -> ToolResult<Option<Offset
     }
 }
 
-fn begin(options: &Options) -> ToolResult<Begin> {
-    let Some(text) = options.one("offset")? else {
+fn start_position(options: &Options) -> ToolResult<StartPosition> {
+    let Some(text) = options.value("offset")? else {
         let beginning = options.has("from-beginning");
-        return Ok(Begin::Spec(if beginning { OffsetSpec::Earliest } else { OffsetSpec::Latest }));
+        return Ok(StartPosition::Spec(if beginning {
+            OffsetSpec::Earliest
+        } else {
+            OffsetSpec::Latest
+        }));
     };
     match text.to_lowercase().as_str() {
-        "earliest" => Ok(Begin::Spec(OffsetSpec::Earliest)),
-        "latest" => Ok(Begin::Spec(OffsetSpec::Latest)),
+        "earliest" => Ok(StartPosition::Spec(OffsetSpec::Earliest)),
+        "latest" => Ok(StartPosition::Spec(OffsetSpec::Latest)),
         _ => {
             let offset = text.parse::<i64>().ok().and_then(Offset::from_wire);
-            offset.map(Begin::At).ok_or_else(|| {
+            offset.map(StartPosition::At).ok_or_else(|| {
                 EarlyExit::Usage(format!(
                     "The provided offset value '{text}' is incorrect. Valid values are 'earliest', \
                      'latest', or a non-negative long."
@@ -306,7 +318,7 @@ fn begin(options: &Options) -> ToolResult<Begin> {
 
 pub(super) fn formatter(options: &Options) -> ToolResult<Formatter> {
     let class = options
-        .one("formatter")?
+        .value("formatter")?
         .unwrap_or("org.apache.kafka.tools.consumer.DefaultMessageFormatter");
     if options.has("formatter-property") && options.has("property") {
         return Err(EarlyExit::Usage(
@@ -314,90 +326,91 @@ pub(super) fn formatter(options: &Options) -> ToolResult<Formatter> {
         ));
     }
     if options.has("property") {
-        print_line(&deprecated("property", "formatter-property"));
+        print_line(&deprecation_warning("property", "formatter-property"));
     }
-    let mut properties = Properties::of_file(options.one("formatter-config")?)?;
+    let mut properties = Properties::load_optional(options.value("formatter-config")?)?;
     for part in ["key", "value"] {
-        let class = options.one(&format!("{part}-deserializer"))?;
+        let class = options.value(&format!("{part}-deserializer"))?;
         if let Some(class) = class.filter(|class| !class.is_empty()) {
             properties.set(&format!("{part}.deserializer"), class);
         }
     }
-    properties.extend(&options.all("formatter-property"));
-    properties.extend(&options.all("property"));
+    properties.extend(&options.values("formatter-property"));
+    properties.extend(&options.values("property"));
     Formatter::new(class, &properties)
 }
 
 /// The consumer: either standalone with manually assigned partitions, or a group member.
-enum Source {
-    Alone(Box<Consumer>),
+enum ConsoleConsumer {
+    Standalone(Box<Consumer>),
     Member(Box<GroupConsumer>),
 }
 
-impl Source {
-    async fn open(setup: &Setup) -> ToolResult<Self> {
+impl ConsoleConsumer {
+    async fn open(settings: &ConsumerSettings) -> ToolResult<Self> {
         let mut options = ConsumerOptions::default();
-        options.reset = setup.reset;
-        options.read_committed = setup.committed;
-        let client = client(&setup.bootstrap, &setup.properties, "console-consumer")?;
-        let topics = topics(setup, &client).await?;
-        let Some(group) = &setup.group else {
-            return Self::alone(setup, client, &topics, options).await;
+        options.reset = settings.reset;
+        options.read_committed = settings.read_committed;
+        let client = client(&settings.bootstrap, &settings.properties, "console-consumer")?;
+        let topics = selected_topics(settings, &client).await?;
+        let Some(group) = &settings.group else {
+            return Self::standalone(settings, client, &topics, options).await;
         };
         let mut membership = GroupOptions::default();
-        if setup.properties.get("enable.auto.commit").is_some_and(|it| it.trim() == "false") {
+        if settings.properties.get("enable.auto.commit").is_some_and(|it| it.trim() == "false") {
             membership.commit_interval = None;
         }
         let member = GroupConsumer::new(client, group.as_str(), topics, options, membership);
         Ok(Self::Member(Box::new(member)))
     }
 
-    async fn alone(
-        setup: &Setup,
+    async fn standalone(
+        settings: &ConsumerSettings,
         client: Client,
         topics: &[String],
         options: ConsumerOptions,
     ) -> ToolResult<Self> {
         let mut consumer = Consumer::new(client.clone(), options);
         for topic in topics {
-            let known = client.topic(topic, true).await?;
-            let all = known.partitions.iter().map(|one| one.index);
-            let chosen: Vec<_> = setup.partition.map_or_else(|| all.collect(), |one| vec![one]);
-            let begin = match setup.partition {
-                Some(_) => setup.begin,
-                None => Begin::Spec(setup.reset.unwrap_or(OffsetSpec::Latest)),
+            let metadata = client.topic(topic, true).await?;
+            let all = metadata.partitions.iter().map(|partition| partition.index);
+            let selected: Vec<_> =
+                settings.partition.map_or_else(|| all.collect(), |partition| vec![partition]);
+            let start_position = match settings.partition {
+                Some(_) => settings.start_position,
+                None => StartPosition::Spec(settings.reset.unwrap_or(OffsetSpec::Latest)),
             };
-            if setup.partition.is_none() {
-                consumer.follow(&known);
+            if settings.partition.is_none() {
+                consumer.follow(&metadata);
             }
-            for index in chosen {
-                match begin {
-                    Begin::At(offset) => consumer.assign(topic, index, offset),
-                    Begin::Spec(spec) => consumer.assign_from(topic, index, spec),
+            for index in selected {
+                match start_position {
+                    StartPosition::At(offset) => consumer.assign(topic, index, offset),
+                    StartPosition::Spec(spec) => consumer.assign_from(topic, index, spec),
                 }
             }
         }
-        Ok(Self::Alone(Box::new(consumer)))
+        Ok(Self::Standalone(Box::new(consumer)))
     }
 
     /// Polls for records. While no broker is reachable, backs off and returns no records.
     async fn poll(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         outage: &mut Outage,
     ) -> ToolResult<Vec<ConsumedRecord>> {
         let polled = match self {
-            Self::Alone(consumer) => consumer.poll(patience).await,
-            Self::Member(member) => member.poll(patience).await,
+            Self::Standalone(consumer) => consumer.poll(timeout).await,
+            Self::Member(member) => member.poll(timeout).await,
         };
         match polled {
-            Err(error) if passes(&error) => {
+            Err(error) if is_transient(&error) => {
                 outage.wait(error, |text| print_error(&format!("WARN {text}"))).await?;
                 Ok(Vec::new())
             }
             Err(error) => Err(error.into()),
             Ok(records) => {
-                outage.ended();
+                outage.reset();
                 Ok(records)
             }
         }
@@ -413,91 +426,92 @@ impl Source {
     }
 }
 
-async fn topics(setup: &Setup, client: &Client) -> ToolResult<Vec<String>> {
-    if let Some(topic) = &setup.topic {
+async fn selected_topics(settings: &ConsumerSettings, client: &Client) -> ToolResult<Vec<String>> {
+    if let Some(topic) = &settings.topic {
         // The request may create the topic, which takes a moment.
-        let mut asked = pin!(client.topic(topic, true));
-        match tokio::time::timeout(HINT_AFTER, asked.as_mut()).await {
-            Ok(known) => known?,
+        let mut request = pin!(client.topic(topic, true));
+        match tokio::time::timeout(HINT_DELAY, request.as_mut()).await {
+            Ok(metadata) => metadata?,
             Err(_) => {
-                hint_missing(client, [topic.as_str()]).await;
+                hint_missing_topics(client, [topic.as_str()]).await;
                 // Keep waiting for the same request, so that the client's timeout covers the total wait.
-                asked.await?
+                request.await?
             }
         };
         return Ok(vec![topic.clone()]);
     }
-    let include = setup.include.as_deref().unwrap_or_default();
+    let include = settings.include.as_deref().unwrap_or_default();
     let regex = Regex::new(&format!("^(?:{include})$"))
         .map_err(|_| EarlyExit::illegal_argument(format!("{include} is an invalid regex.")))?;
-    let topics = client.metadata(None, false).await?.topics.into_iter();
-    let hidden = |internal: bool| {
-        internal && setup.properties.get("exclude.internal.topics") != Some("false")
+    let selected_topics = client.metadata(None, false).await?.topics.into_iter();
+    let is_excluded = |internal: bool| {
+        internal && settings.properties.get("exclude.internal.topics") != Some("false")
     };
-    Ok(topics
-        .filter(|topic| regex.is_match(&topic.name) && !hidden(topic.internal))
+    Ok(selected_topics
+        .filter(|topic| regex.is_match(&topic.name) && !is_excluded(topic.internal))
         .map(|topic| topic.name)
         .collect())
 }
 
-async fn consume(setup: &Setup, count: &mut u64) -> ToolResult<()> {
+async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()> {
     let mut signals = Signals::new()?;
-    let mut deadline = setup.timeout.map(|timeout| Instant::now() + timeout);
-    let mut source = tokio::select! {
-        source = Source::open(setup) => source?,
-        () = passed(deadline) => return Ok(()),
+    let mut deadline = settings.timeout.map(|timeout| Instant::now() + timeout);
+    let mut consumer = tokio::select! {
+        consumer = ConsoleConsumer::open(settings) => consumer?,
+        () = sleep_until_deadline(deadline) => return Ok(()),
         code = signals.next() => return Err(EarlyExit::signal(code)),
     };
-    let (mut ended, mut in_time) = (Ok(()), true);
+    let (mut result, mut in_time) = (Ok(()), true);
     let mut outage = Outage::default();
     let mut unread = Vec::new();
-    while setup.max.is_none_or(|max| *count < max) {
+    while settings.max_messages.is_none_or(|max| *count < max) {
         // The timeout covers every wait: for records, for the group's coordinator, and for a broker.
         let polled = tokio::select! {
             biased;
-            polled = source.poll(PATIENCE, &mut outage) => polled?,
-            () = passed(deadline) => {
+            polled = consumer.poll(POLL_TIMEOUT, &mut outage) => polled?,
+            () = sleep_until_deadline(deadline) => {
                 in_time = false;
                 break;
             }
             code = signals.next() => {
-                ended = Err(EarlyExit::signal(code));
+                result = Err(EarlyExit::signal(code));
                 break;
             }
         };
         if polled.is_empty() {
             continue;
         }
-        deadline = setup.timeout.map(|timeout| Instant::now() + timeout);
-        let room = setup.max.map_or(u64::MAX, |max| max - *count);
-        let room = usize::try_from(room).unwrap_or(usize::MAX).min(polled.len());
-        let (now, later) = polled.split_at(room);
-        unread = later.to_vec();
-        if !print(setup, now, count)? {
+        deadline = settings.timeout.map(|timeout| Instant::now() + timeout);
+        let count_to_print = settings.max_messages.map_or(u64::MAX, |max| max - *count);
+        let count_to_print =
+            usize::try_from(count_to_print).unwrap_or(usize::MAX).min(polled.len());
+        let (to_print, excess) = polled.split_at(count_to_print);
+        unread = excess.to_vec();
+        if !print_records(settings, to_print, count)? {
             print_error("Unable to write to standard out, closing consumer.");
             break;
         }
     }
-    let limit = if in_time { CLOSE_MAX } else { CLOSE_MAX_LATE };
-    match tokio::time::timeout(limit, source.close(&unread)).await {
+    let limit = if in_time { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
+    match tokio::time::timeout(limit, consumer.close(&unread)).await {
         Ok(closed) => closed?,
         Err(_) => print_error("WARN offsets may not be committed: the coordinator does not answer"),
     }
-    ended
+    result
 }
 
 /// Whether the consumer should retry after this error, as Kafka's does when a broker or coordinator is unreachable.
-fn passes(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     match error {
         ClientError::TimedOut { last: Some(last), .. } => last.is_retriable(),
         // A deleted topic may be recreated.
-        ClientError::Refused(refusal) => refusal.code == ErrorCode::UnknownTopicOrPartition,
+        ClientError::Refused(rejection) => rejection.code == ErrorCode::UnknownTopicOrPartition,
         _ => error.is_outage(),
     }
 }
 
 /// Sleeps until the deadline, or forever if there is none.
-pub(super) async fn passed(deadline: Option<Instant>) {
+pub(super) async fn sleep_until_deadline(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
@@ -505,12 +519,16 @@ pub(super) async fn passed(deadline: Option<Instant>) {
 }
 
 /// Prints records; returns false when stdout is closed.
-fn print(setup: &Setup, records: &[ConsumedRecord], count: &mut u64) -> ToolResult<bool> {
+fn print_records(
+    settings: &ConsumerSettings,
+    records: &[ConsumedRecord],
+    count: &mut u64,
+) -> ToolResult<bool> {
     let mut out = Vec::new();
     for record in records {
         *count += 1;
-        match setup.formatter.write(record, None, &mut out) {
-            Err(_) if setup.skip => {}
+        match settings.formatter.write(record, None, &mut out) {
+            Err(_) if settings.skip_on_error => {}
             Err(exit) => {
                 print_bytes(&out);
                 return Err(exit);
@@ -522,9 +540,9 @@ fn print(setup: &Setup, records: &[ConsumedRecord], count: &mut u64) -> ToolResu
 }
 
 /// Timeout of one poll; Ctrl-C interrupts it.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of the final commit, as in Kafka's consumer. The shorter one below applies once `--timeout-ms` has expired.
-const CLOSE_MAX: Duration = Duration::from_secs(30);
-pub(super) const CLOSE_MAX_LATE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a missing topic before suggesting similar names.
-const HINT_AFTER: Duration = Duration::from_secs(1);
+const HINT_DELAY: Duration = Duration::from_secs(1);

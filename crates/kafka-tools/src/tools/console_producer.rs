@@ -6,12 +6,12 @@ use std::collections::VecDeque;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use ottla_cli_support::Signals;
+use ottla_cli_support::counted;
+use ottla_cli_support::wait_until_sent;
 use ottla_client::{
     Acks, Client, ClientError, Delivery, OutgoingRecord, Producer, ProducerOptions,
 };
-use ottla_console::Signals;
-use ottla_console::counted;
-use ottla_console::wait_until_sent;
 use ottla_record::Compression;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -19,7 +19,7 @@ use crate::connect::{Properties, client, validate_bootstrap};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
-use crate::missing_topics::hint_missing;
+use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_error, print_line};
 use line_reader::{LineReader, stdin_lines};
 
@@ -101,12 +101,12 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         &options,
         "This tool helps to read data from standard input and publish it to Kafka.",
     )?;
-    let setup = Setup::new(&options)?;
+    let setup = ProducerSettings::new(&options)?;
     // From here on, Kafka's tool prints exceptions with their class name.
-    produce(setup).await.map_err(|exit| exit.caught(|_, full| EarlyExit::stderr(full)))
+    produce(setup).await.map_err(|exit| exit.catch(|_, full| EarlyExit::stderr(full)))
 }
 
-struct Setup {
+struct ProducerSettings {
     topic: String,
     sync: bool,
     bootstrap: String,
@@ -114,7 +114,7 @@ struct Setup {
     reader: Properties,
 }
 
-impl Setup {
+impl ProducerSettings {
     fn new(options: &Options) -> ToolResult<Self> {
         options.require(&["topic"]).map_err(EarlyExit::Usage)?;
         let pairs = [
@@ -143,25 +143,26 @@ impl Setup {
                  Kafka 5.0. Use --batch-size instead.",
             );
         }
-        let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
+        let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
         validate_bootstrap(bootstrap).map_err(EarlyExit::Usage)?;
-        let of = |name: &str, old: &str| -> ToolResult<Option<String>> {
-            Ok(options.one(name)?.or(options.one(old)?).map(str::to_owned))
+        let value_or_deprecated = |name: &str, old: &str| -> ToolResult<Option<String>> {
+            Ok(options.value(name)?.or(options.value(old)?).map(str::to_owned))
         };
-        let mut producer =
-            Properties::of_file(of("command-config", "producer.config")?.as_deref())?;
-        producer.extend(&options.all("command-property"));
-        producer.extend(&options.all("producer-property"));
-        merge(options, &mut producer)?;
-        let mut reader = Properties::of_file(options.one("reader-config")?)?;
-        reader.extend(&options.all("reader-property"));
-        reader.extend(&options.all("property"));
-        let class = options.one("line-reader")?.unwrap_or(LINE_READER);
+        let mut producer = Properties::load_optional(
+            value_or_deprecated("command-config", "producer.config")?.as_deref(),
+        )?;
+        producer.extend(&options.values("command-property"));
+        producer.extend(&options.values("producer-property"));
+        merge_options(options, &mut producer)?;
+        let mut reader = Properties::load_optional(options.value("reader-config")?)?;
+        reader.extend(&options.values("reader-property"));
+        reader.extend(&options.values("property"));
+        let class = options.value("line-reader")?.unwrap_or(LINE_READER);
         if class != LINE_READER {
             return Err(EarlyExit::stderr(format!("java.lang.ClassNotFoundException: {class}")));
         }
         Ok(Self {
-            topic: options.one("topic")?.unwrap_or_default().to_owned(),
+            topic: options.value("topic")?.unwrap_or_default().to_owned(),
             sync: options.has("sync"),
             bootstrap: bootstrap.to_owned(),
             producer,
@@ -172,13 +173,13 @@ impl Setup {
 
 /// Merges the options into the producer configs. Precedence: command-line options, then properties, then the options'
 /// defaults.
-fn merge(options: &Options, properties: &mut Properties) -> ToolResult<()> {
+fn merge_options(options: &Options, properties: &mut Properties) -> ToolResult<()> {
     let codec = match options.has("compression-codec") {
-        true => options.one("compression-codec")?.unwrap_or("gzip"),
+        true => options.value("compression-codec")?.unwrap_or("gzip"),
         false => "none",
     };
     properties.set("compression.type", codec);
-    let settings = [
+    let mappings = [
         ("timeout", "linger.ms", "1000"),
         ("request-required-acks", "acks", "-1"),
         ("request-timeout-ms", "request.timeout.ms", "1500"),
@@ -186,15 +187,15 @@ fn merge(options: &Options, properties: &mut Properties) -> ToolResult<()> {
         ("batch-size", "batch.size", "16384"),
         ("max-partition-memory-bytes", "batch.size", "16384"),
     ];
-    let numbers = ["message-send-max-retries", "retry-backoff-ms", "metadata-expiry-ms"];
-    for option in numbers.into_iter().chain(["max-memory-bytes", "socket-buffer-size"]) {
+    let numeric_options = ["message-send-max-retries", "retry-backoff-ms", "metadata-expiry-ms"];
+    for option in numeric_options.into_iter().chain(["max-memory-bytes", "socket-buffer-size"]) {
         options.number::<i64>(option)?;
     }
-    for (option, key, default) in settings {
+    for (option, key, default) in mappings {
         if option != "request-required-acks" {
             options.number::<i64>(option)?;
         }
-        if let Some(value) = options.one(option)? {
+        if let Some(value) = options.value(option)? {
             properties.set(key, value);
         } else if properties.get(key).is_none() {
             properties.set(key, default);
@@ -203,7 +204,7 @@ fn merge(options: &Options, properties: &mut Properties) -> ToolResult<()> {
     Ok(())
 }
 
-fn settings(properties: &Properties) -> ToolResult<ProducerOptions> {
+fn producer_options(properties: &Properties) -> ToolResult<ProducerOptions> {
     if let Some(id) = properties.get("transactional.id") {
         return Err(EarlyExit::illegal_argument(format!(
             "transactional.id={id} is not available: this tool's producer has no transactions"
@@ -214,7 +215,7 @@ fn settings(properties: &Properties) -> ToolResult<ProducerOptions> {
         "0" => Acks::None,
         "1" => Acks::Leader,
         "all" | "-1" => Acks::All,
-        other => return Err(invalid("acks", other, "String must be one of: all, -1, 0, 1")),
+        other => return Err(invalid_config("acks", other, "String must be one of: all, -1, 0, 1")),
     };
     let codec = properties.get("compression.type").unwrap_or("none");
     options.compression = match codec {
@@ -224,7 +225,7 @@ fn settings(properties: &Properties) -> ToolResult<ProducerOptions> {
         "lz4" => Compression::Lz4,
         "zstd" => Compression::Zstd,
         other => {
-            return Err(invalid(
+            return Err(invalid_config(
                 "compression.type",
                 other,
                 "String must be one of: none, gzip, snappy, lz4, zstd",
@@ -244,36 +245,36 @@ fn settings(properties: &Properties) -> ToolResult<ProducerOptions> {
     Ok(options)
 }
 
-fn invalid(key: &str, value: &str, why: &str) -> EarlyExit {
+fn invalid_config(key: &str, value: &str, reason: &str) -> EarlyExit {
     EarlyExit::Exception {
         class: "org.apache.kafka.common.config.ConfigException".to_owned(),
-        message: format!("Invalid value {value} for configuration {key}: {why}"),
+        message: format!("Invalid value {value} for configuration {key}: {reason}"),
     }
 }
 
-async fn produce(setup: Setup) -> ToolResult<()> {
+async fn produce(setup: ProducerSettings) -> ToolResult<()> {
     let mut reader = LineReader::new(&setup.reader)?;
-    let options = settings(&setup.producer)?;
+    let options = producer_options(&setup.producer)?;
     let mut properties = setup.producer.clone();
-    if let Some(longest) = properties.get("max.block.ms").map(str::to_owned) {
-        properties.set("default.api.timeout.ms", &longest);
+    if let Some(max_block) = properties.get("max.block.ms").map(str::to_owned) {
+        properties.set("default.api.timeout.ms", &max_block);
     }
     let client = client(&setup.bootstrap, &properties, "console-producer")?;
     let producer = Producer::new(client.clone(), options);
     let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     let mut lines = stdin_lines(prompt);
-    let tally = Tally { topic: setup.topic.clone(), arrived: 0, lost: 0 };
-    let mut sending = Sending { setup, producer, line: 0, waiting: VecDeque::new(), tally };
+    let stats = DeliveryStats { topic: setup.topic.clone(), delivered: 0, failed: 0 };
+    let mut sender = RecordSender { setup, producer, line: 0, pending: VecDeque::new(), stats };
     let mut signals = Signals::new()?;
-    let ended = loop {
+    let result = loop {
         let line = tokio::select! {
             line = lines.recv() => line,
             code = signals.next() => break Err(EarlyExit::signal(code)),
         };
         let Some(line) = line else { break Ok(()) };
-        sending.line += 1;
-        let sent = match reader.record(&line) {
-            Ok(record) => sending.send(record).await,
+        sender.line += 1;
+        let sent = match reader.parse_record(&line) {
+            Ok(record) => sender.send(record).await,
             Err(exit) => Err(exit),
         };
         if sent.is_err() {
@@ -281,45 +282,45 @@ async fn produce(setup: Setup) -> ToolResult<()> {
         }
     };
     // Records read before a failure or signal are still sent; a further signal aborts the wait for them.
-    let topic = sending.setup.topic.clone();
-    let ended = tokio::select! {
-        ended = sending.end(&client, ended) => ended,
+    let topic = sender.setup.topic.clone();
+    let result = tokio::select! {
+        result = sender.finish(&client, result) => result,
         code = signals.next() => Err(EarlyExit::signal(code)),
     };
-    if matches!(ended, Err(EarlyExit::Exception { .. })) {
-        hint_missing(&client, [topic.as_str()]).await;
+    if matches!(result, Err(EarlyExit::Exception { .. })) {
+        hint_missing_topics(&client, [topic.as_str()]).await;
     }
-    ended
+    result
 }
 
-struct Sending {
-    setup: Setup,
+struct RecordSender {
+    setup: ProducerSettings,
     producer: Producer,
     /// The 1-based number of the last line read.
     line: u64,
     /// Records that are not acknowledged yet.
-    waiting: VecDeque<Waiting>,
-    tally: Tally,
+    pending: VecDeque<PendingRecord>,
+    stats: DeliveryStats,
 }
 
-struct Waiting {
+struct PendingRecord {
     line: u64,
     /// The key and value sizes.
     sizes: [Option<usize>; 2],
     delivery: Delivery,
 }
 
-impl Sending {
+impl RecordSender {
     async fn send(&mut self, record: OutgoingRecord) -> ToolResult<()> {
         let sizes = [&record.key, &record.value].map(|part| part.as_ref().map(bytes::Bytes::len));
         match self.producer.send(&self.setup.topic, record).await {
             Ok(delivery) if self.setup.sync => {
-                match tokio::time::timeout(LONGEST, delivery).await {
+                match tokio::time::timeout(MAX_ACK_WAIT, delivery).await {
                     Ok(Ok(Err(error))) => {
                         let text = format!("java.util.concurrent.ExecutionException: {error}");
                         return Err(EarlyExit::stderr(format!("{text} (line {})", self.line)));
                     }
-                    Ok(Ok(Ok(_))) => self.tally.arrived += 1,
+                    Ok(Ok(Ok(_))) => self.stats.delivered += 1,
                     Ok(Err(_)) | Err(_) => {
                         return Err(EarlyExit::stderr(format!(
                             "no acknowledgement of line {}",
@@ -328,38 +329,40 @@ impl Sending {
                     }
                 }
             }
-            Ok(delivery) => self.waiting.push_back(Waiting { line: self.line, sizes, delivery }),
+            Ok(delivery) => {
+                self.pending.push_back(PendingRecord { line: self.line, sizes, delivery })
+            }
             // As in Kafka's tool, a failed record is reported, and the next one is sent.
-            Err(error) if !self.setup.sync && !ends_all(&error) => {
-                self.tally.lose(self.line, sizes, &error);
+            Err(error) if !self.setup.sync && !is_fatal(&error) => {
+                self.stats.report_failure(self.line, sizes, &error);
             }
             Err(error) => return Err(error.into()),
         }
         // Check in send order, since most acknowledgements arrive in that order.
-        while self.waiting.front_mut().is_some_and(|first| self.tally.settles(first)) {
-            self.waiting.pop_front();
+        while self.pending.front_mut().is_some_and(|first| self.stats.try_complete(first)) {
+            self.pending.pop_front();
         }
         Ok(())
     }
 
     /// Waits for all acknowledgements. If any record failed, reports how many were delivered.
-    async fn end(self, client: &Client, ended: ToolResult<()>) -> ToolResult<()> {
-        let Self { setup, producer, waiting, mut tally, line } = self;
+    async fn finish(self, client: &Client, result: ToolResult<()>) -> ToolResult<()> {
+        let Self { setup, producer, pending, mut stats, line } = self;
         producer.close().await;
         if setup.producer.get("acks") == Some("0") {
             wait_until_sent(client, &setup.topic).await;
         }
-        for mut one in waiting {
-            tally.settles(&mut one);
+        for mut record in pending {
+            stats.try_complete(&mut record);
         }
-        let arrived = format!("{} arrived", counted(tally.arrived, "record"));
-        match ended {
-            Ok(()) if tally.lost == 0 => Ok(()),
+        let summary = format!("{} arrived", counted(stats.delivered, "record"));
+        match result {
+            Ok(()) if stats.failed == 0 => Ok(()),
             // Kafka's tool exits with 0 here, which hides lost records from scripts.
-            Ok(()) => Err(EarlyExit::stderr(format!("{arrived}, {} did not", tally.lost))),
+            Ok(()) => Err(EarlyExit::stderr(format!("{summary}, {} did not", stats.failed))),
             Err(exit) => {
                 if 1 < line {
-                    print_error(&format!("{arrived}, then:"));
+                    print_error(&format!("{summary}, then:"));
                 }
                 Err(exit)
             }
@@ -368,31 +371,31 @@ impl Sending {
 }
 
 /// Whether the next record would fail the same way after the same wait, so that the tool should stop.
-fn ends_all(error: &ClientError) -> bool {
+fn is_fatal(error: &ClientError) -> bool {
     matches!(error, ClientError::NoBroker { .. } | ClientError::TimedOut { .. })
 }
 
 /// Counts of delivered and failed records.
-struct Tally {
+struct DeliveryStats {
     topic: String,
-    arrived: u64,
-    lost: u64,
+    delivered: u64,
+    failed: u64,
 }
 
-impl Tally {
+impl DeliveryStats {
     /// Counts the record if its delivery has completed, and returns whether it has.
-    fn settles(&mut self, one: &mut Waiting) -> bool {
-        match one.delivery.try_recv() {
+    fn try_complete(&mut self, record: &mut PendingRecord) -> bool {
+        match record.delivery.try_recv() {
             Err(TryRecvError::Empty) => return false,
-            Ok(Ok(_)) => self.arrived += 1,
-            Ok(Err(error)) => self.lose(one.line, one.sizes, &error),
-            Err(TryRecvError::Closed) => self.lost += 1,
+            Ok(Ok(_)) => self.delivered += 1,
+            Ok(Err(error)) => self.report_failure(record.line, record.sizes, &error),
+            Err(TryRecvError::Closed) => self.failed += 1,
         }
         true
     }
 
-    fn lose(&mut self, line: u64, sizes: [Option<usize>; 2], error: &ClientError) {
-        self.lost += 1;
+    fn report_failure(&mut self, line: u64, sizes: [Option<usize>; 2], error: &ClientError) {
+        self.failed += 1;
         let [key, value] = sizes
             .map(|size| size.map_or_else(|| "null".to_owned(), |size| format!("{size} bytes")));
         print_error(&format!(
@@ -404,6 +407,6 @@ impl Tally {
 }
 
 /// The maximum wait for an acknowledgement, longer than any realistic delivery timeout.
-const LONGEST: Duration = Duration::from_secs(3600);
+const MAX_ACK_WAIT: Duration = Duration::from_secs(3600);
 
 const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";

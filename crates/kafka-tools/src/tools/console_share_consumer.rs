@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use ottla_cli_support::Signals;
 use ottla_client::{Acknowledgement, Client, ShareConsumer};
-use ottla_console::Signals;
 use tokio::time::{Instant, timeout};
 
 use super::console_consumer::formatter::Formatter;
-use super::console_consumer::{CLOSE_MAX_LATE, PATIENCE, formatter, group, passed, properties};
+use super::console_consumer::{
+    POLL_TIMEOUT, SHORT_CLOSE_TIMEOUT, consumer_properties, formatter, group_id,
+    sleep_until_deadline,
+};
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
@@ -85,30 +88,31 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.",
     )?;
     let usage = |text: &str| EarlyExit::Usage(text.to_owned());
-    let topic = options.one("topic")?.ok_or_else(|| usage("--topic is a required argument"))?;
+    let topic = options.value("topic")?.ok_or_else(|| usage("--topic is a required argument"))?;
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     if options.count(&["reject", "release"]) == 2 {
         return Err(usage("At most one of --reject and --release may be specified."));
     }
-    let mut properties = properties(&options, "consumer-config")?;
-    properties.set("bootstrap.servers", options.one("bootstrap-server")?.unwrap_or_default());
-    let group = group(&options, &properties, false)?.unwrap_or_else(|| NAME.to_owned());
+    let mut properties = consumer_properties(&options, "consumer-config")?;
+    properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
+    let group = group_id(&options, &properties, false)?.unwrap_or_else(|| DEFAULT_ID.to_owned());
     let formatter = formatter(&options)?;
-    let (mut member, mut count) = (join(&properties, NAME, &group, topic)?.1, 0);
-    let done = consume(&mut member, &options, &formatter, &mut count).await;
-    if !matches!(timeout(CLOSE_MAX_LATE, member.close()).await, Ok(Ok(()))) {
+    let (mut member, mut count) =
+        (new_share_consumer(&properties, DEFAULT_ID, &group, topic)?.1, 0);
+    let result = consume(&mut member, &options, &formatter, &mut count).await;
+    if !matches!(timeout(SHORT_CLOSE_TIMEOUT, member.close()).await, Ok(Ok(()))) {
         print_error("WARN some records may come again: their acknowledgements were not confirmed");
     }
     print_error(&format!("Processed a total of {count} messages"));
     if options.has("enable-systest-events") {
         print_line("shutdown_complete");
     }
-    done
+    result
 }
 
-const NAME: &str = "console-share-consumer";
+const DEFAULT_ID: &str = "console-share-consumer";
 
-pub(super) fn join(
+pub(super) fn new_share_consumer(
     properties: &Properties,
     client_id: &str,
     group: &str,
@@ -127,28 +131,29 @@ async fn consume(
     let limit = |name| {
         Ok::<_, EarlyExit>(options.number::<i32>(name)?.and_then(|it| u64::try_from(it).ok()))
     };
-    let (most, patience) = (
+    let (max_messages, idle_timeout) = (
         limit("max-messages")?.unwrap_or(u64::MAX),
         limit("timeout-ms")?.map(Duration::from_millis),
     );
-    let answer = match options.any_of(&["reject", "release"]) {
+    let acknowledgement = match options.first_present(&["reject", "release"]) {
         Some("reject") => Acknowledgement::Reject,
         Some(_) => Acknowledgement::Release,
         None => Acknowledgement::Accept,
     };
-    let (mut signals, mut last) = (Signals::new()?, Instant::now());
-    while *count < most {
+    let (mut signals, mut last_received) = (Signals::new()?, Instant::now());
+    while *count < max_messages {
         let records = tokio::select! {
             biased;
-            records = member.poll(PATIENCE) => records?,
-            () = passed(patience.map(|it| last + it)) => break,
+            records = member.poll(POLL_TIMEOUT) => records?,
+            () = sleep_until_deadline(idle_timeout.map(|it| last_received + it)) => break,
             code = signals.next() => return Err(EarlyExit::signal(code)),
         };
-        for it in records.iter().take(usize::try_from(most - *count).unwrap_or(usize::MAX)) {
-            (last, *count) = (Instant::now(), *count + 1);
+        for it in records.iter().take(usize::try_from(max_messages - *count).unwrap_or(usize::MAX))
+        {
+            (last_received, *count) = (Instant::now(), *count + 1);
             let mut line = Vec::new();
             match formatter.write(&it.record, Some(it.deliveries), &mut line) {
-                Ok(()) if print_bytes(&line) => member.acknowledge(it, answer),
+                Ok(()) if print_bytes(&line) => member.acknowledge(it, acknowledgement),
                 Ok(()) => {
                     print_error("Unable to write to standard out, closing consumer.");
                     return Ok(());

@@ -11,11 +11,11 @@ use ottla_client::{Admin, ClientError, GroupListing};
 use ottla_types::{ErrorCode, PartitionIndex};
 
 use crate::connect::{Properties, admin};
-use crate::early_exit::{EarlyExit, ToolResult, message_of, option_exception};
+use crate::early_exit::{EarlyExit, ToolResult, default_message, option_exception};
 use crate::help_or_version;
 use crate::java::hash_order;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
-use crate::missing_topics::hint_missing;
+use crate::missing_topics::hint_missing_topics;
 use crate::output::{capitalized, print_error, print_line};
 
 /// The tool's options.
@@ -89,7 +89,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
-pub(super) const SCENARIOS: [&str; 8] = [
+pub(super) const RESET_SCENARIOS: [&str; 8] = [
     "to-offset",
     "to-datetime",
     "by-duration",
@@ -105,47 +105,49 @@ pub(super) type Partitions = Vec<(String, PartitionIndex)>;
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let options = Options::parse(OPTIONS, arguments).and_then(available);
+    let options = Options::parse(OPTIONS, arguments).and_then(check_available);
     let options = options.map_err(|text| option_exception(&text))?;
-    check(&options)?;
+    check_options(&options)?;
     if options.count(&ACTIONS) != 1 {
         let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
         return Err(EarlyExit::Usage(format!(
             "Command must include exactly one action: {actions}"
         )));
     }
-    if let Some(regex) = options.one("validate-regex").map_err(EarlyExit::Usage)? {
+    if let Some(regex) = options.value("validate-regex").map_err(EarlyExit::Usage)? {
         print_line(&match ottla_group::check_regex(regex) {
             Ok(()) => format!("The regular expression `{regex}` is valid."),
-            Err(why) => format!("The regular expression `{regex}` is invalid: {why}."),
+            Err(reason) => format!("The regular expression `{regex}` is invalid: {reason}."),
         });
         return Ok(());
     }
-    match act(&options).await {
-        Err(EarlyExit::Exception { class, message }) if class == ILLEGAL => {
+    match execute(&options).await {
+        Err(EarlyExit::Exception { class, message }) if class == ILLEGAL_ARGUMENT => {
             Err(EarlyExit::Usage(message))
         }
         Err(EarlyExit::Exception { message, .. }) => {
-            error(&format!("Executing consumer group command failed due to {message}"));
+            print_group_error(&format!("Executing consumer group command failed due to {message}"));
             Ok(())
         }
-        done => done,
+        result => result,
     }
 }
 
-pub(super) const ILLEGAL: &str = "java.lang.IllegalArgumentException";
+pub(super) const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
 
 /// Rejects options that are not available with the selected action.
-pub(super) fn available(options: Options) -> Result<Options, String> {
-    let of = [
+pub(super) fn check_available(options: Options) -> Result<Options, String> {
+    let requirements = [
         ("members", &["describe"][..]),
         ("verbose", &["describe"]),
         ("offsets", &["describe"]),
         ("state", &["describe", "list"]),
         ("type", &["list"]),
     ];
-    let lost = of.iter().find(|(name, with)| options.has(name) && options.count(with) == 0);
-    match lost.filter(|_| !options.has("help") && !options.has("version")) {
+    let unavailable = requirements
+        .iter()
+        .find(|(name, actions)| options.has(name) && options.count(actions) == 0);
+    match unavailable.filter(|_| !options.has("help") && !options.has("version")) {
         None => Ok(options),
         Some((name, _)) => Err(format!(
             "Option(s) [{name}] are unavailable given other options on the command line"
@@ -153,22 +155,22 @@ pub(super) fn available(options: Options) -> Result<Options, String> {
     }
 }
 
-fn check(options: &Options) -> ToolResult<()> {
+fn check_options(options: &Options) -> ToolResult<()> {
     help_or_version(
         options,
         "This tool helps to list all consumer groups, describe a consumer group, delete consumer \
          group info, or reset consumer group offsets.",
     )?;
-    combinations(options).map_err(EarlyExit::Usage)
+    check_combinations(options).map_err(EarlyExit::Usage)
 }
 
-fn combinations(options: &Options) -> Result<(), String> {
+fn check_combinations(options: &Options) -> Result<(), String> {
     let has = |name: &str| options.has(name);
     if !has("validate-regex") {
         options.require(&["bootstrap-server"])?;
     }
     let no_group = options.count(&["group", "all-groups"]) == 0;
-    let scope = |action: &str| {
+    let missing_group = |action: &str| {
         Err(format!("Option [{action}] takes one of these options: [group], [all-groups]"))
     };
     if has("describe") {
@@ -176,7 +178,7 @@ fn combinations(options: &Options) -> Result<(), String> {
     }
     if has("delete") {
         if no_group {
-            return scope("delete");
+            return missing_group("delete");
         }
         if has("topic") {
             return Err("The consumer does not support topic-specific offset deletion from a \
@@ -192,12 +194,12 @@ fn combinations(options: &Options) -> Result<(), String> {
             return Err("Option [reset-offsets] only accepts one of [execute] and [dry-run]".into());
         }
         if !has("dry-run") && !has("execute") {
-            print_error(NO_ACTION);
+            print_error(NO_ACTION_WARNING);
         }
         if no_group {
-            return scope("reset-offsets");
+            return missing_group("reset-offsets");
         }
-        at_most_one(options, &SCENARIOS)?;
+        at_most_one(options, &RESET_SCENARIOS)?;
     }
     options.exclude("group", &["all-groups"])?;
     options.exclude("group", &["list"])?;
@@ -205,38 +207,38 @@ fn combinations(options: &Options) -> Result<(), String> {
 }
 
 pub(super) fn check_describe(options: &Options) -> Result<(), String> {
-    let complaint = if options.count(&["group", "all-groups"]) == 0 {
+    let problem = if options.count(&["group", "all-groups"]) == 0 {
         "takes one of these options: [all-groups], [group]"
     } else if 1 < options.count(&["members", "offsets", "state"]) {
         "takes at most one of these options: [members], [offsets], [state]"
-    } else if options.one("state")?.is_some() {
+    } else if options.value("state")?.is_some() {
         "does not take a value for [state]"
     } else {
         return Ok(());
     };
-    Err(format!("Option [describe] {complaint}"))
+    Err(format!("Option [describe] {problem}"))
 }
 
 /// Fails if more than one of these options is given.
-pub(super) fn at_most_one(options: &Options, all: &[&str]) -> Result<(), String> {
-    all.iter().try_for_each(|one| {
-        options.exclude(one, &Vec::from_iter(all.iter().copied().filter(|other| other != one)))
+pub(super) fn at_most_one(options: &Options, names: &[&str]) -> Result<(), String> {
+    names.iter().try_for_each(|name| {
+        options.exclude(name, &Vec::from_iter(names.iter().copied().filter(|other| other != name)))
     })
 }
 
-const NO_ACTION: &str = "WARN: No action will be performed as the --execute option is missing. In \
+const NO_ACTION_WARNING: &str = "WARN: No action will be performed as the --execute option is missing. In \
     version 5.0, this command will require either --dry-run or --execute to be specified. You \
     should add the --dry-run option explicitly if you are scripting this command and want to keep \
     the current default behavior without prompting.";
 
 pub(super) fn connect(options: &Options) -> ToolResult<Admin> {
-    let mut properties = Properties::of_file(options.one("command-config")?)?;
+    let mut properties = Properties::load_optional(options.value("command-config")?)?;
     let timeout: Option<i64> = options.number("timeout")?;
     properties.set("default.api.timeout.ms", &timeout.unwrap_or(30_000).max(0).to_string());
-    admin(options.one("bootstrap-server")?.unwrap_or_default(), &properties, "adminclient-1")
+    admin(options.value("bootstrap-server")?.unwrap_or_default(), &properties, "adminclient-1")
 }
 
-async fn act(options: &Options) -> ToolResult<()> {
+async fn execute(options: &Options) -> ToolResult<()> {
     let admin = connect(options)?;
     if options.has("list") {
         return list(&admin, options).await;
@@ -250,26 +252,26 @@ async fn act(options: &Options) -> ToolResult<()> {
     if options.has("delete-offsets") {
         return delete_offsets(
             &admin,
-            options.one("group")?.unwrap_or_default(),
-            &options.all("topic"),
+            options.value("group")?.unwrap_or_default(),
+            &options.values("topic"),
         )
         .await;
     }
-    let done = reset::run(&admin, options).await;
-    if let Err(EarlyExit::Exception { .. }) = done {
-        hint_missing(admin.client(), options.all("topic")).await;
+    let result = reset::run(&admin, options).await;
+    if let Err(EarlyExit::Exception { .. }) = result {
+        hint_missing_topics(admin.client(), options.values("topic")).await;
     }
-    done
+    result
 }
 
 /// Prints an error in this tool's format.
-pub(super) fn error(text: &str) {
+pub(super) fn print_group_error(text: &str) {
     print_line(&format!("\nError: {text}"));
 }
 
-/// Like [`EarlyExit::of_future`], wrapped in a `RuntimeException`.
-pub(super) fn of_runtime(failed: ClientError) -> EarlyExit {
-    match EarlyExit::of_future(failed) {
+/// Like [`EarlyExit::execution_exception`], wrapped in a `RuntimeException`.
+pub(super) fn runtime_exception(error: ClientError) -> EarlyExit {
+    match EarlyExit::execution_exception(error) {
         EarlyExit::Exception { class, message } => EarlyExit::Exception {
             class: "java.lang.RuntimeException".to_owned(),
             message: format!("{class}: {message}"),
@@ -287,17 +289,17 @@ async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>, ClientError
 }
 
 /// The groups that the options select.
-async fn chosen(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
+async fn selected_groups(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
     if options.has("all-groups") {
-        let groups = consumer_groups(admin).await.map_err(of_runtime)?;
+        let groups = consumer_groups(admin).await.map_err(runtime_exception)?;
         return Ok(groups.into_iter().map(|group| group.id).collect());
     }
-    Ok(options.all("group").into_iter().map(str::to_owned).collect())
+    Ok(options.values("group").into_iter().map(str::to_owned).collect())
 }
 
-/// Like [`chosen`], but deduplicated and in the order that Kafka's tool uses.
-async fn chosen_once(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
-    let mut groups = chosen(admin, options).await?;
+/// Like [`selected_groups`], but deduplicated and in the order that Kafka's tool uses.
+async fn distinct_selected_groups(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
+    let mut groups = selected_groups(admin, options).await?;
     let mut seen = HashSet::new();
     groups.retain(|group| seen.insert(group.clone()));
     hash_order(&mut groups, 16, |group| group);
@@ -305,44 +307,47 @@ async fn chosen_once(admin: &Admin, options: &Options) -> ToolResult<Vec<String>
 }
 
 async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let (types, states) = (options.has("type"), options.has("state"));
-    if !types && !states {
-        for group in consumer_groups(admin).await.map_err(of_runtime)? {
+    let (show_type, show_state) = (options.has("type"), options.has("state"));
+    if !show_type && !show_state {
+        for group in consumer_groups(admin).await.map_err(runtime_exception)? {
             print_line(&group.id);
         }
         return Ok(());
     }
-    let words = |text: &str| -> Vec<String> {
-        text.split(',').map(|word| word.trim().to_lowercase()).collect()
+    let items = |text: &str| -> Vec<String> {
+        text.split(',').map(|entry| entry.trim().to_lowercase()).collect()
     };
-    let wanted = |name: &str, valid: &[&str], what: &str| -> ToolResult<Vec<String>> {
-        let Some(text) = options.one(name)?.filter(|text| !text.is_empty()) else {
+    let parse_filter = |name: &str, valid: &[&str], filter_name: &str| -> ToolResult<Vec<String>> {
+        let Some(text) = options.value(name)?.filter(|text| !text.is_empty()) else {
             return Ok(Vec::new());
         };
-        let found = words(text);
-        let plain: Vec<String> = valid.iter().map(|one| one.to_lowercase()).collect();
-        if found.iter().all(|one| plain.contains(one)) {
+        let found = items(text);
+        let lowercase: Vec<String> = valid.iter().map(|item| item.to_lowercase()).collect();
+        if found.iter().all(|item| lowercase.contains(item)) {
             return Ok(found);
         }
-        let (list, kinds) = (valid.join(", "), if what == "state" { "states" } else { "types" });
-        let what = if what == "state" { "state" } else { "types" };
+        let (list, kinds) =
+            (valid.join(", "), if filter_name == "state" { "states" } else { "types" });
+        let filter_name = if filter_name == "state" { "state" } else { "types" };
         Err(EarlyExit::illegal_argument(format!(
-            "Invalid {what} list '{text}'. Valid {kinds} are: {list}"
+            "Invalid {filter_name} list '{text}'. Valid {kinds} are: {list}"
         )))
     };
-    let of_types = wanted("type", &["Classic", "Consumer"], "types")?;
-    let of_states = wanted("state", &STATES, "state")?;
-    let mut groups = consumer_groups(admin).await.map_err(EarlyExit::of_future)?;
-    let fits =
-        |words: &[String], value: &str| words.is_empty() || words.contains(&value.to_lowercase());
-    groups.retain(|group| fits(&of_types, &group.kind) && fits(&of_states, &group.state));
+    let type_filter = parse_filter("type", &["Classic", "Consumer"], "types")?;
+    let state_filter = parse_filter("state", &STATES, "state")?;
+    let mut groups = consumer_groups(admin).await.map_err(EarlyExit::execution_exception)?;
+    let matches_filter =
+        |items: &[String], value: &str| items.is_empty() || items.contains(&value.to_lowercase());
+    groups.retain(|group| {
+        matches_filter(&type_filter, &group.kind) && matches_filter(&state_filter, &group.state)
+    });
     let width = groups.iter().map(|group| group.id.len()).max().unwrap_or(0).max(15) + 10;
     let row = |id: &str, kind: &str, state: &str| {
         let mut line = format!("{id:<width$}");
-        if types {
+        if show_type {
             line.push_str(&format!(" {kind:<20}"));
         }
-        if states {
+        if show_state {
             line.push_str(&format!(" {state:<20}"));
         }
         print_line(&line);
@@ -365,7 +370,7 @@ const STATES: [&str; 7] = [
 ];
 
 async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let groups = chosen_once(admin, options).await?;
+    let groups = distinct_selected_groups(admin, options).await?;
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     for group in groups {
         match admin.delete_group(&group).await {
@@ -378,13 +383,13 @@ async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
         print_line(&format!("Deletion of requested consumer groups ({deleted}) was successful."));
         return Ok(());
     }
-    error("Deletion of some consumer groups failed:");
+    print_group_error("Deletion of some consumer groups failed:");
     for (group, exit) in failed {
-        let why = match exit {
+        let reason = match exit {
             EarlyExit::Exception { class, message } => format!("{class}: {message}"),
             other => format!("{other:?}"),
         };
-        print_line(&format!("* Group '{group}' could not be deleted due to: {why}"));
+        print_line(&format!("* Group '{group}' could not be deleted due to: {reason}"));
     }
     if !deleted.is_empty() {
         print_line(&format!("\nThese consumer groups were deleted successfully: {deleted}"));
@@ -402,63 +407,69 @@ pub(super) async fn delete_offsets(
     let mut topics: BTreeMap<String, Vec<PartitionIndex>> = BTreeMap::new();
     for argument in arguments.iter().copied() {
         if argument.contains(':') {
-            for (topic, index) in reset::partitions_of(argument)? {
+            for (topic, index) in reset::parse_topic_partitions(argument)? {
                 topics.entry(topic).or_default().push(index);
             }
             continue;
         }
         match admin.client().refreshed_topic(argument, false).await {
-            Ok(known) => {
-                let indexes = known.partitions.iter().map(|one| one.index);
+            Ok(metadata) => {
+                let indexes = metadata.partitions.iter().map(|it| it.index);
                 topics.entry(argument.to_owned()).or_default().extend(indexes);
             }
-            Err(failed) => {
-                let why = EarlyExit::of_future(failed).text();
-                results.insert((argument.to_owned(), None), Some(why));
+            Err(failure) => {
+                let reason = EarlyExit::execution_exception(failure).into_message();
+                results.insert((argument.to_owned(), None), Some(reason));
             }
         }
     }
-    let mut top = None;
+    let mut first_error = None;
     for (topic, indexes) in topics {
         for index in indexes {
             let deleted = admin.delete_group_offsets(group, &topic, &[index]).await;
-            let why = deleted.err().map(|failed| {
-                let code = failed.code().unwrap_or(ErrorCode::UnknownServerError);
-                top = top.or(Some(code));
-                EarlyExit::of_future(failed).text()
+            let reason = deleted.err().map(|failure| {
+                let code = failure.code().unwrap_or(ErrorCode::UnknownServerError);
+                first_error = first_error.or(Some(code));
+                EarlyExit::execution_exception(failure).into_message()
             });
-            results.insert((topic.clone(), Some(index)), why);
+            results.insert((topic.clone(), Some(index)), reason);
         }
     }
-    match top {
+    match first_error {
         None => print_line(&format!("Request succeeded for deleting offsets from group {group}.")),
         Some(
             code @ (ErrorCode::InvalidGroupId
             | ErrorCode::GroupIdNotFound
             | ErrorCode::GroupAuthorizationFailed
             | ErrorCode::NonEmptyGroup),
-        ) => error(&message_of(code)),
+        ) => print_group_error(&default_message(code)),
         Some(
             ErrorCode::GroupSubscribedToTopic
             | ErrorCode::TopicAuthorizationFailed
             | ErrorCode::UnknownTopicOrPartition,
-        ) => error("Encountered some partition-level error, see the follow-up details."),
-        Some(other) => error(&format!("Encountered some unknown error: {}", other.name())),
+        ) => {
+            print_group_error("Encountered some partition-level error, see the follow-up details.")
+        }
+        Some(other) => {
+            print_group_error(&format!("Encountered some unknown error: {}", other.name()))
+        }
     }
     let width = results.keys().map(|(topic, _)| topic.len()).max().unwrap_or(0).max(15);
     let row = |topic: &str, partition: &str, status: &str| {
         format!("\n{topic:<width$} {partition:<10} {status:<15}")
     };
     if results.values().any(Option::is_some) {
-        hint_missing(admin.client(), arguments.iter().copied()).await;
+        hint_missing_topics(admin.client(), arguments.iter().copied()).await;
     }
     let mut table = row("TOPIC", "PARTITION", "STATUS");
     let mut rows: Vec<_> = results.into_iter().collect();
-    let place = |index: Option<PartitionIndex>| index.map_or(-1, PartitionIndex::to_wire);
-    rows.sort_by_key(|((topic, index), _)| format!("{topic}{}", place(*index)));
-    for ((topic, index), why) in rows {
+    let partition_number =
+        |index: Option<PartitionIndex>| index.map_or(-1, PartitionIndex::to_wire);
+    rows.sort_by_key(|((topic, index), _)| format!("{topic}{}", partition_number(*index)));
+    for ((topic, index), reason) in rows {
         let partition = index.map_or_else(|| "-".to_owned(), |index| index.to_string());
-        let status = why.map_or_else(|| "Successful".to_owned(), |why| format!("Error: {why}"));
+        let status =
+            reason.map_or_else(|| "Successful".to_owned(), |reason| format!("Error: {reason}"));
         table.push_str(&row(&topic, &partition, &status));
     }
     print_line(&table);

@@ -8,7 +8,7 @@ use ottla_client::GroupConsumer;
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
-use crate::java_time::{local, now, strftime};
+use crate::java_time::{format_local, now, to_strftime};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{print_line, print_metrics};
 
@@ -58,23 +58,25 @@ struct Totals {
     records: u64,
     bytes: usize,
     /// Time spent without assigned partitions.
-    joining: i64,
+    rebalance_ms: i64,
 }
 
 impl Totals {
-    fn figures(self, before: Self) -> String {
+    fn format_stats(self, before: Self) -> String {
         let megabytes = |bytes: usize| bytes as f64 / 1_048_576.0;
-        let (all, joining) = (self.time - before.time, self.joining - before.joining);
+        let (elapsed_ms, rebalance_ms) =
+            (self.time - before.time, self.rebalance_ms - before.rebalance_ms);
         let rates = |millis: i64| {
             [megabytes(self.bytes - before.bytes), (self.records - before.records) as f64]
                 .map(|it| it * 1e3 / millis.max(1) as f64)
         };
-        let ([bytes, records], [fetched_bytes, fetched]) = (rates(all), rates(all - joining));
+        let ([bytes, records], [fetched_bytes, fetched]) =
+            (rates(elapsed_ms), rates(elapsed_ms - rebalance_ms));
         format!(
-            "{:.4}, {bytes:.4}, {}, {records:.4}, {joining}, {}, {fetched_bytes:.4}, {fetched:.4}",
+            "{:.4}, {bytes:.4}, {}, {records:.4}, {rebalance_ms}, {}, {fetched_bytes:.4}, {fetched:.4}",
             megabytes(self.bytes),
             self.records,
-            all - joining
+            elapsed_ms - rebalance_ms
         )
     }
 }
@@ -82,12 +84,12 @@ impl Totals {
 pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, "This tool is used to verify the consumer performance.")?;
-    let (mut member, client_id) = member(&options)?;
-    let wanted: u64 =
+    let (mut consumer, client_id) = new_consumer(&options)?;
+    let num_records: u64 =
         options.number("num-records")?.or(options.number("messages")?).unwrap_or_default();
     let timeout: i64 = options.number("timeout")?.unwrap_or(10_000);
     let interval: i64 = options.number("reporting-interval")?.unwrap_or(5000);
-    let format = strftime(options.one("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS"))?;
+    let format = to_strftime(options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS"))?;
     let is_detailed = options.has("show-detailed-stats");
     if !options.has("hide-header") {
         print_line(&format!(
@@ -97,15 +99,15 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
     let start = Totals { time: now(), ..Totals::default() };
     let (mut totals, mut reported, mut last_read) = (start, start, start.time);
-    while totals.records < wanted && totals.time - last_read <= timeout {
-        let was_idle = member.positions().next().is_none();
-        let records = match member.poll(Duration::from_millis(100)).await {
-            Err(error) if error.is_retriable() && 0 < member.rebalances() => Vec::new(),
+    while totals.records < num_records && totals.time - last_read <= timeout {
+        let was_idle = consumer.positions().next().is_none();
+        let records = match consumer.poll(Duration::from_millis(100)).await {
+            Err(error) if error.is_retriable() && 0 < consumer.rebalances() => Vec::new(),
             polled => polled?,
         };
         let before = std::mem::replace(&mut totals.time, now());
         if records.is_empty() {
-            totals.joining += if was_idle { totals.time - before } else { 0 };
+            totals.rebalance_ms += if was_idle { totals.time - before } else { 0 };
             continue;
         }
         last_read = totals.time;
@@ -118,13 +120,13 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
         if is_detailed && interval <= totals.time - reported.time {
             print_line(&format!(
                 "{}, 0, {}",
-                local(totals.time, &format),
-                totals.figures(reported)
+                format_local(totals.time, &format),
+                totals.format_stats(reported)
             ));
             reported = totals;
         }
     }
-    if totals.records < wanted {
+    if totals.records < num_records {
         print_line(&format!(
             "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. \
              You can use the --timeout option to increase the timeout."
@@ -133,24 +135,24 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
     if !is_detailed {
         print_line(&format!(
             "{}, {}, {}",
-            local(start.time, &format),
-            local(totals.time, &format),
-            totals.figures(start)
+            format_local(start.time, &format),
+            format_local(totals.time, &format),
+            totals.format_stats(start)
         ));
     }
     if options.has("print-metrics") {
-        let stats = member.stats();
-        let all = [
+        let stats = consumer.stats();
+        let metrics = [
             ("bytes-consumed-total", stats.bytes),
             ("fetch-total", stats.fetches),
             ("records-consumed-total", stats.records),
         ];
-        print_metrics("consumer-fetch-manager-metrics", &client_id, &all);
+        print_metrics("consumer-fetch-manager-metrics", &client_id, &metrics);
     }
-    Ok(member.leave().await?)
+    Ok(consumer.leave().await?)
 }
 
-fn member(options: &Options) -> ToolResult<(GroupConsumer, String)> {
+fn new_consumer(options: &Options) -> ToolResult<(GroupConsumer, String)> {
     options.require(&["bootstrap-server"])?;
     if let Some([one, other]) = [["topic", "include"], ["messages", "num-records"]]
         .iter()
@@ -167,24 +169,27 @@ fn member(options: &Options) -> ToolResult<(GroupConsumer, String)> {
     {
         print_line(&format!("Warning: --{old} is deprecated. Use --{new} instead."));
     }
-    let mut properties =
-        Properties::of_file(options.one("command-config")?.or(options.one("consumer.config")?))?;
-    properties.extend(&options.all("command-property"));
-    properties.set("bootstrap.servers", options.one("bootstrap-server")?.unwrap_or_default());
-    properties.set("max.partition.fetch.bytes", options.one("fetch-size")?.unwrap_or("1048576"));
+    let mut properties = Properties::load_optional(
+        options.value("command-config")?.or(options.value("consumer.config")?),
+    )?;
+    properties.extend(&options.values("command-property"));
+    properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
+    properties.set("max.partition.fetch.bytes", options.value("fetch-size")?.unwrap_or("1048576"));
     properties
         .set("auto.offset.reset", if options.has("from-latest") { "latest" } else { "earliest" });
     let (client, mut settings) = client_and_settings(&properties, "perf-consumer-client")?;
-    settings.group.pattern = options.one("include")?.map(str::to_owned);
-    let fresh = format!("perf-consumer-{}", u32::from_be_bytes(ottla_sys::random_bytes()));
-    let (group, topics) =
-        (options.one("group")?.unwrap_or(&fresh), options.one("topic")?.map(str::to_owned));
-    let member = GroupConsumer::new(
+    settings.group.pattern = options.value("include")?.map(str::to_owned);
+    let random_group = format!("perf-consumer-{}", u32::from_be_bytes(ottla_sys::random_bytes()));
+    let (group, topics) = (
+        options.value("group")?.unwrap_or(&random_group),
+        options.value("topic")?.map(str::to_owned),
+    );
+    let new_consumer = GroupConsumer::new(
         client,
         group,
         topics.into_iter().collect(),
         settings.consumer,
         settings.group,
     );
-    Ok((member, settings.client.connection.client_id))
+    Ok((new_consumer, settings.client.connection.client_id))
 }

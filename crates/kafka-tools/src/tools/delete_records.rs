@@ -10,8 +10,8 @@ use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::java::{hash_order_by, partition_hash};
 use crate::joptsimple::{OptionSpec, Options, with_argument};
-use crate::json_file::{Document, FileError};
-use crate::missing_topics::hint_missing;
+use crate::json_file::{FileError, JsonFile};
+use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
 /// The tool's options.
@@ -36,7 +36,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    delete(arguments).await.map_err(|exit| exit.caught(|message, _| EarlyExit::stderr(message)))
+    delete(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))
 }
 
 async fn delete(arguments: &[String]) -> ToolResult<()> {
@@ -46,101 +46,108 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
         "This tool helps to delete records of the given partitions down to the specified offset.",
     )?;
     options.require(&["bootstrap-server", "offset-json-file"]).map_err(EarlyExit::Usage)?;
-    let properties = Properties::of_file(options.one("command-config")?)?;
-    let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
+    let properties = Properties::load_optional(options.value("command-config")?)?;
+    let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
-    let path = options.one("offset-json-file")?.unwrap_or_default();
-    let document = Document::load(path).map_err(|unread| match unread {
-        FileError::Io(why) => failed(format!("Unable to read file {path}{why}")),
-        FileError::Syntax(why) => failed(format!("The input string is not a valid JSON ({why})")),
+    let path = options.value("offset-json-file")?.unwrap_or_default();
+    let document = JsonFile::load(path).map_err(|file_error| match file_error {
+        FileError::Io(reason) => exception(format!("Unable to read file {path}{reason}")),
+        FileError::Syntax(reason) => {
+            exception(format!("The input string is not a valid JSON ({reason})"))
+        }
     })?;
-    let wanted = wanted(&document)?;
+    let requested = requested_offsets(&document)?;
     print_line("Executing records delete operation");
     let mut results = Vec::new();
-    let mut failed = BTreeSet::new();
-    for (topic, before) in wanted {
-        let indexes: Vec<_> = before.keys().copied().collect();
+    let mut failed_topics = BTreeSet::new();
+    for (topic, offsets) in requested {
+        let indexes: Vec<_> = offsets.keys().copied().collect();
         let line = |index: PartitionIndex, result: Result<Offset, EarlyExit>| match result {
             Ok(offset) => format!("partition: {topic}-{index}\tlow_watermark: {offset}"),
             Err(exit) => {
-                let full = exit.caught(|_, full| EarlyExit::stderr(full)).text();
+                let full = exit.catch(|_, full| EarlyExit::stderr(full)).into_message();
                 format!("partition: {topic}-{index}\terror: {full}")
             }
         };
-        let mut left = BTreeMap::new();
+        let mut outcomes = BTreeMap::new();
         for index in indexes {
             // Send one request per partition, so that a missing partition does not affect the others.
-            let one = BTreeMap::from([(index, before.get(&index).copied().flatten())]);
-            let done = match admin.delete_records(&topic, &one).await {
-                Ok(mut done) => done.remove(&index).map(|result| result.map_err(EarlyExit::from)),
+            let request = BTreeMap::from([(index, offsets.get(&index).copied().flatten())]);
+            let outcome = match admin.delete_records(&topic, &request).await {
+                Ok(mut outcome) => {
+                    outcome.remove(&index).map(|result| result.map_err(EarlyExit::from))
+                }
                 Err(error) => Some(Err(EarlyExit::from(error))),
             };
-            if matches!(done, Some(Err(_))) {
-                failed.insert(topic.clone());
+            if matches!(outcome, Some(Err(_))) {
+                failed_topics.insert(topic.clone());
             }
-            left.extend(done.map(|done| (index, done)));
+            outcomes.extend(outcome.map(|outcome| (index, outcome)));
         }
-        for (index, done) in left {
-            results.push((topic.clone(), index, line(index, done)));
+        for (index, outcome) in outcomes {
+            results.push((topic.clone(), index, line(index, outcome)));
         }
     }
     hash_order_by(&mut results, 16, |(topic, index, _)| partition_hash(topic, *index));
     print_line("Records delete operation completed:");
     results.iter().for_each(|(_, _, line)| print_line(line));
-    hint_missing(admin.client(), failed.iter().map(String::as_str)).await;
+    hint_missing_topics(admin.client(), failed_topics.iter().map(String::as_str)).await;
     Ok(())
 }
 
-fn failed(message: impl Into<String>) -> EarlyExit {
+fn exception(message: impl Into<String>) -> EarlyExit {
     EarlyExit::Exception { class: "java.lang.Exception".to_owned(), message: message.into() }
 }
 
-type Wanted = BTreeMap<String, BTreeMap<PartitionIndex, Option<Offset>>>;
+type OffsetsByTopic = BTreeMap<String, BTreeMap<PartitionIndex, Option<Offset>>>;
 
 /// Parses the file's offsets by partition; -1 means all records.
-fn wanted(document: &Document) -> ToolResult<Wanted> {
+fn requested_offsets(document: &JsonFile) -> ToolResult<OffsetsByTopic> {
     let value = &document.value;
     match value.get("version").map(|version| number(version, "Integer")).transpose()? {
         None | Some(1) => {}
-        Some(other) => return Err(failed(format!("Not supported version field value {other}"))),
+        Some(other) => return Err(exception(format!("Not supported version field value {other}"))),
     }
-    let partitions = value.get("partitions").ok_or_else(|| failed("Missing partitions field"))?;
+    let partitions =
+        value.get("partitions").ok_or_else(|| exception("Missing partitions field"))?;
     let partitions = partitions
         .as_array()
-        .ok_or_else(|| failed(format!("Expected JSON array, received {partitions}")))?;
-    let mut wanted = Wanted::new();
-    let mut twice = Vec::new();
-    for (element, one) in partitions.iter().enumerate() {
-        let (topic, index, offset) = read(one).map_err(|exit| document.at(element, exit))?;
-        let all = wanted.entry(topic.clone()).or_default();
-        if all.insert(index, offset).is_some() {
-            twice.push(format!("{topic}-{index}"));
+        .ok_or_else(|| exception(format!("Expected JSON array, received {partitions}")))?;
+    let mut requested_offsets = OffsetsByTopic::new();
+    let mut duplicates = Vec::new();
+    for (element, entry) in partitions.iter().enumerate() {
+        let (topic, index, offset) =
+            parse_entry(entry).map_err(|exit| document.with_location(element, exit))?;
+        let offsets = requested_offsets.entry(topic.clone()).or_default();
+        if offsets.insert(index, offset).is_some() {
+            duplicates.push(format!("{topic}-{index}"));
         }
     }
-    if !twice.is_empty() {
-        let twice = twice.join(",");
-        return Err(failed(format!(
-            "Offset json file contains duplicate topic partitions: {twice}"
+    if !duplicates.is_empty() {
+        let duplicates = duplicates.join(",");
+        return Err(exception(format!(
+            "Offset json file contains duplicate topic partitions: {duplicates}"
         )));
     }
-    Ok(wanted)
+    Ok(requested_offsets)
 }
 
 /// Parses one element of the `partitions` array.
-fn read(one: &Value) -> ToolResult<(String, PartitionIndex, Option<Offset>)> {
-    let field =
-        |name: &str| one.get(name).ok_or_else(|| failed(format!("No such field exists: `{name}`")));
+fn parse_entry(entry: &Value) -> ToolResult<(String, PartitionIndex, Option<Offset>)> {
+    let field = |name: &str| {
+        entry.get(name).ok_or_else(|| exception(format!("No such field exists: `{name}`")))
+    };
     let topic = field("topic")?;
     let topic = topic
         .as_str()
-        .ok_or_else(|| failed(format!("Expected `String` value, received {topic}")))?;
+        .ok_or_else(|| exception(format!("Expected `String` value, received {topic}")))?;
     let index = number(field("partition")?, "Integer")?;
     let index = i32::try_from(index).ok().and_then(PartitionIndex::from_wire);
-    let index = index.ok_or_else(|| failed("a partition must be a non-negative number"))?;
+    let index = index.ok_or_else(|| exception("a partition must be a non-negative number"))?;
     let offset = number(field("offset")?, "Long")?;
     Ok((topic.to_owned(), index, Offset::from_wire(offset)))
 }
 
 fn number(value: &Value, kind: &str) -> ToolResult<i64> {
-    value.as_i64().ok_or_else(|| failed(format!("Expected `{kind}` value, received {value}")))
+    value.as_i64().ok_or_else(|| exception(format!("Expected `{kind}` value, received {value}")))
 }

@@ -8,8 +8,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf, absolute};
 
 use bytes::Bytes;
+use ottla_cli_support::segment_file::{FileKind, IndexEntry, index_entries};
 use ottla_codec::Reader;
-use ottla_console::segment_file::{FileKind, IndexEntry, entries};
 use ottla_schema::{JsonStyle, Table};
 use serde_json::Value;
 
@@ -64,31 +64,31 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(|text| option_exception(&text))?;
     help_or_version(&options, ABOUT)?;
     options.require(&["files"]).map_err(EarlyExit::Usage)?;
-    if let Some(name) = options.any_of(&["remote-log-metadata-decoder"]) {
+    if let Some(name) = options.first_present(&["remote-log-metadata-decoder"]) {
         return Err(EarlyExit::stderr(format!(
             "--{name} is not available: a log of this broker has no such records"
         )));
     }
-    let files = options.one("files").map_err(|text| option_exception(&text))?;
-    let mut problems = Problems::default();
+    let files = options.value("files").map_err(|text| option_exception(&text))?;
+    let mut errors = DumpErrors::default();
     for name in files.unwrap_or_default().split(',') {
         print_line(&format!("Dumping {name}"));
-        one(Path::new(name), &options, &mut problems)?;
+        dump_file(Path::new(name), &options, &mut errors)?;
     }
-    problems.tell();
+    errors.print();
     Ok(())
 }
 
-fn one(path: &Path, options: &Options, problems: &mut Problems) -> ToolResult<()> {
-    match path.extension().and_then(|end| end.to_str()) {
+fn dump_file(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolResult<()> {
+    match path.extension().and_then(|extension| extension.to_str()) {
         Some("log" | "checkpoint") => {
-            let dump = DumpOptions::of(options)?;
-            records::dump(path, &dump, &mut problems.gaps)
+            let dump = DumpOptions::from_options(options)?;
+            records::dump(path, &dump, &mut errors.gaps)
         }
-        Some("index") => index(path, options, problems),
-        Some("timeindex") => time_index(path, options, problems),
-        Some("snapshot") => snapshot(path),
-        Some("txnindex") => aborted(path),
+        Some("index") => dump_index(path, options, errors),
+        Some("timeindex") => dump_time_index(path, options, errors),
+        Some("snapshot") => dump_producer_snapshot(path),
+        Some("txnindex") => dump_txn_index(path),
         _ => {
             print_error(&format!("Ignoring unknown file {}", path.display()));
             Ok(())
@@ -97,7 +97,7 @@ fn one(path: &Path, options: &Options, problems: &mut Problems) -> ToolResult<()
 }
 
 /// Reads a file, reporting an error as an uncaught Java exception.
-pub(super) fn read(path: &Path) -> ToolResult<Bytes> {
+pub(super) fn read_file(path: &Path) -> ToolResult<Bytes> {
     match fs::read(path) {
         Ok(bytes) => Ok(bytes.into()),
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -109,30 +109,30 @@ pub(super) fn read(path: &Path) -> ToolResult<Bytes> {
 }
 
 /// Parses the base offset from a file name.
-pub(super) fn first_offset(path: &Path) -> ToolResult<i64> {
+pub(super) fn parse_base_offset(path: &Path) -> ToolResult<i64> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let first = name.split('.').next().unwrap_or_default();
-    let wrong =
-        |_| uncaught("java.lang.NumberFormatException", &format!("For input string: \"{first}\""));
-    first.parse().map_err(wrong)
+    let stem = name.split('.').next().unwrap_or_default();
+    let format_error =
+        |_| uncaught("java.lang.NumberFormatException", &format!("For input string: \"{stem}\""));
+    stem.parse().map_err(format_error)
 }
 
 /// The absolute path, as Kafka's tool prints it in its summary.
-pub(super) fn whole(path: &Path) -> PathBuf {
+pub(super) fn absolute_path(path: &Path) -> PathBuf {
     absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 /// The path of the same segment's file with another extension.
-fn sibling(path: &Path, ending: &str) -> PathBuf {
-    whole(path).with_extension(ending)
+fn sibling(path: &Path, extension: &str) -> PathBuf {
+    absolute_path(path).with_extension(extension)
 }
 
-fn index(path: &Path, options: &Options, problems: &mut Problems) -> ToolResult<()> {
-    let base = first_offset(path)?;
+fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolResult<()> {
+    let base = parse_base_offset(path)?;
     let max = options.number::<i32>("max-message-size").map_err(|text| option_exception(&text))?;
     let max = usize::try_from(max.unwrap_or(5 * 1024 * 1024)).unwrap_or(0);
-    let log = read(&sibling(path, "log"))?;
-    let entries = entries(&read(path)?, FileKind::Index);
+    let log = read_file(&sibling(path, "log"))?;
+    let entries = index_entries(&read_file(path)?, FileKind::Index);
     let name = path.display();
     if entries.is_empty() {
         print_line(&format!("{name} is empty."));
@@ -142,7 +142,7 @@ fn index(path: &Path, options: &Options, problems: &mut Problems) -> ToolResult<
         print_line(&format!("{name} passed sanity check."));
         return Ok(());
     }
-    let mut found = Vec::new();
+    let mut mismatches = Vec::new();
     for (at, entry) in entries.into_iter().enumerate() {
         let IndexEntry::Offset { relative_offset, position } = entry else { continue };
         // After the first entry, zeros are preallocated space.
@@ -153,27 +153,28 @@ fn index(path: &Path, options: &Options, problems: &mut Problems) -> ToolResult<
         let at = usize::try_from(position).unwrap_or(usize::MAX);
         let rest = log.get(at..).unwrap_or_default();
         let batch = rest.get(..max.min(rest.len())).unwrap_or_default();
-        let Some((_, last)) = batches(&Bytes::copy_from_slice(batch), true).into_iter().next()
+        let Some((_, last)) =
+            batch_summaries(&Bytes::copy_from_slice(batch), true).into_iter().next()
         else {
             return Err(uncaught("java.util.NoSuchElementException", "no batch is there"));
         };
         if last != offset {
-            found.push(format!("  Index offset: {offset}, log offset: {last}"));
+            mismatches.push(format!("  Index offset: {offset}, log offset: {last}"));
         }
         if !options.has("verify-index-only") {
             print_line(&format!("offset: {offset} position: {position}"));
         }
     }
-    found.reverse();
-    problems.note("Mismatches in :", path, found);
+    mismatches.reverse();
+    errors.record("Mismatches in :", path, mismatches);
     Ok(())
 }
 
 /// The max timestamp and last offset of each batch, or of only the first batch.
-fn batches(log: &Bytes, first: bool) -> Vec<(i64, i64)> {
+fn batch_summaries(log: &Bytes, first_only: bool) -> Vec<(i64, i64)> {
     let mut found = Vec::new();
-    let _ = ottla_console::segment_file::walk_batches(log.clone(), |_, batch, _| {
-        if first && !found.is_empty() {
+    let _ = ottla_cli_support::segment_file::walk_batches(log.clone(), |_, batch, _| {
+        if first_only && !found.is_empty() {
             return;
         }
         let header = batch.header();
@@ -183,17 +184,17 @@ fn batches(log: &Bytes, first: bool) -> Vec<(i64, i64)> {
     found
 }
 
-fn time_index(path: &Path, options: &Options, problems: &mut Problems) -> ToolResult<()> {
-    let base = first_offset(path)?;
-    let log = read(&sibling(path, "log"))?;
+fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolResult<()> {
+    let base = parse_base_offset(path)?;
+    let log = read_file(&sibling(path, "log"))?;
     let offsets = fs::read(sibling(path, "index")).unwrap_or_default();
-    let offsets = entries(&offsets, FileKind::Index);
-    let times = entries(&read(path)?, FileKind::TimeIndex);
+    let offsets = index_entries(&offsets, FileKind::Index);
+    let times = index_entries(&read_file(path)?, FileKind::TimeIndex);
     if options.has("index-sanity-check") {
         print_line(&format!("{} passed sanity check.", path.display()));
         return Ok(());
     }
-    let (mut mismatches, mut disorder, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut mismatches, mut out_of_order, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     let mut previous = -1;
     for (at, entry) in times.into_iter().enumerate() {
         let IndexEntry::Time { timestamp_ms, relative_offset } = entry else { continue };
@@ -201,15 +202,15 @@ fn time_index(path: &Path, options: &Options, problems: &mut Problems) -> ToolRe
             break;
         }
         let offset = base + i64::from(relative_offset);
-        let before = |entry: &IndexEntry| match entry {
-            IndexEntry::Offset { relative_offset: of_batch, position } => {
-                (*of_batch <= relative_offset).then_some(*position)
+        let position_at_or_before = |entry: &IndexEntry| match entry {
+            IndexEntry::Offset { relative_offset: indexed_offset, position } => {
+                (*indexed_offset <= relative_offset).then_some(*position)
             }
             IndexEntry::Time { .. } | IndexEntry::Aborted { .. } => None,
         };
-        let from = offsets.iter().filter_map(before).max().unwrap_or(0);
+        let from = offsets.iter().filter_map(position_at_or_before).max().unwrap_or(0);
         let at = usize::try_from(from).unwrap_or(usize::MAX).min(log.len());
-        let found = batches(&log.slice(at..), false);
+        let found = batch_summaries(&log.slice(at..), false);
         match found.into_iter().find(|(_, last)| offset <= *last) {
             Some((largest, last)) if last == offset => {
                 if largest != timestamp_ms {
@@ -218,7 +219,7 @@ fn time_index(path: &Path, options: &Options, problems: &mut Problems) -> ToolRe
                     ));
                 }
                 if timestamp_ms <= previous {
-                    disorder.push(format!(
+                    out_of_order.push(format!(
                         "  Index timestamp: {timestamp_ms}, Previously indexed timestamp: \
                          {previous}"
                     ));
@@ -234,24 +235,24 @@ fn time_index(path: &Path, options: &Options, problems: &mut Problems) -> ToolRe
         }
         previous = timestamp_ms;
     }
-    problems.note("Found timestamp mismatch in :", path, mismatches);
-    problems.note("Found out of order timestamp in :", path, disorder);
-    problems.note("The following indexed offsets are not found in :", path, missing);
+    errors.record("Found timestamp mismatch in :", path, mismatches);
+    errors.record("Found out of order timestamp in :", path, out_of_order);
+    errors.record("The following indexed offsets are not found in :", path, missing);
     Ok(())
 }
 
-fn snapshot(path: &Path) -> ToolResult<()> {
-    let bytes = read(path)?;
+fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
+    let bytes = read_file(path)?;
     let message = STORAGE_FILES.by_name("ProducerSnapshot");
     let mut reader = Reader::new(bytes.clone());
     let version = reader.i16("version").unwrap_or_default();
-    let read =
+    let decoded =
         message.and_then(|message| message.read_json(version, &mut reader, JsonStyle::Kafka).ok());
-    let Some(read) = read.filter(|_| version == 1) else {
+    let Some(decoded) = decoded.filter(|_| version == 1) else {
         print_error("Snapshot failed schema validation");
         return Ok(());
     };
-    let stored = read.get("crc").and_then(Value::as_i64).unwrap_or_default();
+    let stored = decoded.get("crc").and_then(Value::as_i64).unwrap_or_default();
     let computed = i64::from(ottla_record::crc32c(bytes.get(6..).unwrap_or_default()));
     if stored != computed {
         print_error(&format!(
@@ -260,7 +261,7 @@ fn snapshot(path: &Path) -> ToolResult<()> {
         ));
         return Ok(());
     }
-    for entry in read.get("producerEntries").and_then(Value::as_array).into_iter().flatten() {
+    for entry in decoded.get("producerEntries").and_then(Value::as_array).into_iter().flatten() {
         let number = |name: &str| entry.get(name).and_then(Value::as_i64).unwrap_or_default();
         let current = match number("currentTxnFirstOffset") {
             -1 => "OptionalLong.empty".to_owned(),
@@ -290,15 +291,15 @@ fn snapshot(path: &Path) -> ToolResult<()> {
     Ok(())
 }
 
-fn aborted(path: &Path) -> ToolResult<()> {
-    first_offset(path)?;
+fn dump_txn_index(path: &Path) -> ToolResult<()> {
+    parse_base_offset(path)?;
     let bytes = fs::read(path).unwrap_or_default();
     let Some(message) = STORAGE_FILES.by_name("AbortedTxn") else { return Ok(()) };
     let mut reader = Reader::new(bytes.into());
     while !reader.is_empty() {
         let version = reader.i16("version").unwrap_or_default();
-        let Ok(read) = message.read_json(version, &mut reader, JsonStyle::Kafka) else { break };
-        let number = |name: &str| read.get(name).and_then(Value::as_i64).unwrap_or_default();
+        let Ok(decoded) = message.read_json(version, &mut reader, JsonStyle::Kafka) else { break };
+        let number = |name: &str| decoded.get(name).and_then(Value::as_i64).unwrap_or_default();
         print_line(&format!(
             "version: {version} producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}",
             number("producerId"),
@@ -312,30 +313,30 @@ fn aborted(path: &Path) -> ToolResult<()> {
 
 /// Inconsistencies found in the files, printed after all files have been read.
 #[derive(Debug, Default)]
-struct Problems {
+struct DumpErrors {
     indexes: Vec<(&'static str, String, Vec<String>)>,
     /// Gaps between offsets, by file.
     gaps: Vec<(String, Vec<String>)>,
 }
 
-impl Problems {
-    fn note(&mut self, what: &'static str, path: &Path, found: Vec<String>) {
-        if !found.is_empty() {
-            self.indexes.push((what, whole(path).display().to_string(), found));
+impl DumpErrors {
+    fn record(&mut self, title: &'static str, path: &Path, lines: Vec<String>) {
+        if !lines.is_empty() {
+            self.indexes.push((title, absolute_path(path).display().to_string(), lines));
         }
     }
 
-    fn tell(mut self) {
+    fn print(mut self) {
         for title in [
             "Mismatches in :",
             "Found timestamp mismatch in :",
             "Found out of order timestamp in :",
             "The following indexed offsets are not found in :",
         ] {
-            let mut of_kind: Vec<_> =
+            let mut matching: Vec<_> =
                 self.indexes.iter().filter(|(kind, ..)| *kind == title).collect();
-            hash_order(&mut of_kind, 16, |(_, name, _)| name);
-            for (_, name, lines) in of_kind {
+            hash_order(&mut matching, 16, |(_, name, _)| name);
+            for (_, name, lines) in matching {
                 print_error(&format!("{title}{name}"));
                 lines.iter().for_each(|line| print_error(line));
             }

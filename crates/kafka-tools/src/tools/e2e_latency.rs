@@ -10,7 +10,7 @@ use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
-use crate::latencies::Latencies;
+use crate::latencies::LatencyHistogram;
 use crate::output::print_line;
 
 /// The tool's options. The first six may also be given as positional arguments, in this order.
@@ -37,10 +37,10 @@ pub(crate) const OPTIONS: &[OptionSpec] = &[
     flag("version", "Print the version."),
 ];
 
-const POLL_MAX: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
-    let options = Options::parse(OPTIONS, &named(arguments)?)?;
+    let options = Options::parse(OPTIONS, &positional_to_named(arguments)?)?;
     help_or_version(
         &options,
         "This tool measures end-to-end latency in Kafka by sending messages and timing their reception.",
@@ -52,47 +52,51 @@ pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
         "producer-acks",
         "record-size",
     ])?;
-    let wrong_acks = "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'.";
+    let invalid_acks = "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'.";
     let acks = options
-        .one("producer-acks")?
+        .value("producer-acks")?
         .filter(|it| ["1", "all"].contains(it))
-        .ok_or_else(|| wrong_acks.to_owned())?;
+        .ok_or_else(|| invalid_acks.to_owned())?;
     let count = options.number::<i32>("num-records")?.filter(|it| 0 < *it);
     let count =
         count.ok_or_else(|| "Value for --num-records must be a positive integer.".to_owned())?;
-    let records =
-        (b'A'..=b'C').map(|letter| record(&options, letter)).collect::<ToolResult<Vec<_>>>()?;
-    let mut properties = Properties::of_file(options.one("command-config")?)?;
-    properties.set("bootstrap.servers", options.one("bootstrap-server")?.unwrap_or_default());
+    let records = (b'A'..=b'C')
+        .map(|letter| build_record(&options, letter))
+        .collect::<ToolResult<Vec<_>>>()?;
+    let mut properties = Properties::load_optional(options.value("command-config")?)?;
+    properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
     properties.extend(&["linger.ms=0", &format!("acks={acks}")]);
     let (client, settings) = client_and_settings(&properties, "e2e-latency")?;
-    let topic = options.one("topic")?.unwrap_or_default();
-    create(&client, topic).await?;
+    let topic = options.value("topic")?.unwrap_or_default();
+    create_topic_if_missing(&client, topic).await?;
     let mut consumer = Consumer::new(client.clone(), settings.consumer);
     for partition in client.topic(topic, true).await?.partitions {
         consumer.assign_at(topic, partition.index, OffsetSpec::Latest).await?;
     }
     let mut producer = Producer::new(client, settings.producer);
-    let (mut latencies, mut total) = (Latencies::default(), Duration::ZERO);
+    let (mut latencies, mut total) = (LatencyHistogram::default(), Duration::ZERO);
     for (number, record) in (0..count).zip(records.iter().cycle()) {
-        let took = round_trip(&mut producer, &mut consumer, topic, record).await?;
+        let latency = round_trip(&mut producer, &mut consumer, topic, record).await?;
         if number % 1000 == 0 {
-            print_line(&format!("{number}\t{}", crate::java::double(took.as_nanos() as f64 / 1e6)));
+            print_line(&format!(
+                "{number}\t{}",
+                crate::java::format_double(latency.as_nanos() as f64 / 1e6)
+            ));
         }
-        total += took;
-        latencies.add(u64::try_from(took.as_millis()).unwrap_or(u64::MAX), 1);
+        total += latency;
+        latencies.add(u64::try_from(latency.as_millis()).unwrap_or(u64::MAX), 1);
     }
     print_line(&format!("Avg latency: {:.4} ms", total.as_secs_f64() * 1e3 / f64::from(count)));
     print_line(&format!(
         "Percentiles: 50th = {}, 99th = {}, 99.9th = {}",
-        latencies.at(500),
-        latencies.at(990),
-        latencies.at(999)
+        latencies.quantile(500),
+        latencies.quantile(990),
+        latencies.quantile(999)
     ));
     Ok(())
 }
 
-fn named(arguments: Vec<String>) -> ToolResult<Vec<String>> {
+fn positional_to_named(arguments: Vec<String>) -> ToolResult<Vec<String>> {
     if arguments.first().is_none_or(|first| first.starts_with('-')) {
         return Ok(arguments);
     }
@@ -114,13 +118,13 @@ fn named(arguments: Vec<String>) -> ToolResult<Vec<String>> {
         .collect())
 }
 
-fn record(options: &Options, letter: u8) -> ToolResult<OutgoingRecord> {
+fn build_record(options: &Options, letter: u8) -> ToolResult<OutgoingRecord> {
     let count = |name: &str| {
         usize::try_from(options.number::<i32>(name)?.unwrap_or_default())
             .map_err(|_| format!("Value for --{name} must be a non-negative integer."))
     };
     let bytes = |name| count(name).map(|count| Bytes::from(vec![letter; count]));
-    let has_value = options.one("record-header-size")? != Some("-1");
+    let has_value = options.value("record-header-size")? != Some("-1");
     let header = (
         bytes("record-header-key-size")?,
         has_value.then(|| bytes("record-header-size")).transpose()?,
@@ -134,7 +138,7 @@ fn record(options: &Options, letter: u8) -> ToolResult<OutgoingRecord> {
     })
 }
 
-async fn create(client: &Client, topic: &str) -> ToolResult<()> {
+async fn create_topic_if_missing(client: &Client, topic: &str) -> ToolResult<()> {
     if client
         .metadata(Some(&[topic]), false)
         .await?
@@ -146,13 +150,13 @@ async fn create(client: &Client, topic: &str) -> ToolResult<()> {
     print_line(&format!(
         "Topic \"{topic}\" does not exist. Will create topic with 1 partition(s) and replication factor = 1"
     ));
-    let new = NewTopic {
+    let new_topic = NewTopic {
         name: topic.to_owned(),
         partitions: Some(1),
         replication_factor: Some(1),
         ..NewTopic::default()
     };
-    Admin::new(client.clone()).create_topics(&[new], false).await?.pop().transpose()?;
+    Admin::new(client.clone()).create_topics(&[new_topic], false).await?.pop().transpose()?;
     Ok(())
 }
 
@@ -162,19 +166,19 @@ async fn round_trip(
     topic: &str,
     record: &OutgoingRecord,
 ) -> ToolResult<Duration> {
-    let begun = Instant::now();
+    let start = Instant::now();
     if let Ok(Err(error)) = producer.send(topic, record.clone()).await?.await {
         return Err(EarlyExit::stderr(error.to_string()));
     }
-    while let Some(left) = POLL_MAX.checked_sub(begun.elapsed()) {
-        let (read, took) = (consumer.poll(left).await?, begun.elapsed());
-        match &read[..] {
+    while let Some(remaining) = POLL_TIMEOUT.checked_sub(start.elapsed()) {
+        let (polled, latency) = (consumer.poll(remaining).await?, start.elapsed());
+        match &polled[..] {
             [] => {}
-            [one]
-                if (&one.key, &one.value, &one.headers)
+            [received]
+                if (&received.key, &received.value, &received.headers)
                     == (&record.key, &record.value, &record.headers) =>
             {
-                return Ok(took);
+                return Ok(latency);
             }
             _ => {
                 return Err(EarlyExit::stderr(format!(

@@ -5,10 +5,12 @@ use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 use ottla_protocol::ApiVersionsResponse;
 use ottla_types::NodeId;
 
-use crate::argparse4j::{Argument, Grammar, Level, Refused, Words, flag, number, required, text};
-use crate::connect::{Properties, admin, described, nodes};
+use crate::argparse4j::{
+    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, number, required, text,
+};
+use crate::connect::{Properties, admin, describe_cluster, nodes};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::feature_levels::{self, Unknown};
+use crate::feature_levels::{self, DependencyError};
 use crate::java::hash_order;
 use crate::output::print_line;
 
@@ -19,12 +21,16 @@ const FEATURE: Argument =
 const DRY_RUN: Argument = flag(&["--dry-run"], "Validate the change without applying it.");
 const UNSAFE: Argument = flag(&["--unsafe"], "Downgrade even if metadata may be lost.");
 
-const fn command(name: &'static str, about: &'static str, arguments: &'static [Argument]) -> Level {
-    Level { name, about, arguments, exclusive: &[], one_required: false }
+const fn command(
+    name: &'static str,
+    about: &'static str,
+    arguments: &'static [Argument],
+) -> CommandSpec {
+    CommandSpec { name, about, arguments, exclusive: &[], one_required: false }
 }
 
 const GRAMMAR: Grammar = Grammar {
-    tool: Level {
+    tool: CommandSpec {
         name: "kafka-features",
         about: "This tool manages feature flags in Kafka.",
         arguments: &[
@@ -64,61 +70,61 @@ const GRAMMAR: Grammar = Grammar {
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     // Exceptions are printed without their class.
-    carry_out(arguments).await.map_err(|exit| exit.caught(|message, _| EarlyExit::stderr(message)))
+    execute(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))
 }
 
-async fn carry_out(arguments: &[String]) -> ToolResult<()> {
-    let words = GRAMMAR.parse(arguments).map_err(|refused| match refused {
-        Refused::Help(text) => EarlyExit::success(text.trim_end()),
-        Refused::Wrong { message, .. } => wrong(&message),
+async fn execute(arguments: &[String]) -> ToolResult<()> {
+    let args = GRAMMAR.parse(arguments).map_err(|error| match error {
+        ParseError::Help(text) => EarlyExit::success(text.trim_end()),
+        ParseError::Invalid { message, .. } => command_line_error(&message),
     })?;
-    match words.command {
+    match args.command {
         "version-mapping" => {
             print_line(
-                &feature_levels::mapping(words.one("release-version"))
+                &feature_levels::version_mapping(args.value("release-version"))
                     .map_err(EarlyExit::stderr)?,
             );
             return Ok(());
         }
-        "feature-dependencies" => return dependencies(&words),
+        "feature-dependencies" => return print_dependencies(&args),
         _ => {}
     }
-    let properties = Properties::of_file(words.one("command-config"))?;
-    let controllers = words.has("bootstrap-controller");
-    let bootstrap = words.one("bootstrap-server").or_else(|| words.one("bootstrap-controller"));
+    let properties = Properties::load_optional(args.value("command-config"))?;
+    let controllers = args.has("bootstrap-controller");
+    let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
     let bootstrap = bootstrap.ok_or_else(|| {
-        wrong("You must specify either --bootstrap-controller or --bootstrap-server.")
+        command_line_error("You must specify either --bootstrap-controller or --bootstrap-server.")
     })?;
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
-    match words.command {
-        "describe" => describe(&admin, &words, controllers).await,
+    match args.command {
+        "describe" => describe(&admin, &args, controllers).await,
         "disable" => {
-            let mut updates = Updates::default();
-            for feature in words.all("feature") {
+            let mut updates = FeatureUpdates::default();
+            for feature in args.values("feature") {
                 updates.add(feature, 0)?;
             }
-            updates.carry_out(&admin, &words, controllers).await
+            updates.apply(&admin, &args, controllers).await
         }
-        _ => wanted(&words)?.carry_out(&admin, &words, controllers).await,
+        _ => requested_updates(&args)?.apply(&admin, &args, controllers).await,
     }
 }
 
-fn wrong(message: &str) -> EarlyExit {
+fn command_line_error(message: &str) -> EarlyExit {
     EarlyExit::stderr(format!("Command line error: {message}. Type --help for help."))
 }
 
-fn dependencies(words: &Words) -> ToolResult<()> {
-    for text in words.all("feature") {
-        let (name, level) = feature_levels::name_and_level(text).map_err(EarlyExit::stderr)?;
-        match feature_levels::needs(name, level) {
+fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
+    for text in args.values("feature") {
+        let (name, level) = feature_levels::parse_feature_level(text).map_err(EarlyExit::stderr)?;
+        match feature_levels::describe_dependencies(name, level) {
             Ok(text) => print_line(&text),
-            Err(Unknown::Version) => {
+            Err(DependencyError::UnknownVersion) => {
                 return Err(EarlyExit::stderr(format!("Unknown metadata.version {level}")));
             }
-            Err(Unknown::Feature) => {
+            Err(DependencyError::UnknownFeature) => {
                 return Err(EarlyExit::stderr(format!("Unknown feature: {name}")));
             }
-            Err(Unknown::Level) => {
+            Err(DependencyError::UnknownLevel) => {
                 return Err(EarlyExit::stderr(format!(
                     "No feature:{name} with feature level {level}"
                 )));
@@ -128,18 +134,18 @@ fn dependencies(words: &Words) -> ToolResult<()> {
     Ok(())
 }
 
-async fn describe(admin: &Admin, words: &Words, controllers: bool) -> ToolResult<()> {
-    let node = words.number("node-id");
+async fn describe(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult<()> {
+    let node = args.number("node-id");
     if let Some(id) = node.filter(|id| *id < 0) {
         return Err(EarlyExit::stderr(format!("Invalid node id {id}: must be non-negative.")));
     }
-    let asked = connection(admin, node.and_then(NodeId::from_wire), controllers).await;
-    let connection = asked.map_err(|exit| exit.caught(|_, full| EarlyExit::stderr(full)))?;
-    print_line(&shown(connection.offered()));
+    let result = connect_to_node(admin, node.and_then(NodeId::from_wire), controllers).await;
+    let connection = result.map_err(|exit| exit.catch(|_, full| EarlyExit::stderr(full)))?;
+    print_line(&format_features(connection.offered()));
     Ok(())
 }
 
-async fn connection(
+async fn connect_to_node(
     admin: &Admin,
     node: Option<NodeId>,
     controllers: bool,
@@ -159,15 +165,15 @@ async fn connection(
     }
 }
 
-fn shown(offered: &ApiVersionsResponse) -> String {
-    let epoch = offered.finalized_features_epoch;
+fn format_features(response: &ApiVersionsResponse) -> String {
+    let epoch = response.finalized_features_epoch;
     let epoch = if epoch < 0 { "-".to_owned() } else { epoch.to_string() };
     let mut lines = Vec::new();
-    for feature in &offered.supported_features {
+    for feature in &response.supported_features {
         let name = feature.name.as_str();
-        let finalized = offered.finalized_features.iter().find(|one| one.name == feature.name);
-        let finalized = finalized.map_or(0, |one| one.max_version_level);
-        let level = |level: i16| match feature_levels::of_level(level) {
+        let finalized = response.finalized_features.iter().find(|it| it.name == feature.name);
+        let finalized = finalized.map_or(0, |it| it.max_version_level);
+        let level = |level: i16| match feature_levels::metadata_version_at(level) {
             _ if name != METADATA_VERSION => level.to_string(),
             Some(version) => version.name().to_owned(),
             None => format!("UNKNOWN {level}"),
@@ -186,24 +192,24 @@ fn shown(offered: &ApiVersionsResponse) -> String {
 
 /// The requested feature levels, by feature name.
 #[derive(Debug, Default)]
-struct Updates(Vec<(String, i16)>);
+struct FeatureUpdates(Vec<(String, i16)>);
 
-impl Updates {
+impl FeatureUpdates {
     fn add(&mut self, name: &str, level: i16) -> ToolResult<()> {
-        if self.0.iter().any(|(known, _)| known == name) {
+        if self.0.iter().any(|(existing, _)| existing == name) {
             return Err(EarlyExit::stderr(format!("Feature {name} was specified more than once.")));
         }
         self.0.push((name.to_owned(), level));
         Ok(())
     }
 
-    async fn carry_out(
+    async fn apply(
         mut self,
         admin: &Admin,
-        words: &Words,
+        args: &ParsedArgs,
         controllers: bool,
     ) -> ToolResult<()> {
-        let (operation, dry) = (words.command, words.has("dry-run"));
+        let (operation, dry_run) = (args.command, args.has("dry-run"));
         let updates = &mut self.0;
         if updates.is_empty() {
             let text = format!("You must specify at least one feature to {operation}");
@@ -215,65 +221,71 @@ impl Updates {
         // Use the same order as Kafka's tool, since the broker reports only the first error.
         hash_order(updates, 16, |(name, _)| name);
         let levels: Vec<_> = updates.iter().map(|(name, level)| (name.as_str(), *level)).collect();
-        let how = match operation {
+        let upgrade_type = match operation {
             "upgrade" => FeatureUpgrade::Upgrade,
-            _ if words.has("unsafe") => FeatureUpgrade::UnsafeDowngrade,
+            _ if args.has("unsafe") => FeatureUpgrade::UnsafeDowngrade,
             _ => FeatureUpgrade::SafeDowngrade,
         };
-        let done = async {
-            described(admin, controllers).await?;
-            Ok(admin.update_features(&levels, how, dry).await?)
+        let result = async {
+            describe_cluster(admin, controllers).await?;
+            Ok(admin.update_features(&levels, upgrade_type, dry_run).await?)
         };
-        let done: ToolResult<()> = done.await;
-        let mut failed = None;
-        if let Err(exit) = done {
-            let EarlyExit::Exit { err, .. } = exit.caught(|message, _| EarlyExit::stderr(message))
+        let result: ToolResult<()> = result.await;
+        let mut failure = None;
+        if let Err(exit) = result {
+            let EarlyExit::Exit { err, .. } = exit.catch(|message, _| EarlyExit::stderr(message))
             else {
                 return Ok(());
             };
-            failed = Some(err);
+            failure = Some(err);
         }
         updates.sort();
         for (name, level) in &*updates {
-            print_line(&outcome(operation, dry, name, *level, failed.as_deref()));
+            print_line(&format_outcome(operation, dry_run, name, *level, failure.as_deref()));
         }
-        match failed {
+        match failure {
             None => Ok(()),
             Some(_) => {
-                let all = updates.len();
-                Err(EarlyExit::stderr(format!("{all} out of {all} operation(s) failed.")))
+                let count = updates.len();
+                Err(EarlyExit::stderr(format!("{count} out of {count} operation(s) failed.")))
             }
         }
     }
 }
 
-fn outcome(operation: &str, dry: bool, name: &str, level: i16, failed: Option<&str>) -> String {
+fn format_outcome(
+    operation: &str,
+    dry_run: bool,
+    name: &str,
+    level: i16,
+    failure: Option<&str>,
+) -> String {
     let level = if operation == "disable" { String::new() } else { format!(" to {level}") };
-    match failed {
+    match failure {
         Some(error) => {
-            let helper = if dry { "Can not" } else { "Could not" };
-            format!("{helper} {operation} {name}{level}. {error}")
+            let prefix = if dry_run { "Can not" } else { "Could not" };
+            format!("{prefix} {operation} {name}{level}. {error}")
         }
         None => {
-            let verb = if dry { "can be" } else { "was" };
-            let done = operation.trim_end_matches('e');
-            format!("{name} {verb} {done}ed{level}.")
+            let verb = if dry_run { "can be" } else { "was" };
+            let stem = operation.trim_end_matches('e');
+            format!("{name} {verb} {stem}ed{level}.")
         }
     }
 }
 
 /// Collects the feature updates from the options of `upgrade` or `downgrade`.
-fn wanted(words: &Words) -> ToolResult<Updates> {
-    let (metadata, features) = (words.one("metadata"), words.all("feature"));
-    let upgrade = words.command == "upgrade";
-    let mut updates = Updates::default();
-    if let Some(text) = words.one("release-version") {
+fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
+    let (metadata, features) = (args.value("metadata"), args.values("feature"));
+    let upgrade = args.command == "upgrade";
+    let mut updates = FeatureUpdates::default();
+    if let Some(text) = args.value("release-version") {
         if metadata.is_some() || !features.is_empty() {
             return Err(EarlyExit::stderr(
                 "Can not specify `release-version` with other feature flags.",
             ));
         }
-        let version = feature_levels::release(text, true).map_err(EarlyExit::stderr)?;
+        let version = feature_levels::parse_release(text, true).map_err(EarlyExit::stderr)?;
         updates.add(METADATA_VERSION, version.level())?;
         for feature in Feature::ALL {
             let level = feature.default_level(version);
@@ -286,11 +298,11 @@ fn wanted(words: &Words) -> ToolResult<Updates> {
     }
     if let Some(text) = metadata {
         print_line(" `metadata` flag is deprecated and may be removed in a future release.");
-        let version = feature_levels::release(text, true).map_err(EarlyExit::stderr)?;
+        let version = feature_levels::parse_release(text, true).map_err(EarlyExit::stderr)?;
         updates.add(METADATA_VERSION, MetadataVersion::level(version))?;
     }
     for text in features {
-        let (name, level) = feature_levels::name_and_level(text).map_err(EarlyExit::stderr)?;
+        let (name, level) = feature_levels::parse_feature_level(text).map_err(EarlyExit::stderr)?;
         if upgrade && level == 0 {
             return Err(EarlyExit::stderr(
                 "The upgradeType flag should be set to SAFE_DOWNGRADE or UNSAFE_DOWNGRADE when the \

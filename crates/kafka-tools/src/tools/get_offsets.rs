@@ -7,11 +7,11 @@ use ottla_protocol::{ListOffsetsRequest, list_offsets_request};
 use ottla_types::PartitionIndex;
 
 use crate::connect::{Properties, client, validate_bootstrap};
-use crate::early_exit::{EarlyExit, ToolResult, refuse};
+use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
 use crate::help_or_version;
 use crate::java::{IncludeList, is_internal};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
-use crate::missing_topics::hint_missing;
+use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_error, print_line};
 
 /// The tool's options.
@@ -42,38 +42,38 @@ const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    match fetch(arguments).await {
+    match print_offsets(arguments).await {
         // The message of a wrapping exception includes the class of its cause.
         Err(exit) => {
-            Err(exit.caught(|message, _| EarlyExit::stderr(format!("Error occurred: {message}"))))
+            Err(exit.catch(|message, _| EarlyExit::stderr(format!("Error occurred: {message}"))))
         }
-        done => done,
+        result => result,
     }
 }
 
-async fn fetch(arguments: &[String]) -> ToolResult<()> {
+async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
     if arguments.is_empty() {
         return Err(EarlyExit::Usage(ABOUT.to_owned()));
     }
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, ABOUT)?;
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
-    let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
+    let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     validate_bootstrap(bootstrap).map_err(EarlyExit::Usage)?;
     if options.has("topic-partitions") && 0 < options.count(&["topic", "partitions"]) {
         return Err(EarlyExit::illegal_argument(
             "--topic-partitions cannot be used with --topic or --partitions",
         ));
     }
-    let time = time(options.one("time")?.unwrap_or("latest"))?;
-    let rules = match options.one("topic-partitions")? {
-        Some(text) => text.split(',').map(rule).collect::<ToolResult<Vec<_>>>()?,
+    let time = parse_time(options.value("time")?.unwrap_or("latest"))?;
+    let rules = match options.value("topic-partitions")? {
+        Some(text) => text.split(',').map(parse_rule).collect::<ToolResult<Vec<_>>>()?,
         None => {
-            let topics = IncludeList::new(options.one("topic")?.unwrap_or(".*"))?;
-            vec![Rule { topics, partitions: partitions(options.one("partitions")?)? }]
+            let topics = IncludeList::new(options.value("topic")?.unwrap_or(".*"))?;
+            vec![FilterRule { topics, partitions: parse_partitions(options.value("partitions")?)? }]
         }
     };
-    let properties = Properties::of_file(options.one("command-config")?)?;
+    let properties = Properties::load_optional(options.value("command-config")?)?;
     let client = client(bootstrap, &properties, "GetOffsetShell")?;
     let mut found: BTreeMap<String, (String, i64)> = BTreeMap::new();
     let mut matched = false;
@@ -87,7 +87,7 @@ async fn fetch(arguments: &[String]) -> ToolResult<()> {
                 continue;
             }
             matched = true;
-            match offset(&client, name, partition.index, time).await {
+            match partition_offset(&client, name, partition.index, time).await {
                 Ok(Some(offset)) => {
                     let line = format!("{name}:{}:{offset}", partition.index);
                     found.insert(format!("{name}-{}", partition.index), (line, offset));
@@ -95,12 +95,12 @@ async fn fetch(arguments: &[String]) -> ToolResult<()> {
                 Ok(None) => {}
                 Err(exit) => {
                     let skipped = |_, full| {
-                        let what = format!("{name}-{}", partition.index);
+                        let partition_name = format!("{name}-{}", partition.index);
                         EarlyExit::stderr(format!(
-                            "Skip getting offsets for topic-partition {what} due to error: {full}"
+                            "Skip getting offsets for topic-partition {partition_name} due to error: {full}"
                         ))
                     };
-                    if let EarlyExit::Exit { err, .. } = exit.caught(skipped) {
+                    if let EarlyExit::Exit { err, .. } = exit.catch(skipped) {
                         print_error(&err);
                     }
                 }
@@ -108,8 +108,8 @@ async fn fetch(arguments: &[String]) -> ToolResult<()> {
         }
     }
     if !matched {
-        let of_partitions = options.one("topic-partitions")?.unwrap_or_default().split(',');
-        hint_missing(&client, of_partitions.chain(options.one("topic")?)).await;
+        let topic_rules = options.value("topic-partitions")?.unwrap_or_default().split(',');
+        hint_missing_topics(&client, topic_rules.chain(options.value("topic")?)).await;
         return Err(EarlyExit::illegal_argument(
             "Could not match any topic-partitions with the specified filters",
         ));
@@ -120,7 +120,7 @@ async fn fetch(arguments: &[String]) -> ToolResult<()> {
     Ok(())
 }
 
-async fn offset(
+async fn partition_offset(
     client: &ottla_client::Client,
     topic: &str,
     index: PartitionIndex,
@@ -140,13 +140,13 @@ async fn offset(
         ..ListOffsetsRequest::default()
     };
     let response = client.leader(topic, index).await?.send(&request).await?;
-    let answer = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let Some(answer) = answer else { return Ok(None) };
-    refuse(answer.error_code, None)?;
-    Ok(Some(answer.offset).filter(|offset| 0 <= *offset))
+    let partition_response = response.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let Some(partition_response) = partition_response else { return Ok(None) };
+    check_error_code(partition_response.error_code, None)?;
+    Ok(Some(partition_response.offset).filter(|partition_offset| 0 <= *partition_offset))
 }
 
-fn time(text: &str) -> ToolResult<i64> {
+fn parse_time(text: &str) -> ToolResult<i64> {
     let named = [
         ("latest", -1),
         ("earliest", -2),
@@ -165,12 +165,12 @@ fn time(text: &str) -> ToolResult<i64> {
     })
 }
 
-fn partitions(text: Option<&str>) -> ToolResult<Partitions> {
+fn parse_partitions(text: Option<&str>) -> ToolResult<PartitionFilter> {
     let Some(text) = text.filter(|text| !text.is_empty()) else {
-        return Ok(Partitions::Range(0, i64::MAX));
+        return Ok(PartitionFilter::Range(0, i64::MAX));
     };
     let numbers: Option<Vec<i64>> = text.split(',').map(|word| word.parse().ok()).collect();
-    numbers.map(Partitions::These).ok_or_else(|| {
+    numbers.map(PartitionFilter::List).ok_or_else(|| {
         EarlyExit::illegal_argument(format!(
             "--partitions expects a comma separated list of numeric partition ids, but received: \
              {text}"
@@ -178,29 +178,29 @@ fn partitions(text: Option<&str>) -> ToolResult<Partitions> {
     })
 }
 
-struct Rule {
+struct FilterRule {
     topics: IncludeList,
-    partitions: Partitions,
+    partitions: PartitionFilter,
 }
 
-enum Partitions {
-    These(Vec<i64>),
+enum PartitionFilter {
+    List(Vec<i64>),
     /// A range of partitions; the end is exclusive.
     Range(i64, i64),
 }
 
-impl Rule {
+impl FilterRule {
     fn allows(&self, topic: &str, index: PartitionIndex) -> bool {
         let index = i64::from(index.to_wire());
         self.topics.allows(topic)
             && match &self.partitions {
-                Partitions::These(these) => these.contains(&index),
-                Partitions::Range(from, to) => *from <= index && index < *to,
+                PartitionFilter::List(ids) => ids.contains(&index),
+                PartitionFilter::Range(from, to) => *from <= index && index < *to,
             }
     }
 }
 
-fn rule(text: &str) -> ToolResult<Rule> {
+fn parse_rule(text: &str) -> ToolResult<FilterRule> {
     let (topics, range) = match text.split_once(':') {
         None => (text, None),
         Some((topics, range)) => (topics, Some(range)),
@@ -209,11 +209,11 @@ fn rule(text: &str) -> ToolResult<Rule> {
         if text.is_empty() { Some(empty) } else { text.parse().ok() }
     };
     let partitions = match range.map(|range| range.split_once('-').ok_or(range)) {
-        None | Some(Err("")) => Some(Partitions::Range(0, i64::MAX)),
-        Some(Err(one)) => one.parse().ok().map(|one| Partitions::These(vec![one])),
-        Some(Ok((from, to))) => {
-            number(from, 0).zip(number(to, i64::MAX)).map(|(from, to)| Partitions::Range(from, to))
-        }
+        None | Some(Err("")) => Some(PartitionFilter::Range(0, i64::MAX)),
+        Some(Err(id)) => id.parse().ok().map(|id| PartitionFilter::List(vec![id])),
+        Some(Ok((from, to))) => number(from, 0)
+            .zip(number(to, i64::MAX))
+            .map(|(from, to)| PartitionFilter::Range(from, to)),
     };
     let partitions = partitions.ok_or_else(|| EarlyExit::Exception {
         class: "java.lang.RuntimeException".to_owned(),
@@ -222,5 +222,5 @@ fn rule(text: &str) -> ToolResult<Rule> {
         ),
     })?;
     let topics = if topics.is_empty() { ".*" } else { topics };
-    Ok(Rule { topics: IncludeList::new(topics)?, partitions })
+    Ok(FilterRule { topics: IncludeList::new(topics)?, partitions })
 }

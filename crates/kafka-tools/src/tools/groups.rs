@@ -39,65 +39,65 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
-    options.demand(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
+    options.require_at_parse_time(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     help_or_version(&options, "This tool helps to list groups of all types.")?;
     if !options.has("list") {
         return Err(EarlyExit::Usage(
             "Command must include exactly one action: --list.".to_owned(),
         ));
     }
-    let kind = options.one("group-type")?.map(str::to_lowercase);
+    let kind = options.value("group-type")?.map(str::to_lowercase);
     let kinds = ["classic", "consumer", "share", "streams"];
     if kind.as_deref().is_some_and(|kind| !kinds.contains(&kind)) {
         return Err(EarlyExit::illegal_argument("--group-type must be a valid group type."));
     }
-    let excluding = [
+    let exclusions = [
         ("consumer", ["group-type", "protocol", "share", "streams"]),
         ("share", ["consumer", "group-type", "protocol", "streams"]),
         ("streams", ["consumer", "group-type", "protocol", "share"]),
     ];
-    for (used, others) in excluding {
+    for (used, others) in exclusions {
         options.exclude(used, &others).map_err(EarlyExit::Usage)?;
     }
-    let properties = Properties::of_file(options.one("command-config")?)?;
-    let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
-    let listed = async {
+    let properties = Properties::load_optional(options.value("command-config")?)?;
+    let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
+    let listing = async {
         let mut groups = admin(bootstrap, &properties, "adminclient-1")?.list_groups().await?;
         hash_order(&mut groups, 16, |group| &group.id);
-        let protocol = options.one("protocol")?;
-        groups.retain(|group| passes(group, kind.as_deref(), protocol, &options));
-        print(&groups);
+        let protocol = options.value("protocol")?;
+        groups.retain(|group| matches_filters(group, kind.as_deref(), protocol, &options));
+        print_groups(&groups);
         Ok(())
     };
-    let done: ToolResult<()> = listed.await;
-    done.map_err(|exit| {
-        exit.caught(|message, _| {
+    let result: ToolResult<()> = listing.await;
+    result.map_err(|exit| {
+        exit.catch(|message, _| {
             EarlyExit::stdout(format!("Error while executing groups command : {message}"))
         })
     })
 }
 
-fn passes(
+fn matches_filters(
     group: &GroupListing,
     kind: Option<&str>,
     protocol: Option<&str>,
     options: &Options,
 ) -> bool {
-    let is = |kind: &str| group.kind.eq_ignore_ascii_case(kind);
-    let protocol_fits = protocol.is_none_or(|wanted| group.protocol_type == wanted);
+    let has_type = |kind: &str| group.kind.eq_ignore_ascii_case(kind);
+    let protocol_matches = protocol.is_none_or(|expected| group.protocol_type == expected);
     match (kind, protocol) {
-        (Some(kind), _) => is(kind) && protocol_fits,
-        (None, Some(_)) => protocol_fits,
+        (Some(kind), _) => has_type(kind) && protocol_matches,
+        (None, Some(_)) => protocol_matches,
         _ if options.has("consumer") => {
-            ["consumer", ""].contains(&group.protocol_type.as_str()) || is("consumer")
+            ["consumer", ""].contains(&group.protocol_type.as_str()) || has_type("consumer")
         }
-        _ if options.has("share") => is("share"),
-        _ if options.has("streams") => is("streams"),
+        _ if options.has("share") => has_type("share"),
+        _ if options.has("streams") => has_type("streams"),
         _ => true,
     }
 }
 
-fn print(groups: &[GroupListing]) {
+fn print_groups(groups: &[GroupListing]) {
     let longest = groups.iter().map(|group| group.id.len().max(group.protocol_type.len())).max();
     let width = longest.unwrap_or(0).max(20);
     print_line(&format!("{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL"));

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
-use crate::java::{double, list};
-use crate::java_time::{local, now, strftime};
+use crate::java::{format_double, format_list};
+use crate::java_time::{format_local, now, to_strftime};
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
 use crate::output::print_bytes;
 
@@ -49,13 +49,13 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("wait", "Wait up to ten seconds for the MBeans to appear."),
 ];
 
-const WAIT: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Large enough for all MBeans of a node with 100,000 partitions.
-const ANSWER_MAX: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
-struct Query<'a> {
+struct MBeanQuery<'a> {
     endpoint: Endpoint,
-    login: Option<String>,
+    authorization: Option<String>,
     objects: Vec<&'a str>,
     attributes: Option<&'a str>,
 }
@@ -64,42 +64,46 @@ struct Query<'a> {
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, "Dump JMX values to standard output.")?;
-    let query = Query::new(&options)?;
-    let date = options.one("date-format")?.map(strftime).transpose()?;
-    let form = options.one("report-format")?.unwrap_or_default().to_lowercase();
+    let query = MBeanQuery::new(&options)?;
+    let date_format = options.value("date-format")?.map(to_strftime).transpose()?;
+    let format = options.value("report-format")?.unwrap_or_default().to_lowercase();
     let interval = u64::try_from(options.number("reporting-interval")?.unwrap_or(2_000_i64)).ok();
-    let mut values = query.first(options.has("wait")).await?;
+    let mut values = query.first_read(options.has("wait")).await?;
     // The columns stay fixed even if MBeans appear or disappear later.
     let keys: Vec<String> = ["time".to_owned()].into_iter().chain(values.keys().cloned()).collect();
-    let mut head = format!("\"{}\"\n", keys.join("\",\""));
+    let mut header = format!("\"{}\"\n", keys.join("\",\""));
     loop {
         values.insert(
             "time".to_owned(),
-            date.as_ref().map_or_else(|| now().to_string(), |form| local(now(), form)),
+            date_format
+                .as_ref()
+                .map_or_else(|| now().to_string(), |format| format_local(now(), format)),
         );
         let cells = keys.iter().map(|key| (key, values.get(key).map_or("", String::as_str)));
-        let text: String = match form.as_str() {
+        let text: String = match format.as_str() {
             "properties" => cells.map(|(key, value)| format!("{key}={value}\n")).collect(),
             "csv" => cells.map(|(key, value)| format!("{key},\"{value}\"\n")).collect(),
             "tsv" => cells.map(|(key, value)| format!("{key}\t{value}\n")).collect(),
             _ => {
-                std::mem::take(&mut head)
+                std::mem::take(&mut header)
                     + &cells.map(|cell| cell.1).collect::<Vec<_>>().join(",")
                     + "\n"
             }
         };
-        let goes_on = print_bytes(text.as_bytes()) && !options.has("one-time");
-        let Some(millis) = interval.filter(|_| goes_on) else { return Ok(()) };
+        let keep_going = print_bytes(text.as_bytes()) && !options.has("one-time");
+        let Some(millis) = interval.filter(|_| keep_going) else { return Ok(()) };
         tokio::time::sleep(Duration::from_millis(millis)).await;
         values = query.read().await?.0;
     }
 }
 
-impl<'a> Query<'a> {
+impl<'a> MBeanQuery<'a> {
     fn new(options: &'a Options) -> ToolResult<Self> {
-        let url = options.one("jmx-url")?.unwrap_or("127.0.0.1:9404");
+        let url = options.value("jmx-url")?.unwrap_or("127.0.0.1:9404");
         let encrypted = url.starts_with("https:")
-            || options.one("jmx-ssl-enable")?.is_some_and(|text| text.eq_ignore_ascii_case("true"));
+            || options
+                .value("jmx-ssl-enable")?
+                .is_some_and(|text| text.eq_ignore_ascii_case("true"));
         let address =
             url.rsplit("://").next().and_then(|rest| rest.split('/').next()).unwrap_or_default();
         let host = if address.starts_with(':') { "localhost" } else { "" };
@@ -109,36 +113,36 @@ impl<'a> Query<'a> {
         let endpoint = ottla_client::identity_provider_with_crls(
             &url,
             None,
-            ottla_console::checks_revocation(),
+            ottla_cli_support::checks_revocation(),
         );
         let mut endpoint =
             endpoint.map_err(|error| EarlyExit::stderr(format!("--jmx-url: {error}")))?;
-        endpoint.answer_max = ANSWER_MAX;
-        let login = options
-            .one("jmx-auth-prop")?
+        endpoint.answer_max = MAX_RESPONSE_BYTES;
+        let authorization = options
+            .value("jmx-auth-prop")?
             .map(|pair| format!("Basic {}", STANDARD.encode(pair.replacen('=', ":", 1))));
         let objects =
-            if options.has("object-name") { options.all("object-name") } else { vec!["*:*"] };
-        Ok(Self { endpoint, login, objects, attributes: options.one("attributes")? })
+            if options.has("object-name") { options.values("object-name") } else { vec!["*:*"] };
+        Ok(Self { endpoint, authorization, objects, attributes: options.value("attributes")? })
     }
 
-    async fn first(&self, waits: bool) -> ToolResult<BTreeMap<String, String>> {
-        let begun = Instant::now();
+    async fn first_read(&self, wait: bool) -> ToolResult<BTreeMap<String, String>> {
+        let start = Instant::now();
         loop {
             let failure = match self.read().await {
-                Ok((_, missing)) if waits && !missing.is_empty() => EarlyExit::stderr(format!(
+                Ok((_, missing)) if wait && !missing.is_empty() => EarlyExit::stderr(format!(
                     "Could not find all requested object names after {} ms. Missing {}",
-                    WAIT.as_millis(),
+                    WAIT_TIMEOUT.as_millis(),
                     missing.join(",")
                 )),
                 Ok((values, _)) if values.is_empty() => EarlyExit::stderr(format!(
                     "No matched attributes for the queried objects {}.",
-                    list(&self.objects)
+                    format_list(&self.objects)
                 )),
                 Ok((values, _)) => return Ok(values),
                 Err(failure) => failure,
             };
-            if !waits || WAIT <= begun.elapsed() {
+            if !wait || WAIT_TIMEOUT <= start.elapsed() {
                 return Err(failure);
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -147,43 +151,45 @@ impl<'a> Query<'a> {
 
     /// Returns the values by `MBEAN:ATTRIBUTE`, and the object names that match no MBean.
     async fn read(&self) -> ToolResult<(BTreeMap<String, String>, Vec<&'a str>)> {
-        let failed = |why: String| {
+        let read_error = |reason: String| {
             EarlyExit::stderr(format!(
-                "Could not read MBeans at {}: {why}. Host and port of --jmx-url must be the node's ottla.http.listener.",
+                "Could not read MBeans at {}: {reason}. Host and port of --jmx-url must be the node's ottla.http.listener.",
                 self.endpoint
             ))
         };
         let reads: Value =
             self.objects.iter().map(|name| json!({"type": "read", "mbean": name})).collect();
-        let answer = self.endpoint.submit(self.login.as_deref(), reads.to_string()).await;
-        let answer = answer.map_err(|error| failed(error.to_string()))?;
-        if answer.status == 401 {
+        let response = self.endpoint.submit(self.authorization.as_deref(), reads.to_string()).await;
+        let response = response.map_err(|error| read_error(error.to_string()))?;
+        if response.status == 401 {
             return Err(EarlyExit::stderr(
                 "The node wants its ottla.http.user and password: --jmx-auth-prop USER=PASSWORD",
             ));
         }
-        let answers: Vec<Value> = serde_json::from_slice(&answer.body)
-            .map_err(|_| failed(format!("status {}", answer.status)))?;
+        let responses: Vec<Value> = serde_json::from_slice(&response.body)
+            .map_err(|_| read_error(format!("status {}", response.status)))?;
         let (mut values, mut missing) = (BTreeMap::new(), Vec::new());
-        for (name, answer) in self.objects.iter().zip(&answers) {
-            match answer.get("value") {
+        for (name, response) in self.objects.iter().zip(&responses) {
+            match response.get("value") {
                 Some(Value::Object(beans)) if name.contains(['*', '?']) => {
-                    beans.iter().for_each(|(name, bean)| self.note(name, bean, &mut values));
+                    beans
+                        .iter()
+                        .for_each(|(name, bean)| self.collect_attributes(name, bean, &mut values));
                 }
-                Some(bean) => self.note(name, bean, &mut values),
+                Some(bean) => self.collect_attributes(name, bean, &mut values),
                 None => missing.push(*name),
             }
         }
         Ok((values, missing))
     }
 
-    fn note(&self, name: &str, bean: &Value, values: &mut BTreeMap<String, String>) {
+    fn collect_attributes(&self, name: &str, bean: &Value, values: &mut BTreeMap<String, String>) {
         for (attribute, value) in bean.as_object().into_iter().flatten() {
-            if self.attributes.is_none_or(|wanted| wanted.split(',').any(|one| one == attribute)) {
+            if self.attributes.is_none_or(|names| names.split(',').any(|it| it == attribute)) {
                 let text = value
                     .as_f64()
                     .filter(|_| value.is_f64())
-                    .map(double)
+                    .map(format_double)
                     .or_else(|| value.as_str().map(str::to_owned));
                 values.insert(
                     format!("{name}:{attribute}"),

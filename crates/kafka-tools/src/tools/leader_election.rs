@@ -11,8 +11,10 @@ use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::java::{hash_order_by, partition_hash};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
-use crate::json_file::{Document, FileError, array, operation, partition, partition_of};
-use crate::missing_topics::hint_missing;
+use crate::json_file::{
+    FileError, JsonFile, admin_operation_exception, array, partition, topic_partition,
+};
+use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
 /// The tool's options.
@@ -44,11 +46,11 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 ];
 
 /// Options that select partitions; exactly one of them is required.
-const CHOICES: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
+const PARTITION_OPTIONS: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    elect(arguments).await.map_err(|exit| exit.caught(|message, _| EarlyExit::stderr(message)))
+    elect(arguments).await.map_err(|exit| exit.catch(|message, _| EarlyExit::stderr(message)))
 }
 
 async fn elect(arguments: &[String]) -> ToolResult<()> {
@@ -58,12 +60,13 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
         "This tool attempts to elect a new leader for a set of topic partitions. The type of \
          elections supported are preferred replicas and unclean replicas.",
     )?;
-    check(&options)?;
-    let (election, name) = election(options.one("election-type")?.unwrap_or_default())?;
-    let partitions = match options.one("path-to-json-file")? {
-        Some(path) => Some(of_file(path)?),
-        None => match (options.one("topic")?, options.number::<i32>("partition")?) {
-            (Some(topic), Some(partition)) => Some(vec![partition_of(topic, partition)?]),
+    check_options(&options)?;
+    let (election, name) =
+        parse_election_type(options.value("election-type")?.unwrap_or_default())?;
+    let partitions = match options.value("path-to-json-file")? {
+        Some(path) => Some(load_partitions(path)?),
+        None => match (options.value("topic")?, options.number::<i32>("partition")?) {
+            (Some(topic), Some(partition)) => Some(vec![topic_partition(topic, partition)?]),
             _ => None,
         },
     };
@@ -72,67 +75,76 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
             "Option --admin.config has been deprecated and will be removed in a future version. Use \
              --command-config instead.",
         );
-        options.one("admin.config")?
+        options.value("admin.config")?
     } else {
-        options.one("command-config")?
+        options.value("command-config")?
     };
-    let properties = Properties::of_file(file)?;
-    let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
+    let properties = Properties::load_optional(file)?;
+    let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
     let outcomes = admin.elect_leaders(election, partitions.as_deref()).await;
-    let mut outcomes = outcomes.map_err(|error| EarlyExit::of_future(error).in_future())?;
-    hash_order_by(&mut outcomes, 16, |(one, _)| partition_hash(&one.topic, one.partition));
-    let (mut done, mut needless, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-    for (one, result) in outcomes {
+    let mut outcomes = outcomes
+        .map_err(|error| EarlyExit::execution_exception(error).wrap_in_execution_exception())?;
+    hash_order_by(&mut outcomes, 16, |(topic_partition, _)| {
+        partition_hash(&topic_partition.topic, topic_partition.partition)
+    });
+    let (mut succeeded, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    for (topic_partition, result) in outcomes {
         match result {
-            Ok(()) => done.push(one.to_string()),
-            Err(why) if why.code == ErrorCode::ElectionNotNeeded => needless.push(one.to_string()),
-            Err(why) => failed.push((one, EarlyExit::from(why))),
+            Ok(()) => succeeded.push(topic_partition.to_string()),
+            Err(rejection) if rejection.code == ErrorCode::ElectionNotNeeded => {
+                not_needed.push(topic_partition.to_string())
+            }
+            Err(rejection) => failed.push((topic_partition, EarlyExit::from(rejection))),
         }
     }
-    if !done.is_empty() {
-        let list = done.join(", ");
+    if !succeeded.is_empty() {
+        let list = succeeded.join(", ");
         print_line(&format!(
             "Successfully completed leader election ({name}) for partitions {list}"
         ));
     }
-    if !needless.is_empty() {
-        let list = needless.join(", ");
+    if !not_needed.is_empty() {
+        let list = not_needed.join(", ");
         print_line(&format!("Valid replica already elected for partitions {list}"));
     }
     if failed.is_empty() {
         return Ok(());
     }
-    hint_missing(admin.client(), failed.iter().map(|(one, _)| one.topic.as_str())).await;
+    hint_missing_topics(
+        admin.client(),
+        failed.iter().map(|(topic_partition, _)| topic_partition.topic.as_str()),
+    )
+    .await;
     let message = format!("{} replica(s) could not be elected", failed.len());
-    for (one, exit) in failed {
-        let full = exit.caught(|_, full| EarlyExit::stderr(full)).text();
+    for (topic_partition, exit) in failed {
+        let full = exit.catch(|_, full| EarlyExit::stderr(full)).into_message();
         print_line(&format!(
-            "Error completing leader election ({name}) for partition: {one}: {full}"
+            "Error completing leader election ({name}) for partition: {topic_partition}: {full}"
         ));
     }
     Err(command_failed(message))
 }
 
-fn check(options: &Options) -> ToolResult<()> {
-    let missing = |names: &[&str]| {
+fn check_options(options: &Options) -> ToolResult<()> {
+    let missing_error = |names: &[&str]| {
         let text = format!("Missing required option(s): {}", names.join(", "));
         Err(command_failed(text))
     };
     let required = ["bootstrap-server", "election-type"];
-    let lacking: Vec<&str> = required.into_iter().filter(|name| !options.has(name)).collect();
-    if !lacking.is_empty() {
-        return missing(&lacking);
+    let absent: Vec<&str> = required.into_iter().filter(|name| !options.has(name)).collect();
+    if !absent.is_empty() {
+        return missing_error(&absent);
     }
     options.exclude("admin.config", &["command-config"]).map_err(EarlyExit::Usage)?;
-    if options.count(&CHOICES) != 1 {
+    if options.count(&PARTITION_OPTIONS) != 1 {
         return Err(command_failed(format!(
             "One and only one of the following options is required: {}",
-            CHOICES.join(", ")
+            PARTITION_OPTIONS.join(", ")
         )));
     }
     match (options.has("topic"), options.has("partition")) {
-        (true, false) => missing(&["partition"]),
+        (true, false) => missing_error(&["partition"]),
         (false, true) => {
             Err(command_failed("Option partition is only allowed if topic is used".to_owned()))
         }
@@ -145,54 +157,59 @@ fn command_failed(message: String) -> EarlyExit {
     EarlyExit::Exception { class, message }
 }
 
-fn election(word: &str) -> ToolResult<(Election, &'static str)> {
-    match word.to_ascii_lowercase().as_str() {
+fn parse_election_type(value: &str) -> ToolResult<(Election, &'static str)> {
+    match value.to_ascii_lowercase().as_str() {
         "preferred" => Ok((Election::Preferred, "PREFERRED")),
         "unclean" => Ok((Election::Unclean, "UNCLEAN")),
         _ => {
-            Err(EarlyExit::from(format!("Cannot parse argument '{word}' of option election-type")))
+            Err(EarlyExit::from(format!("Cannot parse argument '{value}' of option election-type")))
         }
     }
 }
 
-fn of_file(path: &str) -> ToolResult<Vec<TopicPartition>> {
-    let document = Document::load(path).map_err(|unread| match unread {
-        FileError::Io(why) => {
+fn load_partitions(path: &str) -> ToolResult<Vec<TopicPartition>> {
+    let document = JsonFile::load(path).map_err(|file_error| match file_error {
+        FileError::Io(reason) => {
             let class = "java.lang.RuntimeException".to_owned();
-            let kind = if why.is_empty() { "NoSuchFileException" } else { "FileSystemException" };
-            EarlyExit::Exception { class, message: format!("java.nio.file.{kind}: {path}{why}") }
+            let kind =
+                if reason.is_empty() { "NoSuchFileException" } else { "FileSystemException" };
+            EarlyExit::Exception { class, message: format!("java.nio.file.{kind}: {path}{reason}") }
         }
-        FileError::Syntax(why) => operation(format!("Replica election data is empty ({why})")),
+        FileError::Syntax(reason) => {
+            admin_operation_exception(format!("Replica election data is empty ({reason})"))
+        }
     })?;
     let Some(list) = document.value.get("partitions") else {
-        return Err(operation("Replica election data is missing \"partitions\" field"));
+        return Err(admin_operation_exception(
+            "Replica election data is missing \"partitions\" field",
+        ));
     };
-    partitions(&document, list).map_err(|exit| match exit {
+    unique_partitions(&document, list).map_err(|exit| match exit {
         // Kafka's tool wraps an error in the partition list in two exceptions.
         EarlyExit::Exception { class, message } if class.ends_with("JsonMappingException") => {
-            let class_of_wrap = "java.lang.RuntimeException".to_owned();
-            let message = format!("{class_of_wrap}: {class}: {message}");
-            EarlyExit::Exception { class: class_of_wrap, message }
+            let wrapper_class = "java.lang.RuntimeException".to_owned();
+            let message = format!("{wrapper_class}: {class}: {message}");
+            EarlyExit::Exception { class: wrapper_class, message }
         }
         other => other,
     })
 }
 
-fn partitions(document: &Document, list: &Value) -> ToolResult<Vec<TopicPartition>> {
-    let mut partitions = BTreeSet::new();
-    let mut twice = BTreeSet::new();
-    for (element, one) in array(list)?.iter().enumerate() {
-        let one = partition(one).map_err(|exit| document.at(element, exit))?;
-        if !partitions.insert(one.clone()) {
-            twice.insert(one.to_string());
+fn unique_partitions(document: &JsonFile, list: &Value) -> ToolResult<Vec<TopicPartition>> {
+    let mut unique_partitions = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
+    for (element, entry) in array(list)?.iter().enumerate() {
+        let entry = partition(entry).map_err(|exit| document.with_location(element, exit))?;
+        if !unique_partitions.insert(entry.clone()) {
+            duplicates.insert(entry.to_string());
         }
     }
-    if !twice.is_empty() {
-        let twice: Vec<String> = twice.into_iter().collect();
-        let twice = twice.join(", ");
-        return Err(operation(format!(
-            "Replica election data contains duplicate partitions: [{twice}]"
+    if !duplicates.is_empty() {
+        let duplicates: Vec<String> = duplicates.into_iter().collect();
+        let duplicates = duplicates.join(", ");
+        return Err(admin_operation_exception(format!(
+            "Replica election data contains duplicate partitions: [{duplicates}]"
         )));
     }
-    Ok(partitions.into_iter().collect())
+    Ok(unique_partitions.into_iter().collect())
 }

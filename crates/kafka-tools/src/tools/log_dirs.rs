@@ -7,7 +7,7 @@ use ottla_types::NodeId;
 use serde_json::{Value, json};
 
 use crate::connect::{Properties, admin};
-use crate::early_exit::{EarlyExit, ToolResult, class_of};
+use crate::early_exit::{EarlyExit, ToolResult, exception_class};
 use crate::help_or_version;
 use crate::java::{hash_order, hash_order_by, partition_hash};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
@@ -37,41 +37,44 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     help_or_version(&options, ABOUT)?;
     options.require(&["bootstrap-server", "describe"]).map_err(EarlyExit::Usage)?;
-    let properties = Properties::of_file(options.one("command-config")?)?;
-    let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
+    let properties = Properties::load_optional(options.value("command-config")?)?;
+    let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin(bootstrap, &properties, "log-dirs-tool")?;
-    let topics = words(options.one("topic-list")?);
-    let described = admin.describe_cluster().await?;
-    let live = described.brokers.iter().filter(|node| !node.fenced).map(|node| node.id.to_wire());
-    let live = int_order(live.collect());
-    let asked = brokers(&words(options.one("broker-list")?))?;
-    let missing: Vec<i32> = asked.iter().copied().filter(|id| !live.contains(id)).collect();
+    let topics = split_list(options.value("topic-list")?);
+    let cluster = admin.describe_cluster().await?;
+    let live = cluster.brokers.iter().filter(|node| !node.fenced).map(|node| node.id.to_wire());
+    let live = int_hash_order(live.collect());
+    let requested = parse_broker_ids(&split_list(options.value("broker-list")?))?;
+    let missing: Vec<i32> = requested.iter().copied().filter(|id| !live.contains(id)).collect();
     if !missing.is_empty() {
         return Err(EarlyExit::stderr(format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent \
              brokers: {}",
-            comma(&missing),
-            comma(&live)
+            comma_separated(&missing),
+            comma_separated(&live)
         )));
     }
-    let chosen = if asked.is_empty() { live } else { asked };
+    let selected = if requested.is_empty() { live } else { requested };
     print_line("Querying brokers for log directories information");
     let mut brokers = Vec::new();
-    for id in &chosen {
+    for id in &selected {
         let Some(node) = NodeId::from_wire(*id) else { continue };
         let mut directories = admin.describe_log_dirs(node).await?;
-        let room = directories.len();
-        hash_order(&mut directories, room, |directory| &directory.path);
+        let capacity = directories.len();
+        hash_order(&mut directories, capacity, |directory| &directory.path);
         let directories: Vec<Value> =
-            directories.into_iter().map(|directory| shown(directory, &topics)).collect();
+            directories.into_iter().map(|directory| to_json(directory, &topics)).collect();
         brokers.push(json!({"broker": id, "logDirs": directories}));
     }
-    print_line(&format!("Received log directory information from brokers {}", comma(&chosen)));
+    print_line(&format!(
+        "Received log directory information from brokers {}",
+        comma_separated(&selected)
+    ));
     print_line(&json!({"brokers": brokers, "version": 1}).to_string());
     Ok(())
 }
 
-fn shown(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
+fn to_json(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
     let order = |replica: &LogDirReplica| partition_hash(&replica.topic, replica.partition);
     // Sort twice to match Kafka's tool, which puts the replicas into a hash map twice: first all of them, then only the
     // requested ones.
@@ -79,7 +82,7 @@ fn shown(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
     hash_order_by(replicas, 16, order);
     replicas.retain(|replica| topics.is_empty() || topics.contains(&replica.topic));
     hash_order_by(replicas, 16, order);
-    let shown = |replica: &LogDirReplica| {
+    let to_json = |replica: &LogDirReplica| {
         json!({
             "partition": format!("{}-{}", replica.topic, replica.partition),
             "size": replica.size_bytes,
@@ -87,37 +90,37 @@ fn shown(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
             "isFuture": replica.is_future,
         })
     };
-    let replicas: Vec<Value> = replicas.iter().map(shown).collect();
-    let error = directory.error.map(|refusal| class_of(refusal.code));
+    let replicas: Vec<Value> = replicas.iter().map(to_json).collect();
+    let error = directory.error.map(|rejection| exception_class(rejection.code));
     json!({"partitions": replicas, "error": error, "logDir": directory.path})
 }
 
-fn words(list: Option<&str>) -> BTreeSet<String> {
+fn split_list(list: Option<&str>) -> BTreeSet<String> {
     let parts = list.unwrap_or_default().split(',').filter(|part| !part.is_empty());
     parts.map(str::to_owned).collect()
 }
 
-fn brokers(words: &BTreeSet<String>) -> ToolResult<Vec<i32>> {
-    let number = |word: &String| {
-        word.parse().map_err(|_| EarlyExit::Exception {
+fn parse_broker_ids(items: &BTreeSet<String>) -> ToolResult<Vec<i32>> {
+    let number = |item: &String| {
+        item.parse().map_err(|_| EarlyExit::Exception {
             class: "java.lang.NumberFormatException".to_owned(),
-            message: format!("For input string: \"{word}\""),
+            message: format!("For input string: \"{item}\""),
         })
     };
-    let numbers: BTreeSet<i32> = words.iter().map(number).collect::<ToolResult<_>>()?;
-    Ok(int_order(numbers))
+    let numbers: BTreeSet<i32> = items.iter().map(number).collect::<ToolResult<_>>()?;
+    Ok(int_hash_order(numbers))
 }
 
 /// Sorts the numbers into `HashSet<Integer>` order.
-fn int_order(numbers: BTreeSet<i32>) -> Vec<i32> {
+fn int_hash_order(numbers: BTreeSet<i32>) -> Vec<i32> {
     let mut numbers: Vec<i32> = numbers.into_iter().collect();
     hash_order_by(&mut numbers, 16, |number| number.cast_unsigned());
     numbers
 }
 
-fn comma(numbers: &[i32]) -> String {
-    let words: Vec<String> = numbers.iter().map(i32::to_string).collect();
-    words.join(",")
+fn comma_separated(numbers: &[i32]) -> String {
+    let items: Vec<String> = numbers.iter().map(i32::to_string).collect();
+    items.join(",")
 }
 
 #[cfg(test)]
@@ -125,9 +128,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_read_as_java_reads_them() {
-        let numbers = |text: &str| brokers(&words(Some(text)));
-        assert_eq!(comma(&numbers("2,1,,17").unwrap()), "1,17,2");
+    fn broker_list_parses_and_orders_as_in_java() {
+        let numbers = |text: &str| parse_broker_ids(&split_list(Some(text)));
+        assert_eq!(comma_separated(&numbers("2,1,,17").unwrap()), "1,17,2");
         assert!(numbers("").unwrap().is_empty());
         let Err(EarlyExit::Exception { message, .. }) = numbers("1,x") else {
             panic!("expected an exception for a non-numeric id")

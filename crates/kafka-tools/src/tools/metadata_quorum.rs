@@ -2,23 +2,27 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ottla_cli_support::ControllerFile;
 use ottla_client::{Admin, QuorumDescription, QuorumReplica};
-use ottla_console::ControllerFile;
 use ottla_types::{NodeId, Offset, Timestamp, Uuid};
 
-use crate::argparse4j::{Argument, Grammar, Level, Words, flag, number, required, text};
-use crate::connect::{Properties, admin, described};
+use crate::argparse4j::{Argument, CommandSpec, Grammar, ParsedArgs, flag, number, required, text};
+use crate::connect::{Properties, admin, describe_cluster};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::{print_line, print_tabbed};
 
 const DRY_RUN: Argument = flag(&["--dry-run"], "Show what would be done without doing it.");
 
-const fn command(name: &'static str, about: &'static str, arguments: &'static [Argument]) -> Level {
-    Level { name, about, arguments, exclusive: &[], one_required: false }
+const fn command(
+    name: &'static str,
+    about: &'static str,
+    arguments: &'static [Argument],
+) -> CommandSpec {
+    CommandSpec { name, about, arguments, exclusive: &[], one_required: false }
 }
 
 const GRAMMAR: Grammar = Grammar {
-    tool: Level {
+    tool: CommandSpec {
         name: "kafka-metadata-quorum",
         about: "This tool describes kraft metadata quorum status.",
         arguments: &[
@@ -61,26 +65,26 @@ const GRAMMAR: Grammar = Grammar {
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let words = GRAMMAR.parse(arguments).map_err(|refused| GRAMMAR.exit(refused))?;
-    let file = words.one("command-config");
+    let args = GRAMMAR.parse(arguments).map_err(|error| GRAMMAR.exit(error))?;
+    let file = args.value("command-config");
     if let Some(path) = file.filter(|path| !std::path::Path::new(path).exists()) {
         return Err(EarlyExit::stderr(format!("Properties file {path} does not exists!")));
     }
-    let properties = Properties::of_file(file)?;
-    let controllers = words.has("bootstrap-controller");
-    let bootstrap = words.one("bootstrap-server").or_else(|| words.one("bootstrap-controller"));
+    let properties = Properties::load_optional(file)?;
+    let controllers = args.has("bootstrap-controller");
+    let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
     let admin = admin(bootstrap.unwrap_or_default(), &properties, "adminclient-1")?;
-    match words.command {
-        "describe" => match (words.has("status"), words.has("replication")) {
+    match args.command {
+        "describe" => match (args.has("status"), args.has("replication")) {
             (true, true) => Err(EarlyExit::stderr(
                 "Only one of --status or --replication should be specified with describe \
                  sub-command",
             )),
-            (_, true) => replication(&admin, controllers, words.has("human-readable")).await,
-            (true, _) if words.has("human-readable") => Err(EarlyExit::stderr(
+            (_, true) => print_replication(&admin, controllers, args.has("human-readable")).await,
+            (true, _) if args.has("human-readable") => Err(EarlyExit::stderr(
                 "The option --human-readable is only supported along with --replication",
             )),
-            (true, _) => status(&admin, controllers).await,
+            (true, _) => print_status(&admin, controllers).await,
             _ => Err(EarlyExit::stderr(
                 "One of --status or --replication must be specified with describe sub-command",
             )),
@@ -92,37 +96,42 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
                      using add-controller.",
                 ));
             }
-            add(&admin, controllers, &properties, words.has("dry-run")).await
+            add_controller(&admin, controllers, &properties, args.has("dry-run")).await
         }
-        _ => remove(&admin, controllers, &words).await,
+        _ => remove_controller(&admin, controllers, &args).await,
     }
 }
 
 /// Describes the quorum. Like Kafka's client, it describes the cluster first.
-async fn asked(admin: &Admin, controllers: bool) -> ToolResult<(String, QuorumDescription)> {
-    let cluster = described(admin, controllers).await.map_err(EarlyExit::in_future)?;
-    let quorum = admin.describe_quorum().await.map_err(EarlyExit::of_future)?;
+async fn describe_quorum(
+    admin: &Admin,
+    controllers: bool,
+) -> ToolResult<(String, QuorumDescription)> {
+    let cluster = describe_cluster(admin, controllers)
+        .await
+        .map_err(EarlyExit::wrap_in_execution_exception)?;
+    let quorum = admin.describe_quorum().await.map_err(EarlyExit::execution_exception)?;
     Ok((cluster.id, quorum))
 }
 
-fn leader(quorum: &QuorumDescription) -> ToolResult<&QuorumReplica> {
-    let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
-    leader.ok_or_else(|| EarlyExit::Exception {
+fn quorum_leader(quorum: &QuorumDescription) -> ToolResult<&QuorumReplica> {
+    let quorum_leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
+    quorum_leader.ok_or_else(|| EarlyExit::Exception {
         class: "java.util.NoSuchElementException".to_owned(),
         message: "No value present".to_owned(),
     })
 }
 
-fn end(replica: &QuorumReplica) -> i64 {
+fn log_end_offset(replica: &QuorumReplica) -> i64 {
     Offset::option_to_wire(replica.log_end)
 }
 
-async fn status(admin: &Admin, controllers: bool) -> ToolResult<()> {
-    let (cluster, quorum) = asked(admin, controllers).await?;
-    let leader = leader(&quorum)?;
-    let slowest = quorum.voters.iter().min_by_key(|voter| end(voter)).unwrap_or(leader);
+async fn print_status(admin: &Admin, controllers: bool) -> ToolResult<()> {
+    let (cluster, quorum) = describe_quorum(admin, controllers).await?;
+    let leader = quorum_leader(&quorum)?;
+    let slowest = quorum.voters.iter().min_by_key(|voter| log_end_offset(voter)).unwrap_or(leader);
     let caught_up = leader.last_caught_up.zip(slowest.last_caught_up);
-    let behind = match caught_up {
+    let max_lag_ms = match caught_up {
         _ if leader.id == slowest.id => 0,
         Some((leader, slowest)) => leader.0 - slowest.0,
         None => -1,
@@ -134,57 +143,62 @@ async fn status(admin: &Admin, controllers: bool) -> ToolResult<()> {
          LeaderEpoch:            {epoch}\n\
          HighWatermark:          {}\n\
          MaxFollowerLag:         {}\n\
-         MaxFollowerLagTimeMs:   {behind}\n\
+         MaxFollowerLagTimeMs:   {max_lag_ms}\n\
          CurrentVoters:          {}\n\
          CurrentObservers:       {}",
         leader.id,
         Offset::option_to_wire(quorum.high_watermark),
-        end(leader) - end(slowest),
-        nodes(&quorum, &quorum.voters),
-        nodes(&quorum, &quorum.observers),
+        log_end_offset(leader) - log_end_offset(slowest),
+        format_nodes(&quorum, &quorum.voters),
+        format_nodes(&quorum, &quorum.observers),
     ));
     Ok(())
 }
 
-fn nodes(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
+fn format_nodes(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
     let node = |replica: &QuorumReplica| {
         let mut text = format!("{{\"id\": {}", replica.id);
         if !replica.directory.is_zero() {
             text += &format!(", \"directoryId\": \"{}\"", replica.directory);
         }
-        let own = quorum.endpoints.iter().filter(|(id, ..)| *id == replica.id);
-        let own = own.map(|(_, listener, address)| format!("\"{listener}://{address}\""));
-        let own = own.collect::<Vec<_>>().join(", ");
-        if !own.is_empty() {
-            text += &format!(", \"endpoints\": [{own}]");
+        let endpoints = quorum.endpoints.iter().filter(|(id, ..)| *id == replica.id);
+        let endpoints =
+            endpoints.map(|(_, listener, address)| format!("\"{listener}://{address}\""));
+        let endpoints = endpoints.collect::<Vec<_>>().join(", ");
+        if !endpoints.is_empty() {
+            text += &format!(", \"endpoints\": [{endpoints}]");
         }
         text + "}"
     };
     format!("[{}]", replicas.iter().map(node).collect::<Vec<_>>().join(", "))
 }
 
-async fn replication(admin: &Admin, controllers: bool, human: bool) -> ToolResult<()> {
-    let (_, quorum) = asked(admin, controllers).await?;
-    let leader = leader(&quorum)?;
+async fn print_replication(
+    admin: &Admin,
+    controllers: bool,
+    human_readable: bool,
+) -> ToolResult<()> {
+    let (_, quorum) = describe_quorum(admin, controllers).await?;
+    let leader = quorum_leader(&quorum)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
     let time = |time: Option<Timestamp>| match time {
         None => "-1".to_owned(),
-        Some(Timestamp(time)) if human => format!("{} ms ago", (now - time).max(0)),
+        Some(Timestamp(time)) if human_readable => format!("{} ms ago", (now - time).max(0)),
         Some(Timestamp(time)) => time.to_string(),
     };
     let row = |replica: &QuorumReplica, status: &str| {
         [
             replica.id.to_string(),
             replica.directory.to_string(),
-            end(replica).to_string(),
-            (end(leader) - end(replica)).to_string(),
+            log_end_offset(replica).to_string(),
+            (log_end_offset(leader) - log_end_offset(replica)).to_string(),
             time(replica.last_fetch),
             time(replica.last_caught_up),
             status.to_owned(),
         ]
     };
-    let heads = [
+    let header = [
         "NodeId",
         "DirectoryId",
         "LogEndOffset",
@@ -197,27 +211,29 @@ async fn replication(admin: &Admin, controllers: bool, human: bool) -> ToolResul
     let followers = quorum.voters.iter().filter(|voter| voter.id != leader.id);
     rows.extend(followers.map(|voter| row(voter, "Follower")));
     rows.extend(quorum.observers.iter().map(|observer| row(observer, "Observer")));
-    print_tabbed(heads, rows);
+    print_tabbed(header, rows);
     Ok(())
 }
 
-async fn add(
+async fn add_controller(
     admin: &Admin,
     controllers: bool,
     properties: &Properties,
-    dry: bool,
+    dry_run: bool,
 ) -> ToolResult<()> {
-    let file = ControllerFile::of(&|key| properties.get(key).map(str::to_owned));
+    let file = ControllerFile::from_settings(&|key| properties.get(key).map(str::to_owned));
     let file = file.map_err(EarlyExit::stderr)?;
-    if !dry {
-        described(admin, controllers).await.map_err(EarlyExit::in_future)?;
+    if !dry_run {
+        describe_cluster(admin, controllers)
+            .await
+            .map_err(EarlyExit::wrap_in_execution_exception)?;
         let added = admin.add_voter(file.id, file.directory, &file.endpoints).await;
-        added.map_err(EarlyExit::of_future)?;
+        added.map_err(EarlyExit::execution_exception)?;
     }
-    let done = if dry { "DRY RUN of adding" } else { "Added" };
+    let action = if dry_run { "DRY RUN of adding" } else { "Added" };
     let endpoints = file.endpoints.iter().map(|(name, address)| format!("{name}://{address}"));
     print_line(&format!(
-        "{done} controller {} with directory id {} and endpoints: {}",
+        "{action} controller {} with directory id {} and endpoints: {}",
         file.id,
         file.directory,
         endpoints.collect::<Vec<_>>().join(", ")
@@ -226,15 +242,15 @@ async fn add(
 }
 
 /// `Uuid.fromString`.
-fn uuid(text: &str) -> Result<Uuid, String> {
+fn parse_uuid(text: &str) -> Result<Uuid, String> {
     if let Some(start) = text.get(..24).filter(|_| text.len() > 24) {
         return Err(format!(
             "Input string with prefix `{start}` is too long to be decoded as a base64 UUID"
         ));
     }
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || "-_=".contains(c);
-    if let Some(odd) = text.chars().find(|c| !is_base64(*c)) {
-        return Err(format!("Illegal base64 character {:x}", u32::from(odd)));
+    if let Some(illegal) = text.chars().find(|c| !is_base64(*c)) {
+        return Err(format!("Illegal base64 character {:x}", u32::from(illegal)));
     }
     text.parse().map_err(|_| {
         let bytes = text.trim_end_matches('=').len() * 6 / 8;
@@ -245,22 +261,24 @@ fn uuid(text: &str) -> Result<Uuid, String> {
     })
 }
 
-async fn remove(admin: &Admin, controllers: bool, words: &Words) -> ToolResult<()> {
-    let raw = words.number("controller-id").unwrap_or_default();
-    let id = NodeId::from_wire(raw);
+async fn remove_controller(admin: &Admin, controllers: bool, args: &ParsedArgs) -> ToolResult<()> {
+    let raw_id = args.number("controller-id").unwrap_or_default();
+    let id = NodeId::from_wire(raw_id);
     let id =
-        id.ok_or_else(|| EarlyExit::stderr(format!("Invalid negative --controller-id: {raw}")))?;
-    let text = words.one("controller-directory-id").unwrap_or_default();
-    let directory = uuid(text).map_err(|why| {
-        EarlyExit::stderr(format!("Failed to parse --controller-directory-id: {why}"))
+        id.ok_or_else(|| EarlyExit::stderr(format!("Invalid negative --controller-id: {raw_id}")))?;
+    let text = args.value("controller-directory-id").unwrap_or_default();
+    let directory = parse_uuid(text).map_err(|reason| {
+        EarlyExit::stderr(format!("Failed to parse --controller-directory-id: {reason}"))
     })?;
-    let dry = words.has("dry-run");
-    if !dry {
-        described(admin, controllers).await.map_err(EarlyExit::in_future)?;
-        admin.remove_voter(id, directory).await.map_err(EarlyExit::of_future)?;
+    let dry_run = args.has("dry-run");
+    if !dry_run {
+        describe_cluster(admin, controllers)
+            .await
+            .map_err(EarlyExit::wrap_in_execution_exception)?;
+        admin.remove_voter(id, directory).await.map_err(EarlyExit::execution_exception)?;
     }
     // The trailing space gives two spaces in the output, as in Kafka's tool.
-    let done = if dry { "DRY RUN of removing " } else { "Removed " };
-    print_line(&format!("{done} KRaft controller {id} with directory id {directory}"));
+    let action = if dry_run { "DRY RUN of removing " } else { "Removed " };
+    print_line(&format!("{action} KRaft controller {id} with directory id {directory}"));
     Ok(())
 }

@@ -23,22 +23,22 @@ Without a command, commands are read from stdin. Paths may have *, ? and {a,b}.
 
 /// Runs the tool.
 pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
-    let (mut words, mut path, mut command) =
+    let (mut args, mut path, mut command) =
         (arguments.iter().map(String::as_str), None, Vec::new());
-    while let Some(word) = words.next() {
-        match word {
+    while let Some(arg) = args.next() {
+        match arg {
             "-h" | "--help" => return Err(EarlyExit::success(format!("{USAGE}\n\n{HELP}"))),
-            "-s" | "--snapshot" => path = words.next(),
-            _ if word.starts_with("--snapshot=") => path = word.strip_prefix("--snapshot="),
-            _ => command.push(word),
+            "-s" | "--snapshot" => path = args.next(),
+            _ if arg.starts_with("--snapshot=") => path = arg.strip_prefix("--snapshot="),
+            _ => command.push(arg),
         }
     }
     let missing =
         format!("{USAGE}\nkafka-metadata-shell: error: argument --snapshot/-s is required");
     let path = path.ok_or_else(|| EarlyExit::stderr(missing))?;
-    let read = ottla_console::MetadataFiles::read(Path::new(path), None);
-    let root = tree::root(&read.map_err(|error| EarlyExit::stderr(format!("Error: {error}")))?);
-    let mut shell = Shell { root: &root, here: Vec::new() };
+    let files = ottla_cli_support::MetadataFiles::read(Path::new(path), None);
+    let root = tree::root(&files.map_err(|error| EarlyExit::stderr(format!("Error: {error}")))?);
+    let mut shell = Shell { root: &root, cwd: Vec::new() };
     if !command.is_empty() {
         shell.execute(&command);
         return Ok(());
@@ -52,45 +52,45 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["exit"] => return Ok(()),
             ["history", ..] => print_line(&history.join("\n")),
-            ref words => shell.execute(words),
+            ref args => shell.execute(args),
         }
         history.push(format!("{:>4}  {line}", history.len()));
     }
 }
 
 /// The names and nodes on the path from the root (exclusive) to a node.
-type Trail<'a> = Vec<(&'a str, &'a Node)>;
+type NodePath<'a> = Vec<(&'a str, &'a Node)>;
 
 struct Shell<'a> {
     root: &'a Node,
-    here: Trail<'a>,
+    cwd: NodePath<'a>,
 }
 
 impl<'a> Shell<'a> {
-    fn execute(&mut self, words: &[&str]) {
-        let Some((&command, paths)) = words.split_first() else { return };
-        let or_here = if paths.is_empty() { &["."] } else { paths };
+    fn execute(&mut self, args: &[&str]) {
+        let Some((&command, paths)) = args.split_first() else { return };
+        let paths_or_cwd = if paths.is_empty() { &["."] } else { paths };
         match command {
             "pwd" => print_line(&format!(
                 "/{}",
-                self.here.iter().map(|step| step.0).collect::<Vec<_>>().join("/")
+                self.cwd.iter().map(|component| component.0).collect::<Vec<_>>().join("/")
             )),
             "help" | "man" => print_line(HELP),
-            "ls" => self.list(or_here),
+            "ls" => self.list(paths_or_cwd),
             "cd" => {
                 let path = paths.first().unwrap_or(&"/");
-                match self.find(command, path).pop() {
-                    Some(trail) if matches!(self.end(&trail).1, Node::Directory(_)) => {
-                        self.here = trail
+                match self.resolve(command, path).pop() {
+                    Some(node_path) if matches!(self.target(&node_path).1, Node::Directory(_)) => {
+                        self.cwd = node_path
                     }
                     Some(_) => print_line(&format!("cd: {path}: not a directory.")),
                     None => {}
                 }
             }
             "cat" | "tree" | "find" => {
-                for path in or_here {
-                    for trail in self.find(command, path) {
-                        match (command, self.end(&trail).1) {
+                for path in paths_or_cwd {
+                    for node_path in self.resolve(command, path) {
+                        match (command, self.target(&node_path).1) {
                             ("find", node) => print_paths(path, node),
                             ("cat", Node::Directory(_)) => {
                                 print_line(&format!("cat: {path}: Is a directory"))
@@ -107,26 +107,26 @@ impl<'a> Shell<'a> {
     fn list(&self, paths: &[&str]) {
         let found: Vec<_> = paths
             .iter()
-            .flat_map(|path| self.find("ls", path))
-            .map(|trail| self.end(&trail))
+            .flat_map(|path| self.resolve("ls", path))
+            .map(|node_path| self.target(&node_path))
             .collect();
         let files = found.iter().filter(|(_, node)| matches!(node, Node::File(_)));
         let mut blocks = vec![files.map(|(name, _)| format!("{name}\n")).collect::<String>()];
         for (name, node) in found.iter().filter(|(_, node)| node.children().next().is_some()) {
-            let head = if found.len() == 1 { String::new() } else { format!("{name}:\n") };
-            blocks.push(node.children().fold(head, |block, (name, _)| block + name + "\n"));
+            let header = if found.len() == 1 { String::new() } else { format!("{name}:\n") };
+            blocks.push(node.children().fold(header, |block, (name, _)| block + name + "\n"));
         }
         blocks.retain(|block| !block.is_empty());
         print_bytes(blocks.join("\n").as_bytes());
     }
 
-    fn end(&self, trail: &Trail<'a>) -> (&'a str, &'a Node) {
-        trail.last().copied().unwrap_or(("/", self.root))
+    fn target(&self, node_path: &NodePath<'a>) -> (&'a str, &'a Node) {
+        node_path.last().copied().unwrap_or(("/", self.root))
     }
 
     /// Resolves a path with globs to all matching nodes; prints an error if there are none.
-    fn find(&self, command: &str, path: &str) -> Vec<Trail<'a>> {
-        let mut start = if path.starts_with('/') { Vec::new() } else { self.here.clone() };
+    fn resolve(&self, command: &str, path: &str) -> Vec<NodePath<'a>> {
+        let mut start = if path.starts_with('/') { Vec::new() } else { self.cwd.clone() };
         // As in Kafka, `..` cancels the preceding path component, whatever that component matches.
         let mut parts = Vec::new();
         for part in path.split('/').filter(|part| !["", "."].contains(part)) {
@@ -138,14 +138,18 @@ impl<'a> Shell<'a> {
         }
         let mut found = vec![start];
         for part in parts {
-            let pattern = glob(part);
-            let fits = |(name, _): &(&str, _)| {
+            let pattern = glob_to_regex(part);
+            let is_match = |(name, _): &(&str, _)| {
                 *name == part || pattern.as_ref().is_some_and(|it| it.is_match(name))
             };
-            let below = found.iter().flat_map(|trail| {
-                self.end(trail).1.children().filter(fits).map(|step| [&trail[..], &[step]].concat())
+            let children = found.iter().flat_map(|node_path| {
+                self.target(node_path)
+                    .1
+                    .children()
+                    .filter(is_match)
+                    .map(|component| [&node_path[..], &[component]].concat())
             });
-            found = below.collect();
+            found = children.collect();
         }
         if found.is_empty() {
             let text = match command {
@@ -159,7 +163,7 @@ impl<'a> Shell<'a> {
     }
 }
 
-fn glob(pattern: &str) -> Option<Regex> {
+fn glob_to_regex(pattern: &str) -> Option<Regex> {
     let parts = pattern.chars().map(|letter| match letter {
         '*' => ".*".to_owned(),
         '?' => ".".to_owned(),
@@ -173,8 +177,8 @@ fn glob(pattern: &str) -> Option<Regex> {
 
 fn print_paths(path: &str, node: &Node) {
     print_line(path);
-    let above = if path == "/" { "" } else { path };
-    node.children().for_each(|(name, child)| print_paths(&format!("{above}/{name}"), child));
+    let parent = if path == "/" { "" } else { path };
+    node.children().for_each(|(name, child)| print_paths(&format!("{parent}/{name}"), child));
 }
 
 fn print_tree(indent: &str, node: &Node) {

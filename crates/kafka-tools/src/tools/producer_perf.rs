@@ -13,15 +13,17 @@ use ottla_record::NewRecord;
 use ottla_types::Timestamp;
 use parking_lot::Mutex;
 
-use crate::argparse4j::{Argument, Grammar, Level, Value, Words, flag, number, required, text};
+use crate::argparse4j::{
+    Argument, CommandSpec, Grammar, ParsedArgs, ValueType, flag, number, required, text,
+};
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::{print_line, print_metrics};
-use report::{Report, Sent};
-use source::Source;
+use report::{PerfReport, SendInfo};
+use source::RecordSource;
 
 const GRAMMAR: Grammar = Grammar {
-    tool: Level {
+    tool: CommandSpec {
         name: "kafka-producer-perf-test",
         about: "Sends records, and prints throughput and latency.",
         arguments: &[
@@ -43,11 +45,11 @@ const GRAMMAR: Grammar = Grammar {
             ),
             text(&["--random-seed"], "seed for random keys and values; 0 by default"),
             Argument {
-                value: Value::Texts,
+                value: ValueType::Texts,
                 ..text(&["--command-property"], "producer configs, as key=value ...")
             },
             Argument {
-                value: Value::Texts,
+                value: ValueType::Texts,
                 ..text(&["--producer-props"], "(deprecated) use --command-property")
             },
             text(&["--command-config"], "properties file with producer configs"),
@@ -73,69 +75,72 @@ const GRAMMAR: Grammar = Grammar {
     commands: &[],
 };
 
-struct Setup {
+struct PerfSettings {
     topic: String,
     records: u64,
     warmup: u64,
     throughput: f64,
     /// The duration of each transaction; `None` without transactions.
-    transaction: Option<u64>,
+    transaction_ms: Option<u64>,
 }
 
-fn refused(message: impl Into<String>) -> EarlyExit {
-    GRAMMAR.exit(GRAMMAR.refuse(message.into()))
+fn usage_error(message: impl Into<String>) -> EarlyExit {
+    GRAMMAR.exit(GRAMMAR.usage_error(message.into()))
 }
 
-fn parsed<T: FromStr>(words: &Words, name: &str, class: &str) -> ToolResult<Option<T>> {
-    let wrong = |text| {
-        refused(format!(
+fn parse_argument<T: FromStr>(args: &ParsedArgs, name: &str, class: &str) -> ToolResult<Option<T>> {
+    let conversion_error = |text| {
+        usage_error(format!(
             "argument --{name}: could not convert '{text}' to {class} (For input string: \"{text}\")"
         ))
     };
-    words.one(name).map(|text| text.parse().map_err(|_| wrong(text))).transpose()
+    args.value(name).map(|text| text.parse().map_err(|_| conversion_error(text))).transpose()
 }
 
-fn positive(words: &Words, name: &str) -> ToolResult<Option<u64>> {
-    match parsed::<i64>(words, name, "Long")? {
-        Some(..=0) => Err(refused(format!("--{name} should be greater than zero."))),
+fn positive_argument(args: &ParsedArgs, name: &str) -> ToolResult<Option<u64>> {
+    match parse_argument::<i64>(args, name, "Long")? {
+        Some(..=0) => Err(usage_error(format!("--{name} should be greater than zero."))),
         value => Ok(value.map(i64::unsigned_abs)),
     }
 }
 
 pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
     arguments.extend(arguments.is_empty().then(|| "--help".to_owned()));
-    let words = GRAMMAR.parse(&arguments).map_err(|refused| GRAMMAR.exit(refused))?;
-    let mut setup = Setup {
-        topic: words.one("topic").unwrap_or_default().to_owned(),
-        records: positive(&words, "num-records")?.unwrap_or_default(),
-        warmup: parsed::<i64>(&words, "warmup-records", "Long")?
+    let args = GRAMMAR.parse(&arguments).map_err(|error| GRAMMAR.exit(error))?;
+    let mut setup = PerfSettings {
+        topic: args.value("topic").unwrap_or_default().to_owned(),
+        records: positive_argument(&args, "num-records")?.unwrap_or_default(),
+        warmup: parse_argument::<i64>(&args, "warmup-records", "Long")?
             .unwrap_or_default()
             .max(0)
             .unsigned_abs(),
-        throughput: parsed(&words, "throughput", "Double")?.unwrap_or_default(),
-        transaction: positive(&words, "transaction-duration-ms")?,
+        throughput: parse_argument(&args, "throughput", "Double")?.unwrap_or_default(),
+        transaction_ms: positive_argument(&args, "transaction-duration-ms")?,
     };
     if setup.records <= setup.warmup {
-        return Err(refused(
+        return Err(usage_error(
             "The value for --warmup-records must be strictly fewer than the number of records in the test, --num-records.",
         ));
     }
     if setup.throughput == 0.0 {
-        return Err(refused("--throughput 0 would never send a record; -1 sets no limit."));
+        return Err(usage_error("--throughput 0 would never send a record; -1 sets no limit."));
     }
-    let (interval, mut source) =
-        (positive(&words, "reporting-interval")?.unwrap_or(5000), Source::new(&words)?);
-    let (client, mut settings) = client_and_settings(&properties(&words)?, "perf-producer-client")?;
+    let (interval, mut source) = (
+        positive_argument(&args, "reporting-interval")?.unwrap_or(5000),
+        RecordSource::new(&args)?,
+    );
+    let (client, mut settings) =
+        client_and_settings(&producer_properties(&args)?, "perf-producer-client")?;
     let id = &mut settings.producer.transactional_id;
-    if id.is_some() || setup.transaction.is_some() {
-        id.get_or_insert(format!("performance-producer-{}", ottla_console::random_uuid()?));
-        setup.transaction.get_or_insert(3000);
+    if id.is_some() || setup.transaction_ms.is_some() {
+        id.get_or_insert(format!("performance-producer-{}", ottla_cli_support::random_uuid()?));
+        setup.transaction_ms.get_or_insert(3000);
     }
-    let report = Arc::new(Mutex::new(Report::new(interval)));
-    let entered = Arc::clone(&report);
+    let report = Arc::new(Mutex::new(PerfReport::new(interval)));
+    let shared_report = Arc::clone(&report);
     let mut producer =
         Producer::with_receipts(client.clone(), settings.producer.clone(), move |it| {
-            entered.lock().enter(it)
+            shared_report.lock().record_receipt(it)
         });
     producer.prepare(&setup.topic).await?;
     if 0 < setup.warmup {
@@ -144,22 +149,22 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
             setup.warmup
         ));
     }
-    let begun = report.lock().begin();
-    send(&setup, &mut source, &mut producer, begun).await?;
+    let started = report.lock().start();
+    send_records(&setup, &mut source, &mut producer, started).await?;
     if settings.producer.acks == Acks::None {
-        ottla_console::wait_until_sent(&client, &setup.topic).await;
+        ottla_cli_support::wait_until_sent(&client, &setup.topic).await;
     }
     report.lock().print_totals();
     let stats = producer.stats();
-    if words.has("print-metrics") {
-        let all = [
+    if args.has("print-metrics") {
+        let metrics = [
             ("batch-split-total", stats.splits),
             ("outgoing-byte-total", stats.bytes),
             ("record-error-total", stats.failed),
             ("record-send-total", stats.records),
             ("request-total", stats.requests),
         ];
-        print_metrics("producer-metrics", &settings.client.connection.client_id, &all);
+        print_metrics("producer-metrics", &settings.client.connection.client_id, &metrics);
     }
     if stats.failed == 0 {
         Ok(())
@@ -168,50 +173,52 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
     }
 }
 
-fn properties(words: &Words) -> ToolResult<Properties> {
+fn producer_properties(args: &ParsedArgs) -> ToolResult<Properties> {
     let pairs = [("command-property", "producer-props"), ("command-config", "producer.config")];
-    if !words.has("bootstrap-server")
-        && !pairs.iter().any(|(new, old)| words.has(new) || words.has(old))
+    if !args.has("bootstrap-server")
+        && !pairs.iter().any(|(new, old)| args.has(new) || args.has(old))
     {
-        return Err(refused(
+        return Err(usage_error(
             "At least one of --bootstrap-server, --command-property, --producer-props, --producer.config or --command-config must be specified.",
         ));
     }
-    for (new, old) in pairs.into_iter().filter(|(_, old)| words.has(old)) {
-        if words.has(new) {
-            return Err(refused(format!("--{new} and --{old} cannot be specified together.")));
+    for (new, old) in pairs.into_iter().filter(|(_, old)| args.has(old)) {
+        if args.has(new) {
+            return Err(usage_error(format!("--{new} and --{old} cannot be specified together.")));
         }
         print_line(&format!(
             "Option --{old} has been deprecated and will be removed in a future version. Use --{new} instead."
         ));
     }
-    let mut properties =
-        Properties::of_file(words.one("command-config").or_else(|| words.one("producer.config")))?;
-    properties.extend(&[words.all("command-property"), words.all("producer-props")].concat());
+    let mut producer_properties = Properties::load_optional(
+        args.value("command-config").or_else(|| args.value("producer.config")),
+    )?;
+    producer_properties
+        .extend(&[args.values("command-property"), args.values("producer-props")].concat());
     for (name, key) in
         [("bootstrap-server", "bootstrap.servers"), ("transactional-id", "transactional.id")]
     {
-        words.one(name).iter().for_each(|value| properties.set(key, value));
+        args.value(name).iter().for_each(|value| producer_properties.set(key, value));
     }
-    Ok(properties)
+    Ok(producer_properties)
 }
 
-async fn send(
-    setup: &Setup,
-    source: &mut Source,
+async fn send_records(
+    setup: &PerfSettings,
+    source: &mut RecordSource,
     producer: &mut Producer,
-    begun: Instant,
+    started: Instant,
 ) -> ToolResult<()> {
-    let (start, mut transaction) = (crate::java_time::now(), None);
+    let (start, mut transaction_start) = (crate::java_time::now(), None);
     for number in 0..setup.records {
-        let mut now = begun.elapsed();
+        let mut now = started.elapsed();
         if 0.0 < setup.throughput
             && let Some(due) = Duration::try_from_secs_f64(number as f64 / setup.throughput)
                 .ok()
                 .filter(|due| now < *due)
         {
             tokio::time::sleep(due - now).await;
-            now = begun.elapsed();
+            now = started.elapsed();
         }
         let millis = report::millis(now);
         let (key, value) = source.next(number);
@@ -221,18 +228,18 @@ async fn send(
             value: Some(value),
             headers: &[],
         };
-        let sent = Sent {
+        let sent = SendInfo {
             millis,
             bytes: value.len() as u64,
             is_steady: (1..=number).contains(&setup.warmup),
         };
         producer.push(&setup.topic, None, &record, sent.tag()).await?;
-        if let Some(longest) = setup.transaction
-            && (*transaction.get_or_insert(millis) + longest <= millis
+        if let Some(duration_ms) = setup.transaction_ms
+            && (*transaction_start.get_or_insert(millis) + duration_ms <= millis
                 || number + 1 == setup.records)
         {
             producer.commit().await?;
-            transaction = None;
+            transaction_start = None;
         }
     }
     producer.flush().await;

@@ -15,15 +15,15 @@ use ottla_client::{Admin, PartitionOutcome, Reassignment, TopicMetadata, TopicPa
 use ottla_metadata::controller::propose_replicas;
 use ottla_types::{ErrorCode, NodeId, PartitionIndex};
 
-use crate::connect::{Properties, admin_of};
+use crate::connect::{Properties, admin_for};
 use crate::early_exit::{EarlyExit, ToolResult, option_exception};
 use crate::help_or_version;
 use crate::java::hash_order_by;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
-use crate::json_file::operation;
-use crate::missing_topics::hint_missing;
+use crate::json_file::admin_operation_exception;
+use crate::missing_topics::hint_missing_topics;
 use crate::output::{print_bytes, print_line};
-use plan::{Plan, Replica};
+use plan::{ReassignmentPlan, Replica};
 
 const SERVERS: &str = "Server(s) to use for bootstrapping";
 const CONTROLLERS: &str = "bootstrap controller to connect to";
@@ -94,7 +94,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 
 const ACTIONS: [&str; 5] = ["generate", "execute", "verify", "cancel", "list"];
 
-const EXISTING: &str = "Cannot execute because there is an existing partition assignment.  Use --additional to \
+const EXISTING_REASSIGNMENT_ERROR: &str = "Cannot execute because there is an existing partition assignment.  Use --additional to \
                         override this and create a new partition assignment in addition to the existing one. \
                         The --additional flag can also be used to change the throttle by resubmitting the \
                         current reassignment.";
@@ -103,12 +103,12 @@ const EXISTING: &str = "Cannot execute because there is an existing partition as
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(|text| option_exception(&text))?;
     help_or_version(&options, "This tool helps to move topic partitions between replicas.")?;
-    let action = check(&options).map_err(EarlyExit::Usage)?;
-    let done = act(action, &options).await;
-    done.map_err(|exit| exit.caught(|message, _| EarlyExit::stdout(format!("Error: {message}"))))
+    let action = check_options(&options).map_err(EarlyExit::Usage)?;
+    let result = run_action(action, &options).await;
+    result.map_err(|exit| exit.catch(|message, _| EarlyExit::stdout(format!("Error: {message}"))))
 }
 
-fn check(options: &Options) -> Result<&'static str, String> {
+fn check_options(options: &Options) -> Result<&'static str, String> {
     let action = match options.count(&ACTIONS) {
         1 => ACTIONS.into_iter().find(|name| options.has(name)),
         _ => None,
@@ -117,8 +117,8 @@ fn check(options: &Options) -> Result<&'static str, String> {
         let all = ACTIONS.map(|name| format!("--{name}")).join(", ");
         format!("Command must include exactly one action: {all}")
     })?;
-    let of_controllers = options.has("bootstrap-controller");
-    match (options.has("bootstrap-server"), of_controllers) {
+    let use_controllers = options.has("bootstrap-controller");
+    match (options.has("bootstrap-server"), use_controllers) {
         (true, true) => {
             let text = "Please don't specify both --bootstrap-server and --bootstrap-controller";
             return Err(text.to_owned());
@@ -147,79 +147,79 @@ fn check(options: &Options) -> Result<&'static str, String> {
         _ => (&[], &[]),
     };
     options.require(required)?;
-    let asks_controllers = ["cancel", "list"].contains(&action);
-    let server = if of_controllers && asks_controllers {
+    let supports_controllers = ["cancel", "list"].contains(&action);
+    let server = if use_controllers && supports_controllers {
         "bootstrap-controller"
     } else {
         "bootstrap-server"
     };
-    let names: Vec<&str> = OPTIONS.iter().map(|known| known.name).collect();
-    let fits = |name: &&str| {
+    let names: Vec<&str> = OPTIONS.iter().map(|spec| spec.name).collect();
+    let is_allowed = |name: &&str| {
         *name == action
             || [server, "command-config"].contains(name)
             || required.contains(name)
             || permitted.contains(name)
     };
-    match options.in_order(&names).into_iter().find(|name| !fits(name)) {
+    match options.in_order(&names).into_iter().find(|name| !is_allowed(name)) {
         Some(name) => Err(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")),
         None => Ok(action),
     }
 }
 
-async fn act(action: &str, options: &Options) -> ToolResult<()> {
-    let properties = Properties::of_file(options.one("command-config")?)?;
-    let of_controllers = options.has("bootstrap-controller");
-    let server = if of_controllers { "bootstrap-controller" } else { "bootstrap-server" };
-    let bootstrap = options.one(server)?.unwrap_or_default();
-    let admin = admin_of(bootstrap, of_controllers, &properties, "reassign-partitions-tool")?;
-    let file = options.one("reassignment-json-file")?.unwrap_or_default();
+async fn run_action(action: &str, options: &Options) -> ToolResult<()> {
+    let properties = Properties::load_optional(options.value("command-config")?)?;
+    let use_controllers = options.has("bootstrap-controller");
+    let server = if use_controllers { "bootstrap-controller" } else { "bootstrap-server" };
+    let bootstrap = options.value(server)?.unwrap_or_default();
+    let admin = admin_for(bootstrap, use_controllers, &properties, "reassign-partitions-tool")?;
+    let file = options.value("reassignment-json-file")?.unwrap_or_default();
     match action {
-        "verify" => verify(&admin, &Plan::load(file)?, options).await,
+        "verify" => verify(&admin, &ReassignmentPlan::load(file)?, options).await,
         "generate" => generate(&admin, options).await,
         "execute" => {
-            let plan = Plan::load(file)?;
+            let plan = ReassignmentPlan::load(file)?;
             plan.check()?;
             execute(&admin, plan, options).await
         }
-        "cancel" => cancel(&admin, &Plan::load(file)?, options).await,
-        _ => list_all(&admin).await,
+        "cancel" => cancel(&admin, &ReassignmentPlan::load(file)?, options).await,
+        _ => print_reassignments(&admin).await,
     }
 }
 
-async fn verify(admin: &Admin, plan: &Plan, options: &Options) -> ToolResult<()> {
-    let current = reassignments(admin, None).await?;
+async fn verify(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> ToolResult<()> {
+    let current = active_reassignments(admin, None).await?;
     let mut lines = vec!["Status of partition reassignment:".to_owned()];
     let mut targets: Vec<&(TopicPartition, Vec<i32>)> = plan.partitions.iter().collect();
     targets.sort();
-    for (of, target) in targets {
-        if current.iter().any(|moving| moving.partition == *of) {
-            lines.push(format!("Reassignment of partition {of} is still in progress."));
+    for (partition, target) in targets {
+        if current.iter().any(|ongoing| ongoing.partition == *partition) {
+            lines.push(format!("Reassignment of partition {partition} is still in progress."));
             continue;
         }
-        let replicas = replicas_now(admin, of).await?;
+        let replicas = current_replicas(admin, partition).await?;
         lines.push(if replicas == *target {
-            format!("Reassignment of partition {of} is completed.")
+            format!("Reassignment of partition {partition} is completed.")
         } else {
-            let (now, target) = (comma(replicas), comma(target.iter().copied()));
+            let (actual, target) = (join_ids(replicas), join_ids(target.iter().copied()));
             format!(
-                "There is no active reassignment of partition {of}, but replica set is {now} \
+                "There is no active reassignment of partition {partition}, but replica set is {actual} \
                  rather than {target}."
             )
         });
     }
     print_line(&lines.join("\n"));
-    let moving = dirs::verify(admin, &plan.dirs).await?;
-    if current.is_empty() && !moving && !options.has("preserve-throttles") {
+    let ongoing = dirs::verify(admin, &plan.dirs).await?;
+    if current.is_empty() && !ongoing && !options.has("preserve-throttles") {
         throttles::clear(admin, plan).await?;
     }
     Ok(())
 }
 
 /// The current replicas of a partition; empty if it does not exist.
-async fn replicas_now(admin: &Admin, of: &TopicPartition) -> ToolResult<Vec<i32>> {
-    let Some(topic) = topic(admin, &of.topic).await? else { return Ok(Vec::new()) };
+async fn current_replicas(admin: &Admin, partition: &TopicPartition) -> ToolResult<Vec<i32>> {
+    let Some(topic) = topic_metadata(admin, &partition.topic).await? else { return Ok(Vec::new()) };
     let count = topic.partitions.len();
-    let index = usize::try_from(of.partition.0).unwrap_or(usize::MAX);
+    let index = usize::try_from(partition.partition.0).unwrap_or(usize::MAX);
     match topic.partitions.get(index) {
         Some(found) => Ok(found.replicas.iter().map(|id| id.to_wire()).collect()),
         None if index == count => Err(EarlyExit::Exception {
@@ -230,129 +230,139 @@ async fn replicas_now(admin: &Admin, of: &TopicPartition) -> ToolResult<Vec<i32>
     }
 }
 
-async fn topic(admin: &Admin, name: &str) -> ToolResult<Option<TopicMetadata>> {
+async fn topic_metadata(admin: &Admin, name: &str) -> ToolResult<Option<TopicMetadata>> {
     match admin.client().refreshed_topic(name, false).await {
-        Ok(topic) => Ok(Some(topic)),
+        Ok(topic_metadata) => Ok(Some(topic_metadata)),
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(None),
-        Err(error) => Err(EarlyExit::of_future(error)),
+        Err(error) => Err(EarlyExit::execution_exception(error)),
     }
 }
 
 /// The replicas of each partition of a topic. If the topic does not exist, prints hints for the missing topics among
-/// `all` and fails.
-async fn replicas_of(
+/// `all_topics` and fails.
+async fn topic_assignment(
     admin: &Admin,
     name: &str,
-    all: &BTreeSet<&str>,
+    all_topics: &BTreeSet<&str>,
 ) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>> {
-    let Some(topic) = topic(admin, name).await? else {
-        hint_missing(admin.client(), all.iter().copied()).await;
-        return Err(unknown(format!("Topic {name} not found.")));
+    let Some(topic) = topic_metadata(admin, name).await? else {
+        hint_missing_topics(admin.client(), all_topics.iter().copied()).await;
+        return Err(unknown_topic_or_partition(format!("Topic {name} not found.")));
     };
-    let partitions = topic.partitions.into_iter().map(|one| {
-        let replicas = one.replicas.iter().map(|id| id.to_wire()).collect();
-        (TopicPartition::new(name, one.index), replicas)
+    let partitions = topic.partitions.into_iter().map(|partition| {
+        let replicas = partition.replicas.iter().map(|id| id.to_wire()).collect();
+        (TopicPartition::new(name, partition.index), replicas)
     });
     Ok(partitions.collect())
 }
 
-fn unknown(message: String) -> EarlyExit {
-    EarlyExit::kafka(ErrorCode::UnknownTopicOrPartition, message).in_future()
+fn unknown_topic_or_partition(message: String) -> EarlyExit {
+    EarlyExit::kafka(ErrorCode::UnknownTopicOrPartition, message).wrap_in_execution_exception()
 }
 
 /// Live brokers with their racks.
-async fn live(admin: &Admin) -> ToolResult<BTreeMap<i32, Option<String>>> {
-    let cluster = admin.describe_cluster().await.map_err(EarlyExit::of_future)?;
+async fn live_brokers(admin: &Admin) -> ToolResult<BTreeMap<i32, Option<String>>> {
+    let cluster = admin.describe_cluster().await.map_err(EarlyExit::execution_exception)?;
     let nodes = cluster.brokers.into_iter().filter(|node| !node.fenced);
     Ok(nodes.map(|node| (node.id.to_wire(), node.rack)).collect())
 }
 
 /// The current log directories of these partitions' replicas on live brokers.
-async fn directories(
+async fn replica_directories(
     admin: &Admin,
     partitions: &BTreeMap<TopicPartition, Vec<i32>>,
     live: &BTreeMap<i32, Option<String>>,
 ) -> ToolResult<BTreeMap<Replica, String>> {
-    let replicas = partitions.iter().flat_map(|(of, brokers)| {
+    let replicas = partitions.iter().flat_map(|(partition, brokers)| {
         let live = brokers.iter().filter(|id| live.contains_key(id));
-        live.map(|id| Replica { broker: *id, of: of.clone() })
+        live.map(|id| Replica { broker: *id, partition: partition.clone() })
     });
-    dirs::current(admin, &replicas.collect()).await
+    dirs::current_dirs(admin, &replicas.collect()).await
 }
 
 async fn generate(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let path = options.one("topics-to-move-json-file")?.unwrap_or_default();
-    let brokers = options.one("broker-list")?.unwrap_or_default().split(',').map(|word| {
-        word.parse::<i32>().map_err(|_| EarlyExit::Exception {
+    let path = options.value("topics-to-move-json-file")?.unwrap_or_default();
+    let brokers = options.value("broker-list")?.unwrap_or_default().split(',').map(|item| {
+        item.parse::<i32>().map_err(|_| EarlyExit::Exception {
             class: "java.lang.NumberFormatException".to_owned(),
-            message: format!("For input string: \"{word}\""),
+            message: format!("For input string: \"{item}\""),
         })
     });
     let brokers: Vec<i32> = brokers.collect::<ToolResult<_>>()?;
-    let twice: Vec<i32> = plan::twice(brokers.iter()).into_iter().copied().collect();
-    if !twice.is_empty() {
-        let list = plan::shown(&twice);
-        return Err(failed(format!("Broker list contains duplicate entries: {list}")));
+    let duplicates: Vec<i32> = plan::duplicates(brokers.iter()).into_iter().copied().collect();
+    if !duplicates.is_empty() {
+        let list = plan::format_ids(&duplicates);
+        return Err(command_failed(format!("Broker list contains duplicate entries: {list}")));
     }
     let topics = plan::topics(path)?;
-    let twice: Vec<&str> = plan::twice(topics.iter()).into_iter().map(String::as_str).collect();
-    if !twice.is_empty() {
-        let list = twice.join(", ");
-        return Err(failed(format!(
+    let duplicates: Vec<&str> =
+        plan::duplicates(topics.iter()).into_iter().map(String::as_str).collect();
+    if !duplicates.is_empty() {
+        let list = duplicates.join(", ");
+        return Err(command_failed(format!(
             "List of topics to reassign contains duplicate entries: [{list}]"
         )));
     }
-    let live = live(admin).await?;
+    let live = live_brokers(admin).await?;
     let mut current = BTreeMap::new();
     for topic in &topics {
         let all = topics.iter().map(String::as_str).collect();
-        current.extend(replicas_of(admin, topic, &all).await?);
+        current.extend(topic_assignment(admin, topic, &all).await?);
     }
-    let directories = directories(admin, &current, &live).await?;
-    let usable = usable(&live, &brokers, !options.has("disable-rack-aware"))?;
+    let directories = replica_directories(admin, &current, &live).await?;
+    let usable = usable_brokers(&live, &brokers, !options.has("disable-rack-aware"))?;
     let mut proposed = BTreeMap::new();
     for topic in &topics {
-        proposed.extend(propose(topic, &current, &usable)?);
+        proposed.extend(propose_assignment(topic, &current, &usable)?);
     }
-    let current = plan::format(&current, &directories);
+    let current = plan::to_json(&current, &directories);
     print_line(&format!("Current partition replica assignment\n{current}\n"));
-    let proposed = plan::format(&proposed, &BTreeMap::new());
+    let proposed = plan::to_json(&proposed, &BTreeMap::new());
     print_line(&format!("Proposed partition reassignment configuration\n{proposed}"));
     Ok(())
 }
 
-type Racks = Vec<(NodeId, Option<String>)>;
+type BrokerRacks = Vec<(NodeId, Option<String>)>;
 
 /// The given brokers that are live. Fails if only some of them have a rack.
-fn usable(live: &BTreeMap<i32, Option<String>>, brokers: &[i32], racks: bool) -> ToolResult<Racks> {
+fn usable_brokers(
+    live: &BTreeMap<i32, Option<String>>,
+    brokers: &[i32],
+    rack_aware: bool,
+) -> ToolResult<BrokerRacks> {
     let found = live.iter().filter(|(id, _)| brokers.contains(id));
-    let usable: Racks = found
-        .filter_map(|(id, rack)| Some((NodeId::from_wire(*id)?, rack.clone().filter(|_| racks))))
+    let usable_brokers: BrokerRacks = found
+        .filter_map(|(id, rack)| {
+            Some((NodeId::from_wire(*id)?, rack.clone().filter(|_| rack_aware)))
+        })
         .collect();
-    let without = usable.iter().filter(|(_, rack)| rack.is_none()).count();
-    if racks && without != 0 && without != usable.len() {
-        return Err(operation(
+    let without_rack = usable_brokers.iter().filter(|(_, rack)| rack.is_none()).count();
+    if rack_aware && without_rack != 0 && without_rack != usable_brokers.len() {
+        return Err(admin_operation_exception(
             "Not all brokers have rack information. Add --disable-rack-aware in command line to make \
              replica assignment without rack information.",
         ));
     }
-    Ok(usable)
+    Ok(usable_brokers)
 }
 
 /// Proposes new replicas for a topic's partitions, using the first partition's replication factor.
-fn propose(
+fn propose_assignment(
     topic: &str,
     current: &BTreeMap<TopicPartition, Vec<i32>>,
-    usable: &Racks,
+    usable: &BrokerRacks,
 ) -> ToolResult<Vec<(TopicPartition, Vec<i32>)>> {
-    let replicas: Vec<usize> =
-        current.iter().filter(|(of, _)| of.topic == topic).map(|(_, ids)| ids.len()).collect();
+    let replicas: Vec<usize> = current
+        .iter()
+        .filter(|(partition, _)| partition.topic == topic)
+        .map(|(_, ids)| ids.len())
+        .collect();
     let factor = replicas.first().and_then(|first| i16::try_from(*first).ok()).unwrap_or_default();
-    let drawn = u128::from_be_bytes(ottla_console::random_uuid()?.bytes());
-    let part = |bits: u32| u64::try_from(drawn >> bits & 0xffff_ffff).unwrap_or_default();
+    let random = u128::from_be_bytes(ottla_cli_support::random_uuid()?.bytes());
+    let part = |bits: u32| u64::try_from(random >> bits & 0xffff_ffff).unwrap_or_default();
     let seed = [96, 64, 32, 0].map(part);
     let placed = propose_replicas(usable, replicas.len(), factor, seed)
-        .map_err(|why| EarlyExit::kafka(ErrorCode::InvalidReplicationFactor, why))?;
+        .map_err(|reason| EarlyExit::kafka(ErrorCode::InvalidReplicationFactor, reason))?;
     let placed = (0..).zip(placed).map(|(at, ids)| {
         let ids = ids.iter().map(|id| id.to_wire()).collect();
         (TopicPartition::new(topic, PartitionIndex(at)), ids)
@@ -360,16 +370,16 @@ fn propose(
     Ok(placed.collect())
 }
 
-async fn execute(admin: &Admin, plan: Plan, options: &Options) -> ToolResult<()> {
-    let limit = options.number::<i64>("throttle")?.filter(|rate| *rate >= 0);
-    let of_dirs = options.number::<i64>("replica-alter-log-dirs-throttle")?;
-    let of_dirs = of_dirs.filter(|rate| *rate >= 0);
-    let patience = patience(options)?;
-    let under_way = reassignments(admin, None).await?;
-    if !under_way.is_empty() && !options.has("additional") {
-        return Err(ended(EXISTING));
+async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> ToolResult<()> {
+    let broker_throttle = options.number::<i64>("throttle")?.filter(|rate| *rate >= 0);
+    let log_dir_throttle = options.number::<i64>("replica-alter-log-dirs-throttle")?;
+    let log_dir_throttle = log_dir_throttle.filter(|rate| *rate >= 0);
+    let timeout = move_timeout(options)?;
+    let active = active_reassignments(admin, None).await?;
+    if !active.is_empty() && !options.has("additional") {
+        return Err(plain_error(EXISTING_REASSIGNMENT_ERROR));
     }
-    let live = live(admin).await?;
+    let live = live_brokers(admin).await?;
     let mut brokers: Vec<i32> = plan
         .partitions
         .iter()
@@ -380,84 +390,92 @@ async fn execute(admin: &Admin, plan: Plan, options: &Options) -> ToolResult<()>
         .collect();
     hash_order_by(&mut brokers, 16, |id| id.cast_unsigned());
     if let Some(unknown) = brokers.iter().find(|id| !live.contains_key(id)) {
-        return Err(failed(format!("Unknown broker id {unknown}")));
+        return Err(command_failed(format!("Unknown broker id {unknown}")));
     }
     let mut current = BTreeMap::new();
     for topic in plan.topics() {
-        current.extend(replicas_of(admin, topic, &plan.topics()).await?);
+        current.extend(topic_assignment(admin, topic, &plan.topics()).await?);
     }
     let targets: BTreeMap<TopicPartition, Vec<i32>> = plan.partitions.iter().cloned().collect();
-    let missing: Vec<String> =
-        targets.keys().filter(|of| !current.contains_key(of)).map(ToString::to_string).collect();
+    let missing: Vec<String> = targets
+        .keys()
+        .filter(|partition| !current.contains_key(partition))
+        .map(ToString::to_string)
+        .collect();
     if !missing.is_empty() {
-        return Err(unknown(format!("Unable to find partition: {}", missing.join(", "))));
+        return Err(unknown_topic_or_partition(format!(
+            "Unable to find partition: {}",
+            missing.join(", ")
+        )));
     }
-    current.retain(|of, _| targets.contains_key(of));
-    let directories = directories(admin, &current, &live).await?;
-    let now = plan::format(&current, &directories);
+    current.retain(|partition, _| targets.contains_key(partition));
+    let directories = replica_directories(admin, &current, &live).await?;
+    let current_json = plan::to_json(&current, &directories);
     print_line(&format!(
-        "Current partition replica assignment\n\n{now}\n\nSave this to use as the \
+        "Current partition replica assignment\n\n{current_json}\n\nSave this to use as the \
          --reassignment-json-file option during rollback"
     ));
-    if limit.is_some() || of_dirs.is_some() {
+    if broker_throttle.is_some() || log_dir_throttle.is_some() {
         print_line(
             "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
              throttle is removed.",
         );
     }
-    if let Some(rate) = limit {
-        throttles::limit_brokers(admin, &plan, &under_way, &current, rate).await?;
+    if let Some(rate) = broker_throttle {
+        throttles::throttle_replication(admin, &plan, &active, &current, rate).await?;
     }
-    if let Some(rate) = of_dirs {
-        throttles::limit_directories(admin, &plan, rate).await?;
+    if let Some(rate) = log_dir_throttle {
+        throttles::throttle_log_dir_moves(admin, &plan, rate).await?;
     }
-    let wanted = targets.iter().map(|(of, ids)| {
+    let requested = targets.iter().map(|(partition, ids)| {
         let ids = ids.iter().filter_map(|id| NodeId::from_wire(*id)).collect();
-        (of.clone(), Some(ids))
+        (partition.clone(), Some(ids))
     });
     let factor_may_change = !options.has("disallow-replication-factor-change");
-    let outcomes = admin.alter_reassignments(&wanted.collect::<Vec<_>>(), factor_may_change).await;
-    let refused = refused(outcomes.map_err(EarlyExit::of_future)?);
-    if !refused.is_empty() {
-        return Err(ended(format!("Error reassigning partition(s):\n{}", refused.join("\n"))));
+    let outcomes =
+        admin.alter_reassignments(&requested.collect::<Vec<_>>(), factor_may_change).await;
+    let errors = partition_errors(outcomes.map_err(EarlyExit::execution_exception)?);
+    if !errors.is_empty() {
+        return Err(plain_error(format!("Error reassigning partition(s):\n{}", errors.join("\n"))));
     }
     let plural = if targets.len() == 1 { "" } else { "s" };
-    let list = list(targets.keys());
+    let list = comma_separated(targets.keys());
     print_line(&format!("Successfully started partition reassignment{plural} for {list}"));
     if plan.dirs.is_empty() {
         return Ok(());
     }
-    dirs::begin(admin, plan.dirs, patience).await
+    dirs::start_moves(admin, plan.dirs, timeout).await
 }
 
-async fn cancel(admin: &Admin, plan: &Plan, options: &Options) -> ToolResult<()> {
-    let patience = patience(options)?;
-    let asked: BTreeSet<TopicPartition> =
-        plan.partitions.iter().map(|(of, _)| of.clone()).collect();
-    let asked: Vec<TopicPartition> = asked.into_iter().collect();
-    let moving = reassignments(admin, Some(&asked)).await?;
-    if moving.is_empty() {
+async fn cancel(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> ToolResult<()> {
+    let timeout = move_timeout(options)?;
+    let requested: BTreeSet<TopicPartition> =
+        plan.partitions.iter().map(|(partition, _)| partition.clone()).collect();
+    let requested: Vec<TopicPartition> = requested.into_iter().collect();
+    let active = active_reassignments(admin, Some(&requested)).await?;
+    if active.is_empty() {
         print_line("None of the specified partition reassignments are active.");
     } else {
-        let plural = if moving.len() == 1 { "" } else { "s" };
-        let given_up: Vec<_> = moving.iter().map(|one| (one.partition.clone(), None)).collect();
-        let outcomes = admin.alter_reassignments(&given_up, true).await;
-        let refused = refused(outcomes.map_err(EarlyExit::of_future)?);
-        if !refused.is_empty() {
-            let plural = if refused.len() == 1 { "" } else { "s" };
-            let lines = refused.join("\n");
-            return Err(ended(format!(
+        let plural = if active.len() == 1 { "" } else { "s" };
+        let cancellations: Vec<_> =
+            active.iter().map(|reassignment| (reassignment.partition.clone(), None)).collect();
+        let outcomes = admin.alter_reassignments(&cancellations, true).await;
+        let errors = partition_errors(outcomes.map_err(EarlyExit::execution_exception)?);
+        if !errors.is_empty() {
+            let plural = if errors.len() == 1 { "" } else { "s" };
+            let lines = errors.join("\n");
+            return Err(plain_error(format!(
                 "Error cancelling partition reassignment{plural} for:\n{lines}"
             )));
         }
-        let list = list(moving.iter().map(|one| &one.partition));
+        let list = comma_separated(active.iter().map(|reassignment| &reassignment.partition));
         print_line(&format!("Successfully cancelled partition reassignment{plural} for: {list}"));
     }
-    let back = dirs::moving(admin, &plan.dirs).await?;
-    if back.is_empty() {
+    let reverse_moves = dirs::active_move_sources(admin, &plan.dirs).await?;
+    if reverse_moves.is_empty() {
         print_bytes(b"None of the specified partition moves are active.");
     } else {
-        dirs::begin(admin, back, patience).await?;
+        dirs::start_moves(admin, reverse_moves, timeout).await?;
     }
     if !options.has("preserve-throttles") {
         throttles::clear(admin, plan).await?;
@@ -465,62 +483,68 @@ async fn cancel(admin: &Admin, plan: &Plan, options: &Options) -> ToolResult<()>
     Ok(())
 }
 
-async fn list_all(admin: &Admin) -> ToolResult<()> {
-    let moving = reassignments(admin, None).await?;
-    if moving.is_empty() {
+async fn print_reassignments(admin: &Admin) -> ToolResult<()> {
+    let active = active_reassignments(admin, None).await?;
+    if active.is_empty() {
         print_line("No partition reassignments found.");
         return Ok(());
     }
-    let lines = moving.iter().map(|one| {
+    let lines = active.iter().map(|reassignment| {
         let part = |name: &str, ids: &[NodeId]| match ids {
             [] => String::new(),
-            ids => format!(" {name}: {}.", comma(ids.iter().map(|id| id.to_wire()))),
+            ids => format!(" {name}: {}.", join_ids(ids.iter().map(|id| id.to_wire()))),
         };
-        let replicas = comma(one.replicas.iter().map(|id| id.to_wire()));
-        let (adding, removing) = (part("adding", &one.adding), part("removing", &one.removing));
-        format!("{}: replicas: {replicas}.{adding}{removing}", one.partition)
+        let replicas = join_ids(reassignment.replicas.iter().map(|id| id.to_wire()));
+        let (adding, removing) =
+            (part("adding", &reassignment.adding), part("removing", &reassignment.removing));
+        format!("{}: replicas: {replicas}.{adding}{removing}", reassignment.partition)
     });
     let lines: Vec<String> = lines.collect();
     print_line(&format!("Current partition reassignments:\n{}", lines.join("\n")));
     Ok(())
 }
 
-async fn reassignments(
+async fn active_reassignments(
     admin: &Admin,
-    of: Option<&[TopicPartition]>,
+    partition: Option<&[TopicPartition]>,
 ) -> ToolResult<Vec<Reassignment>> {
-    admin.list_reassignments(of).await.map_err(EarlyExit::of_future)
+    admin.list_reassignments(partition).await.map_err(EarlyExit::execution_exception)
 }
 
-fn patience(options: &Options) -> ToolResult<Duration> {
+fn move_timeout(options: &Options) -> ToolResult<Duration> {
     let millis = options.number::<i64>("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
 
 /// One error line per rejected partition.
-fn refused(outcomes: Vec<PartitionOutcome>) -> Vec<String> {
-    let mut refused: Vec<(TopicPartition, String)> = outcomes
+fn partition_errors(outcomes: Vec<PartitionOutcome>) -> Vec<String> {
+    let mut partition_errors: Vec<(TopicPartition, String)> = outcomes
         .into_iter()
-        .filter_map(|(of, result)| Some((of, EarlyExit::from(result.err()?).text())))
+        .filter_map(|(partition, result)| {
+            Some((partition, EarlyExit::from(result.err()?).into_message()))
+        })
         .collect();
-    refused.sort();
-    refused.into_iter().map(|(of, why)| format!("{of}: {why}")).collect()
+    partition_errors.sort();
+    partition_errors
+        .into_iter()
+        .map(|(partition, reason)| format!("{partition}: {reason}"))
+        .collect()
 }
 
 /// An error that the tool prints without the "Error: " prefix.
-fn ended(text: impl Into<String>) -> EarlyExit {
+fn plain_error(text: impl Into<String>) -> EarlyExit {
     EarlyExit::stdout(text)
 }
 
-fn failed(message: impl Into<String>) -> EarlyExit {
+fn command_failed(message: impl Into<String>) -> EarlyExit {
     let class = "org.apache.kafka.tools.AdminCommandFailedException".to_owned();
     EarlyExit::Exception { class, message: message.into() }
 }
 
-fn comma(ids: impl IntoIterator<Item = i32>) -> String {
+fn join_ids(ids: impl IntoIterator<Item = i32>) -> String {
     ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(",")
 }
 
-fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+fn comma_separated<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
 }

@@ -12,7 +12,7 @@ use crate::connect::{Properties, admin, validate_bootstrap};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::java::IncludeList;
-use crate::java_time::{local, now};
+use crate::java_time::{format_local, now};
 use crate::joptsimple::{OptionSpec, Options, with_argument};
 use crate::output::{print_error, print_line};
 
@@ -51,14 +51,14 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 const FETCH_BY_NAME: i16 = 12;
 
 /// The verification progress of a partition.
-struct Progress {
-    next: Offset,
+struct PartitionProgress {
+    next_offset: Offset,
     high_watermark: Offset,
     /// The last offset and checksum of each batch that each replica returned in this round.
     replicas: BTreeMap<NodeId, Vec<(Offset, u32)>>,
 }
 
-type Partitions = BTreeMap<TopicPartition, Progress>;
+type ProgressByPartition = BTreeMap<TopicPartition, PartitionProgress>;
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
@@ -68,90 +68,93 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         "Validate that all replicas for a set of topics have the same data.",
     )?;
     options.require(&["broker-list"]).map_err(EarlyExit::Usage)?;
-    let brokers = options.one("broker-list")?.unwrap_or_default();
+    let brokers = options.value("broker-list")?.unwrap_or_default();
     validate_bootstrap(brokers).map_err(EarlyExit::Usage)?;
     let admin = admin(
         brokers,
-        &Properties::of_file(options.one("command-config")?)?,
+        &Properties::load_optional(options.value("command-config")?)?,
         "replicaVerificationTool",
     )?;
     let size = options.number("fetch-size")?.unwrap_or(1 << 20);
     let pause = Duration::from_millis(options.number("max-wait-ms")?.unwrap_or(1_000));
     let interval = Duration::from_millis(options.number("report-interval-ms")?.unwrap_or(30_000));
-    let mut partitions = starts(&admin, &options).await?;
+    let mut partitions = starting_points(&admin, &options).await?;
     let mut brokers: BTreeMap<NodeId, bool> =
-        partitions.values().flat_map(|one| one.replicas.keys().map(|id| (*id, true))).collect();
-    say("verification process is started");
+        partitions.values().flat_map(|state| state.replicas.keys().map(|id| (*id, true))).collect();
+    print_timestamped("verification process is started");
     let mut reported = Instant::now();
     loop {
-        for (broker, answered) in &mut brokers {
+        for (broker, was_reachable) in &mut brokers {
             let fetched = fetch(&admin, *broker, size, &mut partitions).await;
-            if let (true, Err(error)) = (std::mem::replace(answered, fetched.is_ok()), fetched) {
+            if let (true, Err(error)) = (std::mem::replace(was_reachable, fetched.is_ok()), fetched)
+            {
                 print_error(&format!(
                     "The replicas on broker {broker} are not verified for now: {error}"
                 ));
             }
         }
-        let mut moved = false;
+        let mut advanced = false;
         for (partition, progress) in &mut partitions {
-            let before = progress.next;
-            progress.compare(&mut |finding| say(&format!("partition {partition}{finding}")))?;
-            moved |= before != progress.next;
+            let before = progress.next_offset;
+            progress.compare(&mut |finding| {
+                print_timestamped(&format!("partition {partition}{finding}"))
+            })?;
+            advanced |= before != progress.next_offset;
         }
         if interval <= reported.elapsed() {
-            report(&partitions);
+            report_max_lag(&partitions);
             reported = Instant::now();
         }
-        if !moved {
+        if !advanced {
             tokio::time::sleep(pause).await;
         }
     }
 }
 
-fn say(text: &str) {
-    print_line(&format!("{}: {text}", local(now(), "%Y-%m-%d %H:%M:%S,%3f")));
+fn print_timestamped(text: &str) {
+    print_line(&format!("{}: {text}", format_local(now(), "%Y-%m-%d %H:%M:%S,%3f")));
 }
 
-fn report(partitions: &Partitions) {
-    let lags = partitions
-        .iter()
-        .map(|(name, one)| (one.high_watermark.0.saturating_sub(one.next.0), name, one.next));
+fn report_max_lag(partitions: &ProgressByPartition) {
+    let lags = partitions.iter().map(|(name, state)| {
+        (state.high_watermark.0.saturating_sub(state.next_offset.0), name, state.next_offset)
+    });
     if let Some((lag, name, offset)) = lags.max() {
-        say(&format!(
+        print_timestamped(&format!(
             "max lag is {lag} for partition {name} at offset {offset} among {} partitions",
             partitions.len()
         ));
     }
 }
 
-async fn starts(admin: &Admin, options: &Options) -> ToolResult<Partitions> {
-    let wanted = IncludeList::new(options.one("topics-include")?.unwrap_or(".*"))?;
+async fn starting_points(admin: &Admin, options: &Options) -> ToolResult<ProgressByPartition> {
+    let include = IncludeList::new(options.value("topics-include")?.unwrap_or(".*"))?;
     let spec = match options.number("time")? {
         None | Some(-1) => OffsetSpec::Latest,
         Some(-2) => OffsetSpec::Earliest,
         Some(time) => OffsetSpec::At(Timestamp(time)),
     };
-    let mut partitions = Partitions::new();
+    let mut partitions = ProgressByPartition::new();
     for topic in admin
         .client()
         .metadata(None, false)
         .await?
         .topics
         .iter()
-        .filter(|topic| wanted.allows(&topic.name))
+        .filter(|topic| include.allows(&topic.name))
     {
-        let indexes: Vec<_> = topic.partitions.iter().map(|one| one.index).collect();
+        let indexes: Vec<_> = topic.partitions.iter().map(|partition| partition.index).collect();
         let mut ends = admin.list_offsets(&topic.name, &indexes, OffsetSpec::Latest).await?;
-        let mut starts = admin.list_offsets(&topic.name, &indexes, spec).await?;
-        for one in &topic.partitions {
-            let [end, start] =
-                [&mut ends, &mut starts].map(|all| all.remove(&one.index).transpose());
-            let high_watermark = end?.and_then(|at| at.offset).unwrap_or_default();
-            let next = start?.and_then(|at| at.offset).unwrap_or(high_watermark);
-            let replicas = one.replicas.iter().map(|id| (*id, Vec::new())).collect();
+        let mut starting_points = admin.list_offsets(&topic.name, &indexes, spec).await?;
+        for partition in &topic.partitions {
+            let [end, start] = [&mut ends, &mut starting_points]
+                .map(|all| all.remove(&partition.index).transpose());
+            let high_watermark = end?.and_then(|listed| listed.offset).unwrap_or_default();
+            let next_offset = start?.and_then(|listed| listed.offset).unwrap_or(high_watermark);
+            let replicas = partition.replicas.iter().map(|id| (*id, Vec::new())).collect();
             partitions.insert(
-                TopicPartition::new(&topic.name, one.index),
-                Progress { next, high_watermark, replicas },
+                TopicPartition::new(&topic.name, partition.index),
+                PartitionProgress { next_offset, high_watermark, replicas },
             );
         }
     }
@@ -168,14 +171,14 @@ async fn fetch(
     admin: &Admin,
     broker: NodeId,
     size: i32,
-    partitions: &mut Partitions,
+    partitions: &mut ProgressByPartition,
 ) -> Result<(), ClientError> {
-    let held = partitions.iter().filter(|(_, one)| one.replicas.contains_key(&broker));
-    let topics = held.map(|(name, one)| FetchTopic {
+    let hosted = partitions.iter().filter(|(_, state)| state.replicas.contains_key(&broker));
+    let topics = hosted.map(|(name, state)| FetchTopic {
         topic: name.topic.as_str().into(),
         partitions: [FetchPartition {
             partition: name.partition.to_wire(),
-            fetch_offset: one.next.to_wire(),
+            fetch_offset: state.next_offset.to_wire(),
             partition_max_bytes: size,
             ..Default::default()
         }]
@@ -184,9 +187,9 @@ async fn fetch(
     });
     let request = FetchRequest { topics: topics.collect(), ..Default::default() };
     let timeout = admin.client().options().connection.request_timeout;
-    let answer =
+    let response =
         admin.client().node(broker).await?.send_capped(&request, FETCH_BY_NAME, timeout).await?;
-    for topic in &answer.responses {
+    for topic in &response.responses {
         for data in &topic.partitions {
             let name = PartitionIndex::from_wire(data.partition_index)
                 .map(|index| TopicPartition::new(topic.topic.as_str(), index));
@@ -210,32 +213,32 @@ async fn fetch(
     Ok(())
 }
 
-impl Progress {
+impl PartitionProgress {
     /// Compares the batches that all replicas have returned, and advances past them. Fails if batch boundaries differ,
     /// since nothing after that can be compared.
-    fn compare(&mut self, tell: &mut dyn FnMut(String)) -> ToolResult<()> {
-        let sent: Vec<_> =
+    fn compare(&mut self, report: &mut dyn FnMut(String)) -> ToolResult<()> {
+        let fetched: Vec<_> =
             self.replicas.iter_mut().map(|(id, batches)| (*id, std::mem::take(batches))).collect();
-        let Some(((first, own), others)) = sent.split_first() else { return Ok(()) };
-        let common = sent.iter().map(|(_, batches)| batches.len()).min().unwrap_or(0);
-        for (at, (offset, crc)) in own.iter().take(common).enumerate() {
-            for (other, (its_offset, its_crc)) in
+        let Some(((first, first_batches), others)) = fetched.split_first() else { return Ok(()) };
+        let common = fetched.iter().map(|(_, batches)| batches.len()).min().unwrap_or(0);
+        for (at, (offset, crc)) in first_batches.iter().take(common).enumerate() {
+            for (other, (other_offset, other_crc)) in
                 others.iter().filter_map(|(id, batches)| Some((id, batches.get(at)?)))
             {
-                if offset != its_offset {
-                    tell(format!(
-                        ": replica {first}'s offset {offset} doesn't match replica {other}'s offset {its_offset}"
+                if offset != other_offset {
+                    report(format!(
+                        ": replica {first}'s offset {offset} doesn't match replica {other}'s offset {other_offset}"
                     ));
                     return Err(EarlyExit::stderr(""));
                 }
-                if crc != its_crc {
-                    tell(format!(
+                if crc != other_crc {
+                    report(format!(
                         " has unmatched checksum at offset {offset}; replica {first}'s checksum {crc}; replica {other}'s \
-                         checksum {its_crc}"
+                         checksum {other_crc}"
                     ));
                 }
             }
-            self.next = Offset(offset.0 + 1);
+            self.next_offset = Offset(offset.0 + 1);
         }
         Ok(())
     }
@@ -246,17 +249,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_are_compared_as_far_as_all_have_come() {
+    fn compares_only_batches_returned_by_all_replicas() {
         let check = |other: &[(u64, u32)]| {
             let batches = |all: &[(u64, u32)]| {
                 all.iter().map(|(offset, crc)| (Offset(*offset), *crc)).collect()
             };
             let replicas =
                 [(NodeId(1), batches(&[(4, 40), (9, 90)])), (NodeId(2), batches(other))].into();
-            let mut progress = Progress { next: Offset(0), high_watermark: Offset(10), replicas };
-            let mut told = String::new();
-            let goes_on = progress.compare(&mut |finding| told += &finding).is_ok();
-            format!("{goes_on} {}{told}", progress.next)
+            let mut progress =
+                PartitionProgress { next_offset: Offset(0), high_watermark: Offset(10), replicas };
+            let mut findings = String::new();
+            let is_ok = progress.compare(&mut |finding| findings += &finding).is_ok();
+            format!("{is_ok} {}{findings}", progress.next_offset)
         };
         assert_eq!(check(&[]), "true 0");
         assert_eq!(check(&[(4, 40)]), "true 5");

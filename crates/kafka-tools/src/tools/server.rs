@@ -25,9 +25,9 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
     if !in_background {
         return Err(node.exec().into());
     }
-    let folder = std::env::var_os("LOG_DIR").map_or_else(beside_bin, PathBuf::from);
-    let path = folder.join("kafkaServer.out");
-    let log = std::fs::create_dir_all(&folder)
+    let dir = std::env::var_os("LOG_DIR").map_or_else(default_log_dir, PathBuf::from);
+    let path = dir.join("kafkaServer.out");
+    let log = std::fs::create_dir_all(&dir)
         .and_then(|()| File::options().create(true).append(true).open(&path));
     let log = log.map_err(|error| {
         EarlyExit::stderr(format!("{}: {error}. LOG_DIR names another folder.", path.display()))
@@ -39,9 +39,9 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
 
 /// Kafka's default log directory: `logs` next to the script's directory, or in the working directory if the script was
 /// found through `PATH`.
-fn beside_bin() -> PathBuf {
-    let own = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    let bin = own.parent().filter(|bin| !bin.as_os_str().is_empty());
+fn default_log_dir() -> PathBuf {
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let bin = program.parent().filter(|bin| !bin.as_os_str().is_empty());
     bin.map_or_else(|| "logs".into(), |bin| bin.join("../logs"))
 }
 
@@ -49,13 +49,13 @@ fn beside_bin() -> PathBuf {
 pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
     let filters = [("--node-id=", "node.id"), ("--process-role=", "process.roles")];
     // Reject unknown arguments: Kafka's script ignores a mistyped filter and stops all nodes.
-    if !arguments.iter().all(|word| filters.iter().any(|(option, _)| word.starts_with(option))) {
+    if !arguments.iter().all(|arg| filters.iter().any(|(option, _)| arg.starts_with(option))) {
         return Err(EarlyExit::stdout(
             "USAGE: kafka-server-stop.sh [--node-id=ID | --process-role=ROLES]",
         ));
     }
-    let wanted = filters.iter().find_map(|(option, key)| {
-        Some((*key, arguments.iter().find_map(|word| word.strip_prefix(option))?))
+    let filter = filters.iter().find_map(|(option, key)| {
+        Some((*key, arguments.iter().find_map(|arg| arg.strip_prefix(option))?))
     });
     let signal = match std::env::var("SIGNAL").unwrap_or_default().trim_start_matches("SIG") {
         "" | "TERM" | "INT" | "15" | "2" => Notice::Terminate,
@@ -67,18 +67,19 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
         }
     };
     let mut nodes = ottla_sys::running_programs()?;
-    nodes.retain(|one| {
-        is_node(&one.arguments)
-            && wanted
-                .is_none_or(|(key, value)| settings(one).get(key).map(str::trim) == Some(value))
+    nodes.retain(|process| {
+        is_node(&process.arguments)
+            && filter.is_none_or(|(key, value)| {
+                node_configs(process).get(key).map(str::trim) == Some(value)
+            })
     });
     if nodes.is_empty() {
         return Err(EarlyExit::stdout("No kafka server to stop"));
     }
-    let failures = nodes.iter().filter_map(|one| {
-        ottla_sys::notify(one.pid, signal)
+    let failures = nodes.iter().filter_map(|process| {
+        ottla_sys::notify(process.pid, signal)
             .err()
-            .map(|error| format!("process {}: {error}", one.pid))
+            .map(|error| format!("process {}: {error}", process.pid))
     });
     let failures: Vec<_> = failures.collect();
     if failures.is_empty() { Ok(()) } else { Err(EarlyExit::stderr(failures.join("\n"))) }
@@ -89,12 +90,12 @@ fn is_node(arguments: &[String]) -> bool {
 }
 
 /// A running node's configs, from its properties file and its `--override` arguments.
-fn settings(node: &RunningProgram) -> Properties {
-    let words = || node.arguments.iter().skip(2);
-    let file = words().map(|word| node.directory.join(word)).find(|path| path.is_file());
-    let mut settings =
-        Properties::of_file(file.as_deref().and_then(Path::to_str)).unwrap_or_default();
-    settings
-        .extend(&words().map(|word| word.trim_start_matches("--override=")).collect::<Vec<_>>());
-    settings
+fn node_configs(node: &RunningProgram) -> Properties {
+    let args = || node.arguments.iter().skip(2);
+    let file = args().map(|arg| node.directory.join(arg)).find(|path| path.is_file());
+    let mut node_configs =
+        Properties::load_optional(file.as_deref().and_then(Path::to_str)).unwrap_or_default();
+    node_configs
+        .extend(&args().map(|arg| arg.trim_start_matches("--override=")).collect::<Vec<_>>());
+    node_configs
 }

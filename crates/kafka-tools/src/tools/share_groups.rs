@@ -7,9 +7,10 @@ use ottla_client::{Admin, GroupDescription, GroupMember};
 use ottla_types::ErrorCode;
 
 use super::consumer_groups::{
-    ILLEGAL, at_most_one, available, check_describe, connect, error, of_runtime, reset,
+    ILLEGAL_ARGUMENT, at_most_one, check_available, check_describe, connect, print_group_error,
+    reset, runtime_exception,
 };
-use super::group_kinds::{Kind, padded, shown, widest};
+use super::group_types::{GroupType, column_width, format_row, or_dash};
 use crate::early_exit::{EarlyExit, ToolResult, option_exception};
 use crate::help_or_version;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
@@ -60,72 +61,75 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     flag("all-topics", "Apply to all topics for which the group has offsets."),
 ];
 
-const KIND: Kind =
-    Kind { name: "share", states: &["Stable", "Dead", "Empty"], other: "is not a share group" };
+const GROUP_TYPE: GroupType = GroupType {
+    name: "share",
+    states: &["Stable", "Dead", "Empty"],
+    wrong_type_message: "is not a share group",
+};
 const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
-const SCENARIOS: [&str; 3] = ["to-datetime", "to-earliest", "to-latest"];
+const RESET_SCENARIOS: [&str; 3] = ["to-datetime", "to-earliest", "to-latest"];
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let options = Options::parse(OPTIONS, arguments).and_then(available);
+    let options = Options::parse(OPTIONS, arguments).and_then(check_available);
     let options = options.map_err(|text| option_exception(&text))?;
     help_or_version(&options, "This tool helps to list, describe, reset and delete share groups.")?;
-    check(&options).map_err(EarlyExit::Usage)?;
-    match act(&options).await {
-        Err(EarlyExit::Exception { class, message }) if class == ILLEGAL => {
+    check_options(&options).map_err(EarlyExit::Usage)?;
+    match execute(&options).await {
+        Err(EarlyExit::Exception { class, message }) if class == ILLEGAL_ARGUMENT => {
             Err(EarlyExit::Usage(message))
         }
         Err(EarlyExit::Exception { message, .. }) => {
-            error(&format!("Executing share group command failed due to {message}"));
+            print_group_error(&format!("Executing share group command failed due to {message}"));
             Ok(())
         }
-        done => done,
+        result => result,
     }
 }
 
-fn check(options: &Options) -> Result<(), String> {
+fn check_options(options: &Options) -> Result<(), String> {
     options.require(&["bootstrap-server"])?;
     let (has, count) = (|name| options.has(name), |names: &[&str]| options.count(names));
     if has("describe") {
         check_describe(options)?;
     }
-    let (deletes, resets) = (has("delete"), has("reset-offsets"));
-    let complaints = [
+    let (is_delete, is_reset) = (has("delete"), has("reset-offsets"));
+    let violations = [
         (
-            deletes && count(&["group", "all-groups"]) == 0,
+            is_delete && count(&["group", "all-groups"]) == 0,
             "[delete] takes the options [group] or [all-groups]",
         ),
         (
-            deletes && count(&["group", "all-groups"]) == 2,
+            is_delete && count(&["group", "all-groups"]) == 2,
             "[delete] takes either [group] or [all-groups], not both.",
         ),
-        (deletes && has("topic"), "[delete] does not take the option: [topic]"),
+        (is_delete && has("topic"), "[delete] does not take the option: [topic]"),
         (
             has("delete-offsets") && count(&["group", "topic"]) < 2,
             "[delete-offsets] takes the following options: [group], [topic]",
         ),
         (
-            resets && count(&["execute", "dry-run"]) == 2,
+            is_reset && count(&["execute", "dry-run"]) == 2,
             "[reset-offsets] only accepts one of [execute] and [dry-run]",
         ),
         (
-            resets && count(&["execute", "dry-run"]) == 0,
+            is_reset && count(&["execute", "dry-run"]) == 0,
             "[reset-offsets] takes the option: [execute] or [dry-run]",
         ),
-        (resets && !has("group"), "[reset-offsets] takes the option: [group]"),
+        (is_reset && !has("group"), "[reset-offsets] takes the option: [group]"),
         (
-            resets && count(&["topic", "all-topics"]) == 0,
+            is_reset && count(&["topic", "all-topics"]) == 0,
             "[reset-offsets] takes one of these options: [all-topics], [topic]",
         ),
         (
-            resets && count(&SCENARIOS) == 0,
+            is_reset && count(&RESET_SCENARIOS) == 0,
             "[reset-offsets] takes one of these options: [to-datetime], [to-earliest], [to-latest]",
         ),
     ];
-    if let Some((_, text)) = complaints.iter().find(|(applies, _)| *applies) {
+    if let Some((_, text)) = violations.iter().find(|(applies, _)| *applies) {
         return Err(format!("Option {text}"));
     }
-    at_most_one(options, &SCENARIOS)?;
+    at_most_one(options, &RESET_SCENARIOS)?;
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("topic", &["list", "describe"])?;
     match count(&ACTIONS) {
@@ -134,14 +138,15 @@ fn check(options: &Options) -> Result<(), String> {
     }
 }
 
-async fn act(options: &Options) -> ToolResult<()> {
+async fn execute(options: &Options) -> ToolResult<()> {
     let admin = connect(options)?;
-    match options.any_of(&ACTIONS) {
-        Some("list") => KIND.list(&admin, options).await,
+    match options.first_present(&ACTIONS) {
+        Some("list") => GROUP_TYPE.list(&admin, options).await,
         Some("describe") => describe(&admin, options).await,
-        Some("delete") => {
-            KIND.delete(&admin, KIND.chosen(&admin, options).await?, "").await.map(drop)
-        }
+        Some("delete") => GROUP_TYPE
+            .delete(&admin, GROUP_TYPE.selected_groups(&admin, options).await?, "")
+            .await
+            .map(drop),
         Some("reset-offsets") => reset_offsets(&admin, options).await,
         _ => delete_offsets(&admin, options).await,
     }
@@ -149,37 +154,43 @@ async fn act(options: &Options) -> ToolResult<()> {
 
 async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
     let (mut groups, verbose) = (BTreeMap::new(), options.has("verbose"));
-    for id in KIND.chosen(admin, options).await? {
-        let Some(group) = admin.describe_share_group(&id).await.map_err(EarlyExit::of_future)?
+    for id in GROUP_TYPE.selected_groups(admin, options).await? {
+        let Some(group) =
+            admin.describe_share_group(&id).await.map_err(EarlyExit::execution_exception)?
         else {
-            return Err(KIND.not_found(admin, &id).await);
+            return Err(GROUP_TYPE.not_found_error(admin, &id).await);
         };
         groups.insert(id, group);
     }
     for (id, group) in &groups {
-        let view = options.any_of(&["members", "state"]);
+        let view = options.first_present(&["members", "state"]);
         if view.is_some() && group.members.is_empty() {
             print_error(&format!("\nShare group '{id}' has no active members."));
         }
         match view {
-            Some("state") => state(group, verbose),
+            Some("state") => print_state(group, verbose),
             Some(_) if group.members.is_empty() => {}
-            Some(_) => members(group, verbose),
-            None => offsets(admin, id, verbose).await?,
+            Some(_) => print_members(group, verbose),
+            None => print_offsets(admin, id, verbose).await?,
         }
     }
     Ok(())
 }
 
-/// Prints an empty line and then the rows. The columns in `extra` are only printed if `verbose` is set.
-fn table(widths: &[usize], rows: &[Vec<String>], extra: std::ops::Range<usize>, verbose: bool) {
-    let is_shown = |at: &usize| verbose || !extra.contains(at);
+/// Prints an empty line and then the rows. The columns in `verbose_columns` are only printed if `verbose` is set.
+fn print_table(
+    widths: &[usize],
+    rows: &[Vec<String>],
+    verbose_columns: std::ops::Range<usize>,
+    verbose: bool,
+) {
+    let is_shown = |at: &usize| verbose || !verbose_columns.contains(at);
     let widths =
         Vec::from_iter(widths.iter().enumerate().filter(|it| is_shown(&it.0)).map(|it| *it.1));
     print_line("");
     for row in rows {
         let cells = row.iter().enumerate().filter(|it| is_shown(&it.0)).map(|it| it.1.as_str());
-        print_line(&padded(&widths, &Vec::from_iter(cells)));
+        print_line(&format_row(&widths, &Vec::from_iter(cells)));
     }
 }
 
@@ -187,31 +198,36 @@ fn header(names: &str) -> Vec<String> {
     names.split(',').map(str::to_owned).collect()
 }
 
-async fn offsets(admin: &Admin, id: &String, verbose: bool) -> ToolResult<()> {
-    let all = admin.share_group_offsets(id).await.map_err(of_runtime)?;
-    if all.is_empty() {
+async fn print_offsets(admin: &Admin, id: &String, verbose: bool) -> ToolResult<()> {
+    let offsets = admin.share_group_offsets(id).await.map_err(runtime_exception)?;
+    if offsets.is_empty() {
         print_line(&format!("\nShare group '{id}' has no offset information."));
         return Ok(());
     }
     let mut rows = vec![header("GROUP,TOPIC,PARTITION,LEADER-EPOCH,START-OFFSET,LAG")];
-    rows.extend(all.iter().map(|((topic, index), it)| {
+    rows.extend(offsets.iter().map(|((topic, index), it)| {
         vec![
             id.clone(),
             topic.clone(),
             index.to_string(),
-            shown(it.leader_epoch),
+            or_dash(it.leader_epoch),
             it.start.to_string(),
-            shown(it.lag),
+            or_dash(it.lag),
         ]
     }));
-    table(&[widest([id]), widest(all.keys().map(|it| &it.0)), 10, 13, 13], &rows, 3..4, verbose);
+    print_table(
+        &[column_width([id]), column_width(offsets.keys().map(|it| &it.0)), 10, 13, 13],
+        &rows,
+        3..4,
+        verbose,
+    );
     Ok(())
 }
 
-fn state(group: &GroupDescription, verbose: bool) {
+fn print_state(group: &GroupDescription, verbose: bool) {
     let coordinator = format!("{}  ({})", group.coordinator.address, group.coordinator.id);
     let (epoch, assignment_epoch) = group.epochs.unwrap_or_default();
-    let widths = [widest([&group.id]), coordinator.len().max(25), 15, 12, 17];
+    let widths = [column_width([&group.id]), coordinator.len().max(25), 15, 12, 17];
     let row = vec![
         group.id.clone(),
         coordinator,
@@ -220,7 +236,7 @@ fn state(group: &GroupDescription, verbose: bool) {
         assignment_epoch.to_string(),
         group.members.len().to_string(),
     ];
-    table(
+    print_table(
         &widths,
         &[header("GROUP,COORDINATOR (ID),STATE,GROUP-EPOCH,ASSIGNMENT-EPOCH,#MEMBERS"), row],
         3..5,
@@ -228,12 +244,12 @@ fn state(group: &GroupDescription, verbose: bool) {
     );
 }
 
-fn members(group: &GroupDescription, verbose: bool) {
-    let mut all = Vec::from_iter(&group.members);
-    all.sort_by_key(|member| &member.id);
-    let width = |name: fn(&GroupMember) -> &String| widest(group.members.iter().map(name));
+fn print_members(group: &GroupDescription, verbose: bool) {
+    let mut members = Vec::from_iter(&group.members);
+    members.sort_by_key(|member| &member.id);
+    let width = |name: fn(&GroupMember) -> &String| column_width(group.members.iter().map(name));
     let widths = [
-        widest([&group.id]),
+        column_width([&group.id]),
         width(|it| &it.id),
         width(|it| &it.host),
         width(|it| &it.client_id),
@@ -242,7 +258,7 @@ fn members(group: &GroupDescription, verbose: bool) {
     ];
     let mut rows =
         vec![header("GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,MEMBER-EPOCH,ASSIGNMENT")];
-    for it in all {
+    for it in members {
         let topics = it.assigned.iter().map(|(topic, indexes)| {
             format!(
                 "{topic}:{}",
@@ -256,47 +272,48 @@ fn members(group: &GroupDescription, verbose: bool) {
         );
         let names = [&group.id, &it.id, &it.host, &it.client_id].map(String::clone);
         rows.push(
-            [&names[..], &[count.to_string(), shown(epoch), Vec::from_iter(topics).join(";")]]
+            [&names[..], &[count.to_string(), or_dash(epoch), Vec::from_iter(topics).join(";")]]
                 .concat(),
         );
     }
-    table(&widths, &rows, 5..6, verbose);
+    print_table(&widths, &rows, 5..6, verbose);
 }
 
 async fn reset_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let id = options.one("group")?.unwrap_or_default();
+    let id = options.value("group")?.unwrap_or_default();
     if admin.describe_share_group(id).await?.is_some_and(|group| !group.members.is_empty()) {
         return Err(EarlyExit::stderr(format!("Share group '{id}' is not empty.")));
     }
     let partitions = match options.has("topic") {
-        true => reset::named(admin, options.all("topic")).await?,
+        true => reset::expand_topic_arguments(admin, options.values("topic")).await?,
         false => admin.share_group_offsets(id).await?.into_keys().collect(),
     };
     let plan = reset::plan(admin, options, id, partitions).await?;
     if options.has("execute") {
         admin.alter_share_group_offsets(id, &plan).await?;
     }
-    reset::show(&[(id.to_owned(), plan)]);
+    reset::print_plans(&[(id.to_owned(), plan)]);
     Ok(())
 }
 
 async fn delete_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let (id, mut rows) = (options.one("group")?.unwrap_or_default(), vec![header("TOPIC,STATUS")]);
-    let mut of_group = None;
-    for topic in BTreeSet::from_iter(options.all("topic")) {
+    let (id, mut rows) =
+        (options.value("group")?.unwrap_or_default(), vec![header("TOPIC,STATUS")]);
+    let mut group_error = None;
+    for topic in BTreeSet::from_iter(options.values("topic")) {
         let status = admin.delete_share_group_offsets(id, topic).await.err().map(|failure| {
             use ErrorCode as E;
-            let is_of_topic = matches!(
+            let is_topic_error = matches!(
                 failure.code(),
                 Some(E::TopicAuthorizationFailed | E::UnknownTopicOrPartition)
             );
-            let text = EarlyExit::from(failure).text();
-            of_group = (!is_of_topic).then(|| text.clone());
+            let text = EarlyExit::from(failure).into_message();
+            group_error = (!is_topic_error).then(|| text.clone());
             format!("Error: {text}")
         });
         rows.push(vec![topic.to_owned(), status.unwrap_or_else(|| "Successful".to_owned())]);
     }
-    of_group.iter().for_each(|text| error(text));
-    table(&[widest(rows.iter().filter_map(|row| row.first()))], &rows, 0..0, false);
+    group_error.iter().for_each(|text| print_group_error(text));
+    print_table(&[column_width(rows.iter().filter_map(|row| row.first()))], &rows, 0..0, false);
     Ok(())
 }

@@ -1,27 +1,29 @@
 //! `kafka-storage`.
 //!
-//! The formatting itself is done by the binary, which contains the broker code: see [`Disk`].
+//! The formatting itself is done by the binary, which contains the broker code: see [`StorageFormatter`].
 
 mod directories;
 
 use std::collections::BTreeMap;
 use std::fs;
 
+use ottla_cli_support::SystemLookup;
 use ottla_config::properties::decode;
 use ottla_config::{BrokerConfig, Input, load};
-use ottla_console::SystemLookup;
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use ottla_metadata::{Bootstrap, BootstrapError, MetadataRecord};
 
-use crate::argparse4j::{Argument, Grammar, Level, Refused, Words, flag, required, text};
+use crate::argparse4j::{
+    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, required, text,
+};
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult, uncaught};
-use crate::feature_levels::{self, Unknown};
+use crate::feature_levels::{self, DependencyError};
 use crate::output::print_line;
-use directories::Found;
+use directories::DirectoryScan;
 
 /// The storage operations that need broker code, and that the binary therefore provides.
-pub trait Disk {
+pub trait StorageFormatter {
     /// Validates the value of `--initial-controllers`.
     ///
     /// # Errors
@@ -32,12 +34,12 @@ pub trait Disk {
     ///
     /// # Errors
     /// Returns a message if formatting fails.
-    fn format(&self, directory: &str, order: &FormatOrder) -> Result<(), String>;
+    fn format(&self, directory: &str, request: &FormatRequest) -> Result<(), String>;
 }
 
 /// The parameters for formatting a node's directories.
 #[derive(Clone, Debug)]
-pub struct FormatOrder {
+pub struct FormatRequest {
     /// The node's configuration.
     pub config: BrokerConfig,
     /// The cluster id.
@@ -45,12 +47,12 @@ pub struct FormatOrder {
     /// The bootstrap metadata of a new cluster: feature levels and SCRAM users.
     pub bootstrap: Bootstrap,
     /// The initial voters.
-    pub voters: OrderedVoters,
+    pub voters: InitialVoters,
 }
 
 /// Initial voters of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OrderedVoters {
+pub enum InitialVoters {
     /// The static voters of `controller.quorum.voters`.
     Static,
     /// Only this node (`--standalone`).
@@ -72,8 +74,8 @@ const fn command(
     about: &'static str,
     arguments: &'static [Argument],
     exclusive: &'static [&'static str],
-) -> Level {
-    Level { name, about, arguments, exclusive, one_required: false }
+) -> CommandSpec {
+    CommandSpec { name, about, arguments, exclusive, one_required: false }
 }
 
 const GRAMMAR: Grammar = Grammar {
@@ -117,53 +119,56 @@ const GRAMMAR: Grammar = Grammar {
 };
 
 /// Runs the tool.
-pub(super) fn run(arguments: &[String], disk: &dyn Disk) -> ToolResult<()> {
-    let read = expanded(arguments).and_then(|words| GRAMMAR.parse(&words));
-    let words = read.map_err(|refused| GRAMMAR.exit(refused))?;
-    match words.command {
-        "info" => directories::info(&directories::of(&configuration(&words)?)),
-        "format" => format(&words, disk),
+pub(super) fn run(arguments: &[String], formatter: &dyn StorageFormatter) -> ToolResult<()> {
+    let parsed = expand_argument_files(arguments).and_then(|args| GRAMMAR.parse(&args));
+    let args = parsed.map_err(|parse_error| GRAMMAR.exit(parse_error))?;
+    match args.command {
+        "info" => directories::info(&directories::configured(&load_config(&args)?)),
+        "format" => format(&args, formatter),
         "version-mapping" => {
             print_line(
-                &feature_levels::mapping(words.one("release-version"))
+                &feature_levels::version_mapping(args.value("release-version"))
                     .map_err(EarlyExit::stderr)?,
             );
             Ok(())
         }
-        "feature-dependencies" => dependencies(&words),
+        "feature-dependencies" => print_dependencies(&args),
         _ => {
-            let drawn = ottla_console::random_uuid();
-            print_line(&drawn.map_err(|error| uncaught(RUNTIME, &error.to_string()))?.to_string());
+            let uuid = ottla_cli_support::random_uuid();
+            print_line(
+                &uuid.map_err(|error| uncaught(RUNTIME_EXCEPTION, &error.to_string()))?.to_string(),
+            );
             Ok(())
         }
     }
 }
 
 /// Replaces each `@file` argument with the lines of that file.
-fn expanded(arguments: &[String]) -> Result<Vec<String>, Refused> {
-    let mut words = Vec::new();
-    for word in arguments {
-        let Some(path) = word.strip_prefix('@') else {
-            words.push(word.clone());
+fn expand_argument_files(arguments: &[String]) -> Result<Vec<String>, ParseError> {
+    let mut args = Vec::new();
+    for arg in arguments {
+        let Some(path) = arg.strip_prefix('@') else {
+            args.push(arg.clone());
             continue;
         };
-        let text = fs::read_to_string(path)
-            .map_err(|_| GRAMMAR.refuse(format!("Could not read arguments from file '{path}'")))?;
-        words.extend(text.lines().map(str::to_owned));
+        let text = fs::read_to_string(path).map_err(|_| {
+            GRAMMAR.usage_error(format!("Could not read arguments from file '{path}'"))
+        })?;
+        args.extend(text.lines().map(str::to_owned));
     }
-    Ok(words)
+    Ok(args)
 }
 
-const RUNTIME: &str = "java.lang.RuntimeException";
-const ILLEGAL: &str = "java.lang.IllegalArgumentException";
+const RUNTIME_EXCEPTION: &str = "java.lang.RuntimeException";
+const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
 
-fn configuration(words: &Words) -> ToolResult<BrokerConfig> {
-    let path = words.one("config").unwrap_or_default();
+fn load_config(args: &ParsedArgs) -> ToolResult<BrokerConfig> {
+    let path = args.value("config").unwrap_or_default();
     // Report an unreadable file with the same message as the other tools.
-    let unread = |exit: EarlyExit| {
-        exit.caught(|_, full| EarlyExit::stderr(format!("Exception in thread \"main\" {full}")))
+    let read_error = |exit: EarlyExit| {
+        exit.catch(|_, full| EarlyExit::stderr(format!("Exception in thread \"main\" {full}")))
     };
-    Properties::load(path).map_err(unread)?;
+    Properties::load(path).map_err(read_error)?;
     let text = decode(&fs::read(path).unwrap_or_default());
     let input = Input { file: Some((path.to_owned(), text)), ..Input::default() };
     let loaded = load(&input, &SystemLookup).map_err(|rejected| {
@@ -174,8 +179,8 @@ fn configuration(words: &Words) -> ToolResult<BrokerConfig> {
     Ok(loaded.config)
 }
 
-fn dependencies(words: &Words) -> ToolResult<()> {
-    for text in words.all("feature") {
+fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
+    for text in args.values("feature") {
         let (name, level) = text.split_once('=').ok_or_else(|| {
             EarlyExit::stderr(format!(
                 "Invalid feature format: {text}. Expected format: 'feature=version' (e.g. \
@@ -186,11 +191,11 @@ fn dependencies(words: &Words) -> ToolResult<()> {
         let level: i16 = level.parse().map_err(|_| {
             EarlyExit::stderr(format!("Invalid version format: {level} for feature {name}"))
         })?;
-        let text = feature_levels::needs(name, level).map_err(|unknown| {
+        let text = feature_levels::describe_dependencies(name, level).map_err(|unknown| {
             EarlyExit::stderr(match unknown {
-                Unknown::Version => format!("Unknown metadata.version {level}"),
-                Unknown::Feature => format!("Unknown feature: {name}"),
-                Unknown::Level => {
+                DependencyError::UnknownVersion => format!("Unknown metadata.version {level}"),
+                DependencyError::UnknownFeature => format!("Unknown feature: {name}"),
+                DependencyError::UnknownLevel => {
                     format!("Feature level {level} is not supported for feature {name}")
                 }
             })
@@ -200,76 +205,82 @@ fn dependencies(words: &Words) -> ToolResult<()> {
     Ok(())
 }
 
-fn format(words: &Words, disk: &dyn Disk) -> ToolResult<()> {
-    let config = configuration(words)?;
-    let release = words.one("release-version").map(|text| feature_levels::release(text, false));
+fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()> {
+    let config = load_config(args)?;
+    let release =
+        args.value("release-version").map(|text| feature_levels::parse_release(text, false));
     let release = release.transpose().map_err(EarlyExit::stderr)?;
-    let chosen = chosen_levels(words)?;
+    let levels = requested_levels(args)?;
     let dynamic = config.quorum.voters.is_empty();
-    let voters = voters(words, &config, disk)?;
-    let mut bootstrap = Bootstrap::new(release, &chosen, dynamic).map_err(|error| {
+    let voters = initial_voters(args, &config, formatter)?;
+    let mut bootstrap = Bootstrap::new(release, &levels, dynamic).map_err(|error| {
         let text = error.to_string();
         match error {
             BootstrapError::Feature(_) | BootstrapError::NoSuchVersion(_) => {
-                uncaught(ILLEGAL, &text)
+                uncaught(ILLEGAL_ARGUMENT, &text)
             }
             _ => EarlyExit::stderr(text),
         }
     })?;
-    for argument in words.all("add-scram") {
-        let salt = ottla_console::random_uuid();
-        let salt = salt.map_err(|error| uncaught(RUNTIME, &error.to_string()))?;
+    for argument in args.values("add-scram") {
+        let salt = ottla_cli_support::random_uuid();
+        let salt = salt.map_err(|error| uncaught(RUNTIME_EXCEPTION, &error.to_string()))?;
         let added = bootstrap.add_scram(argument, salt.bytes());
         added.map_err(|error| EarlyExit::stderr(error.to_string()))?;
     }
-    let cluster_id = words.one("cluster-id").unwrap_or_default().to_owned();
-    let found = Found::look(&directories::of(&config));
-    found.verify(&cluster_id, config.node_id.to_wire()).map_err(|text| uncaught(RUNTIME, &text))?;
-    if let Some(first) = found.formatted.first().filter(|_| !words.has("ignore-formatted")) {
+    let cluster_id = args.value("cluster-id").unwrap_or_default().to_owned();
+    let scan = DirectoryScan::scan(&directories::configured(&config));
+    scan.verify(&cluster_id, config.node_id.to_wire())
+        .map_err(|text| uncaught(RUNTIME_EXCEPTION, &text))?;
+    if let Some(first) = scan.formatted.first().filter(|_| !args.has("ignore-formatted")) {
         return Err(EarlyExit::stderr(format!(
             "Log directory {} is already formatted. Use --ignore-formatted to ignore this \
              directory and format the others.",
             first.path
         )));
     }
-    for path in &found.unreadable {
+    for path in &scan.unreadable {
         print_line(&format!("I/O error trying to read log directory {path}. Ignoring..."));
     }
-    if !found.unreadable.is_empty() && found.empty.is_empty() && found.formatted.is_empty() {
+    if !scan.unreadable.is_empty() && scan.empty.is_empty() && scan.formatted.is_empty() {
         return Err(EarlyExit::stderr("No available log directories to format."));
     }
-    if found.empty.is_empty() {
+    if scan.empty.is_empty() {
         print_line("All of the log directories are already formatted.");
         return Ok(());
     }
-    print_line(&shown(&bootstrap));
-    let order = FormatOrder { config, cluster_id, bootstrap, voters };
-    for path in &found.empty {
-        let version = order.bootstrap.metadata_version();
+    print_line(&format_bootstrap(&bootstrap));
+    let request = FormatRequest { config, cluster_id, bootstrap, voters };
+    for path in &scan.empty {
+        let version = request.bootstrap.metadata_version();
         print_line(&format!(
             "Formatting {} {path} with {METADATA_VERSION} {version}.",
-            kind(path, &order)
+            directory_description(path, &request)
         ));
-        disk.format(path, &order).map_err(|error| {
+        formatter.format(path, &request).map_err(|error| {
             EarlyExit::stderr(format!("Error while writing meta.properties file {path}: {error}"))
         })?;
     }
     Ok(())
 }
 
-fn chosen_levels(words: &Words) -> ToolResult<BTreeMap<String, i16>> {
-    let mut chosen = BTreeMap::new();
-    for text in words.all("feature") {
-        let parsed = feature_levels::name_and_level(text);
-        let (name, level) = parsed.map_err(|wrong| uncaught(RUNTIME, &wrong))?;
-        chosen.insert(name.to_owned(), level);
+fn requested_levels(args: &ParsedArgs) -> ToolResult<BTreeMap<String, i16>> {
+    let mut levels = BTreeMap::new();
+    for text in args.values("feature") {
+        let parsed = feature_levels::parse_feature_level(text);
+        let (name, level) = parsed.map_err(|message| uncaught(RUNTIME_EXCEPTION, &message))?;
+        levels.insert(name.to_owned(), level);
     }
-    Ok(chosen)
+    Ok(levels)
 }
 
-fn voters(words: &Words, config: &BrokerConfig, disk: &dyn Disk) -> ToolResult<OrderedVoters> {
-    let initial = words.one("initial-controllers");
-    let standalone = words.has("standalone");
+fn initial_voters(
+    args: &ParsedArgs,
+    config: &BrokerConfig,
+    formatter: &dyn StorageFormatter,
+) -> ToolResult<InitialVoters> {
+    let initial = args.value("initial-controllers");
+    let standalone = args.has("standalone");
     if !config.quorum.voters.is_empty() {
         if initial.is_some() || standalone {
             return Err(EarlyExit::stderr(
@@ -279,24 +290,24 @@ fn voters(words: &Words, config: &BrokerConfig, disk: &dyn Disk) -> ToolResult<O
                  instead.",
             ));
         }
-        return Ok(OrderedVoters::Static);
+        return Ok(InitialVoters::Static);
     }
     if let Some(text) = initial {
-        disk.check_voters(text, config).map_err(|text| uncaught(ILLEGAL, &text))?;
-        return Ok(OrderedVoters::Initial(text.to_owned()));
+        formatter.check_voters(text, config).map_err(|text| uncaught(ILLEGAL_ARGUMENT, &text))?;
+        return Ok(InitialVoters::Initial(text.to_owned()));
     }
     match (standalone, config.roles.controller) {
-        (true, true) => Ok(OrderedVoters::Standalone),
+        (true, true) => Ok(InitialVoters::Standalone),
         (true, false) => Err(EarlyExit::stderr("You can only use --standalone on a controller.")),
-        (false, true) if !words.has("no-initial-controllers") => Err(EarlyExit::stderr(
+        (false, true) if !args.has("no-initial-controllers") => Err(EarlyExit::stderr(
             "Because controller.quorum.voters is not set on this controller, you must specify one \
              of the following: --standalone, --initial-controllers, or --no-initial-controllers.",
         )),
-        (false, _) => Ok(OrderedVoters::None),
+        (false, _) => Ok(InitialVoters::None),
     }
 }
 
-fn shown(bootstrap: &Bootstrap) -> String {
+fn format_bootstrap(bootstrap: &Bootstrap) -> String {
     let record = |name: &str, level: i16| {
         format!(
             "ApiMessageAndVersion(FeatureLevelRecord(name='{name}', featureLevel={level}) at \
@@ -326,17 +337,17 @@ fn shown(bootstrap: &Bootstrap) -> String {
     )
 }
 
-fn kind(path: &str, order: &FormatOrder) -> &'static str {
-    if path != order.config.dirs.metadata_log_dir {
+fn directory_description(path: &str, request: &FormatRequest) -> &'static str {
+    if path != request.config.dirs.metadata_log_dir {
         return "data directory";
     }
-    let own = order.config.node_id.to_string();
-    match &order.voters {
-        OrderedVoters::Static | OrderedVoters::None => "metadata directory",
-        OrderedVoters::Standalone => "dynamic metadata voter directory",
-        OrderedVoters::Initial(text) => {
+    let node_id = request.config.node_id.to_string();
+    match &request.voters {
+        InitialVoters::Static | InitialVoters::None => "metadata directory",
+        InitialVoters::Standalone => "dynamic metadata voter directory",
+        InitialVoters::Initial(text) => {
             let mut ids = text.split(',').filter_map(|entry| entry.split('@').next());
-            if ids.any(|id| id.trim() == own) {
+            if ids.any(|id| id.trim() == node_id) {
                 "dynamic metadata voter directory"
             } else {
                 "dynamic metadata directory"

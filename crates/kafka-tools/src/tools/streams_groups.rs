@@ -5,16 +5,16 @@ mod describe;
 
 use std::collections::BTreeSet;
 
+use ottla_cli_support::saved_offsets::OffsetsByGroup;
 use ottla_client::{Admin, StreamsGroup};
-use ottla_console::saved_offsets::Plans;
 
-use super::consumer_groups::reset::{self, Plan};
+use super::consumer_groups::reset::{self, ResetPlan};
 use super::consumer_groups::{
-    ILLEGAL, Partitions, SCENARIOS, at_most_one, available, check_describe, connect,
-    delete_offsets, error, of_runtime,
+    ILLEGAL_ARGUMENT, Partitions, RESET_SCENARIOS, at_most_one, check_available, check_describe,
+    connect, delete_offsets, print_group_error, runtime_exception,
 };
-use super::group_kinds::{Kind, padded, quoted};
-use super::streams_reset::is_internal_of;
+use super::group_types::{GroupType, format_row, quoted_list};
+use super::streams_reset::is_internal_topic_of;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::help_or_version;
 use crate::joptsimple::{Argument, OptionSpec, Options, flag, with_argument};
@@ -95,22 +95,24 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
 ];
 
-const KIND: Kind = Kind {
+const GROUP_TYPE: GroupType = GroupType {
     name: "streams",
     states: &["Empty", "NotReady", "Stable", "Assigning", "Reconciling", "Dead"],
-    other: "does not exist or is not a streams group",
+    wrong_type_message: "does not exist or is not a streams group",
 };
 const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
-const ALL_INTERNAL: &str = "delete-all-internal-topics";
+const DELETE_ALL_INTERNAL_TOPICS: &str = "delete-all-internal-topics";
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options =
-        Options::parse(OPTIONS, arguments).and_then(available).map_err(EarlyExit::stderr)?;
+        Options::parse(OPTIONS, arguments).and_then(check_available).map_err(EarlyExit::stderr)?;
     help_or_version(&options, "This tool helps to list, or describe streams groups.")?;
-    check(&options).map_err(EarlyExit::Usage)?;
-    act(&options).await.map_err(|exit| match exit {
-        EarlyExit::Exception { class, message } if class == ILLEGAL => EarlyExit::Usage(message),
+    check_options(&options).map_err(EarlyExit::Usage)?;
+    execute(&options).await.map_err(|exit| match exit {
+        EarlyExit::Exception { class, message } if class == ILLEGAL_ARGUMENT => {
+            EarlyExit::Usage(message)
+        }
         EarlyExit::Exception { message, .. } => EarlyExit::stdout(format!(
             "\nError: Executing streams group command failed due to {message}"
         )),
@@ -118,23 +120,23 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     })
 }
 
-fn check(options: &Options) -> Result<(), String> {
+fn check_options(options: &Options) -> Result<(), String> {
     options.require(&["bootstrap-server"])?;
     let (has, count) = (|name| options.has(name), |names: &[&str]| options.count(names));
     if has("describe") {
         check_describe(options)?;
     }
-    let (deletes, resets, modes) =
+    let (is_delete, is_reset, modes) =
         (has("delete"), has("reset-offsets"), count(&["execute", "dry-run"]));
     let (groups, inputs) =
         (count(&["group", "all-groups"]), count(&["input-topic", "all-input-topics"]));
-    let complaints = [
+    let violations = [
         (
-            deletes && groups == 0,
+            is_delete && groups == 0,
             "Option [delete] takes one of these options: [all-groups], [group]",
         ),
         (
-            deletes && 0 < inputs,
+            is_delete && 0 < inputs,
             "Kafka Streams does not support topic-specific offset deletion from a streams group.",
         ),
         (
@@ -142,36 +144,36 @@ fn check(options: &Options) -> Result<(), String> {
             "Option [delete-offsets] takes the [group] and one of these options: [all-input-topics], [input-topic]",
         ),
         (
-            has("delete-offsets") && 1 < options.all("group").len(),
+            has("delete-offsets") && 1 < options.values("group").len(),
             "Option [delete-offsets] supports only one [group] at a time",
         ),
         (
-            resets && modes == 2,
+            is_reset && modes == 2,
             "Option [reset-offsets] only accepts one of [execute] and [dry-run]",
         ),
-        (resets && modes == 0, "Option [reset-offsets] takes the option: [execute] or [dry-run]"),
+        (is_reset && modes == 0, "Option [reset-offsets] takes the option: [execute] or [dry-run]"),
         (
-            resets && groups == 0,
+            is_reset && groups == 0,
             "Option [reset-offsets] takes one of these options: [all-groups], [group]",
         ),
         (
-            has(ALL_INTERNAL) && !resets && !deletes,
+            has(DELETE_ALL_INTERNAL_TOPICS) && !is_reset && !is_delete,
             "Option [delete-all-internal-topics] takes one of these options: [delete], [reset-offsets]",
         ),
         (
-            has(ALL_INTERNAL) && resets && !has("execute"),
+            has(DELETE_ALL_INTERNAL_TOPICS) && is_reset && !has("execute"),
             "Option [delete-all-internal-topics] takes [execute] when [reset-offsets] is used.",
         ),
         (
-            has("delete-internal-topic") && !(resets && has("execute")),
+            has("delete-internal-topic") && !(is_reset && has("execute")),
             "Option [delete-internal-topic] takes [reset-offsets] when [execute] is used.",
         ),
-        (0 < modes && !resets, "Only Option [reset-offsets] accepts [execute] or [dry-run]"),
+        (0 < modes && !is_reset, "Only Option [reset-offsets] accepts [execute] or [dry-run]"),
     ];
-    if let Some((_, text)) = complaints.iter().find(|(applies, _)| *applies) {
+    if let Some((_, text)) = violations.iter().find(|(applies, _)| *applies) {
         return Err((*text).to_owned());
     }
-    at_most_one(options, &SCENARIOS)?;
+    at_most_one(options, &RESET_SCENARIOS)?;
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("input-topic", &["list", "describe", "delete"])?;
     match count(&ACTIONS) {
@@ -180,27 +182,27 @@ fn check(options: &Options) -> Result<(), String> {
     }
 }
 
-async fn act(options: &Options) -> ToolResult<()> {
+async fn execute(options: &Options) -> ToolResult<()> {
     let admin = &connect(options)?;
     if options.has("list") {
-        return KIND.list(admin, options).await;
+        return GROUP_TYPE.list(admin, options).await;
     }
-    let ids = KIND.chosen(admin, options).await?;
-    match options.any_of(&ACTIONS) {
+    let ids = GROUP_TYPE.selected_groups(admin, options).await?;
+    match options.first_present(&ACTIONS) {
         Some("describe") => {
             for id in ids {
-                describe::show(admin, &described(admin, &id).await?, options).await?;
+                describe::print_group(admin, &describe_group(admin, &id).await?, options).await?;
             }
             Ok(())
         }
-        Some("delete") => delete(admin, ids, options.has(ALL_INTERNAL)).await,
+        Some("delete") => delete(admin, ids, options.has(DELETE_ALL_INTERNAL_TOPICS)).await,
         Some("reset-offsets") => reset_offsets(admin, &ids, options).await,
         _ => {
-            let id = options.one("group")?.unwrap_or_default();
+            let id = options.value("group")?.unwrap_or_default();
             let mut topics =
-                Vec::from_iter(options.all("input-topic").into_iter().map(str::to_owned));
+                Vec::from_iter(options.values("input-topic").into_iter().map(str::to_owned));
             if options.has("all-input-topics") {
-                topics = inputs(admin, id)
+                topics = input_partitions(admin, id)
                     .await?
                     .iter()
                     .map(|(topic, index)| format!("{topic}:{index}"))
@@ -211,22 +213,22 @@ async fn act(options: &Options) -> ToolResult<()> {
     }
 }
 
-async fn described(admin: &Admin, id: &str) -> ToolResult<StreamsGroup> {
-    match admin.describe_streams_group(id).await.map_err(EarlyExit::of_future)? {
+async fn describe_group(admin: &Admin, id: &str) -> ToolResult<StreamsGroup> {
+    match admin.describe_streams_group(id).await.map_err(EarlyExit::execution_exception)? {
         Some(group) => Ok(group),
-        None => Err(KIND.not_found(admin, id).await),
+        None => Err(GROUP_TYPE.not_found_error(admin, id).await),
     }
 }
 
 /// The source topic partitions for which the group has committed offsets.
-async fn inputs(admin: &Admin, id: &str) -> ToolResult<Partitions> {
-    let group = described(admin, id).await?;
+async fn input_partitions(admin: &Admin, id: &str) -> ToolResult<Partitions> {
+    let group = describe_group(admin, id).await?;
     let is_source =
         |topic: &String| group.subtopologies.values().any(|it| it.sources.contains(topic));
     Ok(admin
         .group_offsets(id)
         .await
-        .map_err(of_runtime)?
+        .map_err(runtime_exception)?
         .into_keys()
         .filter(|it| is_source(&it.0))
         .collect())
@@ -235,19 +237,20 @@ async fn inputs(admin: &Admin, id: &str) -> ToolResult<Partitions> {
 /// The internal topics that belong only to this application. Excludes source topics, which may double as changelogs,
 /// and topics that are not named like its internal topics, which may be shared.
 fn internal_topics(group: &StreamsGroup) -> Vec<&str> {
-    let (id, parts) = (&group.group.id, group.subtopologies.values());
+    let (id, subtopologies) = (&group.group.id, group.subtopologies.values());
     let all = BTreeSet::from_iter(
-        parts.clone().flat_map(|it| it.repartitions.iter().chain(&it.changelogs)),
+        subtopologies.clone().flat_map(|it| it.repartitions.iter().chain(&it.changelogs)),
     );
-    let own = all.into_iter().filter(|topic| !parts.clone().any(|it| it.sources.contains(topic)));
-    let (own, other): (Vec<_>, Vec<_>) =
-        own.map(String::as_str).partition(|topic| is_internal_of(id, topic));
-    for topic in other {
-        error(&format!(
+    let internal =
+        all.into_iter().filter(|topic| !subtopologies.clone().any(|it| it.sources.contains(topic)));
+    let (internal, skipped): (Vec<_>, Vec<_>) =
+        internal.map(String::as_str).partition(|topic| is_internal_topic_of(id, topic));
+    for topic in skipped {
+        print_group_error(&format!(
             "The internal topic '{topic}' is not inferred as internal and thus will not be deleted with the group '{id}'."
         ));
     }
-    own
+    internal
 }
 
 /// Deletes the topics; returns the first error message, if any.
@@ -256,16 +259,18 @@ async fn delete_topics(admin: &Admin, topics: &[&str]) -> Option<String> {
         Ok(results) => results.into_iter().find_map(Result::err)?.into(),
         Err(failure) => failure,
     };
-    Some(EarlyExit::of_future(failure).text())
+    Some(EarlyExit::execution_exception(failure).into_message())
 }
 
 async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResult<()> {
     // Describe the groups first, since the topology is deleted with the group.
     let mut groups = Vec::new();
     for id in ids.iter().filter(|_| with_topics) {
-        groups.extend(admin.describe_streams_group(id).await.map_err(EarlyExit::of_future)?);
+        groups.extend(
+            admin.describe_streams_group(id).await.map_err(EarlyExit::execution_exception)?,
+        );
     }
-    let deleted = KIND.delete(admin, ids, ".").await?;
+    let deleted = GROUP_TYPE.delete(admin, ids, ".").await?;
     let (mut cleaned, mut failed) = (Vec::new(), Vec::new());
     for group in groups.iter().filter(|it| deleted.contains(&it.group.id)) {
         let (id, topics) = (&group.group.id, internal_topics(group));
@@ -274,8 +279,8 @@ async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResul
         }
         match delete_topics(admin, &topics).await {
             None => cleaned.push(id.clone()),
-            Some(why) => failed.push(format!(
-                "* Internal topics of the streams group '{id}' could not be deleted due to: {why}"
+            Some(reason) => failed.push(format!(
+                "* Internal topics of the streams group '{id}' could not be deleted due to: {reason}"
             )),
         }
     }
@@ -287,70 +292,77 @@ async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResul
     } else if !cleaned.is_empty() {
         print_line(&format!(
             "Deletion of associated internal topics of the streams groups ({}) was successful.",
-            quoted(&cleaned)
+            quoted_list(&cleaned)
         ));
     }
     Ok(())
 }
 
 async fn reset_offsets(admin: &Admin, ids: &[String], options: &Options) -> ToolResult<()> {
-    let file = match options.one("from-file")? {
-        Some(path) => reset::saved(admin, path, ids, &options.all("group")).await?,
-        None => Plans::new(),
+    let file_plans = match options.value("from-file")? {
+        Some(path) => reset::load_reset_plans(admin, path, ids, &options.values("group")).await?,
+        None => OffsetsByGroup::new(),
     };
     let mut plans = Vec::new();
     for id in ids {
-        plans.push((id.clone(), reset_one(admin, id, options, &file).await?));
+        plans.push((id.clone(), reset_group(admin, id, options, &file_plans).await?));
     }
     if options.has("export") {
-        reset::export(&plans, options.all("group").len() == 1);
+        reset::print_csv(&plans, options.values("group").len() == 1);
         return Ok(());
     }
-    let row = |cells: [&str; 4]| print_line(&padded(&[30, 30, 10, 15], &cells));
+    let row = |cells: [&str; 4]| print_line(&format_row(&[30, 30, 10, 15], &cells));
     print_line("");
     plans.first().into_iter().for_each(|_| row(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"]));
     for (id, plan) in &plans {
-        for ((topic, index), offset) in reset::sorted(plan) {
+        for ((topic, index), offset) in reset::rows_in_hash_order(plan) {
             row([id, topic, &index.to_string(), &offset.to_string()]);
         }
     }
     Ok(())
 }
 
-async fn reset_one(admin: &Admin, id: &str, options: &Options, file: &Plans) -> ToolResult<Plan> {
-    let group = admin.describe_streams_group(id).await.map_err(of_runtime)?;
+async fn reset_group(
+    admin: &Admin,
+    id: &str,
+    options: &Options,
+    file_plans: &OffsetsByGroup,
+) -> ToolResult<ResetPlan> {
+    let group = admin.describe_streams_group(id).await.map_err(runtime_exception)?;
     if let Some(state) = group.as_ref().map(|it| &it.group.state).filter(|state| *state != "Empty")
     {
-        error(&format!(
+        print_group_error(&format!(
             "Assignments can only be reset if the group '{id}' is inactive, but the current state is {state}."
         ));
-        return Ok(Plan::new());
+        return Ok(ResetPlan::new());
     }
     let plan = if options.has("from-file") {
-        reset::of_file(admin, id, file).await?
+        reset::plan_from_file(admin, id, file_plans).await?
     } else {
-        reset::plan(admin, options, id, scope(admin, id, options).await?).await?
+        reset::plan(admin, options, id, partitions_in_scope(admin, id, options).await?).await?
     };
     if !options.has("execute") || plan.is_empty() {
         return Ok(plan);
     }
     admin.alter_group_offsets(id, &plan).await?;
     let topics = match &group {
-        Some(group) if options.has(ALL_INTERNAL) => internal_topics(group),
-        Some(_) => options.all("delete-internal-topic"),
+        Some(group) if options.has(DELETE_ALL_INTERNAL_TOPICS) => internal_topics(group),
+        Some(_) => options.values("delete-internal-topic"),
         None => Vec::new(),
     };
     if !topics.is_empty()
-        && let Some(why) = delete_topics(admin, &topics).await
+        && let Some(reason) = delete_topics(admin, &topics).await
     {
-        error(&format!("Deleting internal topics for group '{id}' failed due to {why}"));
+        print_group_error(&format!(
+            "Deleting internal topics for group '{id}' failed due to {reason}"
+        ));
     }
     Ok(plan)
 }
 
-async fn scope(admin: &Admin, id: &str, options: &Options) -> ToolResult<Partitions> {
+async fn partitions_in_scope(admin: &Admin, id: &str, options: &Options) -> ToolResult<Partitions> {
     if options.has("all-input-topics") {
-        return inputs(admin, id).await;
+        return input_partitions(admin, id).await;
     }
     if !options.has("input-topic") {
         return Err(EarlyExit::Usage(
@@ -358,12 +370,12 @@ async fn scope(admin: &Admin, id: &str, options: &Options) -> ToolResult<Partiti
                 .to_owned(),
         ));
     }
-    let partitions = reset::named(admin, options.all("input-topic")).await?;
-    reset::there(admin, &partitions).await?;
-    let committed = admin.group_offsets(id).await.map_err(of_runtime)?;
+    let partitions = reset::expand_topic_arguments(admin, options.values("input-topic")).await?;
+    reset::ensure_partitions_have_leaders(admin, &partitions).await?;
+    let committed = admin.group_offsets(id).await.map_err(runtime_exception)?;
     if partitions.iter().all(|it| committed.contains_key(it)) {
         return Ok(partitions);
     }
-    error(&format!("One or more topics are not part of the group '{id}'."));
+    print_group_error(&format!("One or more topics are not part of the group '{id}'."));
     Ok(Vec::new())
 }

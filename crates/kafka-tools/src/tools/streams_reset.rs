@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use ottla_cli_support::saved_offsets::{self, LoadOffsetsError};
 use ottla_client::{Admin, OffsetSpec};
-use ottla_console::saved_offsets::{self, Unusable};
 use ottla_protocol::LeaveGroupRequest;
 use ottla_protocol::leave_group_request::MemberIdentity;
 use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
 
 use crate::connect::{Properties, admin};
-use crate::early_exit::{EarlyExit, ToolResult, refuse};
+use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
 use crate::help_or_version;
-use crate::java::{hash_order, hash_order_by, list, partition_hash};
-use crate::java_time::{millis_of_date, millis_of_duration, now};
+use crate::java::{format_list, hash_order, hash_order_by, partition_hash};
+use crate::java_time::{now, parse_datetime_ms, parse_duration_ms};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
 use crate::output::{print_error, print_line};
 
@@ -67,7 +67,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 const ABOUT: &str = "Resets the offsets of an application's input topics and permanently deletes its internal topics; try \
      --dry-run first.\nOutput topics are not changed. Delete each instance's local state (state.dir) yourself, \
      or results will be wrong.";
-const TARGETS: [&str; 7] = [
+const RESET_SCENARIOS: [&str; 7] = [
     "to-offset",
     "to-datetime",
     "by-duration",
@@ -81,7 +81,7 @@ type Partition = (String, PartitionIndex);
 type Offsets = BTreeMap<Partition, Offset>;
 
 /// The state of one application reset.
-struct Reset<'a> {
+struct ApplicationReset<'a> {
     admin: Admin,
     options: &'a Options,
     group: &'a str,
@@ -92,16 +92,17 @@ struct Reset<'a> {
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
-    options.demand(&["application-id"]).map_err(EarlyExit::Usage)?;
+    options.require_at_parse_time(&["application-id"]).map_err(EarlyExit::Usage)?;
     help_or_version(&options, ABOUT)?;
-    for target in TARGETS {
-        let others: Vec<_> = TARGETS.into_iter().filter(|other| *other != target).collect();
-        options.exclude(target, &others).map_err(EarlyExit::Usage)?;
+    for scenario in RESET_SCENARIOS {
+        let others: Vec<_> =
+            RESET_SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
+        options.exclude(scenario, &others).map_err(EarlyExit::Usage)?;
     }
     options.exclude("config-file", &["command-config"]).map_err(EarlyExit::Usage)?;
     reset(&options)
         .await
-        .map_err(|exit| exit.caught(|_, full| EarlyExit::stderr(format!("ERROR: {full}"))))
+        .map_err(|exit| exit.catch(|_, full| EarlyExit::stderr(format!("ERROR: {full}"))))
 }
 
 async fn reset(options: &Options) -> ToolResult<()> {
@@ -110,30 +111,37 @@ async fn reset(options: &Options) -> ToolResult<()> {
             "Option --config-file has been deprecated and will be removed in a future version. Use --command-config instead.",
         );
     }
-    let properties =
-        Properties::of_file(options.one("config-file")?.or(options.one("command-config")?))?;
+    let properties = Properties::load_optional(
+        options.value("config-file")?.or(options.value("command-config")?),
+    )?;
     let admin = admin(
-        options.one("bootstrap-server")?.unwrap_or("localhost:9092"),
+        options.value("bootstrap-server")?.unwrap_or("localhost:9092"),
         &properties,
         "adminclient-1",
     )?;
     let topics = admin.client().metadata(None, false).await?.topics.into_iter();
     let topics = topics
-        .map(|topic| (topic.name, topic.partitions.iter().map(|one| one.index).collect()))
+        .map(|topic| {
+            (topic.name, topic.partitions.iter().map(|partition| partition.index).collect())
+        })
         .collect();
-    let reset =
-        Reset { admin, options, group: options.one("application-id")?.unwrap_or_default(), topics };
+    let reset = ApplicationReset {
+        admin,
+        options,
+        group: options.value("application-id")?.unwrap_or_default(),
+        topics,
+    };
     // Validate `--internal-topics` first, so that an invalid name fails before anything is changed.
-    let (how, internal) = reset.internal_topics()?;
+    let (selection, internal) = reset.internal_topics()?;
     reset.remove_members().await?;
     if options.has("dry-run") {
         print_line(
             "----Dry run displays the actions which will be performed when running Streams Reset Tool----",
         );
     }
-    let all_found = reset.announce_topics();
-    Box::pin(reset.move_offsets()).await?;
-    print_line(&format!("Deleting {how} internal topics {}", list(&internal)));
+    let all_found = reset.print_topics();
+    Box::pin(reset.reset_offsets()).await?;
+    print_line(&format!("Deleting {selection} internal topics {}", format_list(&internal)));
     if !options.has("dry-run") && !internal.is_empty() {
         for (name, result) in internal.iter().zip(reset.admin.delete_topics(&internal).await?) {
             result.inspect_err(|_| print_error(&format!("ERROR: deleting topic {name}")))?;
@@ -143,27 +151,28 @@ async fn reset(options: &Options) -> ToolResult<()> {
     if all_found { Ok(()) } else { Err(EarlyExit::stderr("")) }
 }
 
-impl Reset<'_> {
+impl ApplicationReset<'_> {
     /// The topics given with `--<kind>-topics`.
-    fn named(&self, kind: &str) -> Vec<&str> {
-        let lists = self.options.all(&format!("{kind}-topics")).into_iter();
+    fn topics_of_kind(&self, kind: &str) -> Vec<&str> {
+        let lists = self.options.values(&format!("{kind}-topics")).into_iter();
         lists.flat_map(|list| list.split(',')).filter(|name| !name.is_empty()).collect()
     }
 
     fn internal_topics(&self) -> ToolResult<(&'static str, Vec<&str>)> {
-        let users = [self.named("input"), self.named("intermediate")].concat();
+        let user_topics =
+            [self.topics_of_kind("input"), self.topics_of_kind("intermediate")].concat();
         let all = self.topics.keys().map(String::as_str);
         let mut all: Vec<&str> = all.filter(|name| !crate::java::is_internal(name)).collect();
         hash_order(&mut all, 16, |name| name);
-        all.retain(|name| is_internal_of(self.group, name) && !users.contains(name));
-        let chosen = self.named("internal");
-        match chosen.iter().find(|name| !all.contains(name)) {
+        all.retain(|name| is_internal_topic_of(self.group, name) && !user_topics.contains(name));
+        let specified = self.topics_of_kind("internal");
+        match specified.iter().find(|name| !all.contains(name)) {
             Some(name) => Err(EarlyExit::illegal_argument(format!(
                 "{name} in --internal-topics is no internal topic of this application; it has {}",
-                list(all)
+                format_list(all)
             ))),
-            None if chosen.is_empty() => Ok(("inferred", all)),
-            None => Ok(("specified", chosen)),
+            None if specified.is_empty() => Ok(("inferred", all)),
+            None => Ok(("specified", specified)),
         }
     }
 
@@ -171,7 +180,7 @@ impl Reset<'_> {
         let group = self.group;
         let members = match self.admin.describe_group(group).await {
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Vec::new(),
-            described => described?.members,
+            description => description?.members,
         };
         if members.is_empty() {
             return Ok(());
@@ -180,16 +189,16 @@ impl Reset<'_> {
             return Err(EarlyExit::stderr(format!(
                 "ERROR: Consumer group '{group}' is still active and has following members: {}. Stop all instances of the \
                  application; --force removes members that are left.",
-                list(members.iter().map(|one| &one.id))
+                format_list(members.iter().map(|member| &member.id))
             )));
         }
         print_line(&format!("Force deleting all active members in the group: {group}"));
         if self.options.has("dry-run") {
             return Ok(());
         }
-        let members = members.iter().map(|one| MemberIdentity {
-            member_id: one.id.as_str().into(),
-            group_instance_id: one.instance_id.as_deref().map(Into::into),
+        let members = members.iter().map(|member| MemberIdentity {
+            member_id: member.id.as_str().into(),
+            group_instance_id: member.instance_id.as_deref().map(Into::into),
             reason: None,
         });
         let request = LeaveGroupRequest {
@@ -197,33 +206,39 @@ impl Reset<'_> {
             members: members.collect(),
             ..Default::default()
         };
-        let answer = self.admin.client().coordinator(group).await?.send(&request).await?;
-        let codes = answer.members.iter().map(|one| one.error_code).chain([answer.error_code]);
+        let response = self.admin.client().coordinator(group).await?.send(&request).await?;
+        let codes =
+            response.members.iter().map(|member| member.error_code).chain([response.error_code]);
         // UNKNOWN_MEMBER_ID means that the member has already left.
         codes
             .filter(|code| *code != ErrorCode::UnknownMemberId.code())
-            .try_for_each(|code| refuse(code, None))
+            .try_for_each(|code| check_error_code(code, None))
     }
 
     /// Prints the input and intermediate topics to reset; returns whether all of them exist.
-    fn announce_topics(&self) -> bool {
+    fn print_topics(&self) -> bool {
         if self.options.has("intermediate-topics") {
             print_line(
                 "WARN: `--intermediate-topics` is deprecated and will be removed in a future release",
             );
         }
         let mut kinds = vec![("input", "Reset-offsets", " "), ("intermediate", "Seek-to-end", "")];
-        kinds.retain(|(kind, ..)| !self.named(kind).is_empty());
+        kinds.retain(|(kind, ..)| !self.topics_of_kind(kind).is_empty());
         if kinds.is_empty() {
             print_line("No input or intermediate topics specified. Skipping seek.");
         }
         for (kind, action, _) in &kinds {
-            print_line(&format!("{action} for {kind} topics {}", list(self.named(kind))));
+            print_line(&format!(
+                "{action} for {kind} topics {}",
+                format_list(self.topics_of_kind(kind))
+            ));
         }
         let mut all_found = true;
         for (kind, _, blank) in kinds {
-            let missing =
-                self.named(kind).into_iter().filter(|name| !self.topics.contains_key(*name));
+            let missing = self
+                .topics_of_kind(kind)
+                .into_iter()
+                .filter(|name| !self.topics.contains_key(*name));
             let lines: String = missing.map(|name| format!("\nTopic:{blank}{name}")).collect();
             if !lines.is_empty() {
                 print_line(&format!("Following {kind} topics are not found, skipping them{lines}"));
@@ -233,25 +248,25 @@ impl Reset<'_> {
         all_found
     }
 
-    async fn move_offsets(&self) -> ToolResult<()> {
+    async fn reset_offsets(&self) -> ToolResult<()> {
         let group = self.group;
-        let mut offsets = self.look_up("input", OffsetSpec::Latest).await?;
+        let mut offsets = self.list_offsets("input", OffsetSpec::Latest).await?;
         if !offsets.is_empty() {
             print_line(&format!(
                 "Following input topics offsets will be reset to (for consumer group {group})"
             ));
-            offsets = self.targets(offsets).await?;
-            for ((topic, index), offset) in in_java_order(&offsets) {
+            offsets = self.target_offsets(offsets).await?;
+            for ((topic, index), offset) in in_hash_order(&offsets) {
                 print_line(&format!("Topic: {topic} Partition: {index} Offset: {offset}"));
             }
         }
-        let mut ends = self.look_up("intermediate", OffsetSpec::Latest).await?;
+        let mut ends = self.list_offsets("intermediate", OffsetSpec::Latest).await?;
         ends.retain(|partition, _| !offsets.contains_key(partition));
         if !ends.is_empty() {
             print_line(&format!(
                 "Following intermediate topics offsets will be reset to end (for consumer group {group})"
             ));
-            in_java_order(&ends)
+            in_hash_order(&ends)
                 .iter()
                 .for_each(|((topic, _), _)| print_line(&format!("Topic: {topic}")));
         }
@@ -266,46 +281,59 @@ impl Reset<'_> {
     }
 
     /// Computes the new offsets of the input topics, given their log end offsets `ends`.
-    async fn targets(&self, ends: Offsets) -> ToolResult<Offsets> {
-        let target = self.options.any_of(&TARGETS).unwrap_or_default();
-        let text = self.options.one(target)?.unwrap_or_default();
-        let firsts = self.look_up("input", OffsetSpec::Earliest).await?;
-        let number = || self.options.number::<i64>(target).map(Option::unwrap_or_default);
-        let (bases, shift): (Offsets, i64) = match target {
+    async fn target_offsets(&self, ends: Offsets) -> ToolResult<Offsets> {
+        let scenario = self.options.first_present(&RESET_SCENARIOS).unwrap_or_default();
+        let text = self.options.value(scenario)?.unwrap_or_default();
+        let start_offsets = self.list_offsets("input", OffsetSpec::Earliest).await?;
+        let number = || self.options.number::<i64>(scenario).map(Option::unwrap_or_default);
+        let (bases, shift): (Offsets, i64) = match scenario {
             "to-latest" => return Ok(ends),
-            "to-datetime" => return self.since(millis_of_date(text)?, &ends).await,
+            "to-datetime" => {
+                return self.offsets_for_timestamp(parse_datetime_ms(text)?, &ends).await;
+            }
             "by-duration" => {
-                return self.since(now().saturating_sub(millis_of_duration(text)?), &ends).await;
+                return self
+                    .offsets_for_timestamp(now().saturating_sub(parse_duration_ms(text)?), &ends)
+                    .await;
             }
             "to-offset" => {
                 (ends.keys().map(|key| (key.clone(), Offset::ZERO)).collect(), number()?)
             }
-            "from-file" => (self.saved(text).await?, 0),
+            "from-file" => (self.offsets_from_file(text).await?, 0),
             "shift-by" => {
                 let committed = self.admin.group_offsets(self.group).await?.into_iter();
                 (
                     ends.clone()
                         .into_iter()
-                        .chain(committed.map(|(key, at)| (key, at.offset)))
+                        .chain(committed.map(|(key, entry)| (key, entry.offset)))
                         .collect(),
                     number()?,
                 )
             }
-            _ => return Ok(firsts),
+            _ => return Ok(start_offsets),
         };
-        let bounded = in_java_order(&ends).into_iter().map(|(key, end)| {
-            let lacking = || {
+        let bounded = in_hash_order(&ends).into_iter().map(|(key, end)| {
+            let missing_offset = || {
                 EarlyExit::illegal_argument(format!("{text} has no offset for {}-{}", key.0, key.1))
             };
-            let wanted = bases.get(key).ok_or_else(lacking)?.to_wire().saturating_add(shift);
-            Ok((key.clone(), within(wanted, firsts.get(key).copied().unwrap_or_default(), *end)))
+            let requested =
+                bases.get(key).ok_or_else(missing_offset)?.to_wire().saturating_add(shift);
+            Ok((
+                key.clone(),
+                clamp_to_log_range(
+                    requested,
+                    start_offsets.get(key).copied().unwrap_or_default(),
+                    *end,
+                ),
+            ))
         });
         bounded.collect()
     }
 
-    async fn since(&self, millis: i64, ends: &Offsets) -> ToolResult<Offsets> {
-        let mut found = self.look_up("input", OffsetSpec::At(Timestamp(millis.max(0)))).await?;
-        for (key @ (topic, index), end) in in_java_order(ends) {
+    async fn offsets_for_timestamp(&self, millis: i64, ends: &Offsets) -> ToolResult<Offsets> {
+        let mut found =
+            self.list_offsets("input", OffsetSpec::At(Timestamp(millis.max(0)))).await?;
+        for (key @ (topic, index), end) in in_hash_order(ends) {
             found.entry(key.clone()).or_insert_with(|| {
                 print_line(&format!(
                     "Partition {index} from topic {topic} is empty, without a committed record. Falling back to latest \
@@ -317,64 +345,68 @@ impl Reset<'_> {
         Ok(found)
     }
 
-    async fn saved(&self, path: &str) -> ToolResult<Offsets> {
+    async fn offsets_from_file(&self, path: &str) -> ToolResult<Offsets> {
         let loaded =
             saved_offsets::load(self.admin.client(), path, &[self.group.to_owned()], &[self.group])
                 .await;
         let (plans, warnings) = loaded.map_err(|unusable| match unusable {
-            Unusable::Unreadable(why) => {
-                EarlyExit::stderr(format!("ERROR: Unable to read file {path}{why}"))
+            LoadOffsetsError::Unreadable(reason) => {
+                EarlyExit::stderr(format!("ERROR: Unable to read file {path}{reason}"))
             }
-            Unusable::Invalid(lines) => EarlyExit::stderr(format!("ERROR: {}", lines.join("\n"))),
-            Unusable::Client(error) => error.into(),
+            LoadOffsetsError::Invalid(lines) => {
+                EarlyExit::stderr(format!("ERROR: {}", lines.join("\n")))
+            }
+            LoadOffsetsError::Client(error) => error.into(),
         })?;
         warnings.iter().for_each(|text| print_error(&format!("Warning: {text}")));
         Ok(plans.into_values().flatten().map(|(key, (offset, _))| (key, offset)).collect())
     }
 
-    async fn look_up(&self, kind: &str, spec: OffsetSpec) -> ToolResult<Offsets> {
+    async fn list_offsets(&self, kind: &str, spec: OffsetSpec) -> ToolResult<Offsets> {
         let mut found = Offsets::new();
         for (topic, partitions) in
-            self.named(kind).into_iter().filter_map(|name| self.topics.get_key_value(name))
+            self.topics_of_kind(kind).into_iter().filter_map(|name| self.topics.get_key_value(name))
         {
-            for (index, at) in self.admin.list_offsets(topic, partitions, spec).await? {
-                found.extend(at?.offset.map(|offset| ((topic.clone(), index), offset)));
+            for (index, entry) in self.admin.list_offsets(topic, partitions, spec).await? {
+                found.extend(entry?.offset.map(|offset| ((topic.clone(), index), offset)));
             }
         }
         Ok(found)
     }
 }
 
-fn within(wanted: i64, first: Offset, end: Offset) -> Offset {
-    let (how, bound) = match Offset::from_wire(wanted) {
+fn clamp_to_log_range(requested: i64, start: Offset, end: Offset) -> Offset {
+    let (relation, bound) = match Offset::from_wire(requested) {
         Some(offset) if end <= offset => ("higher than latest", end),
-        Some(offset) if first < offset => return offset,
-        _ => ("lower than earliest", first),
+        Some(offset) if start < offset => return offset,
+        _ => ("lower than earliest", start),
     };
-    print_line(&format!("New offset ({wanted}) is {how} offset. Value will be set to {bound}"));
+    print_line(&format!(
+        "New offset ({requested}) is {relation} offset. Value will be set to {bound}"
+    ));
     bound
 }
 
-fn in_java_order(offsets: &Offsets) -> Vec<(&Partition, &Offset)> {
+fn in_hash_order(offsets: &Offsets) -> Vec<(&Partition, &Offset)> {
     let mut all: Vec<_> = offsets.iter().collect();
     hash_order_by(&mut all, 16, |((topic, index), _)| partition_hash(topic, *index));
     all
 }
 
 /// Whether the name matches Kafka Streams' naming scheme for this application's internal topics.
-pub(super) fn is_internal_of(application: &str, topic: &str) -> bool {
-    let named = [
+pub(super) fn is_internal_topic_of(application: &str, topic: &str) -> bool {
+    let suffixes = [
         "-changelog",
         "-repartition",
         "-subscription-registration-topic",
         "-subscription-response-topic",
     ];
-    let numbered =
+    let join_suffixes =
         ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE"];
     let join = topic.strip_suffix("-topic").and_then(|rest| rest.rsplit_once('-'));
     let is_join = join.is_some_and(|(name, number)| {
-        number.parse::<u64>().is_ok() && numbered.iter().any(|end| name.ends_with(end))
+        number.parse::<u64>().is_ok() && join_suffixes.iter().any(|suffix| name.ends_with(suffix))
     });
     topic.starts_with(&format!("{application}-"))
-        && (is_join || named.iter().any(|end| topic.ends_with(end)))
+        && (is_join || suffixes.iter().any(|suffix| topic.ends_with(suffix)))
 }

@@ -13,11 +13,11 @@ use ottla_protocol::{
 use ottla_types::{ErrorCode, NodeId, Uuid};
 
 use crate::connect::{Properties, admin};
-use crate::early_exit::{EarlyExit, ToolResult, refuse};
+use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
 use crate::help_or_version;
 use crate::java::{IncludeList, hash_order, is_internal};
 use crate::joptsimple::{OptionSpec, Options, flag, with_argument};
-use crate::missing_topics::hint_missing;
+use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
 /// The tool's options.
@@ -75,7 +75,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
 ];
 
 const ACTIONS: [&str; 5] = ["alter", "create", "describe", "list", "delete"];
-const REPORTS: [&str; 4] = [
+const PARTITION_FILTERS: [&str; 4] = [
     "under-replicated-partitions",
     "under-min-isr-partitions",
     "at-min-isr-partitions",
@@ -85,25 +85,25 @@ const REPORTS: [&str; 4] = [
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
-    check(&options)?;
-    let properties = Properties::of_file(options.one("command-config")?)?;
-    let bootstrap = options.one("bootstrap-server")?.unwrap_or_default();
+    check_options(&options)?;
+    let properties = Properties::load_optional(options.value("command-config")?)?;
+    let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
-    let done = match options.any_of(&["create", "alter", "list", "describe"]) {
+    let result = match options.first_present(&["create", "alter", "list", "describe"]) {
         Some("create") => create(&admin, &options).await,
         Some("alter") => alter(&admin, &options).await,
         Some("list") => list(&admin, &options).await,
         Some(_) => describe(&admin, &options).await,
         None => delete(&admin, &options).await,
     };
-    done.map_err(|exit| {
-        exit.caught(|message, _| {
+    result.map_err(|exit| {
+        exit.catch(|message, _| {
             EarlyExit::stdout(format!("Error while executing topic command : {message}"))
         })
     })
 }
 
-fn check(options: &Options) -> ToolResult<()> {
+fn check_options(options: &Options) -> ToolResult<()> {
     if options.is_empty() {
         return Err(EarlyExit::Usage("Create, delete, describe, or change a topic.".to_owned()));
     }
@@ -138,10 +138,10 @@ fn check(options: &Options) -> ToolResult<()> {
             _ => {}
         }
     }
-    combinations(options).map_err(EarlyExit::Usage)
+    check_combinations(options).map_err(EarlyExit::Usage)
 }
 
-fn combinations(options: &Options) -> Result<(), String> {
+fn check_combinations(options: &Options) -> Result<(), String> {
     if !options.has("list") && !options.has("describe") {
         options.require(&["topic"])?;
     }
@@ -156,40 +156,43 @@ fn combinations(options: &Options) -> Result<(), String> {
         }
         options.require(&["partitions"])?;
     }
-    let not = |allowed: &[&'static str]| -> Vec<&'static str> {
+    let actions_except = |allowed: &[&'static str]| -> Vec<&'static str> {
         ACTIONS.into_iter().filter(|action| !allowed.contains(action)).collect()
     };
-    options.exclude("config", &not(&["alter", "create"]))?;
-    options.exclude("partitions", &not(&["alter", "create"]))?;
-    options.exclude("replication-factor", &not(&["create"]))?;
-    options.exclude("replica-assignment", &not(&["alter", "create"]))?;
+    options.exclude("config", &actions_except(&["alter", "create"]))?;
+    options.exclude("partitions", &actions_except(&["alter", "create"]))?;
+    options.exclude("replication-factor", &actions_except(&["create"]))?;
+    options.exclude("replica-assignment", &actions_except(&["alter", "create"]))?;
     if options.has("create") {
         options.exclude("replica-assignment", &["partitions", "replication-factor"])?;
     }
-    let of_describe = not(&["describe"]);
-    for report in REPORTS {
-        let others = [of_describe.as_slice(), &["topics-with-overrides"]].concat();
-        options.exclude(report, &others)?;
+    let non_describe_actions = actions_except(&["describe"]);
+    for filter in PARTITION_FILTERS {
+        let others = [non_describe_actions.as_slice(), &["topics-with-overrides"]].concat();
+        options.exclude(filter, &others)?;
     }
-    options.exclude("topics-with-overrides", &[of_describe.as_slice(), &REPORTS].concat())?;
-    options.exclude("if-exists", &not(&["alter", "delete", "describe"]))?;
-    options.exclude("if-not-exists", &not(&["create"]))?;
-    options.exclude("exclude-internal", &not(&["list", "describe"]))
+    options.exclude(
+        "topics-with-overrides",
+        &[non_describe_actions.as_slice(), &PARTITION_FILTERS].concat(),
+    )?;
+    options.exclude("if-exists", &actions_except(&["alter", "delete", "describe"]))?;
+    options.exclude("if-not-exists", &actions_except(&["create"]))?;
+    options.exclude("exclude-internal", &actions_except(&["list", "describe"]))
 }
 
 /// Arguments of `--create` and `--alter`.
-struct Wanted {
+struct TopicSpec {
     partitions: Option<i32>,
-    factor: Option<i32>,
+    replication_factor: Option<i32>,
     assignment: Vec<Vec<NodeId>>,
     configs: Vec<(String, String)>,
 }
 
-fn wanted(options: &Options) -> ToolResult<Wanted> {
+fn parse_topic_spec(options: &Options) -> ToolResult<TopicSpec> {
     let partitions = options.number("partitions")?;
-    let factor = options.number("replication-factor")?;
-    let assignment = match options.one("replica-assignment")?.filter(|text| !text.is_empty()) {
-        Some(text) => assignment(text)?,
+    let replication_factor = options.number("replication-factor")?;
+    let assignment = match options.value("replica-assignment")?.filter(|text| !text.is_empty()) {
+        Some(text) => parse_assignment(text)?,
         None => Vec::new(),
     };
     let pair = |text: &&str| {
@@ -197,34 +200,34 @@ fn wanted(options: &Options) -> ToolResult<Wanted> {
         (!value.trim().is_empty() && !value.contains('='))
             .then(|| (key.trim().to_owned(), value.trim().to_owned()))
     };
-    let configs: Option<Vec<_>> = options.all("config").iter().map(pair).collect();
+    let configs: Option<Vec<_>> = options.values("config").iter().map(pair).collect();
     let configs = configs.ok_or_else(|| {
         EarlyExit::illegal_argument(
             "requirement failed: Invalid topic config: all configs to be added must be in the \
              format \"key=val\".",
         )
     })?;
-    Ok(Wanted { partitions, factor, assignment, configs })
+    Ok(TopicSpec { partitions, replication_factor, assignment, configs })
 }
 
-fn assignment(text: &str) -> ToolResult<Vec<Vec<NodeId>>> {
+fn parse_assignment(text: &str) -> ToolResult<Vec<Vec<NodeId>>> {
     let mut all: Vec<Vec<NodeId>> = Vec::new();
     for (index, list) in text.split(',').enumerate() {
         let mut brokers = Vec::new();
-        for word in list.split(':').map(str::trim) {
-            let id = word.parse().map_err(|_| EarlyExit::Exception {
+        for item in list.split(':').map(str::trim) {
+            let id = item.parse().map_err(|_| EarlyExit::Exception {
                 class: "java.lang.NumberFormatException".to_owned(),
-                message: format!("For input string: \"{word}\""),
+                message: format!("For input string: \"{item}\""),
             })?;
             brokers.push(NodeId(id));
         }
         let mut seen = HashSet::new();
-        let twice: Vec<String> =
+        let duplicates: Vec<String> =
             brokers.iter().filter(|id| !seen.insert(**id)).map(ToString::to_string).collect();
-        if !twice.is_empty() {
+        if !duplicates.is_empty() {
             return Err(EarlyExit::illegal_argument(format!(
                 "Partition replica lists may not contain duplicate entries: {}",
-                twice.join(",")
+                duplicates.join(",")
             )));
         }
         if all.first().is_some_and(|first| first.len() != brokers.len()) {
@@ -240,8 +243,8 @@ fn assignment(text: &str) -> ToolResult<Vec<Vec<NodeId>>> {
 }
 
 async fn create(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let wanted = wanted(options)?;
-    let name = options.one("topic")?.unwrap_or_default();
+    let spec = parse_topic_spec(options)?;
+    let name = options.value("topic")?.unwrap_or_default();
     if name.contains(['.', '_']) {
         print_line(
             "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore \
@@ -253,28 +256,33 @@ async fn create(admin: &Admin, options: &Options) -> ToolResult<()> {
             "The given topic name '' cannot be represented in a request.",
         ));
     }
-    if wanted.factor.is_some_and(|factor| !(1..=32767).contains(&factor)) {
+    if spec
+        .replication_factor
+        .is_some_and(|replication_factor| !(1..=32767).contains(&replication_factor))
+    {
         return Err(EarlyExit::illegal_argument(
             "The replication factor must be between 1 and 32767 inclusive",
         ));
     }
-    if wanted.partitions.is_some_and(|count| count < 1) {
+    if spec.partitions.is_some_and(|count| count < 1) {
         return Err(EarlyExit::illegal_argument("The partitions must be greater than 0"));
     }
     let topic = NewTopic {
         name: name.to_owned(),
-        partitions: wanted.partitions.and_then(|count| count.try_into().ok()),
-        replication_factor: wanted.factor.and_then(|factor| factor.try_into().ok()),
-        assignment: wanted.assignment,
-        configs: wanted.configs,
+        partitions: spec.partitions.and_then(|count| count.try_into().ok()),
+        replication_factor: spec
+            .replication_factor
+            .and_then(|replication_factor| replication_factor.try_into().ok()),
+        assignment: spec.assignment,
+        configs: spec.configs,
     };
     match admin.create_topics(&[topic], false).await?.pop() {
-        Some(Err(refusal))
-            if refusal.code == ErrorCode::TopicAlreadyExists && options.has("if-not-exists") =>
+        Some(Err(rejection))
+            if rejection.code == ErrorCode::TopicAlreadyExists && options.has("if-not-exists") =>
         {
             Ok(())
         }
-        Some(Err(refusal)) => Err(refusal.into()),
+        Some(Err(rejection)) => Err(rejection.into()),
         _ => {
             print_line(&format!("Created topic {name}."));
             Ok(())
@@ -283,21 +291,22 @@ async fn create(admin: &Admin, options: &Options) -> ToolResult<()> {
 }
 
 async fn alter(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let wanted = wanted(options)?;
-    let count = wanted.partitions.unwrap_or_default();
-    for name in chosen(admin, options).await? {
+    let spec = parse_topic_spec(options)?;
+    let count = spec.partitions.unwrap_or_default();
+    for name in required_topics(admin, options).await? {
         let mut topic = create_partitions_request::CreatePartitionsTopic {
             name: Str::from(name.as_str()),
             count,
             assignments: None,
         };
-        if !wanted.assignment.is_empty() {
-            let there = admin.client().refreshed_topic(&name, false).await?.partitions.len();
-            let new = wanted.assignment.iter().skip(there).map(|brokers| {
+        if !spec.assignment.is_empty() {
+            let existing_count =
+                admin.client().refreshed_topic(&name, false).await?.partitions.len();
+            let added = spec.assignment.iter().skip(existing_count).map(|brokers| {
                 let broker_ids = brokers.iter().map(|id| id.to_wire()).collect();
                 create_partitions_request::CreatePartitionsAssignment { broker_ids }
             });
-            topic.assignments = Some(new.collect());
+            topic.assignments = Some(added.collect());
         }
         let request = CreatePartitionsRequest {
             topics: vec![topic],
@@ -306,19 +315,19 @@ async fn alter(admin: &Admin, options: &Options) -> ToolResult<()> {
         };
         let response = admin.client().any(&request).await?;
         for result in &response.results {
-            refuse(result.error_code, result.error_message.as_deref())?;
+            check_error_code(result.error_code, result.error_message.as_deref())?;
         }
     }
     Ok(())
 }
 
 async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
-    print_line(&all_chosen(admin, options).await?.join("\n"));
+    print_line(&matching_topics(admin, options).await?.join("\n"));
     Ok(())
 }
 
 async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let names = chosen(admin, options).await?;
+    let names = required_topics(admin, options).await?;
     if names.is_empty() {
         return Ok(());
     }
@@ -330,20 +339,20 @@ async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
 }
 
 /// The topics that match `--topic`; fails if there are none, unless `--if-exists` is given.
-async fn chosen(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
-    let names = all_chosen(admin, options).await?;
-    let asked = options.one("topic")?.filter(|text| !text.is_empty());
-    if let Some(asked) = asked.filter(|_| names.is_empty() && !options.has("if-exists")) {
-        hint_missing(admin.client(), [asked]).await;
+async fn required_topics(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
+    let names = matching_topics(admin, options).await?;
+    let pattern = options.value("topic")?.filter(|text| !text.is_empty());
+    if let Some(pattern) = pattern.filter(|_| names.is_empty() && !options.has("if-exists")) {
+        hint_missing_topics(admin.client(), [pattern]).await;
         return Err(EarlyExit::illegal_argument(format!(
-            "Topic '{asked}' does not exist as expected"
+            "Topic '{pattern}' does not exist as expected"
         )));
     }
     Ok(names)
 }
 
-async fn all_chosen(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
-    let filter = options.one("topic")?.map(IncludeList::new).transpose()?;
+async fn matching_topics(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
+    let filter = options.value("topic")?.map(IncludeList::new).transpose()?;
     let metadata = admin.client().metadata(None, false).await?;
     let excluded = |name: &str| options.has("exclude-internal") && is_internal(name);
     let mut names: Vec<String> = metadata
@@ -358,7 +367,7 @@ async fn all_chosen(admin: &Admin, options: &Options) -> ToolResult<Vec<String>>
 }
 
 async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let id = match options.one("topic-id")? {
+    let id = match options.value("topic-id")? {
         None => None,
         Some(text) => {
             let id: Option<Uuid> = text.parse().ok();
@@ -369,16 +378,17 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         }
     };
     let mut names = match id {
-        None => chosen(admin, options).await?,
+        None => required_topics(admin, options).await?,
         Some(id) => {
             let topics = admin.client().metadata(None, false).await?.topics;
-            let named = topics.into_iter().find(|topic| topic.id == id).map(|topic| topic.name);
-            if named.is_none() && !options.has("if-exists") {
+            let topic_name =
+                topics.into_iter().find(|topic| topic.id == id).map(|topic| topic.name);
+            if topic_name.is_none() && !options.has("if-exists") {
                 return Err(EarlyExit::illegal_argument(format!(
                     "TopicId '{id}' does not exist as expected"
                 )));
             }
-            named.into_iter().collect()
+            topic_name.into_iter().collect()
         }
     };
     let count = names.len();
@@ -387,19 +397,20 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         admin.describe_cluster().await?.brokers.iter().map(|node| node.id).collect();
     let limit = options.number("partition-size-limit-per-response")?.unwrap_or(2000);
     // Some brokers do not support ListPartitionReassignments; describe the topics without reassignments in that case.
-    let moving = admin.list_reassignments(None).await.unwrap_or_default();
+    let reassignments = admin.list_reassignments(None).await.unwrap_or_default();
     for name in &names {
-        let topic = described(admin, name, limit).await?;
+        let topic = describe_topic_partitions(admin, name, limit).await?;
         let resource = ConfigResource::new(ResourceType::Topic, name.as_str());
         let mut configs = admin.describe_configs(&resource, None, false).await?;
         hash_order(&mut configs, 16, |entry| &entry.name);
         let (topic, configs, by_id) = (&topic, &configs, id.is_some());
-        Shown { options, topic, configs, live: &live, moving: &moving, by_id }.print();
+        TopicPrinter { options, topic, configs, live: &live, reassignments: &reassignments, by_id }
+            .print();
     }
     Ok(())
 }
 
-async fn described(
+async fn describe_topic_partitions(
     admin: &Admin,
     name: &str,
     limit: i32,
@@ -409,61 +420,61 @@ async fn described(
         response_partition_limit: limit,
         cursor: None,
     };
-    let mut whole: Option<response::DescribeTopicPartitionsResponseTopic> = None;
+    let mut merged: Option<response::DescribeTopicPartitionsResponseTopic> = None;
     loop {
-        let answer = admin.client().any(&request).await?;
-        for topic in answer.topics {
-            refuse(topic.error_code, None)?;
-            match &mut whole {
-                Some(whole) => whole.partitions.extend(topic.partitions),
-                None => whole = Some(topic),
+        let response = admin.client().any(&request).await?;
+        for topic in response.topics {
+            check_error_code(topic.error_code, None)?;
+            match &mut merged {
+                Some(merged) => merged.partitions.extend(topic.partitions),
+                None => merged = Some(topic),
             }
         }
-        let Some(next) = answer.next_cursor else { break };
+        let Some(next) = response.next_cursor else { break };
         request.cursor = Some(describe_topic_partitions_request::Cursor {
             topic_name: next.topic_name,
             partition_index: next.partition_index,
         });
     }
-    let mut whole = whole.unwrap_or_default();
-    whole.partitions.sort_by_key(|partition| partition.partition_index);
-    Ok(whole)
+    let mut merged = merged.unwrap_or_default();
+    merged.partitions.sort_by_key(|partition| partition.partition_index);
+    Ok(merged)
 }
 
 /// Prints the `--describe` output for one topic.
-struct Shown<'a> {
+struct TopicPrinter<'a> {
     options: &'a Options,
     topic: &'a response::DescribeTopicPartitionsResponseTopic,
     configs: &'a [ConfigEntry],
     live: &'a HashSet<NodeId>,
-    moving: &'a [Reassignment],
+    reassignments: &'a [Reassignment],
     by_id: bool,
 }
 
-impl Shown<'_> {
+impl TopicPrinter<'_> {
     fn print(&self) {
-        let whole = self.options.count(&REPORTS) == 0;
-        let overrides = self.options.has("topics-with-overrides");
-        let own = |entry: &&ConfigEntry| entry.source != ConfigSource::Default;
-        if whole && (!overrides || self.configs.iter().any(|entry| own(&entry))) {
+        let unfiltered = self.options.count(&PARTITION_FILTERS) == 0;
+        let only_overrides = self.options.has("topics-with-overrides");
+        let is_override = |entry: &&ConfigEntry| entry.source != ConfigSource::Default;
+        if unfiltered && (!only_overrides || self.configs.iter().any(|entry| is_override(&entry))) {
             let value = |entry: &ConfigEntry| {
                 format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null"))
             };
-            let configs: Vec<String> = self.configs.iter().filter(own).map(value).collect();
+            let configs: Vec<String> = self.configs.iter().filter(is_override).map(value).collect();
             print_line(&format!(
                 "Topic: {}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
                 self.name(),
                 self.topic.topic_id,
                 self.topic.partitions.len(),
-                self.topic.partitions.first().map_or(0, |first| self.factor(first)),
+                self.topic.partitions.first().map_or(0, |first| self.replication_factor(first)),
                 configs.join(",")
             ));
         }
-        if overrides {
+        if only_overrides {
             return;
         }
         for partition in &self.topic.partitions {
-            if whole || self.is_reported(partition) {
+            if unfiltered || self.matches_filters(partition) {
                 self.print_partition(partition);
             }
         }
@@ -473,68 +484,79 @@ impl Shown<'_> {
         self.topic.name.as_deref().unwrap_or_default()
     }
 
-    fn moving(
+    fn reassignment(
         &self,
-        one: &response::DescribeTopicPartitionsResponsePartition,
+        partition: &response::DescribeTopicPartitionsResponsePartition,
     ) -> Option<&Reassignment> {
-        let is_it = |moving: &&Reassignment| {
-            let of = &moving.partition;
-            of.topic == self.name() && of.partition.to_wire() == one.partition_index
+        let is_match = |reassignment: &&Reassignment| {
+            let reassigned = &reassignment.partition;
+            reassigned.topic == self.name()
+                && reassigned.partition.to_wire() == partition.partition_index
         };
-        self.moving.iter().find(is_it)
+        self.reassignments.iter().find(is_match)
     }
 
     /// The replication factor, excluding replicas that a reassignment is adding.
-    fn factor(&self, one: &response::DescribeTopicPartitionsResponsePartition) -> usize {
-        let all = one.replica_nodes.len();
-        let Some(moving) = self.moving(one) else { return all };
+    fn replication_factor(
+        &self,
+        partition: &response::DescribeTopicPartitionsResponsePartition,
+    ) -> usize {
+        let replica_count = partition.replica_nodes.len();
+        let Some(reassignment) = self.reassignment(partition) else { return replica_count };
         // The reassignment may have completed between the two responses.
-        let changes = |id: &i32| {
-            let ids = moving.adding.iter().chain(&moving.removing);
+        let is_changing = |id: &i32| {
+            let ids = reassignment.adding.iter().chain(&reassignment.removing);
             ids.into_iter().any(|other| other.to_wire() == *id)
         };
-        let under_way = one.replica_nodes.iter().any(changes);
-        if under_way { moving.replicas.len() - moving.adding.len() } else { all }
+        let in_progress = partition.replica_nodes.iter().any(is_changing);
+        if in_progress {
+            reassignment.replicas.len() - reassignment.adding.len()
+        } else {
+            replica_count
+        }
     }
 
-    fn is_reported(&self, one: &response::DescribeTopicPartitionsResponsePartition) -> bool {
-        let min = self.configs.iter().find(|entry| entry.name == "min.insync.replicas");
-        let min: usize =
-            min.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or_default();
-        let leads = NodeId::from_wire(one.leader_id);
-        let isr = one.isr_nodes.len();
+    fn matches_filters(
+        &self,
+        partition: &response::DescribeTopicPartitionsResponsePartition,
+    ) -> bool {
+        let min_isr = self.configs.iter().find(|entry| entry.name == "min.insync.replicas");
+        let min_isr: usize =
+            min_isr.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or_default();
+        let leader = NodeId::from_wire(partition.leader_id);
+        let isr = partition.isr_nodes.len();
         let has = |name: &str| self.options.has(name);
-        (has("under-replicated-partitions") && isr < self.factor(one))
-            || (has("unavailable-partitions") && leads.is_none_or(|id| !self.live.contains(&id)))
-            || (has("under-min-isr-partitions") && (leads.is_none() || isr < min))
-            || (has("at-min-isr-partitions") && isr == min)
+        (has("under-replicated-partitions") && isr < self.replication_factor(partition))
+            || (has("unavailable-partitions") && leader.is_none_or(|id| !self.live.contains(&id)))
+            || (has("under-min-isr-partitions") && (leader.is_none() || isr < min_isr))
+            || (has("at-min-isr-partitions") && isr == min_isr)
     }
 
-    fn print_partition(&self, one: &response::DescribeTopicPartitionsResponsePartition) {
+    fn print_partition(&self, partition: &response::DescribeTopicPartitionsResponsePartition) {
         let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
         let eligible = |ids: &Option<Vec<i32>>| match ids {
             Some(ids) if !self.by_id => list(ids),
             _ => "N/A".to_owned(),
         };
-        let leader = match NodeId::from_wire(one.leader_id) {
+        let leader = match NodeId::from_wire(partition.leader_id) {
             Some(id) => id.to_string(),
             None => "none".to_owned(),
         };
         let ids = |ids: &[NodeId]| list(&ids.iter().map(|id| id.to_wire()).collect::<Vec<_>>());
-        let moving = self.moving(one).map(|moving| {
-            let (adding, removing) = (ids(&moving.adding), ids(&moving.removing));
+        let reassignment = self.reassignment(partition).map(|reassignment| {
+            let (adding, removing) = (ids(&reassignment.adding), ids(&reassignment.removing));
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
         print_line(&format!(
             "\tTopic: {}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}{}\tElr: \
              {}\tLastKnownElr: {}",
             self.name(),
-            one.partition_index,
-            list(&one.replica_nodes),
-            list(&one.isr_nodes),
-            moving.unwrap_or_default(),
-            eligible(&one.eligible_leader_replicas),
-            eligible(&one.last_known_elr),
+            partition.partition_index,
+            list(&partition.replica_nodes),
+            list(&partition.isr_nodes),
+            reassignment.unwrap_or_default(),
+            eligible(&partition.eligible_leader_replicas),
+            eligible(&partition.last_known_elr),
         ));
     }
 }

@@ -8,7 +8,9 @@ use ottla_client::{Admin, ClientError, PartitionProducer, TopicPartition};
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 
 use crate::VERSION;
-use crate::argparse4j::{Argument, Grammar, Level, Refused, Words, flag, number, required, text};
+use crate::argparse4j::{
+    Argument, CommandSpec, Grammar, ParseError, ParsedArgs, flag, number, required, text,
+};
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java::{hash_order_by, partition_hash};
@@ -20,12 +22,16 @@ const PARTITION: Argument = number(&["--partition"], "The partition.");
 const BROKER: Argument =
     number(&["--broker-id"], "Query this broker instead of the partition leader.");
 
-const fn level(name: &'static str, about: &'static str, arguments: &'static [Argument]) -> Level {
-    Level { name, about, arguments, exclusive: &[], one_required: false }
+const fn command(
+    name: &'static str,
+    about: &'static str,
+    arguments: &'static [Argument],
+) -> CommandSpec {
+    CommandSpec { name, about, arguments, exclusive: &[], one_required: false }
 }
 
 const GRAMMAR: Grammar = Grammar {
-    tool: level(
+    tool: command(
         "kafka-transactions.sh",
         "Inspects transactions and aborts hanging ones.",
         &[
@@ -35,7 +41,7 @@ const GRAMMAR: Grammar = Grammar {
         ],
     ),
     commands: &[
-        level(
+        command(
             "list",
             "List transactions.",
             &[
@@ -49,17 +55,17 @@ const GRAMMAR: Grammar = Grammar {
                 ),
             ],
         ),
-        level(
+        command(
             "describe",
             "Describe the state of a transactional id.",
             &[required(text(&["--transactional-id"], "The transactional id."))],
         ),
-        level(
+        command(
             "describe-producers",
             "Describe the active producers of a partition.",
             &[BROKER, required(TOPIC), required(PARTITION)],
         ),
-        level(
+        command(
             "abort",
             "Abort a hanging transaction.",
             &[
@@ -74,7 +80,7 @@ const GRAMMAR: Grammar = Grammar {
                 number(&["--coordinator-epoch"], "The coordinator epoch."),
             ],
         ),
-        level(
+        command(
             "find-hanging",
             "Find hanging transactions: open on a partition, but unknown to the coordinator.",
             &[
@@ -87,7 +93,7 @@ const GRAMMAR: Grammar = Grammar {
                 PARTITION,
             ],
         ),
-        level(
+        command(
             "forceTerminateTransaction",
             "Abort a transaction and fence its producer.",
             &[required(text(&["--transactionalId"], "The transactional id."))],
@@ -97,99 +103,100 @@ const GRAMMAR: Grammar = Grammar {
 
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    if arguments.iter().any(|word| word == "--version" || word == "-v") {
+    if arguments.iter().any(|arg| arg == "--version" || arg == "-v") {
         return Err(EarlyExit::success(VERSION));
     }
-    let words = GRAMMAR.parse(arguments).map_err(|refused| match refused {
-        Refused::Help(text) => EarlyExit::stdout(text.trim_end()),
-        wrong => GRAMMAR.exit(wrong),
+    let args = GRAMMAR.parse(arguments).map_err(|error| match error {
+        ParseError::Help(text) => EarlyExit::stdout(text.trim_end()),
+        invalid => GRAMMAR.exit(invalid),
     })?;
-    let properties = Properties::of_file(words.one("command-config"));
-    let properties = properties.map_err(failed("load admin client properties"))?;
+    let properties = Properties::load_optional(args.value("command-config"));
+    let properties = properties.map_err(failed_to("load admin client properties"))?;
     let admin =
-        admin(words.one("bootstrap-server").unwrap_or_default(), &properties, "adminclient-1")?;
-    match words.command {
-        "list" => list(&admin, &words).await,
-        "describe" => describe(&admin, words.one("transactional-id").unwrap_or_default()).await,
-        "describe-producers" => describe_producers(&admin, &words).await,
-        "abort" => abort(&admin, &words).await,
-        "find-hanging" => find_hanging(&admin, &words).await,
+        admin(args.value("bootstrap-server").unwrap_or_default(), &properties, "adminclient-1")?;
+    match args.command {
+        "list" => list(&admin, &args).await,
+        "describe" => describe(&admin, args.value("transactional-id").unwrap_or_default()).await,
+        "describe-producers" => describe_producers(&admin, &args).await,
+        "abort" => abort(&admin, &args).await,
+        "find-hanging" => find_hanging(&admin, &args).await,
         _ => {
-            let id = words.one("transactionalId").unwrap_or_default();
+            let id = args.value("transactionalId").unwrap_or_default();
             admin
                 .fence_producer(id)
                 .await
-                .map_err(failed(&format!("force terminate transactionalId `{id}`")))
+                .map_err(failed_to(&format!("force terminate transactionalId `{id}`")))
         }
     }
 }
 
-fn failed<E: Into<EarlyExit>>(what: &str) -> impl Fn(E) -> EarlyExit {
+fn failed_to<E: Into<EarlyExit>>(action: &str) -> impl Fn(E) -> EarlyExit {
     move |error| {
         EarlyExit::stderr(format!(
-            "Failed to {what}: {}.",
-            error.into().text().trim_end_matches('.')
+            "Failed to {action}: {}.",
+            error.into().into_message().trim_end_matches('.')
         ))
     }
 }
 
-fn parsed<T: FromStr>(words: &Words, name: &str) -> ToolResult<Option<T>> {
-    let wrong = |text| {
-        GRAMMAR.exit(GRAMMAR.refuse(format!("argument --{name}: '{text}' is no valid number")))
+fn parse_number<T: FromStr>(args: &ParsedArgs, name: &str) -> ToolResult<Option<T>> {
+    let invalid_number = |text| {
+        GRAMMAR.exit(GRAMMAR.usage_error(format!("argument --{name}: '{text}' is no valid number")))
     };
-    words.one(name).map(|text| text.parse().map_err(|_| wrong(text))).transpose()
+    args.value(name).map(|text| text.parse().map_err(|_| invalid_number(text))).transpose()
 }
 
-fn partition(words: &Words) -> ToolResult<TopicPartition> {
-    let index = PartitionIndex(parsed(words, "partition")?.unwrap_or_default());
-    Ok(TopicPartition::new(words.one("topic").unwrap_or_default(), index))
+fn partition(args: &ParsedArgs) -> ToolResult<TopicPartition> {
+    let index = PartitionIndex(parse_number(args, "partition")?.unwrap_or_default());
+    Ok(TopicPartition::new(args.value("topic").unwrap_or_default(), index))
 }
 
 fn or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
 }
 
-async fn list(admin: &Admin, words: &Words) -> ToolResult<()> {
+async fn list(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
     let age =
-        parsed::<i64>(words, "duration-filter")?.and_then(|millis| u64::try_from(millis).ok());
+        parse_number::<i64>(args, "duration-filter")?.and_then(|millis| u64::try_from(millis).ok());
     let listed = admin
-        .find_transactions(age.map(Duration::from_millis), words.one("transactional-id-pattern"));
-    let mut listed = listed.await.map_err(failed("list transactions"))?;
-    listed.sort_by_key(|one| one.coordinator);
-    let rows = listed
-        .into_iter()
-        .map(|one| [one.id, one.coordinator.to_string(), one.producer.to_string(), one.state]);
+        .find_transactions(age.map(Duration::from_millis), args.value("transactional-id-pattern"));
+    let mut listed = listed.await.map_err(failed_to("list transactions"))?;
+    listed.sort_by_key(|listing| listing.coordinator);
+    let rows = listed.into_iter().map(|listing| {
+        [listing.id, listing.coordinator.to_string(), listing.producer.to_string(), listing.state]
+    });
     print_tabbed(["TransactionalId", "Coordinator", "ProducerId", "TransactionState"], rows);
     Ok(())
 }
 
 async fn describe(admin: &Admin, id: &str) -> ToolResult<()> {
-    let what = format!("describe transaction state of transactional-id `{id}`");
-    let mut one = admin.describe_transaction(id).await.map_err(failed(&what))?;
-    hash_order_by(&mut one.partitions, 16, |it| partition_hash(&it.topic, it.partition));
+    let action = format!("describe transaction state of transactional-id `{id}`");
+    let mut transaction = admin.describe_transaction(id).await.map_err(failed_to(&action))?;
+    hash_order_by(&mut transaction.partitions, 16, |it| partition_hash(&it.topic, it.partition));
     let columns = [
-        ("CoordinatorId", one.coordinator.to_string()),
-        ("TransactionalId", one.id),
-        ("ProducerId", one.producer.to_string()),
-        ("ProducerEpoch", one.epoch.to_string()),
-        ("TransactionState", one.state),
-        ("TransactionTimeoutMs", one.timeout.as_millis().to_string()),
-        ("CurrentTransactionStartTimeMs", or_none(one.started.map(|time| time.0))),
-        ("TransactionDurationMs", or_none(one.started.map(|time| now() - time.0))),
+        ("CoordinatorId", transaction.coordinator.to_string()),
+        ("TransactionalId", transaction.id),
+        ("ProducerId", transaction.producer.to_string()),
+        ("ProducerEpoch", transaction.epoch.to_string()),
+        ("TransactionState", transaction.state),
+        ("TransactionTimeoutMs", transaction.timeout.as_millis().to_string()),
+        ("CurrentTransactionStartTimeMs", or_none(transaction.started.map(|time| time.0))),
+        ("TransactionDurationMs", or_none(transaction.started.map(|time| now() - time.0))),
         (
             "TopicPartitions",
-            one.partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
+            transaction.partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
         ),
     ];
     print_tabbed(columns.each_ref().map(|column| column.0), [columns.map(|column| column.1)]);
     Ok(())
 }
 
-async fn describe_producers(admin: &Admin, words: &Words) -> ToolResult<()> {
-    let (partition, broker) = (partition(words)?, parsed(words, "broker-id")?.map(NodeId));
-    let asked = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
-    let what = format!("describe producers for partition {partition} on {asked}");
-    let producers = admin.replica_producers(&partition, broker).await.map_err(failed(&what))?;
+async fn describe_producers(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
+    let (partition, broker) = (partition(args)?, parse_number(args, "broker-id")?.map(NodeId));
+    let target = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
+    let action = format!("describe producers for partition {partition} on {target}");
+    let producers =
+        admin.replica_producers(&partition, broker).await.map_err(failed_to(&action))?;
     print_tabbed(
         [
             "ProducerId",
@@ -199,41 +206,43 @@ async fn describe_producers(admin: &Admin, words: &Words) -> ToolResult<()> {
             "LastTimestamp",
             "CurrentTransactionStartOffset",
         ],
-        producers.into_iter().map(|one| {
+        producers.into_iter().map(|state| {
             [
-                one.producer.to_string(),
-                one.epoch.to_string(),
-                one.coordinator_epoch.to_string(),
-                one.last_sequence.to_string(),
-                one.last.0.to_string(),
-                or_none(one.transaction_start),
+                state.producer.to_string(),
+                state.epoch.to_string(),
+                state.coordinator_epoch.to_string(),
+                state.last_sequence.to_string(),
+                state.last.0.to_string(),
+                or_none(state.transaction_start),
             ]
         }),
     );
     Ok(())
 }
 
-async fn abort(admin: &Admin, words: &Words) -> ToolResult<()> {
-    let partition = partition(words)?;
+async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
+    let partition = partition(args)?;
     let missing = |name| EarlyExit::stderr(format!("Missing required argument --{name}"));
-    let producer = match (parsed(words, "start-offset")?.map(Offset), parsed(words, "producer-id")?)
-    {
+    let producer = match (
+        parse_number(args, "start-offset")?.map(Offset),
+        parse_number(args, "producer-id")?,
+    ) {
         (Some(start), _) => {
-            let what = format!("validate producer state for partition {partition}");
-            let all = admin.partition_producers(&partition).await.map_err(failed(&what))?;
-            let none = format!(
+            let action = format!("validate producer state for partition {partition}");
+            let all = admin.partition_producers(&partition).await.map_err(failed_to(&action))?;
+            let not_found = format!(
                 "Could not find any open transactions starting at offset {start} on partition {partition}"
             );
             all.into_iter()
-                .find(|one| one.transaction_start == Some(start))
-                .ok_or_else(|| EarlyExit::stderr(none))?
+                .find(|state| state.transaction_start == Some(start))
+                .ok_or_else(|| EarlyExit::stderr(not_found))?
         }
         (None, Some(id)) => PartitionProducer::new(
             ProducerId(id),
             ProducerEpoch(
-                parsed(words, "producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?,
+                parse_number(args, "producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?,
             ),
-            words.number("coordinator-epoch").ok_or_else(|| missing("coordinator-epoch"))?,
+            args.number("coordinator-epoch").ok_or_else(|| missing("coordinator-epoch"))?,
         ),
         (None, None) => {
             return Err(EarlyExit::stderr(
@@ -242,29 +251,32 @@ async fn abort(admin: &Admin, words: &Words) -> ToolResult<()> {
             ));
         }
     };
-    let what = format!("abort the transaction of producer {} in {partition}", producer.producer);
-    admin.abort_in_partition(&partition, &producer).await.map_err(failed(&what))
+    let action = format!("abort the transaction of producer {} in {partition}", producer.producer);
+    admin.abort_in_partition(&partition, &producer).await.map_err(failed_to(&action))
 }
 
-async fn find_hanging(admin: &Admin, words: &Words) -> ToolResult<()> {
-    let (topic, broker) = (words.one("topic"), parsed(words, "broker-id")?.map(NodeId));
+async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
+    let (topic, broker) = (args.value("topic"), parse_number(args, "broker-id")?.map(NodeId));
     if topic.is_none() && broker.is_none() {
         let text = "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search";
         return Err(EarlyExit::stderr(text));
     }
-    let partitions = match (topic, words.has("partition")) {
+    let partitions = match (topic, args.has("partition")) {
         (None, true) => {
             return Err(EarlyExit::stderr(
                 "The --partition argument requires --topic to be provided",
             ));
         }
-        (Some(_), true) => vec![partition(words)?],
-        (_, false) => replicas(admin, topic, broker).await.map_err(failed("describe topics"))?,
+        (Some(_), true) => vec![partition(args)?],
+        (_, false) => partitions_to_search(admin, topic, broker)
+            .await
+            .map_err(failed_to("describe topics"))?,
     };
-    let before = now() - i64::from(words.number("max-transaction-timeout").unwrap_or(15)) * 60_000;
-    let found = hanging(admin, &partitions, broker, before)
+    let cutoff_ms =
+        now() - i64::from(args.number("max-transaction-timeout").unwrap_or(15)) * 60_000;
+    let found = hanging_transactions(admin, &partitions, broker, cutoff_ms)
         .await
-        .map_err(failed("find hanging transactions"))?;
+        .map_err(failed_to("find hanging transactions"))?;
     print_tabbed(
         [
             "Topic",
@@ -276,16 +288,16 @@ async fn find_hanging(admin: &Admin, words: &Words) -> ToolResult<()> {
             "LastTimestamp",
             "Duration(min)",
         ],
-        found.into_iter().map(|(partition, one)| {
+        found.into_iter().map(|(partition, state)| {
             [
                 partition.topic.clone(),
                 partition.partition.to_string(),
-                one.producer.to_string(),
-                one.epoch.to_string(),
-                one.coordinator_epoch.to_string(),
-                or_none(one.transaction_start),
-                one.last.0.to_string(),
-                (now().saturating_sub(one.last.0) / 60_000).to_string(),
+                state.producer.to_string(),
+                state.epoch.to_string(),
+                state.coordinator_epoch.to_string(),
+                or_none(state.transaction_start),
+                state.last.0.to_string(),
+                (now().saturating_sub(state.last.0) / 60_000).to_string(),
             ]
         }),
     );
@@ -293,7 +305,7 @@ async fn find_hanging(admin: &Admin, words: &Words) -> ToolResult<()> {
 }
 
 /// The partitions of `topic`, or of all topics. If `broker` is given, only those with a replica on it.
-async fn replicas(
+async fn partitions_to_search(
     admin: &Admin,
     topic: Option<&str>,
     broker: Option<NodeId>,
@@ -303,45 +315,49 @@ async fn replicas(
         admin.client().metadata(topic.as_ref().map(std::slice::from_ref), false).await?.topics
     {
         topic.error.map_or(Ok(()), Err)?;
-        let held = topic
+        let hosted = topic
             .partitions
             .iter()
-            .filter(|one| broker.is_none_or(|id| one.replicas.contains(&id)));
-        found.extend(held.map(|one| TopicPartition::new(&topic.name, one.index)));
+            .filter(|partition| broker.is_none_or(|id| partition.replicas.contains(&id)));
+        found.extend(hosted.map(|partition| TopicPartition::new(&topic.name, partition.index)));
     }
     Ok(found)
 }
 
-/// Finds hanging transactions: open on a partition with no write since `before`, but not tracked for that partition by
+/// Finds hanging transactions: open on a partition with no write since `cutoff_ms`, but not tracked for that partition by
 /// their coordinator.
-async fn hanging<'a>(
+async fn hanging_transactions<'a>(
     admin: &Admin,
     partitions: &'a [TopicPartition],
     broker: Option<NodeId>,
-    before: i64,
+    cutoff_ms: i64,
 ) -> Result<Vec<(&'a TopicPartition, PartitionProducer)>, ClientError> {
     let mut open = Vec::new();
     for partition in partitions {
         let all = admin.replica_producers(partition, broker).await?.into_iter();
         open.extend(
-            all.filter(|one| one.transaction_start.is_some() && one.last.0 < before)
-                .map(|one| (partition, one)),
+            all.filter(|state| state.transaction_start.is_some() && state.last.0 < cutoff_ms)
+                .map(|state| (partition, state)),
         );
     }
-    let ids: BTreeMap<_, _> =
-        admin.list_transactions().await?.into_iter().map(|one| (one.producer, one.id)).collect();
+    let ids: BTreeMap<_, _> = admin
+        .list_transactions()
+        .await?
+        .into_iter()
+        .map(|state| (state.producer, state.id))
+        .collect();
     let mut found = Vec::new();
-    for (partition, one) in open {
-        if let Some(id) = ids.get(&one.producer) {
+    for (partition, state) in open {
+        if let Some(id) = ids.get(&state.producer) {
             match admin.describe_transaction(id).await {
-                Ok(known) if known.partitions.contains(partition) => continue,
+                Ok(transaction) if transaction.partitions.contains(partition) => continue,
                 Err(error) if error.code() != Some(ErrorCode::TransactionalIdNotFound) => {
                     return Err(error);
                 }
                 Ok(_) | Err(_) => {}
             }
         }
-        found.push((partition, one));
+        found.push((partition, state));
     }
     Ok(found)
 }

@@ -5,24 +5,24 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ottla_cli_support::Signals;
 use ottla_client::{
     Acknowledgement, Admin, AlterOp, ConfigAlteration, ConfigResource, ResourceType, ShareConsumer,
     SharedRecord,
 };
-use ottla_console::Signals;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::console_consumer::{CLOSE_MAX_LATE, PATIENCE};
-use super::console_share_consumer::join;
-use crate::argparse4j::{Grammar, Level, Words, flag, number, required, text};
+use super::console_consumer::{POLL_TIMEOUT, SHORT_CLOSE_TIMEOUT};
+use super::console_share_consumer::new_share_consumer;
+use crate::argparse4j::{CommandSpec, Grammar, ParsedArgs, flag, number, required, text};
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java_time::now;
 use crate::output::print_line;
 
 const GRAMMAR: Grammar = Grammar {
-    tool: Level {
+    tool: CommandSpec {
         name: "verifiable-share-consumer",
         about: "Consumes a topic through a share group and prints consumer events as JSON.",
         arguments: &[
@@ -47,59 +47,60 @@ const GRAMMAR: Grammar = Grammar {
 /// Runs the tool.
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let help = ["--help".to_owned()];
-    let words = GRAMMAR
+    let args = GRAMMAR
         .parse(if arguments.is_empty() { &help } else { arguments })
         .map_err(|it| GRAMMAR.exit(it))?;
-    if words
-        .one("acknowledgement-mode")
+    if args
+        .value("acknowledgement-mode")
         .is_some_and(|mode| !["auto", "sync", "async"].contains(&&*mode.to_lowercase()))
     {
-        return Err(GRAMMAR
-            .exit(GRAMMAR.refuse("--acknowledgement-mode is auto, sync or async".to_owned())));
+        return Err(GRAMMAR.exit(
+            GRAMMAR.usage_error("--acknowledgement-mode is auto, sync or async".to_owned()),
+        ));
     }
     let [bootstrap, group, topic] =
-        ["bootstrap-server", "group-id", "topic"].map(|name| words.one(name).unwrap_or_default());
-    let mut properties = Properties::of_file(words.one("command-config"))?;
+        ["bootstrap-server", "group-id", "topic"].map(|name| args.value(name).unwrap_or_default());
+    let mut properties = Properties::load_optional(args.value("command-config"))?;
     properties.set("bootstrap.servers", bootstrap);
-    let (client, mut member) = join(&properties, GRAMMAR.tool.name, group, topic)?;
-    tell("startup_complete", &[]);
+    let (client, mut member) = new_share_consumer(&properties, GRAMMAR.tool.name, group, topic)?;
+    print_event("startup_complete", &[]);
     // Set the reset strategy before polling, since the start offset is determined at the first fetch.
-    if let Some(start) =
-        words.one("offset-reset-strategy").filter(|it| !it.is_empty()).map(str::to_lowercase)
+    if let Some(strategy) =
+        args.value("offset-reset-strategy").filter(|it| !it.is_empty()).map(str::to_lowercase)
     {
         let change = ConfigAlteration {
             name: "share.auto.offset.reset".to_owned(),
             op: AlterOp::Set,
-            value: Some(start.clone()),
+            value: Some(strategy.clone()),
         };
         Admin::new(client)
             .alter_configs(&ConfigResource::new(ResourceType::Group, group), &[change], false)
             .await?;
-        tell("offset_reset_strategy_set", &[&json!({"offsetResetStrategy": start})]);
+        print_event("offset_reset_strategy_set", &[&json!({"offsetResetStrategy": strategy})]);
     }
     let mut signals = Signals::new()?;
-    let done = tokio::select! {
-        done = consume(&mut member, &words) => done,
+    let result = tokio::select! {
+        result = consume(&mut member, &args) => result,
         code = signals.next() => Err(EarlyExit::signal(code)),
     };
-    let _ = timeout(CLOSE_MAX_LATE, member.close()).await;
-    tell("shutdown_complete", &[]);
-    done
+    let _ = timeout(SHORT_CLOSE_TIMEOUT, member.close()).await;
+    print_event("shutdown_complete", &[]);
+    result
 }
 
-async fn consume(member: &mut ShareConsumer, words: &Words) -> ToolResult<()> {
-    let mut left =
-        words.number("max-messages").and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
-    while 0 < left {
-        let records = member.poll(PATIENCE).await?;
+async fn consume(member: &mut ShareConsumer, args: &ParsedArgs) -> ToolResult<()> {
+    let mut remaining =
+        args.number("max-messages").and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+    while 0 < remaining {
+        let records = member.poll(POLL_TIMEOUT).await?;
         if records.is_empty() {
             continue;
         }
-        for SharedRecord { record, .. } in records.iter().filter(|_| words.has("verbose")) {
+        for SharedRecord { record, .. } in records.iter().filter(|_| args.has("verbose")) {
             let [key, value] = [&record.key, &record.value]
                 .map(|it: &Option<Bytes>| it.as_deref().map(String::from_utf8_lossy));
             let (topic, partition, offset) = (&*record.topic, record.partition.0, record.offset.0);
-            tell(
+            print_event(
                 "record_data",
                 &[
                     &json!({"key": key, "value": value, "topic": topic, "partition": partition, "offset": offset}),
@@ -107,34 +108,37 @@ async fn consume(member: &mut ShareConsumer, words: &Words) -> ToolResult<()> {
             );
         }
         let summary = summary(&records);
-        tell("records_consumed", &[&summary]);
+        print_event("records_consumed", &[&summary]);
         records.iter().for_each(|it| member.acknowledge(it, Acknowledgement::Accept));
         let outcome = match member.commit().await {
             Err(error) => json!({"success": false, "error": error.to_string()}),
             Ok(()) => {
-                left = left.saturating_sub(records.len());
+                remaining = remaining.saturating_sub(records.len());
                 json!({"success": true})
             }
         };
-        tell("offsets_acknowledged", &[&summary, &outcome]);
+        print_event("offsets_acknowledged", &[&summary, &outcome]);
     }
     Ok(())
 }
 
 fn summary(records: &[SharedRecord]) -> Value {
-    let mut all: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+    let mut offsets_by_partition: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for SharedRecord { record, .. } in records {
-        all.entry((&*record.topic, record.partition.0)).or_default().push(record.offset.0);
+        offsets_by_partition
+            .entry((&*record.topic, record.partition.0))
+            .or_default()
+            .push(record.offset.0);
     }
-    let one = |((topic, partition), offsets): (_, Vec<u64>)| json!({"topic": topic, "partition": partition, "count": offsets.len(), "offsets": offsets});
-    json!({"count": records.len(), "partitions": Vec::<Value>::from_iter(all.into_iter().map(one))})
+    let to_json = |((topic, partition), offsets): (_, Vec<u64>)| json!({"topic": topic, "partition": partition, "count": offsets.len(), "offsets": offsets});
+    json!({"count": records.len(), "partitions": Vec::<Value>::from_iter(offsets_by_partition.into_iter().map(to_json))})
 }
 
 /// Prints a JSON event that merges the fields of these objects.
-fn tell(name: &str, parts: &[&Value]) {
-    let head = json!({"timestamp": now(), "name": name});
+fn print_event(name: &str, parts: &[&Value]) {
+    let common = json!({"timestamp": now(), "name": name});
     let fields =
-        [&head].into_iter().chain(parts.iter().copied()).filter_map(Value::as_object).flatten();
+        [&common].into_iter().chain(parts.iter().copied()).filter_map(Value::as_object).flatten();
     print_line(
         &Value::Object(fields.map(|(key, value)| (key.clone(), value.clone())).collect())
             .to_string(),

@@ -10,16 +10,16 @@ use ottla_client::{
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::CLOSE_MAX;
-use crate::check::Mark;
-use crate::dispatch::Running;
+use super::CLOSE_TIMEOUT;
+use crate::check::RecordStamp;
+use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
 use crate::plan::{Action, Readers};
 use crate::topics::PAUSE;
 use crate::units::millis;
 
 pub(super) struct Reader {
-    running: Arc<Running>,
+    runner: Arc<ScenarioRunner>,
     source: Source,
     /// The consumer's statistics at the previous poll, for computing deltas.
     stats: ConsumerStats,
@@ -28,7 +28,7 @@ pub(super) struct Reader {
 }
 
 enum Source {
-    Alone(Box<Consumer>),
+    Standalone(Box<Consumer>),
     Member(Box<GroupConsumer>),
 }
 
@@ -36,16 +36,16 @@ enum Source {
 macro_rules! either {
     ($source:expr, $it:ident => $call:expr) => {
         match $source {
-            Source::Alone($it) => $call,
+            Source::Standalone($it) => $call,
             Source::Member($it) => $call,
         }
     };
 }
 
 impl Reader {
-    fn new(running: &Arc<Running>, source: Source) -> Self {
+    fn new(runner: &Arc<ScenarioRunner>, source: Source) -> Self {
         Self {
-            running: Arc::clone(running),
+            runner: Arc::clone(runner),
             source,
             stats: ConsumerStats::default(),
             rebalances: 0,
@@ -53,8 +53,8 @@ impl Reader {
         }
     }
 
-    pub(super) fn member(running: &Arc<Running>, group: String, topics: &[String]) -> Self {
-        let settings = running.settings.clone();
+    pub(super) fn member(runner: &Arc<ScenarioRunner>, group: String, topics: &[String]) -> Self {
+        let settings = runner.settings.clone();
         let member = GroupConsumer::new(
             Client::new(settings.client),
             group,
@@ -62,26 +62,27 @@ impl Reader {
             settings.consumer,
             settings.group,
         );
-        Self::new(running, Source::Member(Box::new(member)))
+        Self::new(runner, Source::Member(Box::new(member)))
     }
 
-    pub(super) fn in_group(&mut self) -> Option<&mut GroupConsumer> {
+    pub(super) fn group_consumer(&mut self) -> Option<&mut GroupConsumer> {
         if let Source::Member(member) = &mut self.source { Some(member) } else { None }
     }
 
     pub(super) fn has_joined(&self) -> bool {
-        0 < self.rebalances || matches!(self.source, Source::Alone(_))
+        0 < self.rebalances || matches!(self.source, Source::Standalone(_))
     }
 
     pub(super) async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         let records = either!(&mut self.source, it => it.poll(PAUSE).await)?;
-        let rebalances = self.in_group().map_or(0, |member| member.rebalances());
-        let (running, now) = (&*self.running, self.running.now());
+        let rebalances = self.group_consumer().map_or(0, |member| member.rebalances());
+        let (runner, now) = (&*self.runner, self.runner.now());
         let (stats, lag) = either!(&self.source, it => (it.stats(), it.lag().cast_signed()));
         let before = std::mem::replace(&mut self.stats, stats);
-        running.lag.fetch_add(lag - std::mem::replace(&mut self.lag, lag), Relaxed);
-        let marks: Vec<Mark> = records.iter().filter_map(Mark::of).collect();
-        let mut meter = running.meter.lock();
+        runner.lag.fetch_add(lag - std::mem::replace(&mut self.lag, lag), Relaxed);
+        let stamps: Vec<RecordStamp> =
+            records.iter().filter_map(RecordStamp::from_record).collect();
+        let mut meter = runner.meter.lock();
         meter.count(
             Metric::Rebalances,
             now,
@@ -92,41 +93,47 @@ impl Reader {
         if !records.is_empty() {
             meter.add((Metric::Fetch, None), now, millis(stats.fetch_time - before.fetch_time), 1);
         }
-        let start = running.shared.clock.wall(Duration::ZERO);
-        for same in marks
+        let start = runner.shared.clock.wall(Duration::ZERO);
+        for chunk in stamps
             .chunk_by(|one, next| one.due == next.due)
-            .filter(|_| running.scenario.measures(Metric::EndToEnd))
+            .filter(|_| runner.scenario.measures(Metric::EndToEnd))
         {
             // Skip records from before the run. Also compare run IDs, because stamps are truncated to microseconds.
-            let due =
-                same.first().filter(|mark| mark.run == running.shared.run || start <= mark.due);
-            due.iter().for_each(|mark| {
-                meter.time(Metric::EndToEnd, now, mark.due.saturating_sub(start), same.len() as u64)
+            let due = chunk
+                .first()
+                .filter(|stamp| stamp.run_id == runner.shared.run_id || start <= stamp.due);
+            due.iter().for_each(|stamp| {
+                meter.record_latency(
+                    Metric::EndToEnd,
+                    now,
+                    stamp.due.saturating_sub(start),
+                    chunk.len() as u64,
+                )
             });
         }
         drop(meter);
-        if running.scenario.is_checked && running.settings.consumer.read_committed {
-            let mut journal = running.shared.journal.lock();
-            marks
+        if runner.scenario.is_checked && runner.settings.consumer.read_committed {
+            let mut journal = runner.shared.journal.lock();
+            stamps
                 .iter()
-                .filter(|mark| mark.run == running.shared.run)
-                .for_each(|mark| journal.consumed(*mark));
+                .filter(|stamp| stamp.run_id == runner.shared.run_id)
+                .for_each(|stamp| journal.record_consumed(*stamp));
         }
         Ok(records)
     }
 
     pub(super) async fn close(self) {
-        self.running.lag.fetch_sub(self.lag, Relaxed);
+        self.runner.lag.fetch_sub(self.lag, Relaxed);
         if let Source::Member(member) = self.source
             && let Err(error) = member.leave().await
         {
-            self.running.note_error(&error);
+            self.runner.record_error(&error);
         }
     }
 
     /// Polls once. Returns whether the poll succeeded without any records.
-    async fn is_idle(&mut self) -> bool {
-        let polled = self.poll().await.inspect_err(|error| self.running.note_error(error));
+    async fn poll_is_empty(&mut self) -> bool {
+        let polled = self.poll().await.inspect_err(|error| self.runner.record_error(error));
         if polled.is_err() {
             sleep(PAUSE).await;
         }
@@ -135,47 +142,52 @@ impl Reader {
 
     /// Consumes until the producers have finished, then drains the remaining records. Before the run starts, publishes
     /// its number of assigned partitions in `assigned`.
-    async fn follow(mut self, backlog: u64, held: Arc<AtomicUsize>) {
-        let running = Arc::clone(&self.running);
-        while !running.is_over.load(Relaxed) {
-            if running.acknowledged_bytes.load(Relaxed) < backlog {
+    async fn run(mut self, backlog: u64, assigned: Arc<AtomicUsize>) {
+        let runner = Arc::clone(&self.runner);
+        while !runner.is_finished.load(Relaxed) {
+            if runner.acknowledged_bytes.load(Relaxed) < backlog {
                 sleep(PAUSE).await;
             } else {
-                self.is_idle().await;
+                self.poll_is_empty().await;
             }
-            if running.now().is_zero() && self.has_joined() {
-                held.store(either!(&self.source, it => it.positions().count()), Relaxed);
+            if runner.now().is_zero() && self.has_joined() {
+                assigned.store(either!(&self.source, it => it.positions().count()), Relaxed);
             }
         }
-        let rest = async {
-            while !running.is_stopped.load(Relaxed) {
-                if self.is_idle().await
+        let drain = async {
+            while !runner.is_stopped.load(Relaxed) {
+                if self.poll_is_empty().await
                     && either!(&self.source, it => it.ends().await.is_ok_and(|ends| it.is_past(&ends)))
                 {
                     break;
                 }
             }
         };
-        let _ = timeout(running.scenario.grace, rest).await;
-        let _ = timeout(CLOSE_MAX, self.close()).await;
+        let _ = timeout(runner.scenario.grace, drain).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.close()).await;
     }
 }
 
 /// Starts the consumers of an end-to-end scenario and waits until all partitions are assigned.
-pub(crate) async fn start_readers(running: &Arc<Running>) -> Result<JoinSet<()>, ClientError> {
-    let Running { scenario, shared, settings, .. } = &**running;
-    let (mut tasks, mut all_held) = (JoinSet::new(), Vec::new());
+pub(crate) async fn start_readers(
+    runner: &Arc<ScenarioRunner>,
+) -> Result<JoinSet<()>, ClientError> {
+    let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
+    let (mut tasks, mut assigned_counts) = (JoinSet::new(), Vec::new());
     let Action::Produce { readers: Some(Readers { subscriptions, consumers, backlog }), .. } =
         scenario.action
     else {
         return Ok(tasks);
     };
-    let starts = scenario.topics.iter().filter_map(|topic| shared.starts.get_key_value(topic));
+    let starts =
+        scenario.topics.iter().filter_map(|topic| shared.start_offsets.get_key_value(topic));
     let starts: Vec<_> = starts
         .flat_map(|(topic, all)| all.iter().map(|(index, at)| ((topic.clone(), *index), *at)))
         .collect();
-    let own = shared.segment.range(starts.len() as u64);
-    let own = starts.get(own.start as usize..own.end as usize).unwrap_or_default();
+    let segment_partitions = shared.segment.range(starts.len() as u64);
+    let segment_partitions = starts
+        .get(segment_partitions.start as usize..segment_partitions.end as usize)
+        .unwrap_or_default();
     let consumers = shared.segment.scale(consumers as u64).max(1) as usize;
     for subscription in 0..subscriptions {
         let group = scenario.group.as_ref().map(|name| {
@@ -185,30 +197,35 @@ pub(crate) async fn start_readers(running: &Arc<Running>) -> Result<JoinSet<()>,
             // Fail early if this client is not authorized for the group.
             Admin::new(Client::new(settings.client.clone())).group_offsets(group).await?;
         }
-        for place in 0..consumers {
+        for consumer_index in 0..consumers {
             let reader = match &group {
-                Some(group) => Reader::member(running, group.clone(), &scenario.topics),
+                Some(group) => Reader::member(runner, group.clone(), &scenario.topics),
                 None => {
                     let mut consumer = Consumer::new(
                         Client::new(settings.client.clone()),
                         settings.consumer.clone(),
                     );
-                    own.iter()
-                        .skip(place)
+                    segment_partitions
+                        .iter()
+                        .skip(consumer_index)
                         .step_by(consumers)
                         .for_each(|((topic, index), at)| consumer.assign(topic, *index, *at));
-                    Reader::new(running, Source::Alone(Box::new(consumer)))
+                    Reader::new(runner, Source::Standalone(Box::new(consumer)))
                 }
             };
-            let held = Arc::new(AtomicUsize::new(usize::MAX));
-            tasks.spawn(reader.follow(backlog, Arc::clone(&held)));
-            all_held.push(held);
+            let assigned = Arc::new(AtomicUsize::new(usize::MAX));
+            tasks.spawn(reader.run(backlog, Arc::clone(&assigned)));
+            assigned_counts.push(assigned);
         }
     }
     // The setup timeout bounds this wait. With several segments, their members own some of the partitions.
-    let held = || all_held.iter().fold(0_usize, |sum, held| sum.saturating_add(held.load(Relaxed)));
-    while held() == usize::MAX
-        || (shared.segment.is_whole() && held() != starts.len() * subscriptions)
+    let assigned = || {
+        assigned_counts
+            .iter()
+            .fold(0_usize, |sum, assigned| sum.saturating_add(assigned.load(Relaxed)))
+    };
+    while assigned() == usize::MAX
+        || (shared.segment.is_full() && assigned() != starts.len() * subscriptions)
     {
         sleep(PAUSE / 5).await;
     }

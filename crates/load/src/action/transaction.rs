@@ -8,46 +8,53 @@ use ottla_history::Outcome;
 
 use super::reader::Reader;
 use super::writer::Writer;
-use crate::dispatch::Running;
+use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
 use crate::pacer::Iteration;
 
 pub(super) struct Transactor {
     pub(super) writer: Writer,
-    running: Arc<Running>,
+    runner: Arc<ScenarioRunner>,
     reader: Option<Reader>,
-    id: String,
+    transactional_id: String,
     abort_rate: f64,
     /// Grows by `abort_rate` per transaction. When it reaches 1, the transaction is aborted.
-    aborts_owed: f64,
+    abort_accumulator: f64,
 }
 
 impl Transactor {
-    pub(super) fn new(running: &Arc<Running>, place: usize, abort_rate: f64) -> Self {
-        let Running { scenario, shared, settings, .. } = &**running;
+    pub(super) fn new(runner: &Arc<ScenarioRunner>, index: usize, abort_rate: f64) -> Self {
+        let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
         let prefix = settings.producer.transactional_id.as_deref().unwrap_or_default();
-        let id = format!("{prefix}{}-{place}", shared.name_for(scenario));
-        let reader = scenario.source().map(|from| {
-            Reader::member(running, shared.group_of(scenario), std::slice::from_ref(from))
+        let transactional_id = format!("{prefix}{}-{index}", shared.unique_name(scenario));
+        let reader = scenario.source_topic().map(|from| {
+            Reader::member(runner, shared.group_id(scenario), std::slice::from_ref(from))
         });
-        let writer = Writer::new(running, 0, Some(id.clone()));
-        Self { writer, running: Arc::clone(running), reader, id, abort_rate, aborts_owed: 0.0 }
+        let writer = Writer::new(runner, 0, Some(transactional_id.clone()));
+        Self {
+            writer,
+            runner: Arc::clone(runner),
+            reader,
+            transactional_id,
+            abort_rate,
+            abort_accumulator: 0.0,
+        }
     }
 
     pub(super) async fn transact(&mut self, mut iteration: Iteration) -> Result<(), ClientError> {
-        let first = self.writer.next;
-        let mut done = match &mut self.reader {
+        let first = self.writer.next_number;
+        let mut result = match &mut self.reader {
             None => self.writer.generate(iteration).await,
             Some(reader) => {
                 let mut records = Vec::new();
                 while records.is_empty() {
-                    if self.running.is_ending() {
+                    if self.runner.is_ending() {
                         return Ok(());
                     }
                     records = reader.poll().await?;
                 }
-                iteration.due = self.running.now();
-                match (self.writer.copy(iteration, &records).await, reader.in_group()) {
+                iteration.due = self.runner.now();
+                match (self.writer.copy(iteration, &records).await, reader.group_consumer()) {
                     (Ok(()), Some(member)) => {
                         self.writer.producer.send_offsets(&member.position()).await
                     }
@@ -55,11 +62,11 @@ impl Transactor {
                 }
             }
         };
-        self.aborts_owed = self.aborts_owed.fract() + self.abort_rate;
+        self.abort_accumulator = self.abort_accumulator.fract() + self.abort_rate;
         let mut outcome = Outcome::Failed;
-        if done.is_ok() && self.aborts_owed < 1.0 {
-            done = self.writer.producer.commit().await;
-            outcome = match done {
+        if result.is_ok() && self.abort_accumulator < 1.0 {
+            result = self.writer.producer.commit().await;
+            outcome = match result {
                 Ok(()) => Outcome::Acked,
                 Err(ClientError::MustAbort(_)) => Outcome::Failed,
                 Err(_) => Outcome::Unknown,
@@ -67,28 +74,28 @@ impl Transactor {
         }
         let aborted =
             if outcome == Outcome::Failed { self.writer.producer.abort().await } else { Ok(()) };
-        self.running.shared.journal.lock().ended(
-            self.writer.books.writer,
-            first..self.writer.next,
+        self.runner.shared.journal.lock().record_transaction(
+            self.writer.tracker.writer,
+            first..self.writer.next_number,
             outcome,
         );
         if outcome == Outcome::Acked {
-            self.running.meter.lock().time(
+            self.runner.meter.lock().record_latency(
                 Metric::Transaction,
-                self.running.now(),
+                self.runner.now(),
                 iteration.due,
                 1,
             );
-        } else if let Some(member) = self.reader.as_mut().and_then(Reader::in_group) {
+        } else if let Some(member) = self.reader.as_mut().and_then(Reader::group_consumer) {
             member.rewind_to_committed();
         }
         if outcome == Outcome::Unknown || aborted.is_err() {
             // A new producer with the same transactional ID makes the coordinator complete the old producer's open
             // transaction.
-            self.writer = Writer::new(&self.running, 0, Some(self.id.clone()));
+            self.writer = Writer::new(&self.runner, 0, Some(self.transactional_id.clone()));
             self.writer.prepare().await?;
         }
-        done.and(aborted)
+        result.and(aborted)
     }
 
     /// Ends an interrupted transaction, which would otherwise hide later records from the checks.

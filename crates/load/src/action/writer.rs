@@ -11,8 +11,8 @@ use ottla_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::check::Mark;
-use crate::dispatch::Running;
+use crate::check::RecordStamp;
+use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
 use crate::pacer::Iteration;
 use crate::payload::Generator;
@@ -20,9 +20,9 @@ use crate::topics::PAUSE;
 
 pub(super) struct Writer {
     pub(super) producer: Producer,
-    pub(super) books: Arc<Books>,
+    pub(super) tracker: Arc<ReceiptTracker>,
     /// Sequence number of the next record.
-    pub(super) next: u64,
+    pub(super) next_number: u64,
     client: Client,
     generator: Generator,
     /// This writer's share of the scenario's topics; iterations use them round-robin.
@@ -30,53 +30,53 @@ pub(super) struct Writer {
 }
 
 /// State shared with the producer's background task, which reports the produce results.
-pub(super) struct Books {
-    pub(super) running: Arc<Running>,
+pub(super) struct ReceiptTracker {
+    pub(super) runner: Arc<ScenarioRunner>,
     pub(super) writer: u32,
     is_transactional: bool,
-    open: Mutex<VecDeque<Open>>,
+    pending: Mutex<VecDeque<PendingIteration>>,
 }
 
 /// An iteration with records in flight.
-struct Open {
+struct PendingIteration {
     iteration: Iteration,
     /// One past the sequence number of its last record.
     end: u64,
-    unanswered: u64,
+    in_flight: u64,
 }
 
 impl Writer {
     pub(super) fn new(
-        running: &Arc<Running>,
-        place: usize,
+        runner: &Arc<ScenarioRunner>,
+        index: usize,
         transactional_id: Option<String>,
     ) -> Self {
-        let Running { scenario, shared, settings, .. } = &**running;
-        let writer = shared.journal.lock().new_writer(running.number);
+        let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
+        let writer = shared.journal.lock().add_writer(runner.index);
         let is_transactional = transactional_id.is_some();
-        let books = Arc::new(Books {
-            running: Arc::clone(running),
+        let tracker = Arc::new(ReceiptTracker {
+            runner: Arc::clone(runner),
             writer,
             is_transactional,
-            open: Mutex::default(),
+            pending: Mutex::default(),
         });
         let mut options = settings.producer.clone();
         (options.transactional_id, options.create_topics) = (transactional_id, false);
-        let (client, receiver) = (Client::new(settings.client.clone()), Arc::clone(&books));
-        let shares = running.producers().unwrap_or(1).min(scenario.topics.len());
+        let (client, receiver) = (Client::new(settings.client.clone()), Arc::clone(&tracker));
+        let shares = runner.producers().unwrap_or(1).min(scenario.topics.len());
         Self {
             producer: Producer::with_receipts(client.clone(), options, move |receipt| {
-                receiver.enter(receipt)
+                receiver.on_receipt(receipt)
             }),
-            books,
-            next: 0,
+            tracker,
+            next_number: 0,
             client,
             generator: Generator::new(
                 scenario.values.clone(),
                 scenario.keys,
-                u64::from(shared.run) << 32 | u64::from(writer),
+                u64::from(shared.run_id) << 32 | u64::from(writer),
             ),
-            topics: scenario.topics.iter().skip(place % shares).step_by(shares).cloned().collect(),
+            topics: scenario.topics.iter().skip(index % shares).step_by(shares).cloned().collect(),
         }
     }
 
@@ -100,12 +100,12 @@ impl Writer {
             let send_all = async {
                 for iteration in iterations.drain(..) {
                     if let Err(error) = self.generate(iteration).await {
-                        self.books.running.note_error(&error);
+                        self.tracker.runner.record_error(&error);
                     }
                 }
             };
             // If the buffer is full and no broker is reachable, sending would block past the end of the scenario.
-            let dismissed = async {
+            let inbox_closed = async {
                 while !inbox.is_closed() {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -113,32 +113,32 @@ impl Writer {
             tokio::select! {
                 biased;
                 () = send_all => {}
-                () = dismissed => return,
+                () = inbox_closed => return,
             }
         }
-        if self.books.running.settings.producer.acks == Acks::None {
+        if self.tracker.runner.settings.producer.acks == Acks::None {
             for topic in &self.topics {
-                ottla_console::wait_until_sent(&self.client, topic).await;
+                ottla_cli_support::wait_until_sent(&self.client, topic).await;
             }
         }
     }
 
     /// Generates and sends the records of an iteration.
     pub(super) async fn generate(&mut self, iteration: Iteration) -> Result<(), ClientError> {
-        let numbers = self.begin(iteration, self.books.running.scenario.records);
-        let Running { shared, scenario, .. } = &*self.books.running;
+        let numbers = self.begin_iteration(iteration, self.tracker.runner.scenario.records);
+        let ScenarioRunner { shared, scenario, .. } = &*self.tracker.runner;
         if scenario.is_checked {
-            shared.journal.lock().announce(self.books.writer, scenario.records);
+            shared.journal.lock().track_records(self.tracker.writer, scenario.records);
         }
         let due = shared.clock.wall(iteration.due);
         let timestamp = Timestamp(due.as_millis() as i64);
         let topic = self.topics.front().map_or("", String::as_str);
         for number in numbers.clone() {
-            let short = u32::try_from(number).unwrap_or(u32::MAX);
-            let mark = Mark {
-                run: shared.run,
-                writer: self.books.writer,
-                number: short,
+            let stamp_number = u32::try_from(number).unwrap_or(u32::MAX);
+            let stamp = RecordStamp {
+                run_id: shared.run_id,
+                writer: self.tracker.writer,
+                number: stamp_number,
                 due,
                 is_copy: false,
             }
@@ -148,10 +148,10 @@ impl Writer {
                 timestamp,
                 key,
                 value: Some(value),
-                headers: &[(Mark::HEADER, Some(mark.as_flattened()))],
+                headers: &[(RecordStamp::HEADER, Some(stamp.as_flattened()))],
             };
             let pushed = self.producer.push(topic, None, &record, number).await;
-            pushed.inspect_err(|_| self.books.settle(number..numbers.end, None))?;
+            pushed.inspect_err(|_| self.tracker.complete_records(number..numbers.end, None))?;
         }
         Ok(())
     }
@@ -162,54 +162,59 @@ impl Writer {
         iteration: Iteration,
         records: &[ConsumedRecord],
     ) -> Result<(), ClientError> {
-        let numbers = self.begin(iteration, records.len() as u64);
+        let numbers = self.begin_iteration(iteration, records.len() as u64);
         let topic = self.topics.front().map_or("", String::as_str);
-        for (number, read) in numbers.clone().zip(records) {
-            let mark = Mark::of(read)
-                .filter(|mark| !mark.is_copy)
-                .map(|mark| Mark { is_copy: true, ..mark }.encode());
-            let header = mark.as_ref().map(|mark| (Mark::HEADER, Some(mark.as_flattened())));
-            let (key, value) = (read.key.as_deref(), read.value.as_deref());
+        for (number, source) in numbers.clone().zip(records) {
+            let stamp = RecordStamp::from_record(source)
+                .filter(|stamp| !stamp.is_copy)
+                .map(|stamp| RecordStamp { is_copy: true, ..stamp }.encode());
+            let header =
+                stamp.as_ref().map(|stamp| (RecordStamp::HEADER, Some(stamp.as_flattened())));
+            let (key, value) = (source.key.as_deref(), source.value.as_deref());
             let record =
-                NewRecord { timestamp: read.timestamp, key, value, headers: header.as_slice() };
+                NewRecord { timestamp: source.timestamp, key, value, headers: header.as_slice() };
             let pushed = self.producer.push(topic, None, &record, number).await;
-            pushed.inspect_err(|_| self.books.settle(number..numbers.end, None))?;
+            pushed.inspect_err(|_| self.tracker.complete_records(number..numbers.end, None))?;
         }
         Ok(())
     }
 
-    fn begin(&mut self, iteration: Iteration, records: u64) -> std::ops::Range<u64> {
-        let running = &self.books.running;
-        running.meter.lock().time(Metric::SendDelay, running.now(), iteration.due, 1);
+    fn begin_iteration(&mut self, iteration: Iteration, records: u64) -> std::ops::Range<u64> {
+        let runner = &self.tracker.runner;
+        runner.meter.lock().record_latency(Metric::SendDelay, runner.now(), iteration.due, 1);
         self.topics.rotate_left(1);
-        self.next += records;
-        self.books.open.lock().push_back(Open { iteration, end: self.next, unanswered: records });
-        self.next - records..self.next
+        self.next_number += records;
+        self.tracker.pending.lock().push_back(PendingIteration {
+            iteration,
+            end: self.next_number,
+            in_flight: records,
+        });
+        self.next_number - records..self.next_number
     }
 }
 
-impl Books {
-    fn enter(&self, receipt: &Receipt) {
-        let running = &self.running;
+impl ReceiptTracker {
+    fn on_receipt(&self, receipt: &Receipt) {
+        let runner = &self.runner;
         let outcome = match &receipt.result {
-            Ok(_) if self.is_transactional || running.settings.producer.acks == Acks::None => {
+            Ok(_) if self.is_transactional || runner.settings.producer.acks == Acks::None => {
                 Outcome::Unknown
             }
             Ok(_) => Outcome::Acked,
             Err(error) => {
-                running.note_error(error);
+                runner.record_error(error);
                 if receipt.is_in_doubt { Outcome::Unknown } else { Outcome::Failed }
             }
         };
-        if running.scenario.is_checked {
-            let mut journal = running.shared.journal.lock();
-            let place = (
-                journal.log(&receipt.topic, receipt.partition),
+        if runner.scenario.is_checked {
+            let mut journal = runner.shared.journal.lock();
+            let position = (
+                journal.log_index(&receipt.topic, receipt.partition),
                 receipt.result.clone().ok().flatten(),
             );
-            journal.answered(self.writer, &receipt.tags, place, outcome);
+            journal.record_batch_result(self.writer, &receipt.tags, position, outcome);
         }
-        self.settle(
+        self.complete_records(
             receipt.tags.iter().copied(),
             receipt.result.is_ok().then_some(receipt.bytes as u64),
         );
@@ -217,32 +222,32 @@ impl Books {
 
     /// Updates the metrics for completed records. `numbers` must be ascending; `acked_bytes` is `None` if the records
     /// failed.
-    fn settle(&self, numbers: impl Iterator<Item = u64>, written: Option<u64>) {
-        let (running, mut numbers) = (&self.running, numbers.peekable());
-        let (now, mut ended, mut all) = (running.now(), Vec::new(), 0);
-        let (mut open, mut meter) = (self.open.lock(), running.meter.lock());
+    fn complete_records(&self, numbers: impl Iterator<Item = u64>, acked_bytes: Option<u64>) {
+        let (runner, mut numbers) = (&self.runner, numbers.peekable());
+        let (now, mut ended, mut total) = (runner.now(), Vec::new(), 0);
+        let (mut pending, mut meter) = (self.pending.lock(), runner.meter.lock());
         while let Some(first) = numbers.peek() {
-            let at = open.partition_point(|it| it.end <= *first);
-            let Some(of) = open.get_mut(at) else { break };
+            let at = pending.partition_point(|it| it.end <= *first);
+            let Some(entry) = pending.get_mut(at) else { break };
             let count =
-                std::iter::from_fn(|| numbers.next_if(|number| *number < of.end)).count() as u64;
-            if written.is_some() {
-                meter.time(Metric::Produce, now, of.iteration.due, count);
+                std::iter::from_fn(|| numbers.next_if(|number| *number < entry.end)).count() as u64;
+            if acked_bytes.is_some() {
+                meter.record_latency(Metric::Produce, now, entry.iteration.due, count);
             }
-            all += count;
-            of.unanswered -= count;
-            ended.extend((of.unanswered == 0).then_some(of.iteration));
+            total += count;
+            entry.in_flight -= count;
+            ended.extend((entry.in_flight == 0).then_some(entry.iteration));
         }
-        while open.pop_front_if(|it| it.unanswered == 0).is_some() {}
-        meter.add((Metric::ProduceFailed, None), now, f64::from(written.is_none()), all);
-        if let Some(bytes) = written {
-            meter.count(Metric::Sent, now, all);
+        while pending.pop_front_if(|it| it.in_flight == 0).is_some() {}
+        meter.add((Metric::ProduceFailed, None), now, f64::from(acked_bytes.is_none()), total);
+        if let Some(bytes) = acked_bytes {
+            meter.count(Metric::Sent, now, total);
             meter.count(Metric::DataSent, now, bytes);
-            running.acknowledged_bytes.fetch_add(bytes, Relaxed);
+            runner.acknowledged_bytes.fetch_add(bytes, Relaxed);
         }
-        drop((open, meter));
+        drop((pending, meter));
         if !self.is_transactional && !ended.is_empty() {
-            running.finish(&ended, now);
+            runner.finish(&ended, now);
         }
     }
 }

@@ -11,18 +11,18 @@ use ottla_client::{
 use ottla_types::Offset;
 use tokio::time::{Instant, sleep};
 
-use super::journal::{Journal, Log};
-use super::{Check, Mark, Verdict};
-use crate::action::Shared;
+use super::journal::{Journal, PartitionState};
+use super::{Check, RecordStamp, Verdict};
+use crate::action::RunContext;
 use crate::plan::Scenario;
 use crate::topics::{Offsets, PAUSE, offsets};
 
-struct Reading<'a> {
+struct TopicReader<'a> {
     admin: &'a Admin,
-    shared: &'a Shared,
+    shared: &'a RunContext,
     journal: Journal,
     /// How long to wait without progress before failing.
-    patience: Duration,
+    stall_timeout: Duration,
     read: u64,
     progress: &'a mut dyn FnMut(u64, u64),
 }
@@ -30,37 +30,37 @@ struct Reading<'a> {
 /// Reads the topics back and evaluates the checks. `progress` is called with the numbers of records read and sent.
 pub(crate) async fn read_back(
     admin: &Admin,
-    shared: &Shared,
+    shared: &RunContext,
     scenarios: &[Scenario],
-    patience: Duration,
+    stall_timeout: Duration,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Verdict {
     let journal = std::mem::take(&mut *shared.journal.lock());
-    let mut reading = Reading { admin, shared, journal, patience, read: 0, progress };
+    let mut reader = TopicReader { admin, shared, journal, stall_timeout, read: 0, progress };
     let mut verdict = Verdict::default();
     let checked = || scenarios.iter().enumerate().filter(|(_, it)| !it.checks().is_empty());
     // For each readable topic, whether retention and compaction have left all of this run's records in place.
-    let mut is_whole = BTreeMap::new();
+    let mut is_intact = BTreeMap::new();
     for topic in checked().flat_map(|(_, it)| &it.topics).collect::<BTreeSet<_>>() {
-        match reading.topic(&Arc::from(topic.as_str())).await {
-            Ok(whole) => drop(is_whole.insert(topic, whole)),
+        match reader.read_topic(&Arc::from(topic.as_str())).await {
+            Ok(intact) => drop(is_intact.insert(topic, intact)),
             Err(error) => {
-                reading.logs_of(topic).for_each(|log| log.complete_from = Offset(u64::MAX));
-                verdict.example(Check::Readable, || error.to_string());
+                reader.topic_logs(topic).for_each(|log| log.complete_from = Offset(u64::MAX));
+                verdict.add_example(Check::Readable, || error.to_string());
                 // If the cluster is down, do not wait for the full timeout on every topic.
-                reading.patience = reading.patience.min(SETTLE_MAX);
+                reader.stall_timeout = reader.stall_timeout.min(SETTLE_TIMEOUT);
             }
         }
     }
     for (number, scenario) in checked() {
-        let unread = scenario.topics.iter().filter(|topic| !is_whole.contains_key(topic)).count();
+        let unread = scenario.topics.iter().filter(|topic| !is_intact.contains_key(topic)).count();
         verdict.count(number, Check::Readable, scenario.topics.len(), unread as u64);
-        let Some(source) = scenario.source() else { continue };
-        let can_tell = shared.segment.is_whole()
-            && scenario.topics.iter().all(|it| is_whole.get(it) == Some(&true));
-        match admin.group_offsets(&shared.group_of(scenario)).await {
-            Ok(committed) if can_tell => reading.logs_of(source).for_each(|log| {
-                log.copied = Some((
+        let Some(source) = scenario.source_topic() else { continue };
+        let can_count_copies = shared.segment.is_full()
+            && scenario.topics.iter().all(|it| is_intact.get(it) == Some(&true));
+        match admin.group_offsets(&shared.group_id(scenario)).await {
+            Ok(committed) if can_count_copies => reader.topic_logs(source).for_each(|log| {
+                log.copied_by = Some((
                     number,
                     committed
                         .get(&(source.clone(), log.index))
@@ -72,28 +72,28 @@ pub(crate) async fn read_back(
                 .push(format!("could not count the records copied by scenario {}", scenario.name)),
         }
     }
-    reading.journal.judge(&mut verdict);
+    reader.journal.verify(&mut verdict);
     verdict
 }
 
-impl Reading<'_> {
-    fn logs_of(&mut self, topic: &str) -> impl Iterator<Item = &mut Log> {
+impl TopicReader<'_> {
+    fn topic_logs(&mut self, topic: &str) -> impl Iterator<Item = &mut PartitionState> {
         self.journal.logs.iter_mut().filter(move |log| *log.topic == *topic)
     }
 
-    async fn topic(&mut self, topic: &Arc<str>) -> Result<bool, ClientError> {
+    async fn read_topic(&mut self, topic: &Arc<str>) -> Result<bool, ClientError> {
         // With acks=1, the last records become visible shortly after they are acknowledged.
-        let settled = Instant::now() + SETTLE_MAX;
-        let mut ends = self.offsets(topic, OffsetSpec::Latest).await?;
-        while self.logs_of(topic).any(|log| ends.get(&log.index) < Some(&log.told_end))
-            && Instant::now() < settled
+        let settle_deadline = Instant::now() + SETTLE_TIMEOUT;
+        let mut ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
+        while self.topic_logs(topic).any(|log| ends.get(&log.index) < Some(&log.acked_end))
+            && Instant::now() < settle_deadline
         {
             sleep(PAUSE).await;
-            ends = self.offsets(topic, OffsetSpec::Latest).await?;
+            ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
         }
-        let starts = self.shared.starts.get(&**topic).cloned().unwrap_or_default();
-        self.records(topic, &starts, &ends).await?;
-        let firsts = self.offsets(topic, OffsetSpec::Earliest).await?;
+        let starts = self.shared.start_offsets.get(&**topic).cloned().unwrap_or_default();
+        self.read_records(topic, &starts, &ends).await?;
+        let log_starts = self.list_offsets(topic, OffsetSpec::Earliest).await?;
         let policy = self
             .admin
             .describe_configs(
@@ -106,20 +106,20 @@ impl Reading<'_> {
             .iter()
             .flatten()
             .any(|it| it.value.as_ref().is_some_and(|it| it.contains("compact")));
-        let complete_from = if is_compacted { &ends } else { &firsts };
-        let has_shrunk = |index, first: &Offset| starts.get(&index) < Some(first);
-        for log in self.logs_of(topic) {
+        let complete_from = if is_compacted { &ends } else { &log_starts };
+        let start_has_advanced = |index, first: &Offset| starts.get(&index) < Some(first);
+        for log in self.topic_logs(topic) {
             log.complete_from = complete_from
                 .get(&log.index)
                 .copied()
-                .filter(|it| has_shrunk(log.index, it))
+                .filter(|it| start_has_advanced(log.index, it))
                 .unwrap_or_default();
         }
-        Ok(!complete_from.iter().any(|(index, first)| has_shrunk(*index, first)))
+        Ok(!complete_from.iter().any(|(index, first)| start_has_advanced(*index, first)))
     }
 
-    async fn offsets(&self, topic: &str, spec: OffsetSpec) -> Result<Offsets, ClientError> {
-        let deadline = Instant::now() + self.patience;
+    async fn list_offsets(&self, topic: &str, spec: OffsetSpec) -> Result<Offsets, ClientError> {
+        let deadline = Instant::now() + self.stall_timeout;
         loop {
             match offsets(self.admin, topic, spec).await {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => {
@@ -130,7 +130,7 @@ impl Reading<'_> {
         }
     }
 
-    async fn records(
+    async fn read_records(
         &mut self,
         topic: &Arc<str>,
         starts: &Offsets,
@@ -143,7 +143,7 @@ impl Reading<'_> {
             consumer.assign(topic, *index, starts.get(index).copied().unwrap_or_default())
         });
         let sent = self.journal.writers.iter().map(|it| it.entries.len() as u64).sum();
-        let (mut deadline, mut furthest) = (Instant::now() + self.patience, 0);
+        let (mut deadline, mut furthest) = (Instant::now() + self.stall_timeout, 0);
         while consumer.positions().filter(|(_, index, next)| ends.get(index) <= Some(next)).count()
             < ends.len()
         {
@@ -151,14 +151,19 @@ impl Reading<'_> {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => continue,
                 polled => polled?,
             };
-            for run in records.chunk_by(|one, next| one.partition == next.partition) {
-                let log =
-                    self.journal.log(topic, run.first().map(|it| it.partition).unwrap_or_default());
-                for (mark, record) in run.iter().filter_map(|it| {
-                    Some((Mark::of(it).filter(|it| it.run == self.shared.run)?, it))
+            for batch in records.chunk_by(|one, next| one.partition == next.partition) {
+                let log = self
+                    .journal
+                    .log_index(topic, batch.first().map(|it| it.partition).unwrap_or_default());
+                for (stamp, record) in batch.iter().filter_map(|it| {
+                    Some((
+                        RecordStamp::from_record(it)
+                            .filter(|it| it.run_id == self.shared.run_id)?,
+                        it,
+                    ))
                 }) {
-                    self.journal.read_back(mark, log, record.offset);
-                    self.read += u64::from(!mark.is_copy);
+                    self.journal.record_read_back(stamp, log, record.offset);
+                    self.read += u64::from(!stamp.is_copy);
                 }
             }
             (self.progress)(self.read, sent);
@@ -167,13 +172,13 @@ impl Reading<'_> {
                 .map(|(_, index, next)| ends.get(&index).map_or(0, |end| end.0.min(next.0)))
                 .sum();
             if furthest < reached {
-                (deadline, furthest) = (Instant::now() + self.patience, reached);
+                (deadline, furthest) = (Instant::now() + self.stall_timeout, reached);
             } else if deadline < Instant::now() {
-                let why = consumer
+                let reason = consumer
                     .hindered()
                     .map_or_else(|| "a transaction may be open".to_owned(), |it| it.to_string());
                 return Err(ClientError::TimedOut {
-                    what: format!("reading topic {topic} to its end ({why})"),
+                    what: format!("reading topic {topic} to its end ({reason})"),
                     last: None,
                 });
             }
@@ -182,4 +187,4 @@ impl Reading<'_> {
     }
 }
 
-const SETTLE_MAX: Duration = Duration::from_secs(3);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,27 +1,27 @@
 //! Line charts without JavaScript. The lines are a stretchable SVG; the labels are HTML, so they keep their size.
 
-use super::html::escaped;
+use super::html::escape_html;
 
 pub(super) struct Chart {
     pub(super) title: String,
     /// The x position, from 0 to `width`, and the label of each data point.
-    pub(super) places: Vec<(f64, String)>,
+    pub(super) positions: Vec<(f64, String)>,
     pub(super) width: f64,
     pub(super) ticks: Vec<(f64, String)>,
     /// Shaded x ranges, each with a label.
     pub(super) spans: Vec<(f64, f64, String)>,
     pub(super) lines: Vec<(String, Vec<Option<f64>>)>,
-    pub(super) unit: fn(f64) -> String,
+    pub(super) format_value: fn(f64) -> String,
     pub(super) is_logarithmic: bool,
 }
 
 /// The tick interval: 1, 2 or 5 times a power of ten, so that about four intervals cover the range.
-pub(super) fn step(range: f64) -> f64 {
+pub(super) fn tick_interval(range: f64) -> f64 {
     let power = 10_f64.powf((range / 5.0).log10().floor());
     [1.0, 2.0, 5.0]
         .into_iter()
         .map(|it| it * power)
-        .find(|step| range <= step * 5.0)
+        .find(|tick_interval| range <= tick_interval * 5.0)
         .unwrap_or(power * 10.0)
 }
 
@@ -32,12 +32,12 @@ impl Chart {
         if self.lines.is_empty() {
             return String::new();
         }
-        let levels = self.levels();
+        let grid_lines = self.grid_lines();
         let scale = |value: f64| if self.is_logarithmic { value.max(1e-3).log10() } else { value };
-        let [low, high] =
-            [levels.first(), levels.last()].map(|level| scale(level.copied().unwrap_or_default()));
+        let [low, high] = [grid_lines.first(), grid_lines.last()]
+            .map(|level| scale(level.copied().unwrap_or_default()));
         let y = |value| 100.0 - 100.0 * (scale(value) - low) / (high - low);
-        let x = |place: f64| (100.0 * place / self.width).min(100.0);
+        let x = |position: f64| (100.0 * position / self.width).min(100.0);
         let mut html = format!("<figure><figcaption><h3>{}</h3>", self.title);
         html.extend(
             self.lines
@@ -51,18 +51,18 @@ impl Chart {
                 "<div class=span style='left:{:.2}%;width:{:.2}%'>{}</div>",
                 x(*from),
                 x(*to) - x(*from),
-                escaped(name)
+                escape_html(name)
             );
         }
-        html.extend(levels.iter().map(|it| {
+        html.extend(grid_lines.iter().map(|it| {
             format!(
                 "<div class=level style='top:{:.2}%'><span>{}</span></div>",
                 y(*it),
-                (self.unit)(*it)
+                (self.format_value)(*it)
             )
         }));
-        html.extend(self.ticks.iter().map(|(place, name)| {
-            format!("<span class=tick style='left:{:.2}%'>{name}</span>", x(*place))
+        html.extend(self.ticks.iter().map(|(position, name)| {
+            format!("<span class=tick style='left:{:.2}%'>{name}</span>", x(*position))
         }));
         html += &format!(
             "<svg viewBox='0 0 100 100' preserveAspectRatio=none role=img aria-label='{}'>",
@@ -71,7 +71,7 @@ impl Chart {
         for ((_, values), at) in self.lines.iter().zip(0..) {
             let mut is_drawing = false;
             html += &format!("<path class=c{at} d='");
-            for ((place, _), value) in self.places.iter().zip(values) {
+            for ((position, _), value) in self.positions.iter().zip(values) {
                 // A zero-length stroke draws an isolated value as a dot.
                 let (command, dot) = if std::mem::replace(&mut is_drawing, value.is_some()) {
                     ("L", "")
@@ -79,18 +79,20 @@ impl Chart {
                     ("M", "h0")
                 };
                 html.extend(
-                    value.map(|value| format!("{command}{:.2} {:.2}{dot}", x(*place), y(value))),
+                    value.map(|value| format!("{command}{:.2} {:.2}{dot}", x(*position), y(value))),
                 );
             }
             html += "'/>";
         }
-        let width = 100.0 / self.places.len() as f64;
-        for (at, (place, name)) in self.places.iter().enumerate() {
+        let width = 100.0 / self.positions.len() as f64;
+        for (at, (position, name)) in self.positions.iter().enumerate() {
             let values = self.lines.iter().filter_map(|(line, values)| {
-                Some(format!("\n{line}: {}", (self.unit)((*values.get(at)?)?)))
+                Some(format!("\n{line}: {}", (self.format_value)((*values.get(at)?)?)))
             });
-            let (left, values) =
-                ((x(*place) - width / 2.0).clamp(0.0, 100.0 - width), values.collect::<String>());
+            let (left, values) = (
+                (x(*position) - width / 2.0).clamp(0.0, 100.0 - width),
+                values.collect::<String>(),
+            );
             html += &format!(
                 "<rect x={left:.2} width={width:.2} height=100><title>{name}{values}</title></rect>"
             );
@@ -99,16 +101,16 @@ impl Chart {
     }
 
     /// The values of the horizontal grid lines, ascending; at least two.
-    fn levels(&self) -> Vec<f64> {
+    fn grid_lines(&self) -> Vec<f64> {
         let values = || self.lines.iter().flat_map(|(_, values)| values.iter().flatten().copied());
-        let most = values().fold(1e-3, f64::max);
+        let max_value = values().fold(1e-3, f64::max);
         if !self.is_logarithmic {
-            return (0..=(most / step(most)).ceil() as u32)
-                .map(|at| f64::from(at) * step(most))
+            return (0..=(max_value / tick_interval(max_value)).ceil() as u32)
+                .map(|at| f64::from(at) * tick_interval(max_value))
                 .collect();
         }
-        let lowest = values().fold(most, f64::min).max(1e-3).log10().floor() as i32;
-        (lowest..=(most.log10().ceil() as i32).max(lowest + 1))
+        let lowest = values().fold(max_value, f64::min).max(1e-3).log10().floor() as i32;
+        (lowest..=(max_value.log10().ceil() as i32).max(lowest + 1))
             .map(|power| 10_f64.powi(power))
             .collect()
     }

@@ -2,25 +2,26 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::figures::Period;
+use crate::aggregate::Stat;
+use crate::measurements::Period;
 use crate::metric::Metric;
-use crate::payload::{Size, Values};
+use crate::payload::{SizeDistribution, ValueSource};
 use crate::plan::Action;
 use crate::summary::Summary;
-use crate::trend::Stat;
 
 /// Field name suffixes, in the order of [`Period::TREND_STATS`].
-const STATS: [&str; 8] = ["Avg", "50pct", "75pct", "95pct", "99pct", "999pct", "9999pct", "Max"];
+const STAT_SUFFIXES: [&str; 8] =
+    ["Avg", "50pct", "75pct", "95pct", "99pct", "999pct", "9999pct", "Max"];
 
 pub(super) fn result(summary: &Summary) -> Value {
-    let periods = || summary.timeline.iter().filter(|period| summary.figures.from < period.end);
+    let periods = || summary.timeline.iter().filter(|period| summary.totals.from < period.end);
     let over_time =
         |metric, stat| periods().map(move |period| period.get(metric, stat).unwrap_or_default());
-    let mut all = about(summary);
-    all.insert("publishRate".into(), over_time(Metric::Sent, Stat::Rate).collect());
-    all.insert("publishErrorRate".into(), periods().map(|period| period.failed_rate).collect());
-    all.insert("consumeRate".into(), over_time(Metric::Received, Stat::Rate).collect());
-    all.insert(
+    let mut fields = workload_fields(summary);
+    fields.insert("publishRate".into(), over_time(Metric::Sent, Stat::Rate).collect());
+    fields.insert("publishErrorRate".into(), periods().map(|period| period.failed_rate).collect());
+    fields.insert("consumeRate".into(), over_time(Metric::Received, Stat::Rate).collect());
+    fields.insert(
         "backlog".into(),
         over_time(Metric::Lag, Stat::Value).map(|lag| lag as u64).collect(),
     );
@@ -30,35 +31,40 @@ pub(super) fn result(summary: &Summary) -> Value {
         (Metric::EndToEnd, "endToEndLatency", "aggregatedEndToEndLatency"),
     ] {
         // The benchmark reports send delays as integer microseconds.
-        let unit = |millis: f64| {
+        let to_json = |millis: f64| {
             if metric == Metric::SendDelay { json!((millis * 1e3) as u64) } else { json!(millis) }
         };
-        let values = summary.figures.of(metric);
-        let whole = |stat| unit(values.stat(stat, 1.0).unwrap_or_default());
-        for (stat, word) in Period::TREND.into_iter().zip(STATS) {
-            all.insert(format!("{name}{word}"), over_time(metric, stat).map(unit).collect());
-            all.insert(format!("{total}{word}"), whole(stat));
+        let values = summary.totals.total(metric);
+        let aggregated = |stat| to_json(values.stat(stat, 1.0).unwrap_or_default());
+        for (stat, suffix) in Period::TREND_STATS.into_iter().zip(STAT_SUFFIXES) {
+            fields
+                .insert(format!("{name}{suffix}"), over_time(metric, stat).map(to_json).collect());
+            fields.insert(format!("{total}{suffix}"), aggregated(stat));
         }
         let percents = (0..=250)
             .map(|step| 100.0 - 100.0 * 0.1_f64.powf(f64::from(step) / 50.0))
             .chain([100.0]);
-        all.insert(
+        fields.insert(
             format!("{total}Quantiles"),
-            percents.map(|it| (format!("{it:?}"), whole(Stat::Percentile(it)))).collect(),
+            percents.map(|it| (format!("{it:?}"), aggregated(Stat::Percentile(it)))).collect(),
         );
     }
-    all.into()
+    fields.into()
 }
 
 /// The workload fields of the result, taken from the first producing scenario.
-fn about(Summary { plan, .. }: &Summary) -> Map<String, Value> {
+fn workload_fields(Summary { plan, .. }: &Summary) -> Map<String, Value> {
     let shape = plan.scenarios.iter().find_map(|scenario| {
         let Action::Produce { producers, readers } = scenario.action else { return None };
         let size = match &scenario.values {
-            Values::Generated { size: Size::Between(least, most), .. } => least.midpoint(*most),
-            Values::Generated { size: Size::Normal { mean, .. }, .. } => *mean as usize,
-            Values::Given(all) => all.iter().map(Vec::len).sum::<usize>() / all.len(),
-            Values::Template(_) => 0,
+            ValueSource::Generated { size: SizeDistribution::Between(min, max), .. } => {
+                min.midpoint(*max)
+            }
+            ValueSource::Generated { size: SizeDistribution::Normal { mean, .. }, .. } => {
+                *mean as usize
+            }
+            ValueSource::Fixed(all) => all.iter().map(Vec::len).sum::<usize>() / all.len(),
+            ValueSource::Template(_) => 0,
         };
         let topics = scenario.topics.len();
         let partitions =

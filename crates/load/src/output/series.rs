@@ -11,37 +11,37 @@ use prost::Message;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::Form;
-use crate::clock::since_1970;
-use crate::figures::{Key, Tags};
+use super::OutputFormat;
+use crate::aggregate::Stat;
+use crate::clock::unix_time;
+use crate::measurements::{SeriesKey, Tags};
 use crate::metric::Kind;
 use crate::plan::Scenario;
 use crate::summary::Summary;
-use crate::trend::Stat;
 
 /// The same interval as in k6.
 const PUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// Environment variable for the `Authorization` header. A command-line option would expose the value to other users of
 /// the machine.
-const AUTHORIZATION: &str = "OTTLA_LOAD_AUTHORIZATION";
+const AUTHORIZATION_ENV_VAR: &str = "OTTLA_LOAD_AUTHORIZATION";
 
 #[derive(Clone, Default)]
-struct Latest {
+struct Snapshot {
     points: Arc<[Point]>,
     /// When the counters started from zero, since the Unix epoch.
     since: Duration,
     is_last: bool,
 }
 
-pub(super) struct Series {
-    latest: watch::Sender<Latest>,
+pub(super) struct SeriesExporter {
+    latest: watch::Sender<Snapshot>,
     xk6_names: bool,
     listeners: JoinSet<std::io::Result<()>>,
     pushers: JoinSet<Result<(), String>>,
     warnings: Arc<Mutex<Vec<String>>>,
 }
 
-impl Series {
+impl SeriesExporter {
     pub(super) fn new(xk6_names: bool) -> Self {
         Self {
             latest: watch::Sender::default(),
@@ -70,12 +70,12 @@ impl Series {
     }
 
     /// Starts pushing to `url`. A failed push is not retried, because the next one also contains the totals.
-    pub(super) fn push_to(&mut self, form: Form, url: &str) -> Result<(), String> {
+    pub(super) fn push_to(&mut self, format: OutputFormat, url: &str) -> Result<(), String> {
         // This makes `https` URLs use the system's CA certificates.
         let mut endpoint = ottla_client::identity_provider_with_crls(
             url,
             None,
-            ottla_console::checks_revocation(),
+            ottla_cli_support::checks_revocation(),
         )
         .map_err(|error| error.to_string())?;
         (endpoint.connect_timeout, endpoint.answer_timeout) = (PUSH_INTERVAL, PUSH_INTERVAL);
@@ -84,15 +84,15 @@ impl Series {
             let mut has_warned = false;
             loop {
                 let _ = tokio::time::timeout(PUSH_INTERVAL, latest.wait_for(|it| it.is_last)).await;
-                let now = latest.borrow().clone();
-                match push(form, &endpoint, &now).await {
-                    pushed if now.is_last => {
-                        return pushed.map_err(|why| {
-                            format!("failed to push the final metrics to {endpoint}: {why}")
+                let snapshot = latest.borrow().clone();
+                match push(format, &endpoint, &snapshot).await {
+                    pushed if snapshot.is_last => {
+                        return pushed.map_err(|reason| {
+                            format!("failed to push the final metrics to {endpoint}: {reason}")
                         });
                     }
-                    Err(why) if !std::mem::replace(&mut has_warned, true) => {
-                        warnings.lock().push(format!("{endpoint}: {why}"))
+                    Err(reason) if !std::mem::replace(&mut has_warned, true) => {
+                        warnings.lock().push(format!("{endpoint}: {reason}"))
                     }
                     _ => {}
                 }
@@ -107,8 +107,8 @@ impl Series {
 
     pub(super) fn publish(&self, summary: &Summary) {
         if !self.latest.is_closed() {
-            let since = summary.started + summary.figures.from;
-            self.latest.send_replace(Latest {
+            let since = summary.started + summary.totals.from;
+            self.latest.send_replace(Snapshot {
                 points: points(summary, self.xk6_names).into(),
                 since,
                 is_last: false,
@@ -129,25 +129,26 @@ impl Series {
     }
 }
 
-pub(super) fn tags(scenario: &Scenario, (metric, own): Key) -> Tags {
-    let own = metric.own_tag().zip(own).map(|(tag, value)| (tag.to_owned(), value.to_owned()));
-    scenario.tags.clone().into_iter().chain(own).collect()
+pub(super) fn tags(scenario: &Scenario, (metric, specific): SeriesKey) -> Tags {
+    let specific =
+        metric.specific_tag().zip(specific).map(|(tag, value)| (tag.to_owned(), value.to_owned()));
+    scenario.tags.clone().into_iter().chain(specific).collect()
 }
 
 fn points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
     let mut points = Vec::new();
-    for ((key, scenario), values) in &summary.figures.series {
+    for ((key, scenario), values) in &summary.totals.series {
         let tags =
             summary.plan.scenarios.get(*scenario).map(|it| tags(it, *key)).unwrap_or_default();
         let labels: Tags = tags
             .into_iter()
             .filter(|(_, value)| !value.is_empty())
-            .map(|(tag, value)| (label(&tag), value))
+            .map(|(tag, value)| (label_name(&tag), value))
             .collect();
         let stats = match values.kind {
             Kind::Counter | Kind::Data => vec![(Stat::Count, "_total".to_owned())],
             Kind::Gauge => vec![(Stat::Value, String::new())],
-            kind => Stat::of(kind)
+            kind => Stat::for_kind(kind)
                 .iter()
                 .map(|stat| (*stat, format!("_{stat}").replace(['(', ')', '.'], "")))
                 .collect(),
@@ -155,7 +156,7 @@ fn points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
         // Prometheus expects durations in seconds.
         let scale = if values.kind == Kind::Trend { 1e3 } else { 1.0 };
         for (stat, suffix) in stats {
-            let Some(value) = values.stat(stat, summary.figures.seconds()) else { continue };
+            let Some(value) = values.stat(stat, summary.totals.seconds()) else { continue };
             points.extend(key.0.names(xk6_names).map(|name| Point {
                 name: format!("k6_{name}{suffix}"),
                 is_counter: stat == Stat::Count,
@@ -168,7 +169,7 @@ fn points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
     points
 }
 
-fn label(tag: &str) -> String {
+fn label_name(tag: &str) -> String {
     let name = tag.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
     if name.starts_with(|first: char| first.is_ascii_alphabetic()) {
         name
@@ -177,17 +178,13 @@ fn label(tag: &str) -> String {
     }
 }
 
-async fn push(form: Form, endpoint: &Endpoint, latest: &Latest) -> Result<(), String> {
-    let authorization = std::env::var(AUTHORIZATION).ok();
+async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> Result<(), String> {
+    let authorization = std::env::var(AUTHORIZATION_ENV_VAR).ok();
     let mut headers =
         vec![("content-type", "application/x-protobuf"), ("user-agent", "ottla-load")];
     headers.extend(authorization.as_deref().map(|it| ("authorization", it)));
-    let body = if form == Form::Otlp {
-        write_points(
-            &latest.points,
-            &[("service.name", "ottla-load")],
-            (latest.since, since_1970()),
-        )
+    let body = if format == OutputFormat::Otlp {
+        write_points(&latest.points, &[("service.name", "ottla-load")], (latest.since, unix_time()))
     } else {
         headers.extend([
             ("content-encoding", "snappy"),
@@ -197,17 +194,20 @@ async fn push(form: Form, endpoint: &Endpoint, latest: &Latest) -> Result<(), St
             .compress_vec(&write_request(&latest.points))
             .map_err(|error| error.to_string())?
     };
-    let answer = endpoint.send(&headers, body.into()).await.map_err(|error| error.to_string())?;
-    let is_taken = (200..300).contains(&answer.status);
-    match (form == Form::Otlp).then(|| collector_said(is_taken, &answer.body)).flatten() {
-        None if is_taken => Ok(()),
-        said => Err(format!("status {} {}", answer.status, said.unwrap_or_default())),
+    let response = endpoint.send(&headers, body.into()).await.map_err(|error| error.to_string())?;
+    let is_success = (200..300).contains(&response.status);
+    match (format == OutputFormat::Otlp)
+        .then(|| collector_said(is_success, &response.body))
+        .flatten()
+    {
+        None if is_success => Ok(()),
+        message => Err(format!("status {} {}", response.status, message.unwrap_or_default())),
     }
 }
 
 /// Encodes a remote write 1.0 request, which requires labels sorted by name.
 fn write_request(points: &[Point]) -> Vec<u8> {
-    let timestamp = since_1970().as_millis() as i64;
+    let timestamp = unix_time().as_millis() as i64;
     let series = points.iter().map(|point| {
         let mut labels = point.labels.clone();
         labels.insert("__name__".to_owned(), point.name.clone());

@@ -8,42 +8,39 @@ use ottla_client::{ClientOptions, NewTopic, Settings};
 use serde_json::Value;
 
 use super::scenario::{self, Inherited};
-use super::tree::{Node, Parsed};
+use super::tree::{Node, ParseResult};
 use super::{Plan, Scenario};
-use crate::error::unknown;
-use crate::figures::Tags;
+use crate::aggregate::Stat;
+use crate::error::unknown_name_error;
+use crate::measurements::Tags;
 use crate::metric::{Kind, Metric};
 use crate::threshold::{Condition, Threshold};
-use crate::trend::Stat;
 
 const KEYS: &str = "name scenarios thresholds setup teardown client tags checks warmup setupTimeout teardownTimeout summaryTrendStats";
 const SCENARIOS_MAX: usize = 1000;
 const MINUTE: Duration = Duration::from_secs(60);
 
-pub(super) fn read(tree: &Value, path: &Path, more_tags: &Tags) -> Parsed<Plan> {
+pub(super) fn read(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<Plan> {
     let root = Node::root(tree);
-    root.only(KEYS)?;
-    let mut client = client(&root.at("client"), BTreeMap::new())?;
+    root.allow_keys(KEYS)?;
+    let mut client = client(&root.child("client"), BTreeMap::new())?;
     let brokers = client.remove("bootstrap.servers");
-    let mut tags = root.at("tags").pairs()?;
-    tags.extend(more_tags.clone());
-    let is_checked = root.at("checks").or(true, Node::truth)?;
-    let inherited = Inherited {
-        client: &client,
-        tags: &tags,
-        is_checked,
-        folder: path.parent().unwrap_or(path),
-    };
+    let mut tags = root.child("tags").pairs()?;
+    tags.extend(extra_tags.clone());
+    let is_checked = root.child("checks").parse_or(true, Node::boolean)?;
+    let inherited =
+        Inherited { client: &client, tags: &tags, is_checked, dir: path.parent().unwrap_or(path) };
     let (mut scenarios, mut faults) = (Vec::<Scenario>::new(), Vec::new());
-    for (name, node) in root.at("scenarios").entries()? {
-        if node.at("action").text().is_ok_and(|action| action.eq_ignore_ascii_case("fault")) {
+    for (name, node) in root.child("scenarios").entries()? {
+        if node.child("action").text().is_ok_and(|action| action.eq_ignore_ascii_case("fault")) {
             faults.push(scenario::fault(name, &node)?);
             continue;
         }
         let read = scenario::read(name, &node, &inherited)?;
-        if read.source().is_some() && scenarios.iter().any(|other| other.source() == read.source())
+        if read.source_topic().is_some()
+            && scenarios.iter().any(|other| other.source_topic() == read.source_topic())
         {
-            return Err(node.wrong("another scenario already copies from this topic"));
+            return Err(node.error("another scenario already copies from this topic"));
         }
         scenarios.push(read);
     }
@@ -52,31 +49,31 @@ pub(super) fn read(tree: &Value, path: &Path, more_tags: &Tags) -> Parsed<Plan> 
             "`scenarios` must contain 1 to {SCENARIOS_MAX} scenarios, not counting faults"
         ));
     }
-    let warmup = root.at("warmup").or(Duration::ZERO, Node::time)?;
-    if scenarios.iter().all(|it| it.start + it.executor.length() <= warmup) {
+    let warmup = root.child("warmup").parse_or(Duration::ZERO, Node::duration)?;
+    if scenarios.iter().all(|it| it.start + it.executor.duration() <= warmup) {
         return Err("warmup: must end before the last scenario does, or nothing would be measured"
             .to_owned());
     }
-    let topics = root.at("setup").only("topics")?.at("topics").entries()?;
+    let topics = root.child("setup").allow_keys("topics")?.child("topics").entries()?;
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     Ok(Plan {
-        name: root.at("name").or(stem, Node::text)?,
+        name: root.child("name").parse_or(stem, Node::text)?,
         driver: "ottla load".to_owned(),
         brokers,
-        topics: topics.iter().map(|(name, node)| topic(name, node)).collect::<Parsed<_>>()?,
+        topics: topics.iter().map(|(name, node)| topic(name, node)).collect::<ParseResult<_>>()?,
         deletes_topics: root
-            .at("teardown")
-            .only("deleteTopics")?
-            .at("deleteTopics")
-            .or(false, Node::truth)?,
-        setup_timeout: root.at("setupTimeout").or(MINUTE, Node::time)?,
-        teardown_timeout: root.at("teardownTimeout").or(MINUTE, Node::time)?,
+            .child("teardown")
+            .allow_keys("deleteTopics")?
+            .child("deleteTopics")
+            .parse_or(false, Node::boolean)?,
+        setup_timeout: root.child("setupTimeout").parse_or(MINUTE, Node::duration)?,
+        teardown_timeout: root.child("teardownTimeout").parse_or(MINUTE, Node::duration)?,
         warmup,
         client,
-        thresholds: thresholds(&root.at("thresholds"), &scenarios)?,
+        thresholds: thresholds(&root.child("thresholds"), &scenarios)?,
         scenarios,
         faults,
-        trend_stats: trend_stats(&root.at("summaryTrendStats"))?,
+        trend_stats: trend_stats(&root.child("summaryTrendStats"))?,
         warnings: Vec::new(),
     })
 }
@@ -84,45 +81,49 @@ pub(super) fn read(tree: &Value, path: &Path, more_tags: &Tags) -> Parsed<Plan> 
 /// Parses and validates client configs, which override the inherited ones.
 pub(super) fn client(
     node: &Node<'_>,
-    mut all: BTreeMap<String, String>,
-) -> Parsed<BTreeMap<String, String>> {
-    all.extend(node.pairs()?);
-    if let Some(key) = all.keys().find(|key| !Settings::knows(key)) {
-        return Err(node.wrong(unknown("key", key, Settings::keys())));
+    mut configs: BTreeMap<String, String>,
+) -> ParseResult<BTreeMap<String, String>> {
+    configs.extend(node.pairs()?);
+    if let Some(key) = configs.keys().find(|key| !Settings::knows(key)) {
+        return Err(node.error(unknown_name_error("key", key, Settings::keys())));
     }
-    Settings::new(ClientOptions::new(Vec::new()), &all).map_err(|error| node.wrong(error))?;
-    Ok(all)
+    Settings::new(ClientOptions::new(Vec::new()), &configs).map_err(|error| node.error(error))?;
+    Ok(configs)
 }
 
-fn topic(name: &str, node: &Node<'_>) -> Parsed<NewTopic> {
-    node.only("partitions replicationFactor configs")?;
+fn topic(name: &str, node: &Node<'_>) -> ParseResult<NewTopic> {
+    node.allow_keys("partitions replicationFactor configs")?;
     Ok(NewTopic {
         name: name.to_owned(),
-        partitions: node.at("partitions").maybe(|it| it.whole(1..=1_000_000))?.map(|it| it as u32),
+        partitions: node
+            .child("partitions")
+            .parse_optional(|it| it.integer(1..=1_000_000))?
+            .map(|it| it as u32),
         replication_factor: node
-            .at("replicationFactor")
-            .maybe(|it| it.whole(1..=100))?
+            .child("replicationFactor")
+            .parse_optional(|it| it.integer(1..=100))?
             .map(|it| it as u16),
-        configs: node.at("configs").pairs()?.into_iter().collect(),
+        configs: node.child("configs").pairs()?.into_iter().collect(),
         ..NewTopic::default()
     })
 }
 
-fn thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> Parsed<Vec<Threshold>> {
+fn thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<Threshold>> {
     let mut all = Vec::new();
     for (name, node) in node.entries()? {
-        let mut threshold = Threshold::new(name, scenarios).map_err(|why| node.wrong(why))?;
+        let mut threshold = Threshold::new(name, scenarios).map_err(|reason| node.error(reason))?;
         for item in node.items() {
-            let is_long = item.value.is_object();
-            let text = if is_long {
-                item.only("threshold abortOnFail delayAbortEval")?.at("threshold")
+            let is_long_form = item.value.is_object();
+            let text = if is_long_form {
+                item.allow_keys("threshold abortOnFail delayAbortEval")?.child("threshold")
             } else {
                 item.clone()
             };
             let mut condition = Condition::parse(&text.text()?, threshold.metric.kind())
-                .map_err(|why| node.wrong(why))?;
-            let delay = item.at("delayAbortEval").or(Duration::ZERO, Node::time)?;
-            condition.aborts_from = item.at("abortOnFail").or(false, Node::truth)?.then_some(delay);
+                .map_err(|reason| node.error(reason))?;
+            let delay = item.child("delayAbortEval").parse_or(Duration::ZERO, Node::duration)?;
+            condition.abort_after =
+                item.child("abortOnFail").parse_or(false, Node::boolean)?.then_some(delay);
             threshold.conditions.push(condition);
         }
         all.push(threshold);
@@ -137,12 +138,12 @@ fn thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> Parsed<Vec<Threshold>>
     Ok(all)
 }
 
-fn trend_stats(node: &Node<'_>) -> Parsed<Vec<Stat>> {
+fn trend_stats(node: &Node<'_>) -> ParseResult<Vec<Stat>> {
     let stat = |item: &Node<'_>| {
-        let stat = Stat::parse(&item.text()?).filter(|stat| stat.fits(Kind::Trend));
-        stat.ok_or_else(|| item.wrong("expected avg, min, med, max or p(N)"))
+        let stat = Stat::parse(&item.text()?).filter(|stat| stat.applies_to(Kind::Trend));
+        stat.ok_or_else(|| item.error("expected avg, min, med, max or p(N)"))
     };
-    let usual = vec![
+    let defaults = vec![
         Stat::Avg,
         Stat::Med,
         Stat::Percentile(99.0),
@@ -150,5 +151,5 @@ fn trend_stats(node: &Node<'_>) -> Parsed<Vec<Stat>> {
         Stat::Percentile(99.99),
         Stat::Max,
     ];
-    node.or(usual, |node| node.items().iter().map(stat).collect())
+    node.parse_or(defaults, |node| node.items().iter().map(stat).collect())
 }

@@ -7,41 +7,41 @@ use ottla_client::{ClientOptions, Settings};
 use serde_json::{Map, Value, json};
 
 use super::Plan;
-use super::tree::{Node, Parsed};
-use crate::figures::Tags;
+use super::tree::{Node, ParseResult};
+use crate::measurements::Tags;
 
 const WORKLOAD_KEYS: &str = "name topics partitionsPerTopic keyDistributor messageSize useRandomizedPayloads randomBytesRatio \
     randomizedPayloadPoolSize payloadFile subscriptionsPerTopic producersPerTopic consumerPerSubscription producerRate \
     consumerBacklogSizeGB backlogDrainRatio testDurationMinutes warmupDurationMinutes";
 /// The rate that the benchmark's workloads use to mean "as fast as possible".
-const UNLIMITED: f64 = 1e7;
+const UNLIMITED_RATE: f64 = 1e7;
 
 pub(super) struct Driver {
     name: String,
-    replicas: u64,
+    replication_factor: u64,
     topic: BTreeMap<String, String>,
     client: BTreeMap<String, String>,
     ignored: Vec<String>,
 }
 
 impl Driver {
-    pub(super) fn read(tree: &Value) -> Parsed<Self> {
+    pub(super) fn read(tree: &Value) -> ParseResult<Self> {
         let root = Node::root(tree);
-        let class = root.at("driverClass").text()?;
+        let class = root.child("driverClass").text()?;
         if !["kafka", "redpanda"].iter().any(|kind| class.to_lowercase().contains(kind)) {
             return Err(format!("driverClass: {class} is not a Kafka driver"));
         }
-        root.only("name driverClass replicationFactor reset topicConfig commonConfig producerConfig consumerConfig")?;
-        let block = |key: &str| -> Parsed<BTreeMap<String, String>> {
-            let text = root.at(key).or(String::new(), Node::text)?;
+        root.allow_keys("name driverClass replicationFactor reset topicConfig commonConfig producerConfig consumerConfig")?;
+        let properties = |key: &str| -> ParseResult<BTreeMap<String, String>> {
+            let text = root.child(key).parse_or(String::new(), Node::text)?;
             let all = ottla_config::properties::parse(&text)
-                .map_err(|error| root.at(key).wrong(error))?;
+                .map_err(|error| root.child(key).error(error))?;
             Ok(all.into_iter().map(|it| (it.key, it.value)).collect())
         };
-        let all = block("commonConfig")?
+        let all = properties("commonConfig")?
             .into_iter()
-            .chain(block("consumerConfig")?)
-            .chain(block("producerConfig")?);
+            .chain(properties("consumerConfig")?)
+            .chain(properties("producerConfig")?);
         let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
             all.partition(|(key, _)| Settings::knows(key));
         // The benchmark's consumers commit manually if auto-commit is off, so offsets are committed either way.
@@ -49,25 +49,26 @@ impl Driver {
         Settings::new(ClientOptions::new(Vec::new()), &client)
             .map_err(|error| error.to_string())?;
         Ok(Self {
-            name: root.at("name").text()?,
-            replicas: root.at("replicationFactor").whole(1..=100)?,
-            topic: block("topicConfig")?,
+            name: root.child("name").text()?,
+            replication_factor: root.child("replicationFactor").integer(1..=100)?,
+            topic: properties("topicConfig")?,
             client,
             ignored: ignored.into_keys().collect(),
         })
     }
 
-    pub(super) fn plan(self, tree: &Value, path: &Path, tags: &Tags) -> Parsed<Plan> {
+    pub(super) fn plan(self, tree: &Value, path: &Path, tags: &Tags) -> ParseResult<Plan> {
         let root = Node::root(tree);
-        root.only(WORKLOAD_KEYS)?;
-        let prefix = format!("omb-{}", crate::clock::since_1970().as_millis());
-        let names: Vec<String> =
-            (0..root.at("topics").whole(1..=100_000)?).map(|at| format!("{prefix}-{at}")).collect();
-        let partitions = root.at("partitionsPerTopic").whole(1..=1_000_000)?;
-        let topic = json!({"partitions": partitions, "replicationFactor": self.replicas, "configs": self.topic});
-        let warmup = root.at("warmupDurationMinutes").or(1.0, |it| it.number(1e5))? * 60.0;
+        root.allow_keys(WORKLOAD_KEYS)?;
+        let prefix = format!("omb-{}", crate::clock::unix_time().as_millis());
+        let names: Vec<String> = (0..root.child("topics").integer(1..=100_000)?)
+            .map(|at| format!("{prefix}-{at}"))
+            .collect();
+        let partitions = root.child("partitionsPerTopic").integer(1..=1_000_000)?;
+        let topic = json!({"partitions": partitions, "replicationFactor": self.replication_factor, "configs": self.topic});
+        let warmup = root.child("warmupDurationMinutes").parse_or(1.0, |it| it.number(1e5))? * 60.0;
         let file = json!({
-            "name": root.at("name").text()?,
+            "name": root.child("name").text()?,
             "client": self.client,
             "setup": {"topics": names.iter().map(|name| (name.clone(), topic.clone())).collect::<Map<_, _>>()},
             "setupTimeout": "10m",
@@ -87,33 +88,39 @@ impl Driver {
     }
 }
 
-fn scenario(root: &Node<'_>, path: &Path, topics: &[String], warmup: f64) -> Parsed<Value> {
-    let for_all =
-        |key| root.at(key).whole(0..=100_000).map(|each| (each * topics.len() as u64).min(10_000));
+fn scenario(root: &Node<'_>, path: &Path, topics: &[String], warmup: f64) -> ParseResult<Value> {
+    let total_for_topics = |key| {
+        root.child(key)
+            .integer(0..=100_000)
+            .map(|per_topic| (per_topic * topics.len() as u64).min(10_000))
+    };
     let (producers, consumers) =
-        (for_all("producersPerTopic")?, for_all("consumerPerSubscription")?);
-    let subscriptions = root.at("subscriptionsPerTopic").whole(0..=10_000)?;
-    let (rate, size) =
-        (root.at("producerRate").number(1e12)?, root.at("messageSize").whole(1..=100 << 20)?);
-    let backlog = root.at("consumerBacklogSizeGB").or(0.0, |it| it.number(1e6))?
+        (total_for_topics("producersPerTopic")?, total_for_topics("consumerPerSubscription")?);
+    let subscriptions = root.child("subscriptionsPerTopic").integer(0..=10_000)?;
+    let (rate, size) = (
+        root.child("producerRate").number(1e12)?,
+        root.child("messageSize").integer(1..=100 << 20)?,
+    );
+    let backlog = root.child("consumerBacklogSizeGB").parse_or(0.0, |it| it.number(1e6))?
         * f64::from(1 << 30)
         / subscriptions.max(1) as f64;
-    let filling = if rate == 0.0 { 0.0 } else { backlog / (rate * size as f64) };
-    let seconds = warmup + filling + root.at("testDurationMinutes").number(1e5)? * 60.0;
+    let backlog_fill_seconds = if rate == 0.0 { 0.0 } else { backlog / (rate * size as f64) };
+    let seconds =
+        warmup + backlog_fill_seconds + root.child("testDurationMinutes").number(1e5)? * 60.0;
     let keys = [
         ("NO_KEY", None),
         ("KEY_ROUND_ROBIN", Some("sequential")),
         ("RANDOM_NANO", Some("uniform")),
     ];
-    let keys = root.at("keyDistributor").or(None, |it| it.choice("distributor", &keys))?;
+    let keys = root.child("keyDistributor").parse_or(None, |it| it.choice("distributor", &keys))?;
     let mut parts = vec![json!({
         "topic": topics,
         "producers": producers,
         "duration": format!("{seconds}s"),
         "value": value(root, path, size)?,
-        "key": keys.map(|spread| json!({"count": 10_000, "distribution": spread})),
+        "key": keys.map(|distribution| json!({"count": 10_000, "distribution": distribution})),
     })];
-    parts.push(match rate == 0.0 || UNLIMITED <= rate {
+    parts.push(match rate == 0.0 || UNLIMITED_RATE <= rate {
         true => json!({"vus": producers * 64, "records": (64_u64 << 10).div_ceil(size)}),
         false => json!({"rate": rate, "maxVUs": 1_000_000}),
     });
@@ -124,18 +131,18 @@ fn scenario(root: &Node<'_>, path: &Path, topics: &[String], warmup: f64) -> Par
     Ok(parts.iter().filter_map(Value::as_object).flat_map(Map::clone).collect())
 }
 
-fn value(root: &Node<'_>, path: &Path, size: u64) -> Parsed<Value> {
-    if root.at("useRandomizedPayloads").or(false, Node::truth)? {
+fn value(root: &Node<'_>, path: &Path, size: u64) -> ParseResult<Value> {
+    if root.child("useRandomizedPayloads").parse_or(false, Node::boolean)? {
         return Ok(
-            json!({"size": size, "compressibility": 1.0 - root.at("randomBytesRatio").or(0.0, |it| it.number(1.0))?}),
+            json!({"size": size, "compressibility": 1.0 - root.child("randomBytesRatio").parse_or(0.0, |it| it.number(1.0))?}),
         );
     }
-    let Some(name) = root.at("payloadFile").maybe(Node::text)? else {
+    let Some(name) = root.child("payloadFile").parse_optional(Node::text)? else {
         return Ok(json!({"size": size}));
     };
     // The path is relative to the benchmark's root directory.
-    let folders = [Path::new("")].into_iter().chain(path.ancestors().skip(1));
-    let found = folders.map(|folder| folder.join(&name)).find(|file| file.is_file());
+    let dirs = [Path::new("")].into_iter().chain(path.ancestors().skip(1));
+    let found = dirs.map(|dir| dir.join(&name)).find(|file| file.is_file());
     let found = found.ok_or_else(|| {
         format!("payloadFile: {name} was not found in the current directory or any parent directory of the workload")
     })?;

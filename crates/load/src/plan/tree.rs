@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::error::unknown;
+use crate::error::unknown_name_error;
 use crate::units::{parse_size, parse_time};
 
-pub(super) type Parsed<T> = Result<T, String>;
+pub(super) type ParseResult<T> = Result<T, String>;
 
 /// A value and its key path. A missing key has the value null.
 #[derive(Clone)]
@@ -21,25 +21,27 @@ pub(super) struct Node<'a> {
     path: String,
 }
 
-pub(super) fn read_file(path: &Path, mebibytes_max: u64) -> Parsed<Vec<u8>> {
+pub(super) fn read_file(path: &Path, max_mib: u64) -> ParseResult<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path)
-        .and_then(|file| file.take((mebibytes_max << 20) + 1).read_to_end(&mut bytes));
-    match read.map_err(|error| error.to_string())? as u64 <= mebibytes_max << 20 {
+        .and_then(|file| file.take((max_mib << 20) + 1).read_to_end(&mut bytes));
+    match read.map_err(|error| error.to_string())? as u64 <= max_mib << 20 {
         true => Ok(bytes),
-        false => Err(format!("the file exceeds the limit of {mebibytes_max} MiB")),
+        false => Err(format!("the file exceeds the limit of {max_mib} MiB")),
     }
 }
 
-pub(super) fn load(path: &Path) -> Parsed<Value> {
-    let ends_in = |end: &str| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(end));
-    if ends_in("js") || ends_in("ts") {
+pub(super) fn load(path: &Path) -> ParseResult<Value> {
+    let has_extension =
+        |extension: &str| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(extension));
+    if has_extension("js") || has_extension("ts") {
         return Err(
             "k6 scripts are not supported; write the script's options as YAML or TOML (see docs/load.md)".to_owned()
         );
     }
-    let text = ottla_console::text_of(&read_file(path, 4)?).map_err(|error| error.to_string())?;
-    if ends_in("toml") {
+    let text =
+        ottla_cli_support::decode_text(&read_file(path, 4)?).map_err(|error| error.to_string())?;
+    if has_extension("toml") {
         // The library's error message quotes the line, which may contain a password.
         return toml::from_str(&text).map_err(|error| {
             let before = text.get(..error.span().unwrap_or_default().start).unwrap_or_default();
@@ -63,45 +65,56 @@ impl<'a> Node<'a> {
         Self { value, path: String::new() }
     }
 
-    pub(super) fn wrong(&self, why: impl Display) -> String {
-        if self.path.is_empty() { why.to_string() } else { format!("{}: {why}", self.path) }
+    pub(super) fn error(&self, reason: impl Display) -> String {
+        if self.path.is_empty() { reason.to_string() } else { format!("{}: {reason}", self.path) }
     }
 
     pub(super) fn is_set(&self) -> bool {
         !self.value.is_null()
     }
 
-    pub(super) fn at(&self, key: &str) -> Self {
+    pub(super) fn child(&self, key: &str) -> Self {
         let path =
             if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
         Self { value: self.value.get(key).unwrap_or(&Value::Null), path }
     }
 
     /// Parses the value with `read`, or returns `default` if it is not set.
-    pub(super) fn or<T>(&self, default: T, read: impl FnOnce(&Self) -> Parsed<T>) -> Parsed<T> {
+    pub(super) fn parse_or<T>(
+        &self,
+        default: T,
+        read: impl FnOnce(&Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         if self.is_set() { read(self) } else { Ok(default) }
     }
 
-    pub(super) fn maybe<T>(&self, read: impl FnOnce(&Self) -> Parsed<T>) -> Parsed<Option<T>> {
-        self.or(None, |node| read(node).map(Some))
+    pub(super) fn parse_optional<T>(
+        &self,
+        read: impl FnOnce(&Self) -> ParseResult<T>,
+    ) -> ParseResult<Option<T>> {
+        self.parse_or(None, |node| read(node).map(Some))
     }
 
-    pub(super) fn entries(&self) -> Parsed<Vec<(&'a str, Self)>> {
+    pub(super) fn entries(&self) -> ParseResult<Vec<(&'a str, Self)>> {
         match self.value {
             Value::Null => Ok(Vec::new()),
-            Value::Object(all) => Ok(all.keys().map(|key| (key.as_str(), self.at(key))).collect()),
-            _ => Err(self.wrong("expected a mapping")),
+            Value::Object(all) => {
+                Ok(all.keys().map(|key| (key.as_str(), self.child(key))).collect())
+            }
+            _ => Err(self.error("expected a mapping")),
         }
     }
 
     /// Rejects any key that is not in the space-separated list `keys`.
-    pub(super) fn only(&self, keys: &str) -> Parsed<&Self> {
+    pub(super) fn allow_keys(&self, keys: &str) -> ParseResult<&Self> {
         match self
             .entries()?
             .iter()
             .find(|(key, _)| !keys.split_whitespace().any(|known| known == *key))
         {
-            Some((key, _)) => Err(self.wrong(unknown("key", key, keys.split_whitespace()))),
+            Some((key, _)) => {
+                Err(self.error(unknown_name_error("key", key, keys.split_whitespace())))
+            }
             None => Ok(self),
         }
     }
@@ -119,56 +132,60 @@ impl<'a> Node<'a> {
         }
     }
 
-    pub(super) fn text(&self) -> Parsed<String> {
+    pub(super) fn text(&self) -> ParseResult<String> {
         match self.value {
             Value::String(text) => Ok(text.clone()),
             Value::Number(_) | Value::Bool(_) => Ok(self.value.to_string()),
-            Value::Null => Err(self.wrong("a value is required")),
-            _ => Err(self.wrong("expected a single value")),
+            Value::Null => Err(self.error("a value is required")),
+            _ => Err(self.error("expected a single value")),
         }
     }
 
-    fn parsed<T>(&self, takes: &str, parse: impl FnOnce(&str) -> Option<T>) -> Parsed<T> {
+    fn parse_scalar<T>(
+        &self,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> ParseResult<T> {
         let text = self.text()?;
-        parse(text.trim()).ok_or_else(|| self.wrong(format!("`{text}` is not {takes}")))
+        parse(text.trim()).ok_or_else(|| self.error(format!("`{text}` is not {expected}")))
     }
 
-    pub(super) fn whole(&self, range: RangeInclusive<u64>) -> Parsed<u64> {
-        let takes = format!("an integer from {} to {}", range.start(), range.end());
-        self.parsed(&takes, |text| {
+    pub(super) fn integer(&self, range: RangeInclusive<u64>) -> ParseResult<u64> {
+        let expected = format!("an integer from {} to {}", range.start(), range.end());
+        self.parse_scalar(&expected, |text| {
             text.replace('_', "").parse().ok().filter(|it| range.contains(it))
         })
     }
 
-    pub(super) fn number(&self, most: f64) -> Parsed<f64> {
-        let takes = format!("a number from 0 to {most}");
-        self.parsed(&takes, |text| {
-            text.replace('_', "").parse().ok().filter(|it| (0.0..=most).contains(it))
+    pub(super) fn number(&self, max: f64) -> ParseResult<f64> {
+        let expected = format!("a number from 0 to {max}");
+        self.parse_scalar(&expected, |text| {
+            text.replace('_', "").parse().ok().filter(|it| (0.0..=max).contains(it))
         })
     }
 
-    pub(super) fn time(&self) -> Parsed<Duration> {
-        self.parsed("a time such as 250ms, 30s or 1h15m", parse_time)
+    pub(super) fn duration(&self) -> ParseResult<Duration> {
+        self.parse_scalar("a time such as 250ms, 30s or 1h15m", parse_time)
     }
 
-    pub(super) fn size(&self) -> Parsed<u64> {
-        self.parsed("a size such as 512, 1KiB or 2MB", parse_size)
+    pub(super) fn size(&self) -> ParseResult<u64> {
+        self.parse_scalar("a size such as 512, 1KiB or 2MB", parse_size)
     }
 
-    pub(super) fn truth(&self) -> Parsed<bool> {
-        self.parsed("true or false", |text| text.to_lowercase().parse().ok())
+    pub(super) fn boolean(&self) -> ParseResult<bool> {
+        self.parse_scalar("true or false", |text| text.to_lowercase().parse().ok())
     }
 
-    pub(super) fn choice<T: Copy>(&self, what: &str, all: &[(&str, T)]) -> Parsed<T> {
+    pub(super) fn choice<T: Copy>(&self, kind: &str, all: &[(&str, T)]) -> ParseResult<T> {
         let text = self.text()?;
         let found = all.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
         found
             .map(|(_, value)| *value)
-            .ok_or_else(|| self.wrong(unknown(what, &text, all.iter().map(|it| it.0))))
+            .ok_or_else(|| self.error(unknown_name_error(kind, &text, all.iter().map(|it| it.0))))
     }
 
     /// Flattens a mapping. Nested keys are joined with dots, because TOML parses `linger.ms` as a table.
-    pub(super) fn pairs(&self) -> Parsed<BTreeMap<String, String>> {
+    pub(super) fn pairs(&self) -> ParseResult<BTreeMap<String, String>> {
         let mut all = BTreeMap::new();
         for (key, node) in self.entries()? {
             if node.value.is_object() {

@@ -24,7 +24,7 @@ pub(crate) struct LastRecord {
 
 /// Parameters that are fixed for one compaction pass.
 #[derive(Debug)]
-pub(crate) struct Rules {
+pub(crate) struct CleaningParams {
     pub(crate) producers: HashMap<ProducerId, LastRecord>,
     /// The batch that ends at this offset is retained, empty if necessary, so that the log's end offset is preserved.
     pub(crate) until: Offset,
@@ -35,18 +35,18 @@ pub(crate) struct Rules {
 
 /// The result of filtering a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum FilterOutcome {
     /// The batch is removed.
-    Gone,
+    Removed,
     /// The batch is retained unchanged.
-    Same,
+    Unchanged,
     /// The batch is rewritten; [`Filter::written`] returns the new batch.
     Rewritten,
 }
 
 /// Record counters for one pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct RecordCounts {
     pub(crate) read: u64,
     pub(crate) kept: u64,
     /// Records without a key.
@@ -64,7 +64,7 @@ pub(crate) enum FilterError {
 #[derive(Debug, Default)]
 pub(crate) struct Filter {
     pub(crate) transactions: Transactions,
-    pub(crate) counts: Counts,
+    pub(crate) counts: RecordCounts,
     /// Which records of the current batch are kept.
     keep: Vec<bool>,
     /// The last rewritten batch.
@@ -73,7 +73,7 @@ pub(crate) struct Filter {
 
 /// The decisions that can be made about a batch before its records are read.
 #[derive(Clone, Copy, Debug)]
-struct Outlook {
+struct BatchRetention {
     /// All records are discarded.
     discard: bool,
     /// The batch is retained even if it has no records left.
@@ -85,72 +85,74 @@ struct Outlook {
 impl Filter {
     /// Filters a batch with a valid checksum. Also returns the aborted transaction that must stay
     /// in the index, if there is one.
-    pub(crate) fn judge(
+    pub(crate) fn filter_batch(
         &mut self,
-        rules: &Rules,
+        params: &CleaningParams,
         map: &OffsetMap,
         header: &BatchHeader,
         bytes: &[u8],
-    ) -> Result<(Fate, Option<AbortedTransaction>), FilterError> {
-        let (outlook, aborted) =
-            self.look_ahead(rules, header, bytes).map_err(FilterError::Batch)?;
-        if outlook.discard && !outlook.keep_empty {
-            return Ok((Fate::Gone, aborted));
+    ) -> Result<(FilterOutcome, Option<AbortedTransaction>), FilterError> {
+        let (retention, aborted) =
+            self.batch_retention(params, header, bytes).map_err(FilterError::Batch)?;
+        if retention.discard && !retention.keep_empty {
+            return Ok((FilterOutcome::Removed, aborted));
         }
-        self.records(rules, map, header, bytes, outlook).map(|fate| (fate, aborted))
+        self.filter_records(params, map, header, bytes, retention).map(|outcome| (outcome, aborted))
     }
 
-    /// The batch for the last [`Fate::Rewritten`].
+    /// The batch for the last [`FilterOutcome::Rewritten`].
     pub(crate) fn written(&self) -> &[u8] {
         &self.written
     }
 
-    fn look_ahead(
+    fn batch_retention(
         &mut self,
-        rules: &Rules,
+        params: &CleaningParams,
         header: &BatchHeader,
         bytes: &[u8],
-    ) -> Result<(Outlook, Option<AbortedTransaction>), BatchError> {
+    ) -> Result<(BatchRetention, Option<AbortedTransaction>), BatchError> {
         let control = header.attributes.is_control();
-        let (done, aborted) = if control {
-            let kind = control_type(header, bytes, &rules.limits)?;
+        let (discardable, aborted) = if control {
+            let kind = control_type(header, bytes, &params.limits)?;
             self.transactions.on_control(header, kind)
         } else {
             (self.transactions.on_data(header), None)
         };
-        let passed = delete_horizon(header).is_some_and(|horizon| horizon <= rules.now.timestamp());
+        let horizon_passed =
+            delete_horizon(header).is_some_and(|horizon| horizon <= params.now.timestamp());
         let last_of_producer = header
             .producer_id
-            .and_then(|id| rules.producers.get(&id))
+            .and_then(|id| params.producers.get(&id))
             .is_some_and(|last| match last.offset {
                 Some(offset) => header.last_offset() == offset,
                 None => control && header.producer_epoch == last.epoch,
             });
-        let outlook = Outlook {
-            discard: done && (!control || passed),
-            keep_empty: last_of_producer || header.next_offset() == rules.until,
-            lone_marker: done && control,
+        let retention = BatchRetention {
+            discard: discardable && (!control || horizon_passed),
+            keep_empty: last_of_producer || header.next_offset() == params.until,
+            lone_marker: discardable && control,
         };
-        Ok((outlook, aborted))
+        Ok((retention, aborted))
     }
 
-    fn records(
+    fn filter_records(
         &mut self,
-        rules: &Rules,
+        params: &CleaningParams,
         map: &OffsetMap,
         header: &BatchHeader,
         bytes: &[u8],
-        outlook: Outlook,
-    ) -> Result<Fate, FilterError> {
+        retention: BatchRetention,
+    ) -> Result<FilterOutcome, FilterError> {
         let mut scratch = Bytes::new();
-        let body = raw_body(header, bytes, &rules.limits, &mut scratch);
+        let body = raw_body(header, bytes, &params.limits, &mut scratch);
         let body = body.map_err(FilterError::Batch)?;
         self.keep.clear();
         let (mut kept, mut tombstones) = (0_u64, false);
         for record in RawRecords::new(header, body) {
             let record = record.map_err(FilterError::Batch)?;
-            let keep = !outlook.discard
-                && (header.attributes.is_control() || self.stays(rules, map, header, &record));
+            let keep = !retention.discard
+                && (header.attributes.is_control()
+                    || self.should_retain_record(params, map, header, &record));
             kept += u64::from(keep);
             tombstones |= keep && !record.has_value;
             self.keep.push(keep);
@@ -159,27 +161,28 @@ impl Filter {
         self.counts.kept += kept;
         self.written.clear();
         if kept == 0 {
-            if !outlook.keep_empty {
-                return Ok(Fate::Gone);
+            if !retention.keep_empty {
+                return Ok(FilterOutcome::Removed);
             }
             emptied(header, &mut self.written);
-            return Ok(Fate::Rewritten);
+            return Ok(FilterOutcome::Rewritten);
         }
-        let sets_horizon = (tombstones || outlook.lone_marker) && delete_horizon(header).is_none();
+        let sets_horizon =
+            (tombstones || retention.lone_marker) && delete_horizon(header).is_none();
         if kept == self.keep.len() as u64 && !sets_horizon {
-            return Ok(Fate::Same);
+            return Ok(FilterOutcome::Unchanged);
         }
-        let horizon: Timestamp = rules.now.plus(rules.delete_retention).timestamp();
+        let horizon: Timestamp = params.now.plus(params.delete_retention).timestamp();
         let keep = |index: usize| self.keep.get(index).copied().unwrap_or(false);
         retain(header, body, keep, sets_horizon.then_some(horizon), &mut self.written)
             .map_err(FilterError::Batch)?
             .map_err(FilterError::Build)?;
-        Ok(Fate::Rewritten)
+        Ok(FilterOutcome::Rewritten)
     }
 
-    fn stays(
+    fn should_retain_record(
         &mut self,
-        rules: &Rules,
+        params: &CleaningParams,
         map: &OffsetMap,
         header: &BatchHeader,
         record: &RawRecord<'_>,
@@ -195,8 +198,9 @@ impl Filter {
             return false;
         }
         let newest = map.get(key).is_none_or(|newest| newest <= record.offset);
-        let waits = delete_horizon(header).is_none_or(|horizon| rules.now.timestamp() < horizon);
-        newest && (record.has_value || waits)
+        let before_horizon =
+            delete_horizon(header).is_none_or(|horizon| params.now.timestamp() < horizon);
+        newest && (record.has_value || before_horizon)
     }
 }
 

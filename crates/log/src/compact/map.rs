@@ -46,12 +46,12 @@ impl OffsetMap {
     pub(crate) fn new(settings: MapSettings, keys_expected: u64) -> Self {
         let MapSettings { memory, load, seed } = settings;
         let slots = memory / ENTRY_LEN;
-        let keys_max = part_of(slots, load);
+        let keys_max = max_keys(slots, load);
         let expected = usize::try_from(keys_expected).unwrap_or(usize::MAX);
         // Keep a third of the entries free, so that probe sequences are short.
-        let room = expected.saturating_add(expected / 2).saturating_add(1).min(slots);
+        let capacity = expected.saturating_add(expected / 2).saturating_add(1).min(slots);
         let (entries, replaced) =
-            (vec![[0; 3]; room], vec![0; expected.div_ceil(64).min(room / 8)]);
+            (vec![[0; 3]; capacity], vec![0; expected.div_ceil(64).min(capacity / 8)]);
         Self { seed, slots, keys_max, keys: 0, entries, replaced, first: None, latest: None }
     }
 
@@ -73,7 +73,7 @@ impl OffsetMap {
     /// Stores the keys' offsets. Returns the number stored, which is less than `keys.len()` if the map fills up.
     pub(crate) fn put_all(&mut self, keys: &[([u64; 2], Offset)]) -> usize {
         // Prefetch: these loads are independent, so the CPU overlaps their cache misses.
-        let touched = keys.iter().filter_map(|(hash, _)| self.entries.get(self.start(*hash)));
+        let touched = keys.iter().filter_map(|(hash, _)| self.entries.get(self.first_slot(*hash)));
         std::hint::black_box(touched.fold(0, |all, entry| all | entry[0] | entry[2]));
         keys.iter().take_while(|(hash, offset)| self.put(*hash, *offset)).count()
     }
@@ -83,7 +83,7 @@ impl OffsetMap {
         if self.keys_max <= self.keys {
             return false;
         }
-        let Some(at) = self.find(hash) else { return false };
+        let Some(at) = self.find_slot(hash) else { return false };
         let [upper, lower] = hash;
         let [.., old] = std::mem::replace(&mut self.entries[at], [upper, lower, offset.0 + 1]);
         self.keys += usize::from(old == 0);
@@ -110,12 +110,12 @@ impl OffsetMap {
 
     /// The latest offset of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
-        let at = self.find(self.hash(key))?;
+        let at = self.find_slot(self.hash(key))?;
         self.entries[at][2].checked_sub(1).map(Offset)
     }
 
     /// Marks all records up to `offset` as covered by the map.
-    pub(crate) fn cover(&mut self, offset: Offset) {
+    pub(crate) fn update_latest_offset(&mut self, offset: Offset) {
         self.latest = Some(offset);
     }
 
@@ -126,17 +126,17 @@ impl OffsetMap {
     }
 
     /// Maps a hash uniformly to the first slot to probe.
-    fn start(&self, [upper, _]: [u64; 2]) -> usize {
+    fn first_slot(&self, [upper, _]: [u64; 2]) -> usize {
         usize::try_from((u128::from(upper) * self.entries.len() as u128) >> 64).unwrap_or(0)
     }
 
     /// The slot that holds a hash, or the free slot for it; `None` if other keys occupy all slots.
-    fn find(&self, [upper, lower]: [u64; 2]) -> Option<usize> {
-        let start = self.start([upper, lower]);
-        let (before, from) = self.entries.split_at(start.min(self.entries.len()));
+    fn find_slot(&self, [upper, lower]: [u64; 2]) -> Option<usize> {
+        let first_slot = self.first_slot([upper, lower]);
+        let (before, from) = self.entries.split_at(first_slot.min(self.entries.len()));
         let fits = |entry: &Entry| entry[2] == 0 || (entry[0], entry[1]) == (upper, lower);
-        let behind = from.iter().position(fits).map(|at| start + at);
-        behind.or_else(|| before.iter().position(fits))
+        let slot = from.iter().position(fits).map(|at| first_slot + at);
+        slot.or_else(|| before.iter().position(fits))
     }
 }
 
@@ -152,7 +152,7 @@ pub(crate) fn ratio(part: u64, whole: u64) -> f64 {
     clippy::cast_sign_loss,
     reason = "a fraction of the slot count, truncated to an integer as in Kafka"
 )]
-fn part_of(slots: usize, load: f64) -> usize {
+fn max_keys(slots: usize, load: f64) -> usize {
     ((slots as f64 * load) as usize).min(slots)
 }
 
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_have_their_newest_offset() {
+    fn get_returns_the_latest_offset_of_each_key() {
         let mut map = OffsetMap::new(MapSettings { memory: 24 * 1000, load: 0.9, seed: 7 }, 900);
         for offset in 0..3000_u64 {
             let key = (offset % 700).to_string();
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_says_so() {
+    fn full_map_rejects_puts() {
         let mut map = OffsetMap::new(MapSettings { memory: 24 * 10, load: 0.5, seed: 0 }, u64::MAX);
         for offset in 0..5_u64 {
             assert!(map.put(map.hash(&[b'a' + u8::try_from(offset).unwrap()]), Offset(offset)));

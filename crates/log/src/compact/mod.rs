@@ -31,19 +31,19 @@ use crate::config::LogConfig;
 use crate::error::{LogError, ReadError};
 use crate::format::{CLEANED_SUFFIX, LOG_SUFFIX, file_name};
 use crate::lease::Lease;
-use crate::segment::Home;
-use crate::storage::{Storage, sync_names};
+use crate::segment::LogLocation;
+use crate::storage::{Storage, sync_dir_entries};
 use crate::txn_index::AbortedTransaction;
-use crate::walk::CheckedWalk;
+use crate::walk::VerifyingScanner;
 
-pub(crate) use filter::{LastRecord, Rules};
+pub(crate) use filter::{CleaningParams, LastRecord};
 pub use map::{MapSettings, OffsetMap};
 pub(crate) use output::{CleanedSegment, SEGMENT_SUFFIXES};
 pub use plan::Cleanable;
-pub(crate) use plan::{SegmentFacts, delay, first_dirty, holding};
+pub(crate) use plan::{SegmentSizes, delay, first_dirty, segments_in_range};
 
-use filter::{Fate, Filter, FilterError, control_type};
-use output::{Output, remove_cleaned};
+use filter::{Filter, FilterError, FilterOutcome, control_type};
+use output::{SegmentWriter, remove_cleaned};
 use transactions::Transactions;
 
 /// Throttling callback, called with the number of bytes read or written since the last call. It may block, or abort the
@@ -105,7 +105,7 @@ pub struct CompactionStats {
 /// A segment's state when the job was prepared.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SourceSegment {
-    pub(crate) facts: SegmentFacts,
+    pub(crate) sizes: SegmentSizes,
     pub(crate) modified: WallTime,
     /// The base offset of the next segment.
     pub(crate) next_base: Offset,
@@ -113,7 +113,7 @@ pub(crate) struct SourceSegment {
 
 /// Lets the log abort the job that was prepared for it.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct JobControl {
     pub(crate) aborted: AtomicBool,
     pub(crate) lease: Arc<Lease>,
 }
@@ -122,11 +122,11 @@ pub(crate) struct Running {
 #[derive(Debug)]
 #[must_use = "a compaction job does nothing unless it is run"]
 pub struct CompactionJob<S: Storage> {
-    home: Home<S>,
-    running: Arc<Running>,
+    location: LogLocation<S>,
+    control: Arc<JobControl>,
     config: Arc<LogConfig>,
     cleanable: Cleanable,
-    rules: Rules,
+    params: CleaningParams,
     /// Segments that end at or before [`Cleanable::until`].
     segments: Vec<SourceSegment>,
     aborted: Vec<AbortedTransaction>,
@@ -143,8 +143,8 @@ pub struct CompactionJob<S: Storage> {
 #[derive(Debug)]
 #[must_use = "cleaned segments waste disk space unless they are swapped in or discarded"]
 pub struct CleanedSegments<S: Storage> {
-    pub(crate) home: Home<S>,
-    pub(crate) running: Arc<Running>,
+    pub(crate) location: LogLocation<S>,
+    pub(crate) control: Arc<JobControl>,
     /// Base offsets of the segments to replace.
     pub(crate) old: Vec<Offset>,
     pub(crate) new: Vec<CleanedSegment>,
@@ -156,32 +156,33 @@ impl<S: Storage> CleanedSegments<S> {
     /// # Errors
     /// Fails on an I/O error. The files are then deleted at the next startup.
     pub fn discard(self) -> io::Result<()> {
-        let remove = || self.new.iter().try_for_each(|new| remove_cleaned(&self.home, new.base));
+        let remove =
+            || self.new.iter().try_for_each(|new| remove_cleaned(&self.location, new.base));
         // If the lease was revoked, the directory is being deleted or was reopened.
-        self.running.lease.hold(remove).unwrap_or(Ok(()))
+        self.control.lease.run_if_valid(remove).unwrap_or(Ok(()))
     }
 }
 
 /// Data from [`PartitionLog::prepare_compaction`](crate::PartitionLog::prepare_compaction).
-pub(crate) struct Prepared<S> {
-    pub(crate) home: Home<S>,
-    pub(crate) running: Arc<Running>,
+pub(crate) struct JobParts<S> {
+    pub(crate) location: LogLocation<S>,
+    pub(crate) control: Arc<JobControl>,
     pub(crate) config: Arc<LogConfig>,
     pub(crate) cleanable: Cleanable,
-    pub(crate) rules: Rules,
+    pub(crate) params: CleaningParams,
     pub(crate) segments: Vec<SourceSegment>,
     pub(crate) aborted: Vec<AbortedTransaction>,
 }
 
 impl<S: Storage> CompactionJob<S> {
-    pub(crate) fn new(prepared: Prepared<S>) -> Self {
-        let Prepared { home, running, config, cleanable, rules, segments, aborted } = prepared;
+    pub(crate) fn new(parts: JobParts<S>) -> Self {
+        let JobParts { location, control, config, cleanable, params, segments, aborted } = parts;
         Self {
-            home,
-            running,
+            location,
+            control,
             config,
             cleanable,
-            rules,
+            params,
             segments,
             aborted,
             groups: VecDeque::new(),
@@ -233,28 +234,29 @@ impl<S: Storage> CompactionJob<S> {
         if !map.is_usable() {
             return Err(CompactionError::NoRoom);
         }
-        self.write(remove_leftovers)?;
+        self.with_lease(remove_leftovers)?;
         let (first, until) = (self.cleanable.first_dirty, self.cleanable.until);
-        let bases: Vec<_> = self.segments.iter().map(|segment| segment.facts.base).collect();
+        let bases: Vec<_> = self.segments.iter().map(|segment| segment.sizes.base).collect();
         let mut transactions = Transactions::default();
         transactions.add(aborted_in(&self.aborted, first, until));
-        for at in holding(&bases, first, until) {
+        for at in segments_in_range(&bases, first, until) {
             let segment = self.segments[at];
             if !self.index_segment(segment, map, &mut transactions, pace)? {
                 break;
             }
             // There may be a gap after the last record.
             let end = segment.next_base.min(until);
-            map.cover(Offset(end.0.saturating_sub(1)));
+            map.update_latest_offset(Offset(end.0.saturating_sub(1)));
         }
         self.stats.map_utilization = map.utilization();
         let end = map.latest().map_or(Offset::ZERO, Offset::next);
         self.cleaned_to = end;
-        let facts: Vec<_> = self.segments.iter().map(|segment| segment.facts).collect();
-        let taken = holding(&bases, Offset::ZERO, end);
-        assert!(taken.start == 0, "a pass begins with the first segment");
+        let sizes: Vec<_> = self.segments.iter().map(|segment| segment.sizes).collect();
+        let selected = segments_in_range(&bases, Offset::ZERO, end);
+        assert!(selected.start == 0, "a pass begins with the first segment");
         let LogConfig { segment_bytes, index_bytes, .. } = *self.config;
-        self.groups = plan::groups(&facts[taken], segment_bytes, index_bytes.into(), until).into();
+        self.groups =
+            plan::groups(&sizes[selected], segment_bytes, index_bytes.into(), until).into();
         Ok(())
     }
 
@@ -266,11 +268,12 @@ impl<S: Storage> CompactionJob<S> {
         transactions: &mut Transactions,
         pace: Pace<'_>,
     ) -> Result<bool, CompactionError> {
-        let base = segment.facts.base;
+        let base = segment.sizes.base;
         let first = self.cleanable.first_dirty;
         let file = self.open(base)?;
-        let mut walk = CheckedWalk::new(&file, base, segment.facts.bytes).by(self.buffer_bytes);
-        let mut paced = 0;
+        let mut walk = VerifyingScanner::new(&file, base, segment.sizes.bytes)
+            .with_chunk_size(self.buffer_bytes);
+        let mut unthrottled_bytes = 0;
         loop {
             let position = walk.position();
             let corrupt = |source| {
@@ -279,22 +282,22 @@ impl<S: Storage> CompactionJob<S> {
             let Some(header) = walk.next().map_err(ReadError::Disk)? else { break };
             let header = header.map_err(corrupt)?;
             let batch = walk.batch();
-            let full = index_batch(&self.rules, map, transactions, first, &header, batch);
+            let full = index_batch(&self.params, map, transactions, first, &header, batch);
             let (records, full) = full.map_err(corrupt)?;
             self.stats.indexed_records += records;
             self.stats.indexed_bytes += header.total_len() as u64;
-            paced += header.total_len();
+            unthrottled_bytes += header.total_len();
             if full {
                 return Ok(false);
             }
             if first <= header.last_offset() {
-                map.cover(header.last_offset());
+                map.update_latest_offset(header.last_offset());
             }
-            if self.buffer_bytes <= paced {
-                self.go_on(std::mem::take(&mut paced), pace)?;
+            if self.buffer_bytes <= unthrottled_bytes {
+                self.throttle(std::mem::take(&mut unthrottled_bytes), pace)?;
             }
         }
-        self.go_on(paced, pace).map(|()| true)
+        self.throttle(unthrottled_bytes, pace).map(|()| true)
     }
 
     /// Rewrites the next group of segments; returns `None` after the last. Call it after [`CompactionJob::index`] with
@@ -311,21 +314,21 @@ impl<S: Storage> CompactionJob<S> {
         let Some(group) = self.groups.pop_front() else { return Ok(None) };
         let segments: Vec<_> = self.segments[group].to_vec();
         let mut cleaned = CleanedSegments {
-            home: self.home.clone(),
-            running: Arc::clone(&self.running),
-            old: segments.iter().map(|segment| segment.facts.base).collect(),
+            location: self.location.clone(),
+            control: Arc::clone(&self.control),
+            old: segments.iter().map(|segment| segment.sizes.base).collect(),
             new: Vec::new(),
         };
-        let mut begun = Vec::new();
-        match self.clean_group(map, &segments, &mut begun, pace) {
+        let mut created_bases = Vec::new();
+        match self.clean_group(map, &segments, &mut created_bases, pace) {
             Ok(new) => {
                 cleaned.new = new;
                 Ok(Some(cleaned))
             }
             Err(error) => {
-                for base in begun {
+                for base in created_bases {
                     // Files that cannot be deleted now are deleted by the next pass or at the next startup.
-                    let _ = self.write(|home| remove_cleaned(home, base));
+                    let _ = self.with_lease(|location| remove_cleaned(location, base));
                 }
                 Err(error)
             }
@@ -336,95 +339,104 @@ impl<S: Storage> CompactionJob<S> {
         &mut self,
         map: &OffsetMap,
         segments: &[SourceSegment],
-        begun: &mut Vec<Offset>,
+        created_bases: &mut Vec<Offset>,
         pace: Pace<'_>,
     ) -> Result<Vec<CleanedSegment>, CompactionError> {
-        let write = CompactionError::Write;
+        let write_error = CompactionError::Write;
         let mut finished = Vec::new();
         let Some(head) = segments.first() else { return Ok(finished) };
-        self.go_on(0, pace)?;
-        begun.push(head.facts.base);
-        let mut output = self.write(|home| Output::create(home, head.facts.base))?;
+        self.throttle(0, pace)?;
+        created_bases.push(head.sizes.base);
+        let mut output =
+            self.with_lease(|location| SegmentWriter::create(location, head.sizes.base))?;
         let mut modified = head.modified;
         for segment in segments {
             modified = segment.modified;
-            let (base, end) = (segment.facts.base, segment.next_base);
+            let (base, end) = (segment.sizes.base, segment.next_base);
             self.filter.transactions.add(aborted_in(&self.aborted, base, end));
             let file = self.open(base)?;
-            let mut walk = CheckedWalk::new(&file, base, segment.facts.bytes).by(self.buffer_bytes);
-            let mut paced = 0;
+            let mut walk = VerifyingScanner::new(&file, base, segment.sizes.bytes)
+                .with_chunk_size(self.buffer_bytes);
+            let mut unthrottled_bytes = 0;
             loop {
                 let position = walk.position();
                 let Some(header) = walk.next().map_err(ReadError::Disk)? else { break };
                 let corrupt = |source| ReadError::Corrupt { segment: base, position, source };
                 let header = walk.with_true_time(header.map_err(corrupt)?);
                 let batch = walk.batch();
-                let judged = self.filter.judge(&self.rules, map, &header, batch);
-                let (fate, aborted) = judged.map_err(|error| match error {
+                let filtered = self.filter.filter_batch(&self.params, map, &header, batch);
+                let (outcome, aborted) = filtered.map_err(|error| match error {
                     FilterError::Batch(source) => corrupt(source).into(),
                     FilterError::Build(source) => CompactionError::Build { segment: base, source },
                 })?;
-                paced += header.total_len();
-                let kept = match fate {
-                    Fate::Gone => None,
-                    Fate::Same => Some((header, batch)),
-                    Fate::Rewritten => {
+                unthrottled_bytes += header.total_len();
+                let kept = match outcome {
+                    FilterOutcome::Removed => None,
+                    FilterOutcome::Unchanged => Some((header, batch)),
+                    FilterOutcome::Rewritten => {
                         let written = self.filter.written();
                         Some((BatchHeader::parse(written).map_err(corrupt)?, written))
                     }
                 };
                 if let Some((header, batch)) = kept {
                     if !output.has_room(&header) {
-                        begun.push(header.base_offset);
-                        let next = self.write(|home| Output::create(home, header.base_offset))?;
+                        created_bases.push(header.base_offset);
+                        let next = self.with_lease(|location| {
+                            SegmentWriter::create(location, header.base_offset)
+                        })?;
                         let full = std::mem::replace(&mut output, next);
                         finished.push(self.finish(full, modified)?);
                     }
                     let interval = self.config.index_interval_bytes;
-                    output.push(&header, batch, interval, self.buffer_bytes).map_err(write)?;
+                    output
+                        .push(&header, batch, interval, self.buffer_bytes)
+                        .map_err(write_error)?;
                     self.stats.written_bytes += batch.len() as u64;
-                    paced += batch.len();
+                    unthrottled_bytes += batch.len();
                 }
                 if let Some(entry) = aborted {
                     output.push_aborted(entry);
                 }
-                if self.buffer_bytes <= paced {
-                    self.go_on(std::mem::take(&mut paced), pace)?;
+                if self.buffer_bytes <= unthrottled_bytes {
+                    self.throttle(std::mem::take(&mut unthrottled_bytes), pace)?;
                 }
             }
-            self.stats.read_bytes += segment.facts.bytes;
-            self.go_on(paced, pace)?;
+            self.stats.read_bytes += segment.sizes.bytes;
+            self.throttle(unthrottled_bytes, pace)?;
         }
         finished.push(self.finish(output, modified)?);
-        self.write(|home| sync_names(&*home.storage, &home.dir))?;
+        self.with_lease(|location| sync_dir_entries(&*location.storage, &location.dir))?;
         Ok(finished)
     }
 
     fn finish(
         &self,
-        mut output: Output<S::File>,
+        mut output: SegmentWriter<S::File>,
         modified: WallTime,
     ) -> Result<CleanedSegment, CompactionError> {
         // The slow sync runs outside the lease, as it needs no path, so it does not block deletion of the log.
         output.sync(modified).map_err(CompactionError::Write)?;
-        self.write(|home| output.finish(home, modified))
+        self.with_lease(|location| output.finish(location, modified))
     }
 
     /// Runs an operation that modifies the log's directory, unless the lease was revoked and the path may now refer to
     /// a different directory.
-    fn write<T>(&self, step: impl FnOnce(&Home<S>) -> io::Result<T>) -> Result<T, CompactionError> {
-        let written = self.running.lease.hold(|| step(&self.home));
+    fn with_lease<T>(
+        &self,
+        operation: impl FnOnce(&LogLocation<S>) -> io::Result<T>,
+    ) -> Result<T, CompactionError> {
+        let written = self.control.lease.run_if_valid(|| operation(&self.location));
         written.ok_or(CompactionError::Aborted)?.map_err(CompactionError::Write)
     }
 
-    fn go_on(&self, bytes: usize, pace: Pace<'_>) -> Result<(), CompactionError> {
-        let ended = pace(bytes).is_break() || self.running.aborted.load(Ordering::Acquire);
-        if ended { Err(CompactionError::Aborted) } else { Ok(()) }
+    fn throttle(&self, bytes: usize, pace: Pace<'_>) -> Result<(), CompactionError> {
+        let aborted = pace(bytes).is_break() || self.control.aborted.load(Ordering::Acquire);
+        if aborted { Err(CompactionError::Aborted) } else { Ok(()) }
     }
 
     // A missing segment means that the log was truncated, moved or deleted in the meantime.
     fn open(&self, base: Offset) -> Result<S::File, CompactionError> {
-        match self.home.storage.open(&self.home.dir.join(file_name(base, LOG_SUFFIX))) {
+        match self.location.storage.open(&self.location.dir.join(file_name(base, LOG_SUFFIX))) {
             Ok(file) => Ok(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(CompactionError::Aborted),
             Err(error) => Err(ReadError::Disk(error).into()),
@@ -434,15 +446,15 @@ impl<S: Storage> CompactionJob<S> {
 
 /// Deletes the `.cleaned` files left by a failed pass. Recovery would take such a file to mean that the `.swap` files
 /// after it are incomplete, and would delete them although they have already replaced segments.
-fn remove_leftovers<S: Storage>(home: &Home<S>) -> io::Result<()> {
-    let entries = home.storage.list(&home.dir)?;
+fn remove_leftovers<S: Storage>(location: &LogLocation<S>) -> io::Result<()> {
+    let entries = location.storage.list(&location.dir)?;
     let mut leftovers = entries.iter().filter(|entry| entry.name.ends_with(CLEANED_SUFFIX));
-    leftovers.try_for_each(|entry| home.storage.remove_file(&entry.path))
+    leftovers.try_for_each(|entry| location.storage.remove_file(&entry.path))
 }
 
 /// Adds one batch's keys to the map; returns the number of records read, and whether the map is full.
 fn index_batch(
-    rules: &Rules,
+    params: &CleaningParams,
     map: &mut OffsetMap,
     transactions: &mut Transactions,
     first: Offset,
@@ -450,7 +462,7 @@ fn index_batch(
     batch: &[u8],
 ) -> Result<(u64, bool), BatchError> {
     if header.attributes.is_control() {
-        let kind = control_type(header, batch, &rules.limits)?;
+        let kind = control_type(header, batch, &params.limits)?;
         transactions.on_control(header, kind);
         return Ok((1, false));
     }
@@ -458,11 +470,11 @@ fn index_batch(
         return Ok((header.record_count.into(), false));
     }
     let mut scratch = Bytes::new();
-    let body = raw_body(header, batch, &rules.limits, &mut scratch)?;
+    let body = raw_body(header, batch, &params.limits, &mut scratch)?;
     let (mut all, mut records) = (RawRecords::new(header, body).peekable(), 0);
     while all.peek().is_some() {
-        let (mut keys, mut count) = ([([0; 2], Offset::ZERO); KEYS_AT_ONCE], 0);
-        for record in all.by_ref().take(KEYS_AT_ONCE) {
+        let (mut keys, mut count) = ([([0; 2], Offset::ZERO); PREFETCH_KEYS], 0);
+        for record in all.by_ref().take(PREFETCH_KEYS) {
             let record = record?;
             if let Some(key) = record.key.filter(|_| first <= record.offset) {
                 keys[count] = (map.hash(key), record.offset);
@@ -470,9 +482,9 @@ fn index_batch(
             }
             records += 1;
         }
-        let refused = count - map.put_all(&keys[..count]);
-        if 0 < refused {
-            return Ok((records - refused as u64, true));
+        let not_stored = count - map.put_all(&keys[..count]);
+        if 0 < not_stored {
+            return Ok((records - not_stored as u64, true));
         }
     }
     Ok((records, false))
@@ -484,10 +496,10 @@ fn aborted_in(
     from: Offset,
     to: Offset,
 ) -> impl Iterator<Item = AbortedTransaction> {
-    aborted.iter().filter(move |aborted| aborted.touches(from, to)).copied()
+    aborted.iter().filter(move |aborted| aborted.overlaps(from, to)).copied()
 }
 
 /// Kafka's default: half of `log.cleaner.io.buffer.size`.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Roughly the number of cache misses that a CPU can have outstanding.
-const KEYS_AT_ONCE: usize = 16;
+const PREFETCH_KEYS: usize = 16;

@@ -10,8 +10,8 @@ use ottla_types::{Offset, WallTime};
 use crate::format::{
     CLEANED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name,
 };
-use crate::partition::sync_if_there;
-use crate::segment::{Home, Segment};
+use crate::partition::sync_if_exists;
+use crate::segment::{LogLocation, Segment};
 use crate::storage::{Storage, StorageFile, if_exists, sync_file};
 use crate::txn_index::AbortedTransaction;
 
@@ -30,7 +30,7 @@ pub(crate) struct CleanedSegment {
 
 /// A segment that is being written.
 #[derive(Debug)]
-pub(crate) struct Output<F> {
+pub(crate) struct SegmentWriter<F> {
     segment: Segment<F>,
     file: Arc<F>,
     buffer: Vec<u8>,
@@ -38,10 +38,14 @@ pub(crate) struct Output<F> {
     position: u64,
 }
 
-impl<F: StorageFile> Output<F> {
+impl<F: StorageFile> SegmentWriter<F> {
     /// Creates the file of an empty segment.
-    pub(crate) fn create<S: Storage<File = F>>(home: &Home<S>, base: Offset) -> io::Result<Self> {
-        let file = Arc::new(home.storage.create(&cleaned_path(&home.dir, base, LOG_SUFFIX))?);
+    pub(crate) fn create<S: Storage<File = F>>(
+        location: &LogLocation<S>,
+        base: Offset,
+    ) -> io::Result<Self> {
+        let file =
+            Arc::new(location.storage.create(&cleaned_path(&location.dir, base, LOG_SUFFIX))?);
         let segment = Segment::cleaned(base, Arc::clone(&file));
         Ok(Self { segment, file, buffer: Vec::new(), position: 0 })
     }
@@ -49,10 +53,10 @@ impl<F: StorageFile> Output<F> {
     /// Whether a batch fits in the segment. As in Kafka, positions and relative offsets must fit the indexes' 32-bit
     /// fields. The first batch always fits.
     pub(crate) fn has_room(&self, header: &BatchHeader) -> bool {
-        let most = u64::from(i32::MAX.unsigned_abs());
+        let max = u64::from(i32::MAX.unsigned_abs());
         let bytes = self.segment.size() + header.total_len() as u64;
         let span = header.last_offset().since(self.segment.base());
-        self.segment.size() == 0 || (bytes <= most && span <= most)
+        self.segment.size() == 0 || (bytes <= max && span <= max)
     }
 
     /// Appends a batch; writes to the file once `flush_at` bytes are buffered.
@@ -63,14 +67,14 @@ impl<F: StorageFile> Output<F> {
         index_interval: u32,
         flush_at: usize,
     ) -> io::Result<()> {
-        self.segment.note(header, batch.len() as u64, index_interval);
+        self.segment.index_batch(header, batch.len() as u64, index_interval);
         self.buffer.extend_from_slice(batch);
         if self.buffer.len() < flush_at { Ok(()) } else { self.flush() }
     }
 
     /// Adds an aborted transaction to the segment's index.
     pub(crate) fn push_aborted(&mut self, aborted: AbortedTransaction) {
-        self.segment.note_aborted(aborted);
+        self.segment.append_aborted_txn(aborted);
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -88,16 +92,16 @@ impl<F: StorageFile> Output<F> {
         sync_file(&*self.file)
     }
 
-    /// Writes and syncs the indexes, but not the directory. Call it after [`Output::sync`].
+    /// Writes and syncs the indexes, but not the directory. Call it after [`SegmentWriter::sync`].
     pub(crate) fn finish<S: Storage<File = F>>(
         mut self,
-        home: &Home<S>,
+        location: &LogLocation<S>,
         modified: WallTime,
     ) -> io::Result<CleanedSegment> {
         assert!(self.buffer.is_empty(), "all batches are written");
-        self.segment.seal(home)?;
-        for path in self.segment.index_paths(home) {
-            sync_if_there(&*home.storage, &path)?;
+        self.segment.seal(location)?;
+        for path in self.segment.index_paths(location) {
+            sync_if_exists(&*location.storage, &path)?;
         }
         let (base, size) = (self.segment.base(), self.segment.size());
         Ok(CleanedSegment { base, size, index_bytes: self.segment.index_bytes(), modified })
@@ -110,9 +114,12 @@ pub(crate) fn cleaned_path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
 }
 
 /// Deletes all files of a discarded cleaned segment.
-pub(crate) fn remove_cleaned<S: Storage>(home: &Home<S>, base: Offset) -> io::Result<()> {
+pub(crate) fn remove_cleaned<S: Storage>(
+    location: &LogLocation<S>,
+    base: Offset,
+) -> io::Result<()> {
     for suffix in SEGMENT_SUFFIXES {
-        if_exists(home.storage.remove_file(&cleaned_path(&home.dir, base, suffix)))?;
+        if_exists(location.storage.remove_file(&cleaned_path(&location.dir, base, suffix)))?;
     }
     Ok(())
 }

@@ -41,7 +41,7 @@ impl Cleanable {
 
 /// The base offset and file sizes of a closed segment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SegmentFacts {
+pub(crate) struct SegmentSizes {
     pub(crate) base: Offset,
     pub(crate) bytes: u64,
     pub(crate) index_bytes: u64,
@@ -73,7 +73,7 @@ pub(crate) fn delay(
 }
 
 /// The index range of the closed segments that hold offsets in `from..to`; `bases` are their base offsets.
-pub(crate) fn holding(bases: &[Offset], from: Offset, to: Offset) -> Range<usize> {
+pub(crate) fn segments_in_range(bases: &[Offset], from: Offset, to: Offset) -> Range<usize> {
     let end = bases.partition_point(|&base| base < to);
     if to <= from {
         return end..end;
@@ -84,7 +84,7 @@ pub(crate) fn holding(bases: &[Offset], from: Offset, to: Offset) -> Range<usize
 
 /// Groups segments by size; each group is merged into one segment. All segments begin before `until`.
 pub(crate) fn groups(
-    segments: &[SegmentFacts],
+    segments: &[SegmentSizes],
     segment_bytes: u64,
     index_bytes: u64,
     until: Offset,
@@ -95,8 +95,8 @@ pub(crate) fn groups(
         let mut total = *head;
         let mut next = first + 1;
         while let Some(segment) = segments.get(next) {
-            let behind = segments.get(next + 1).map_or(until, |behind| behind.base);
-            let span = behind.since(head.base).saturating_sub(1);
+            let following = segments.get(next + 1).map_or(until, |following| following.base);
+            let span = following.since(head.base).saturating_sub(1);
             let fits = total.bytes + segment.bytes <= segment_bytes
                 && total.index_bytes + segment.index_bytes <= index_bytes
                 && total.time_index_bytes + segment.time_index_bytes <= index_bytes
@@ -119,20 +119,20 @@ pub(crate) fn groups(
 mod tests {
     use super::*;
 
-    fn facts(segments: &[(u64, u64)]) -> Vec<SegmentFacts> {
-        let fact = |&(base, bytes): &(u64, u64)| SegmentFacts {
+    fn sizes(segments: &[(u64, u64)]) -> Vec<SegmentSizes> {
+        let to_sizes = |&(base, bytes): &(u64, u64)| SegmentSizes {
             base: Offset(base),
             bytes,
             index_bytes: bytes / 10,
             time_index_bytes: bytes / 10,
         };
-        segments.iter().map(fact).collect()
+        segments.iter().map(to_sizes).collect()
     }
 
     #[test]
-    fn small_segments_become_one() {
+    fn small_segments_are_grouped() {
         let check = |segments: &[(u64, u64)], bytes, index, until, expected: &[usize]| {
-            let got = groups(&facts(segments), bytes, index, Offset(until));
+            let got = groups(&sizes(segments), bytes, index, Offset(until));
             let lens: Vec<_> = got.iter().map(Range::len).collect();
             assert_eq!(lens, expected, "{segments:?}");
             let all: Vec<_> = got.into_iter().flatten().collect();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_outside_of_the_log_is_not_believed() {
+    fn out_of_range_checkpoint_resets_first_dirty_offset() {
         let first = |cleaned: Option<u64>| first_dirty(cleaned.map(Offset), Offset(10), Offset(20));
         assert_eq!(first(None), (Offset(10), false));
         assert_eq!(first(Some(9)), (Offset(10), true));
@@ -162,10 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn segments_that_hold_a_range() {
+    fn selects_segments_that_overlap_a_range() {
         let bases = [Offset(5), Offset(10), Offset(20)];
         let check = |from, to, expected| {
-            assert_eq!(holding(&bases, Offset(from), Offset(to)), expected, "{from}..{to}");
+            assert_eq!(
+                segments_in_range(&bases, Offset(from), Offset(to)),
+                expected,
+                "{from}..{to}"
+            );
         };
         check(0, 5, 0..0);
         check(0, 6, 0..1);
@@ -177,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_too_long_is_due() {
+    fn log_is_due_above_dirty_ratio_or_max_lag() {
         let lag = Duration::from_millis(100);
         let now = WallTime::from_millis(1000);
         assert_eq!(delay([950, -1, 0].into_iter(), lag, now), Duration::ZERO);

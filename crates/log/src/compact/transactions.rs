@@ -12,7 +12,7 @@ use crate::txn_index::AbortedTransaction;
 
 /// An aborted transaction that is ongoing at the current position.
 #[derive(Debug)]
-struct Aborted {
+struct OngoingAbort {
     entry: AbortedTransaction,
     data_seen: bool,
 }
@@ -20,24 +20,24 @@ struct Aborted {
 /// Transactions at the current position in a log.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
-    committing: HashSet<ProducerId>,
-    aborting: HashMap<ProducerId, Aborted>,
+    ongoing_committed: HashSet<ProducerId>,
+    ongoing_aborted: HashMap<ProducerId, OngoingAbort>,
     /// Aborted transactions that start later, keyed by their unique first offset.
-    ahead: BTreeMap<Offset, AbortedTransaction>,
+    upcoming: BTreeMap<Offset, AbortedTransaction>,
 }
 
 impl Transactions {
     /// Adds the aborted transactions of the next part of the log.
     pub(crate) fn add(&mut self, aborted: impl Iterator<Item = AbortedTransaction>) {
-        self.ahead.extend(aborted.map(|entry| (entry.first_offset, entry)));
+        self.upcoming.extend(aborted.map(|entry| (entry.first_offset, entry)));
     }
 
     fn begin_up_to(&mut self, offset: Offset) {
-        while let Some(first) = self.ahead.first_entry().filter(|first| *first.key() <= offset) {
+        while let Some(first) = self.upcoming.first_entry().filter(|first| *first.key() <= offset) {
             let entry = first.remove();
             // A transaction that spans several segments is added with each of them.
-            let aborted = || Aborted { entry, data_seen: false };
-            self.aborting.entry(entry.producer_id).or_insert_with(aborted);
+            let aborted = || OngoingAbort { entry, data_seen: false };
+            self.ongoing_aborted.entry(entry.producer_id).or_insert_with(aborted);
         }
     }
 
@@ -48,13 +48,13 @@ impl Transactions {
         let Some(id) = header.producer_id.filter(|_| header.attributes.is_transactional()) else {
             return false;
         };
-        match self.aborting.get_mut(&id) {
+        match self.ongoing_aborted.get_mut(&id) {
             Some(aborted) => {
                 aborted.data_seen = true;
                 true
             }
             None => {
-                self.committing.insert(id);
+                self.ongoing_committed.insert(id);
                 false
             }
         }
@@ -70,11 +70,13 @@ impl Transactions {
         self.begin_up_to(header.last_offset());
         let id = header.producer_id;
         match control {
-            Some(ControlType::Abort) => match id.and_then(|id| self.aborting.remove(&id)) {
+            Some(ControlType::Abort) => match id.and_then(|id| self.ongoing_aborted.remove(&id)) {
                 Some(aborted) if aborted.data_seen => (false, Some(aborted.entry)),
                 _ => (true, None),
             },
-            Some(ControlType::Commit) => (!id.is_some_and(|id| self.committing.remove(&id)), None),
+            Some(ControlType::Commit) => {
+                (!id.is_some_and(|id| self.ongoing_committed.remove(&id)), None)
+            }
             Some(_) => (false, None),
             // Only a batch that was compacted earlier has no record.
             None => (true, None),

@@ -9,11 +9,11 @@ use std::fmt::Write as _;
 
 use ottla_types::{BrokerEpoch, Offset, TopicPartition};
 
-use super::{Checkpoint, DirectoryError, LogDirectory, disk};
+use super::{Checkpoint, DirectoryError, LogDirectory, disk_error};
 use crate::checkpoint::{CleanShutdown, Offsets};
 use crate::format::{CLEAN_SHUTDOWN_FILE, LOG_SUFFIX, SIZES_FILE};
 use crate::partition::PartitionLog;
-use crate::storage::{Shortage, Storage, if_exists, sync_names};
+use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries};
 
 const VERSION: u32 = 1;
 
@@ -43,14 +43,14 @@ impl LogSize {
 pub type LogSizes = BTreeMap<TopicPartition, LogSize>;
 
 /// A line of the file.
-struct Line {
+struct SizeEntry {
     partition: TopicPartition,
     size: LogSize,
     /// The recovery point and the cleaner checkpoint offset.
     checkpointed: [u64; 2],
 }
 
-impl Line {
+impl SizeEntry {
     fn parse(text: &str) -> Option<Self> {
         let (name, numbers) = text.split_once(' ')?;
         let numbers: Option<Vec<u64>> = numbers.split(' ').map(|it| it.parse().ok()).collect();
@@ -67,19 +67,20 @@ impl Line {
 struct SizesFile {
     /// The broker epoch of the clean-shutdown marker that was written with this file.
     epoch: Option<BrokerEpoch>,
-    lines: Vec<Line>,
+    lines: Vec<SizeEntry>,
 }
 
 impl SizesFile {
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.strip_prefix(&format!("{VERSION} "))?.lines();
         let epoch = BrokerEpoch::from_wire(lines.next()?.parse().ok()?);
-        Some(Self { epoch, lines: lines.map(Line::parse).collect::<Option<_>>()? })
+        Some(Self { epoch, lines: lines.map(SizeEntry::parse).collect::<Option<_>>()? })
     }
 
     fn render(&self) -> String {
         let mut text = format!("{VERSION} {}\n", self.epoch.map_or(-1, BrokerEpoch::to_wire));
-        for Line { partition, size, checkpointed: [recovery_point, cleaned_to] } in &self.lines {
+        for SizeEntry { partition, size, checkpointed: [recovery_point, cleaned_to] } in &self.lines
+        {
             let LogSize { first, bytes } = size;
             writeln!(text, "{partition} {first} {bytes} {recovery_point} {cleaned_to}")
                 .expect("writing to a String cannot fail");
@@ -100,8 +101,11 @@ impl<S: Storage> LogDirectory<S> {
         sizes: LogSizes,
     ) -> Result<(), DirectoryError> {
         let checkpointed = self.checkpointed()?;
-        let line =
-            |(partition, size)| Line { checkpointed: checkpointed(&partition), partition, size };
+        let line = |(partition, size)| SizeEntry {
+            checkpointed: checkpointed(&partition),
+            partition,
+            size,
+        };
         self.replace_sizes(&SizesFile { epoch, lines: sizes.into_iter().map(line).collect() })
     }
 
@@ -123,10 +127,10 @@ impl<S: Storage> LogDirectory<S> {
     /// The disk failed.
     pub fn retain_sizes(
         &self,
-        keeps: impl Fn(&TopicPartition) -> bool,
+        keep: impl Fn(&TopicPartition) -> bool,
     ) -> Result<(), DirectoryError> {
         match self.read_sizes_file() {
-            Ok(Some(file)) => self.retain_lines(file, |line| keeps(&line.partition)).map(drop),
+            Ok(Some(file)) => self.retain_lines(file, |line| keep(&line.partition)).map(drop),
             Err(error) if Shortage::of(&error).is_some() => self.remove_sizes(),
             other => other.map(drop),
         }
@@ -139,7 +143,7 @@ impl<S: Storage> LogDirectory<S> {
     pub fn has_shrunk(&self, partition: &TopicPartition) -> Result<bool, DirectoryError> {
         let Some(stored) = self.read_sizes()?.remove(partition) else { return Ok(false) };
         let path = self.partition_path(partition);
-        let entries = self.storage.list(&path).map_err(|error| disk(&path, error))?;
+        let entries = self.storage.list(&path).map_err(|error| disk_error(&path, error))?;
         let segments = entries.iter().filter_map(|entry| {
             let first = Offset(entry.name.strip_suffix(LOG_SUFFIX)?.parse().ok()?);
             Some(LogSize { first, bytes: entry.len })
@@ -158,7 +162,7 @@ impl<S: Storage> LogDirectory<S> {
 
     fn read_sizes_file(&self) -> Result<Option<SizesFile>, DirectoryError> {
         let path = self.path.join(SIZES_FILE);
-        let text = self.storage.read_small(&path).map_err(|error| disk(&path, error))?;
+        let text = self.storage.read_small(&path).map_err(|error| disk_error(&path, error))?;
         let Some(text) = text else { return Ok(None) };
         let marker = self.read_text(CLEAN_SHUTDOWN_FILE)?.map(|text| CleanShutdown::parse(&text));
         let is_current = |file: &SizesFile| marker.is_none_or(|it| it.broker_epoch == file.epoch);
@@ -171,10 +175,10 @@ impl<S: Storage> LogDirectory<S> {
     fn retain_lines(
         &self,
         mut file: SizesFile,
-        keeps: impl Fn(&Line) -> bool,
-    ) -> Result<Vec<Line>, DirectoryError> {
+        keep: impl Fn(&SizeEntry) -> bool,
+    ) -> Result<Vec<SizeEntry>, DirectoryError> {
         let before = file.lines.len();
-        file.lines.retain(keeps);
+        file.lines.retain(keep);
         match (file.lines.len() < before).then(|| self.replace_sizes(&file)) {
             // A stale line would be mistaken for an external modification.
             Some(Err(error)) if Shortage::of(&error).is_some() => self.remove_sizes()?,
@@ -189,17 +193,18 @@ impl<S: Storage> LogDirectory<S> {
         }
         let path = self.path.join(SIZES_FILE);
         let replaced = self.storage.replace_small(&path, file.render().as_bytes());
-        replaced.map_err(|error| disk(&path, error))
+        replaced.map_err(|error| disk_error(&path, error))
     }
 
     fn remove_sizes(&self) -> Result<(), DirectoryError> {
         let path = self.path.join(SIZES_FILE);
-        let removed = if_exists(self.storage.remove_file(&path))
-            .and_then(|found| found.map_or(Ok(()), |()| sync_names(&*self.storage, &self.path)));
-        removed.map_err(|error| disk(&path, error))
+        let removed = if_exists(self.storage.remove_file(&path)).and_then(|found| {
+            found.map_or(Ok(()), |()| sync_dir_entries(&*self.storage, &self.path))
+        });
+        removed.map_err(|error| disk_error(&path, error))
     }
 
-    /// Looks up the offsets of [`Line::checkpointed`].
+    /// Looks up the offsets of [`SizeEntry::checkpointed`].
     fn checkpointed(&self) -> Result<impl Fn(&TopicPartition) -> [u64; 2], DirectoryError> {
         let cleaned_to = match self.read_checkpoint(Checkpoint::CleanerOffsets) {
             // Without this checkpoint, compaction starts over.

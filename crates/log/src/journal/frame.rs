@@ -21,12 +21,12 @@ pub(super) const HEADER_LEN: usize = 48;
 const CRC_AT: usize = 8;
 const CRC_FROM: usize = 12;
 /// Alignment for direct I/O: a multiple of the disk block size and the memory page size.
-pub(super) const ALIGNMENT: u64 = ALIGNED as u64;
-const ALIGNED: usize = 4096;
+pub(super) const ALIGNMENT: u64 = ALIGNMENT_USIZE as u64;
+const ALIGNMENT_USIZE: usize = 4096;
 /// Maximum total size of a frame's entries; larger appends are synced in their segments.
 pub(super) const ENTRIES_MAX: usize = 16 << 20;
 /// Maximum buffer size that is retained between frames, in bytes.
-const MEMORY_KEPT: usize = 2 << 20;
+const RETAINED_BUFFER_MAX: usize = 2 << 20;
 
 /// Header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,12 +67,12 @@ impl Header {
     }
 
     /// Distance from this frame to the next one, in bytes.
-    pub(super) fn span(&self) -> u64 {
+    pub(super) fn padded_len(&self) -> u64 {
         ((HEADER_LEN + self.len) as u64).next_multiple_of(ALIGNMENT)
     }
 
     /// Verifies the checksum of `frame`, which must include the header and the entries.
-    pub(super) fn proves(&self, frame: &[u8]) -> bool {
+    pub(super) fn checksum_matches(&self, frame: &[u8]) -> bool {
         frame.get(CRC_FROM..HEADER_LEN + self.len).is_some_and(|bytes| crc32c(bytes) == self.crc)
     }
 }
@@ -100,7 +100,7 @@ pub(super) struct SegmentBytes {
 }
 
 /// Upper bound on an entry's size without its payload, given that a file name has at most 255 bytes.
-const ENTRY_MOST: usize = 512;
+const ENTRY_OVERHEAD_MAX: usize = 512;
 
 const BYTES_V1: u8 = 1;
 const VOID_V1: u8 = 2;
@@ -135,30 +135,30 @@ pub(super) fn entries(payload: Bytes) -> Result<Vec<Entry>, DecodeError> {
 
 /// Builds frames in a reusable buffer.
 #[derive(Debug, Default)]
-pub(super) struct Builder {
+pub(super) struct FrameBuilder {
     /// Bytes after `len` are left over from earlier frames, because clearing them would take as long as filling them.
     bytes: Vec<u8>,
-    /// Start of the frame: a memory address that is a multiple of [`ALIGNED`], as direct I/O
+    /// Start of the frame: a memory address that is a multiple of [`ALIGNMENT_USIZE`], as direct I/O
     /// requires.
     start: usize,
     len: usize,
 }
 
-impl Builder {
+impl FrameBuilder {
     pub(super) fn begin(&mut self) {
-        if MEMORY_KEPT < self.bytes.len() {
+        if RETAINED_BUFFER_MAX < self.bytes.len() {
             (self.bytes, self.start) = (Vec::new(), 0);
         }
         self.len = 0;
-        self.space(HEADER_LEN).fill(0);
+        self.reserve(HEADER_LEN).fill(0);
     }
 
     /// Reserves the next bytes of the frame, for the caller to overwrite.
-    fn space(&mut self, len: usize) -> &mut [u8] {
+    fn reserve(&mut self, len: usize) -> &mut [u8] {
         let (from, to) = (self.len, self.len + len);
         if self.bytes.len() < self.start + to {
-            let mut bytes = vec![0; to.next_power_of_two() + ALIGNED];
-            let start = bytes.as_ptr().align_offset(ALIGNED);
+            let mut bytes = vec![0; to.next_power_of_two() + ALIGNMENT_USIZE];
+            let start = bytes.as_ptr().align_offset(ALIGNMENT_USIZE);
             bytes[start..start + from].copy_from_slice(&self.bytes[self.start..self.start + from]);
             (self.bytes, self.start) = (bytes, start);
         }
@@ -167,11 +167,11 @@ impl Builder {
     }
 
     fn put(&mut self, bytes: &[u8]) {
-        self.space(bytes.len()).copy_from_slice(bytes);
+        self.reserve(bytes.len()).copy_from_slice(bytes);
     }
 
     /// Current length of the frame, rounded up to the start of the next one.
-    pub(super) fn span(&self) -> u64 {
+    pub(super) fn padded_len(&self) -> u64 {
         (self.len as u64).next_multiple_of(ALIGNMENT)
     }
 
@@ -181,8 +181,8 @@ impl Builder {
     }
 
     /// Upper bound on the frame's length after adding an entry of `payload_len` bytes.
-    pub(super) fn len_with(&self, more: usize) -> usize {
-        self.len + ENTRY_MOST + more
+    pub(super) fn len_with(&self, payload_len: usize) -> usize {
+        self.len + ENTRY_OVERHEAD_MAX + payload_len
     }
 
     /// Adds an entry whose bytes `read` fills in; if `read` fails, the frame is unchanged.
@@ -204,7 +204,7 @@ impl Builder {
         self.put(&number.to_be_bytes());
         self.put(&position.to_be_bytes());
         self.put(&u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
-        let read = read(self.space(len));
+        let read = read(self.reserve(len));
         if read.is_err() {
             self.len = before;
         }
@@ -226,7 +226,7 @@ impl Builder {
         self.len = end;
         let crc = crc32c(&self.bytes[self.start + CRC_FROM..self.start + end]);
         self.bytes[self.start + CRC_AT..self.start + CRC_FROM].copy_from_slice(&crc.to_be_bytes());
-        self.space(end.next_multiple_of(ALIGNED) - end).fill(0);
+        self.reserve(end.next_multiple_of(ALIGNMENT_USIZE) - end).fill(0);
         &self.bytes[self.start..self.start + self.len]
     }
 }
@@ -236,8 +236,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_back() {
-        let mut builder = Builder::default();
+    fn frames_round_trip() {
+        let mut builder = FrameBuilder::default();
         builder.begin();
         assert!(builder.is_empty());
         let fill = |bytes: &mut [u8]| -> Result<(), ()> {
@@ -252,8 +252,8 @@ mod tests {
         assert_eq!(frame.len() as u64 % ALIGNMENT, 0);
         let header = Header::parse(frame.first_chunk().unwrap()).unwrap();
         assert_eq!((header.file, header.frame, header.directory), (4, 9, Uuid::ONE));
-        assert_eq!((header.version, header.span()), (VERSION, frame.len() as u64));
-        assert!(header.proves(&frame));
+        assert_eq!((header.version, header.padded_len()), (VERSION, frame.len() as u64));
+        assert!(header.checksum_matches(&frame));
         let payload = Bytes::copy_from_slice(&frame[HEADER_LEN..HEADER_LEN + header.len]);
         let bytes = Entry::Bytes(SegmentBytes {
             partition: "t-0".to_owned(),
@@ -265,10 +265,10 @@ mod tests {
         });
         assert_eq!(entries(payload).unwrap(), [bytes]);
         for at in [CRC_AT, CRC_FROM, 40, HEADER_LEN, HEADER_LEN + header.len - 1] {
-            let mut damaged = frame.clone();
-            damaged[at] ^= 1;
-            let header = Header::parse(damaged.first_chunk().unwrap());
-            assert!(header.is_none_or(|header| !header.proves(&damaged)), "byte {at}");
+            let mut corrupt = frame.clone();
+            corrupt[at] ^= 1;
+            let header = Header::parse(corrupt.first_chunk().unwrap());
+            assert!(header.is_none_or(|header| !header.checksum_matches(&corrupt)), "byte {at}");
         }
     }
 }

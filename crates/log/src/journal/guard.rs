@@ -19,25 +19,25 @@ const VERSIONS: [&str; 2] = ["0\n", "1\n"];
 /// Tracks whether the recovery point checkpoint's version indicates a journal. The lock serializes writes to the
 /// checkpoint.
 #[derive(Debug, Default)]
-pub(crate) struct Guard {
-    used: Mutex<bool>,
+pub(crate) struct DowngradeGuard {
+    has_journal: Mutex<bool>,
 }
 
-impl Guard {
+impl DowngradeGuard {
     /// Writes the recovery point checkpoint; `text` is in Kafka's format.
     pub(crate) fn write<S: Storage>(&self, storage: &S, dir: &Path, text: &str) -> io::Result<()> {
-        let used = self.used.lock();
-        write(storage, dir, text, *used)
+        let has_journal = self.has_journal.lock();
+        write(storage, dir, text, *has_journal)
     }
 
     /// Changes the checkpoint's version to indicate whether there is a journal.
-    pub(super) fn set<S: Storage>(&self, storage: &S, dir: &Path, to: bool) -> io::Result<()> {
-        let mut used = self.used.lock();
+    pub(super) fn set<S: Storage>(&self, storage: &S, dir: &Path, in_use: bool) -> io::Result<()> {
+        let mut has_journal = self.has_journal.lock();
         let text = storage.read_small(&dir.join(RECOVERY_POINTS_FILE))?.unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
-        let text = if text.is_empty() { "0\n0\n" } else { &*as_kafkas(&text) };
-        write(storage, dir, text, to)?;
-        *used = to;
+        let text = if text.is_empty() { "0\n0\n" } else { &*to_kafka_format(&text) };
+        write(storage, dir, text, in_use)?;
+        *has_journal = in_use;
         Ok(())
     }
 
@@ -48,31 +48,31 @@ impl Guard {
         if text.starts_with(VERSIONS[1].as_bytes())
             && unless_shortage(self.set(storage, dir, false))?.is_none()
         {
-            *self.used.lock() = true;
+            *self.has_journal.lock() = true;
         }
         Ok(())
     }
 
     /// Whether there may be a journal.
     pub(super) fn is_set(&self) -> bool {
-        *self.used.lock()
+        *self.has_journal.lock()
     }
 }
 
-fn write<S: Storage>(storage: &S, dir: &Path, text: &str, used: bool) -> io::Result<()> {
-    let [kafkas, with_journal] = VERSIONS;
-    let text = match text.strip_prefix(kafkas).filter(|_| used) {
-        Some(rest) => Cow::Owned(format!("{with_journal}{rest}")),
+fn write<S: Storage>(storage: &S, dir: &Path, text: &str, has_journal: bool) -> io::Result<()> {
+    let [kafka_version, journal_version] = VERSIONS;
+    let text = match text.strip_prefix(kafka_version).filter(|_| has_journal) {
+        Some(rest) => Cow::Owned(format!("{journal_version}{rest}")),
         None => Cow::Borrowed(text),
     };
     storage.replace_small(&dir.join(RECOVERY_POINTS_FILE), text.as_bytes())
 }
 
 /// Converts a recovery point checkpoint of either version to Kafka's format.
-pub(crate) fn as_kafkas(text: &str) -> Cow<'_, str> {
-    let [kafkas, with_journal] = VERSIONS;
-    match text.strip_prefix(with_journal) {
-        Some(rest) => Cow::Owned(format!("{kafkas}{rest}")),
+pub(crate) fn to_kafka_format(text: &str) -> Cow<'_, str> {
+    let [kafka_version, journal_version] = VERSIONS;
+    match text.strip_prefix(journal_version) {
+        Some(rest) => Cow::Owned(format!("{kafka_version}{rest}")),
         None => Cow::Borrowed(text),
     }
 }

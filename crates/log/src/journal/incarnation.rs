@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_types::Offset;
 
 use crate::format::{INCARNATION_SUFFIX, LOG_SUFFIX, file_name, offset_in_name};
-use crate::storage::{Storage, if_exists, sync_file, sync_names};
+use crate::storage::{Storage, if_exists, sync_dir_entries, sync_file};
 
 /// A segment file during a period in which it is only appended to.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Incarnation {
 
     /// Records that journal file `file` has an entry for this incarnation; returns whether it is the first in that
     /// file.
-    pub(super) fn enter(&self, file: u64) -> bool {
+    pub(super) fn record_entry(&self, file: u64) -> bool {
         self.last_file.swap(file, Ordering::AcqRel) < file
     }
 }
@@ -73,5 +73,5 @@ pub(super) fn remove_markers<S: Storage>(storage: &S, dir: &Path) -> io::Result<
             remove_marker(storage, &entry.path, segment)?;
         }
     }
-    sync_names(storage, dir)
+    sync_dir_entries(storage, dir)
 }

@@ -29,20 +29,21 @@ use ottla_types::{Offset, TopicId, Uuid};
 
 use crate::segment::ZEROS;
 use crate::storage::{
-    Shortage, Storage, StorageFile, if_exists, read_full, sync_file, sync_names, unless_shortage,
+    Shortage, Storage, StorageFile, if_exists, read_full, sync_dir_entries, sync_file,
+    unless_shortage,
 };
 
-use frame::Builder;
-pub(crate) use guard::{Guard, as_kafkas};
+use frame::FrameBuilder;
+pub(crate) use guard::{DowngradeGuard, to_kafka_format};
 pub(crate) use incarnation::{Incarnation, marked_segment, remove_marker};
 pub use replay::Folded;
-pub(crate) use replay::{Replayed, replay};
+pub(crate) use replay::{ReplayResult, replay};
 
 /// Name of the journal's subdirectory in the log directory.
 const JOURNAL_DIR: &str = "ottla-journal";
 /// Number of journal files. While one is being written, the segments covered by the other are synced. More files would
 /// each be smaller, so the same segments would be synced more often.
-const FILES: u64 = 2;
+const FILE_COUNT: u64 = 2;
 
 /// One partition's appended bytes, to be made durable by a group commit.
 #[derive(Debug)]
@@ -113,14 +114,14 @@ pub struct Journal<S: Storage> {
     root: PathBuf,
     dir: PathBuf,
     id: Uuid,
-    guard: Arc<Guard>,
+    guard: Arc<DowngradeGuard>,
     file_bytes: u64,
     /// Whether full files must be retained instead of reused.
-    kept: AtomicBool,
+    retain_files: AtomicBool,
     /// Whether the files are being removed, to free their space.
     suspended: AtomicBool,
     /// Number of the next incarnation.
-    incarnations: AtomicU64,
+    next_incarnation: AtomicU64,
     /// Incarnations with lower numbers may have lost their markers, and must not get new entries.
     oldest_incarnation: AtomicU64,
     state: Mutex<State<S::File>>,
@@ -135,7 +136,7 @@ struct State<F> {
     full: VecDeque<u64>,
     /// Files that can be reused.
     spare: Vec<PathBuf>,
-    builder: Builder,
+    builder: FrameBuilder,
     /// Whether a sync has failed, leaving the on-disk state unknown.
     failed: bool,
 }
@@ -155,7 +156,7 @@ impl<S: Storage> Journal<S> {
         storage: Arc<S>,
         root: &Path,
         id: Uuid,
-        guard: Arc<Guard>,
+        guard: Arc<DowngradeGuard>,
         bytes: usize,
     ) -> Self {
         let state = State {
@@ -163,13 +164,13 @@ impl<S: Storage> Journal<S> {
             next: 1,
             full: VecDeque::new(),
             spare: Vec::new(),
-            builder: Builder::default(),
+            builder: FrameBuilder::default(),
             failed: false,
         };
-        let file_bytes = bytes as u64 / FILES / frame::ALIGNMENT * frame::ALIGNMENT;
+        let file_bytes = bytes as u64 / FILE_COUNT / frame::ALIGNMENT * frame::ALIGNMENT;
         let dir = root.join(JOURNAL_DIR);
         let root = root.to_path_buf();
-        let (kept, suspended, incarnations, oldest_incarnation) = Default::default();
+        let (retain_files, suspended, next_incarnation, oldest_incarnation) = Default::default();
         let state = Mutex::new(state);
         Self {
             storage,
@@ -178,9 +179,9 @@ impl<S: Storage> Journal<S> {
             id,
             guard,
             file_bytes,
-            kept,
+            retain_files,
             suspended,
-            incarnations,
+            next_incarnation,
             oldest_incarnation,
             state,
         }
@@ -192,9 +193,9 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Starts a new incarnation of a segment; the caller creates its marker.
-    pub(crate) fn incarnate(&self, partition: &Path, segment: Offset) -> Option<Incarnation> {
+    pub(crate) fn new_incarnation(&self, partition: &Path, segment: Offset) -> Option<Incarnation> {
         let name = partition.file_name()?.to_str()?.to_owned();
-        Some(Incarnation::new(name, segment, self.incarnations.fetch_add(1, Ordering::AcqRel)))
+        Some(Incarnation::new(name, segment, self.next_incarnation.fetch_add(1, Ordering::AcqRel)))
     }
 
     /// Whether the journal still accepts entries for an incarnation.
@@ -230,12 +231,12 @@ impl<S: Storage> Journal<S> {
         }
         let file = state.open.as_ref().map_or(0, |open| open.number);
         let first = added.into_iter().map(|(share, read)| {
-            share.outcome.get_or_init(|| read).is_ok() && share.incarnation.enter(file)
+            share.outcome.get_or_init(|| read).is_ok() && share.incarnation.record_entry(file)
         });
         Ok(Commit::Done { file: JournalFile(file), first: first.collect() })
     }
 
-    fn add(builder: &mut Builder, share: &Share<S::File>) -> io::Result<()> {
+    fn add(builder: &mut FrameBuilder, share: &Share<S::File>) -> io::Result<()> {
         builder.bytes(&share.incarnation, share.topic, share.position, share.len, |bytes| {
             let read = read_full(&*share.file, bytes, share.position)?;
             if read == share.len { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
@@ -248,16 +249,16 @@ impl<S: Storage> Journal<S> {
         if state.builder.is_empty() {
             return Ok(true);
         }
-        let len = state.builder.span();
+        let len = state.builder.padded_len();
         let fits = |open: &OpenFile<S::File>| open.position + len <= self.file_bytes;
-        if !state.open.as_ref().is_some_and(fits) && !self.begin_file(state, len)? {
+        if !state.open.as_ref().is_some_and(fits) && !self.roll_file(state, len)? {
             return Ok(false);
         }
         let State { open: Some(open), builder, .. } = state else { return Ok(false) };
         let frame = builder.finish(self.id, open.number, open.frames);
         let next = open.position + frame.len() as u64;
-        let ahead = if open.reserved < next { self.zeros_after(next)? } else { &[] };
-        if let Err(error) = open.file.write_at(&[frame, ahead], open.position) {
+        let padding = if open.reserved < next { self.zeros_after(next)? } else { &[] };
+        if let Err(error) = open.file.write_at(&[frame, padding], open.position) {
             // The frame may have been written completely anyway. That is harmless: its entries are valid, and the next
             // frame overwrites it.
             if Shortage::of(&error).is_some() {
@@ -266,7 +267,7 @@ impl<S: Storage> Journal<S> {
             return Err(error);
         }
         sync_file(&open.file)?;
-        open.reserved = open.reserved.max(next + ahead.len() as u64);
+        open.reserved = open.reserved.max(next + padding.len() as u64);
         open.position = next;
         open.frames += 1;
         Ok(true)
@@ -276,24 +277,25 @@ impl<S: Storage> Journal<S> {
     /// space, which records need.
     fn zeros_after(&self, position: u64) -> io::Result<&'static [u8]> {
         let len = self.file_bytes.saturating_sub(position).min(ZEROS.0.len() as u64);
-        let tight = self.storage.space(&self.root)?.is_some_and(|space| space.usable < 2 * len);
-        let len = if tight { 0 } else { usize::try_from(len).unwrap_or(0) };
+        let low_on_space =
+            self.storage.space(&self.root)?.is_some_and(|space| space.usable < 2 * len);
+        let len = if low_on_space { 0 } else { usize::try_from(len).unwrap_or(0) };
         Ok(ZEROS.0.get(..len).unwrap_or_default())
     }
 
     /// Switches to the next file; returns false if all files are full.
-    fn begin_file(&self, state: &mut State<S::File>, len: u64) -> io::Result<bool> {
+    fn roll_file(&self, state: &mut State<S::File>, len: u64) -> io::Result<bool> {
         let files = state.full.len() + state.spare.len() + usize::from(state.open.is_some());
-        if self.file_bytes < len || (state.spare.is_empty() && FILES <= files as u64) {
+        if self.file_bytes < len || (state.spare.is_empty() && FILE_COUNT <= files as u64) {
             return Ok(false);
         }
         if files == 0 {
             self.guard.set(&*self.storage, &self.root, true)?;
             self.storage.create_dir(&self.dir)?;
-            sync_names(&*self.storage, &self.root)?;
+            sync_dir_entries(&*self.storage, &self.root)?;
         }
         // File numbers are never reused, because after a crash the old name may or may not exist.
-        let (number, path) = (state.next, self.path_of(state.next));
+        let (number, path) = (state.next, self.file_path(state.next));
         state.next += 1;
         match state.spare.last() {
             Some(spare) => self.storage.rename(spare, &path)?,
@@ -302,7 +304,7 @@ impl<S: Storage> Journal<S> {
         // Keep the file on the spare list until the last fallible step has succeeded.
         state.spare.pop();
         state.spare.push(path.clone());
-        sync_names(&*self.storage, &self.dir)?;
+        sync_dir_entries(&*self.storage, &self.dir)?;
         let file = self.storage.open_for_blocks(&path)?;
         let reserved = file.len()?;
         state.spare.pop();
@@ -311,20 +313,20 @@ impl<S: Storage> Journal<S> {
         Ok(true)
     }
 
-    fn path_of(&self, number: u64) -> PathBuf {
+    fn file_path(&self, number: u64) -> PathBuf {
         self.dir.join(format!("{number:020}"))
     }
 
     /// The oldest full file, if there is one: its partitions' segments must be synced now.
     pub fn oldest_full(&self) -> Option<JournalFile> {
         let oldest = self.state.lock().full.front().copied();
-        oldest.map(JournalFile).filter(|_| !self.kept.load(Ordering::Acquire))
+        oldest.map(JournalFile).filter(|_| !self.retain_files.load(Ordering::Acquire))
     }
 
     /// Records that a partition's segments cannot be synced. From now on no full file is reused, so that the next
     /// startup finds the records in the journal.
     pub fn keep(&self) {
-        self.kept.store(true, Ordering::Release);
+        self.retain_files.store(true, Ordering::Release);
     }
 
     /// Allows the oldest full file to be reused. All partitions with entries in it must have been synced or deleted
@@ -334,9 +336,9 @@ impl<S: Storage> Journal<S> {
     /// Currently never fails.
     pub fn release(&self, JournalFile(file): JournalFile) -> io::Result<()> {
         let state = &mut *self.state.lock();
-        if !self.kept.load(Ordering::Acquire) && state.full.front() == Some(&file) {
+        if !self.retain_files.load(Ordering::Acquire) && state.full.front() == Some(&file) {
             state.full.pop_front();
-            state.spare.push(self.path_of(file));
+            state.spare.push(self.file_path(file));
         }
         Ok(())
     }
@@ -348,7 +350,7 @@ impl<S: Storage> Journal<S> {
     /// The disk failed.
     pub fn suspend(&self) -> io::Result<bool> {
         let state = &mut *self.state.lock();
-        if state.failed || self.kept.load(Ordering::Acquire) {
+        if state.failed || self.retain_files.load(Ordering::Acquire) {
             return Ok(false);
         }
         self.suspended.store(true, Ordering::Release);
@@ -375,7 +377,7 @@ impl<S: Storage> Journal<S> {
     )]
     pub fn leave(&self, dir: &Path) -> io::Result<()> {
         let _no_commit = self.state.lock();
-        let next = self.incarnations.load(Ordering::Acquire);
+        let next = self.next_incarnation.load(Ordering::Acquire);
         self.oldest_incarnation.store(next, Ordering::Release);
         incarnation::remove_markers(&*self.storage, dir)
     }
@@ -418,10 +420,10 @@ fn remove<S: Storage>(storage: &S, root: &Path) -> io::Result<()> {
     let dir = root.join(JOURNAL_DIR);
     for (_, path) in files {
         storage.remove_file(&path)?;
-        sync_names(storage, &dir)?;
+        sync_dir_entries(storage, &dir)?;
     }
     storage.remove_dir_all(&dir)?;
-    sync_names(storage, root)
+    sync_dir_entries(storage, root)
 }
 
 /// Lists the journal's files with their numbers, oldest first; `None` if there is no journal.

@@ -14,19 +14,26 @@ pub(super) fn for_each_entry<S: Storage>(
     storage: &S,
     files: &[(u64, PathBuf)],
     id: Option<Uuid>,
-    mut each: impl FnMut(u64, Entry) -> Result<(), DirectoryError>,
+    mut visit: impl FnMut(u64, Entry) -> Result<(), DirectoryError>,
 ) -> Result<(), DirectoryError> {
     let mut number = 0;
     for (file, path) in files {
         let opened = storage.open(path);
         let opened =
             opened.map_err(|source| DirectoryError::Disk { path: path.clone(), source })?;
-        let mut frames =
-            Frames { file: &opened, path, number: *file, id, first: None, position: 0, next: 0 };
+        let mut frames = FrameReader {
+            file: &opened,
+            path,
+            number: *file,
+            id,
+            first: None,
+            position: 0,
+            next: 0,
+        };
         while let Some(payload) = frames.next()? {
             let entries = entries(payload).map_err(|error| frames.malformed(&error.to_string()))?;
             for entry in entries {
-                each(number, entry)?;
+                visit(number, entry)?;
                 number += 1;
             }
         }
@@ -35,7 +42,7 @@ pub(super) fn for_each_entry<S: Storage>(
 }
 
 /// Reads the frames of one file.
-struct Frames<'a, F> {
+struct FrameReader<'a, F> {
     file: &'a F,
     path: &'a Path,
     number: u64,
@@ -46,28 +53,30 @@ struct Frames<'a, F> {
     next: u64,
 }
 
-impl<F: StorageFile> Frames<'_, F> {
+impl<F: StorageFile> FrameReader<'_, F> {
     /// The payload of the next frame; `None` at the end, where a power failure may have left a torn frame.
     fn next(&mut self) -> Result<Option<Bytes>, DirectoryError> {
         let frame = self.read(self.position)?.filter(|(header, _)| header.frame == self.next);
         let Some((header, payload)) = frame else { return self.check_end().map(|()| None) };
         self.check_origin(&header)?;
         self.first.get_or_insert(header);
-        self.position += header.span();
+        self.position += header.padded_len();
         self.next += 1;
         Ok(Some(payload))
     }
 
     /// Reads the frame at a position, if it is complete.
     fn read(&self, position: u64) -> Result<Option<(Header, Bytes)>, DirectoryError> {
-        let disk = |source| DirectoryError::Disk { path: self.path.to_path_buf(), source };
+        let disk_error = |source| DirectoryError::Disk { path: self.path.to_path_buf(), source };
         let mut head = [0; HEADER_LEN];
-        read_full(self.file, &mut head, position).map_err(disk)?;
+        read_full(self.file, &mut head, position).map_err(disk_error)?;
         let header = Header::parse(&head).filter(|header| self.may_be_frame(header, position));
         let Some(header) = header else { return Ok(None) };
         let mut frame = vec![0; HEADER_LEN + header.len];
-        read_full(self.file, &mut frame, position).map_err(disk)?;
-        Ok(header.proves(&frame).then(|| (header, Bytes::from(frame).slice(HEADER_LEN..))))
+        read_full(self.file, &mut frame, position).map_err(disk_error)?;
+        Ok(header
+            .checksum_matches(&frame)
+            .then(|| (header, Bytes::from(frame).slice(HEADER_LEN..))))
     }
 
     // A reused file still contains old records after the last frame, and their values can look like a frame. Producers
@@ -98,8 +107,8 @@ impl<F: StorageFile> Frames<'_, F> {
     // A frame is written only after the previous one was synced, so no valid frame may follow a
     // corrupt one.
     fn check_end(&self) -> Result<(), DirectoryError> {
-        let disk = |source| DirectoryError::Disk { path: self.path.to_path_buf(), source };
-        let len = self.file.len().map_err(disk)?;
+        let disk_error = |source| DirectoryError::Disk { path: self.path.to_path_buf(), source };
+        let len = self.file.len().map_err(disk_error)?;
         let mut position = self.position + ALIGNMENT;
         while position < len {
             if self.read(position)?.is_some_and(|(header, _)| self.next < header.frame) {

@@ -1,7 +1,7 @@
 //! Replays the journal after a crash: writes records that exist only in the journal to their segments, before any
 //! partition is opened.
 //!
-//! An entry is applied to a segment only if its incarnation's marker exists, and [`Target`] verifies it against the
+//! An entry is applied to a segment only if its incarnation's marker exists, and [`ReplayTarget`] verifies it against the
 //! segment's batches before anything is written.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -14,13 +14,13 @@ use ottla_types::{Offset, TopicId, TopicPartition, Uuid};
 use super::frame::{Entry, SegmentBytes};
 use super::incarnation::marker_path;
 use super::reader::for_each_entry;
-use super::restore::{Outcome, Target};
-use super::{Guard, files, remove};
+use super::restore::{ReplayTarget, RestoreOutcome};
+use super::{DowngradeGuard, files, remove};
 use crate::checkpoint::{Offsets, parse_topic_id};
 use crate::directory::DirectoryError;
 use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, file_name, offset_in_name};
 use crate::recovery::quarantine_path;
-use crate::storage::{Storage, StorageFile, if_exists, sync_file, sync_names};
+use crate::storage::{Storage, StorageFile, if_exists, sync_dir_entries, sync_file};
 
 /// The result of replaying a journal at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,8 +34,8 @@ pub struct Folded {
 
 /// The full result of a replay.
 #[derive(Debug, Default)]
-pub(crate) struct Replayed {
-    pub(crate) folded: Folded,
+pub(crate) struct ReplayResult {
+    pub(crate) summary: Folded,
     /// Quarantine files with the entries that did not match their segments.
     pub(crate) quarantined: Vec<PathBuf>,
 }
@@ -46,12 +46,12 @@ pub(crate) fn replay<S: Storage>(
     storage: &S,
     dir: &Path,
     id: Option<Uuid>,
-    guard: &Guard,
+    guard: &DowngradeGuard,
     recovery_points: &Offsets,
-) -> Result<Option<Replayed>, DirectoryError> {
-    let fail = |source| DirectoryError::Disk { path: dir.to_path_buf(), source };
-    let Some(files) = files(storage, dir).map_err(fail)? else {
-        return guard.reset(storage, dir).map(|()| None).map_err(fail);
+) -> Result<Option<ReplayResult>, DirectoryError> {
+    let disk_error = |source| DirectoryError::Disk { path: dir.to_path_buf(), source };
+    let Some(files) = files(storage, dir).map_err(disk_error)? else {
+        return guard.reset(storage, dir).map(|()| None).map_err(disk_error);
     };
     // This first pass also detects a corrupt journal before any segment is modified.
     let mut voided: HashMap<String, u64> = HashMap::new();
@@ -71,40 +71,40 @@ pub(crate) fn replay<S: Storage>(
     });
     let (replayed, markers) =
         applied.and_then(|()| replay.sync()).inspect_err(|_| replay.remove_quarantined())?;
-    remove(storage, dir).map_err(fail)?;
+    remove(storage, dir).map_err(disk_error)?;
     for marker in markers {
-        if_exists(storage.remove_file(&marker)).map_err(fail)?;
+        if_exists(storage.remove_file(&marker)).map_err(disk_error)?;
     }
-    guard.reset(storage, dir).map_err(fail)?;
+    guard.reset(storage, dir).map_err(disk_error)?;
     Ok(Some(replayed))
 }
 
 /// A partition's directory and a segment's base offset.
-type Key = (String, Offset);
+type SegmentKey = (String, Offset);
 
 struct Replay<'a, S: Storage> {
     storage: &'a S,
     dir: &'a Path,
     recovery_points: &'a Offsets,
-    listings: HashMap<String, Listing>,
-    targets: BTreeMap<Key, Target>,
+    listings: HashMap<String, DirListing>,
+    targets: BTreeMap<SegmentKey, ReplayTarget>,
     /// A bounded cache of the targets' open files.
-    open: HashMap<Key, Arc<S::File>>,
+    open: HashMap<SegmentKey, Arc<S::File>>,
     /// Markers that an entry has matched.
     markers: BTreeSet<PathBuf>,
     /// The quarantine file and its length, for each segment with rejected entries.
-    rejected: BTreeMap<Key, (PathBuf, u64)>,
+    rejected: BTreeMap<SegmentKey, (PathBuf, u64)>,
     restored_bytes: u64,
 }
 
 /// The contents of a partition directory; empty if it does not exist.
 #[derive(Default)]
-struct Listing {
+struct DirListing {
     topic: Option<TopicId>,
     segments: BTreeSet<Offset>,
     files: BTreeSet<PathBuf>,
     /// Whether an entry was skipped because a file is absent from this listing.
-    is_relied_on: bool,
+    needs_dir_sync: bool,
 }
 
 /// Maximum number of segments that are kept open at once.
@@ -140,7 +140,7 @@ impl<'a, S: Storage> Replay<'a, S> {
         let marker = incarnation.map(|number| marker_path(&dir, *base, number));
         let same_file = marker.as_ref().is_none_or(|marker| listing.files.contains(marker));
         if !same_topic || !same_file || !listing.segments.contains(base) {
-            listing.is_relied_on = true;
+            listing.needs_dir_sync = true;
             return Ok(());
         }
         let limit = listing.segments.range(base.next()..).next().copied();
@@ -152,11 +152,11 @@ impl<'a, S: Storage> Replay<'a, S> {
         let target = self
             .targets
             .entry(key.clone())
-            .or_insert_with(|| Target::new(*base, limit, is_complete));
+            .or_insert_with(|| ReplayTarget::new(*base, limit, is_complete));
         match target.restore(&*file, *position, bytes)? {
-            Outcome::Present => {}
-            Outcome::Restored(len) => self.restored_bytes += len,
-            Outcome::Rejected => self.quarantine(key, bytes)?,
+            RestoreOutcome::Present => {}
+            RestoreOutcome::Restored(len) => self.restored_bytes += len,
+            RestoreOutcome::Rejected => self.quarantine(key, bytes)?,
         }
         Ok(())
     }
@@ -168,7 +168,7 @@ impl<'a, S: Storage> Replay<'a, S> {
         next.zip(point).is_some_and(|(next, point)| next < *point)
     }
 
-    fn open(&mut self, key: &Key) -> io::Result<Arc<S::File>> {
+    fn open(&mut self, key: &SegmentKey) -> io::Result<Arc<S::File>> {
         if let Some(file) = self.open.get(key) {
             return Ok(Arc::clone(file));
         }
@@ -181,7 +181,7 @@ impl<'a, S: Storage> Replay<'a, S> {
     }
 
     /// Saves a rejected entry's batches next to its segment, because they may be the only copy.
-    fn quarantine(&mut self, key: Key, batches: &[u8]) -> io::Result<()> {
+    fn quarantine(&mut self, key: SegmentKey, batches: &[u8]) -> io::Result<()> {
         if !self.rejected.contains_key(&key) {
             let path = quarantine_path(self.storage, &self.dir.join(&key.0), key.1, "journal")?;
             self.storage.create(&path)?;
@@ -204,7 +204,7 @@ impl<'a, S: Storage> Replay<'a, S> {
 
     /// Syncs everything that was replayed, so that the journal is no longer needed; also returns the markers that
     /// matched.
-    fn sync(&mut self) -> Result<(Replayed, BTreeSet<PathBuf>), DirectoryError> {
+    fn sync(&mut self) -> Result<(ReplayResult, BTreeSet<PathBuf>), DirectoryError> {
         self.open.clear();
         let (storage, dir) = (self.storage, self.dir);
         let quarantined: Vec<_> = self.rejected.values().map(|(path, _)| path.clone()).collect();
@@ -216,23 +216,23 @@ impl<'a, S: Storage> Replay<'a, S> {
         // A killed process may have deleted a file without syncing the directory. A power failure would bring it back,
         // with a segment that lacks the records that only the journal had.
         let relied_on =
-            self.listings.iter().filter(|(_, it)| it.is_relied_on && !it.files.is_empty());
+            self.listings.iter().filter(|(_, it)| it.needs_dir_sync && !it.files.is_empty());
         let mut dirs: BTreeSet<_> = relied_on.map(|(name, _)| dir.join(name)).collect();
         dirs.extend(
             quarantined.iter().filter_map(|path| path.parent()).chain([dir]).map(Path::to_owned),
         );
         for path in &dirs {
-            let synced = sync_names(storage, path);
+            let synced = sync_dir_entries(storage, path);
             synced.map_err(|source| DirectoryError::Disk { path: path.to_owned(), source })?;
         }
-        let folded = Folded { segments: self.targets.len(), bytes: self.restored_bytes };
-        Ok((Replayed { folded, quarantined }, std::mem::take(&mut self.markers)))
+        let summary = Folded { segments: self.targets.len(), bytes: self.restored_bytes };
+        Ok((ReplayResult { summary, quarantined }, std::mem::take(&mut self.markers)))
     }
 }
 
-fn list<S: Storage>(storage: &S, dir: &Path) -> io::Result<Listing> {
+fn list<S: Storage>(storage: &S, dir: &Path) -> io::Result<DirListing> {
     let Some(entries) = if_exists(storage.list(dir))? else {
-        let Some(target) = storage.link_target(dir)? else { return Ok(Listing::default()) };
+        let Some(target) = storage.link_target(dir)? else { return Ok(DirListing::default()) };
         return Err(io::Error::other(format!(
             "the journal contains records for this partition, but its symbolic link points to {}, which does \
              not exist; mount or restore the target, or remove the link",
@@ -240,11 +240,11 @@ fn list<S: Storage>(storage: &S, dir: &Path) -> io::Result<Listing> {
         )));
     };
     let text = storage.read_small(&dir.join(PARTITION_METADATA_FILE))?;
-    Ok(Listing {
+    Ok(DirListing {
         topic: text.and_then(|text| parse_topic_id(&String::from_utf8_lossy(&text)).ok()),
         segments: entries.iter().filter_map(|it| offset_in_name(&it.name, LOG_SUFFIX)).collect(),
         files: entries.into_iter().map(|entry| entry.path).collect(),
-        is_relied_on: false,
+        needs_dir_sync: false,
     })
 }
 

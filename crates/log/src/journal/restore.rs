@@ -11,11 +11,11 @@ use ottla_record::{Batch, Batches};
 use ottla_types::Offset;
 
 use crate::storage::{StorageFile, read_full};
-use crate::walk::{CheckedWalk, find_batch_within};
+use crate::walk::{VerifyingScanner, find_batch_within};
 
 /// The result of restoring an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum RestoreOutcome {
     /// The segment already contains these bytes.
     Present,
     /// This many bytes were written.
@@ -26,21 +26,21 @@ pub(super) enum Outcome {
 
 /// A segment's verification state during a replay.
 #[derive(Debug)]
-pub(super) struct Target {
+pub(super) struct ReplayTarget {
     base: Offset,
     /// Base offset of the next segment, if there is one.
     limit: Option<Offset>,
     /// Whether the segment is known to be complete.
     is_complete: bool,
     /// The batches before this position were verified.
-    intact: u64,
+    verified_len: u64,
     /// The offset after the last verified batch.
     next: Offset,
 }
 
-impl Target {
+impl ReplayTarget {
     pub(super) fn new(base: Offset, limit: Option<Offset>, is_complete: bool) -> Self {
-        Self { base, limit, is_complete, intact: 0, next: base }
+        Self { base, limit, is_complete, verified_len: 0, next: base }
     }
 
     /// Ensures that `file` contains `bytes` at `position`, unless that would modify intact batches.
@@ -49,43 +49,51 @@ impl Target {
         file: &F,
         position: u64,
         bytes: &Bytes,
-    ) -> io::Result<Outcome> {
+    ) -> io::Result<RestoreOutcome> {
         let mut found = vec![0; bytes.len()];
         let read = read_full(file, &mut found, position)?;
         found.truncate(read);
         if found == *bytes {
-            return Ok(Outcome::Present);
+            return Ok(RestoreOutcome::Present);
         }
         let (len, end) = (file.len()?, position.saturating_add(bytes.len() as u64));
         self.verify_up_to(file, len, end)?;
-        let kept = self.intact.checked_sub(position).and_then(|kept| usize::try_from(kept).ok());
-        let kept =
-            kept.filter(|kept| *kept < bytes.len() && found.get(..*kept) == bytes.get(..*kept));
-        let Some(kept) = kept else { return Ok(Outcome::Rejected) };
-        let (missing, found) = (bytes.slice(kept..), found.get(kept..).unwrap_or_default());
-        let Some(next) = self.continued_by(&missing) else { return Ok(Outcome::Rejected) };
+        let intact_prefix = self
+            .verified_len
+            .checked_sub(position)
+            .and_then(|intact_prefix| usize::try_from(intact_prefix).ok());
+        let intact_prefix = intact_prefix.filter(|intact_prefix| {
+            *intact_prefix < bytes.len()
+                && found.get(..*intact_prefix) == bytes.get(..*intact_prefix)
+        });
+        let Some(intact_prefix) = intact_prefix else { return Ok(RestoreOutcome::Rejected) };
+        let (missing, found) =
+            (bytes.slice(intact_prefix..), found.get(intact_prefix..).unwrap_or_default());
+        let Some(next) = self.next_offset_after(&missing) else {
+            return Ok(RestoreOutcome::Rejected);
+        };
         if self.is_complete || self.would_change_a_batch(file, len, found, &missing)? {
-            return Ok(Outcome::Rejected);
+            return Ok(RestoreOutcome::Rejected);
         }
-        file.write_at(&[&missing], self.intact)?;
-        (self.intact, self.next) = (end, next);
-        Ok(Outcome::Restored(missing.len() as u64))
+        file.write_at(&[&missing], self.verified_len)?;
+        (self.verified_len, self.next) = (end, next);
+        Ok(RestoreOutcome::Restored(missing.len() as u64))
     }
 
     /// Verifies batches until one reaches `end`, or is not intact.
     fn verify_up_to<F: StorageFile>(&mut self, file: &F, len: u64, end: u64) -> io::Result<()> {
-        let ahead = usize::try_from(end.saturating_sub(self.intact)).unwrap_or(usize::MAX);
-        let mut walk = CheckedWalk::new(file, self.base, len)
-            .by(ahead.min(READ_MAX))
-            .from(self.intact, self.next);
+        let ahead = usize::try_from(end.saturating_sub(self.verified_len)).unwrap_or(usize::MAX);
+        let mut walk = VerifyingScanner::new(file, self.base, len)
+            .with_chunk_size(ahead.min(READ_MAX))
+            .starting_at(self.verified_len, self.next);
         while walk.position() < end && matches!(walk.next()?, Some(Ok(_))) {}
-        (self.intact, self.next) = (walk.position(), walk.next_offset());
+        (self.verified_len, self.next) = (walk.position(), walk.next_offset());
         Ok(())
     }
 
     /// The offset after `batches`, if they are complete and their offsets lie between the intact batches and the next
     /// segment.
-    fn continued_by(&self, batches: &Bytes) -> Option<Offset> {
+    fn next_offset_after(&self, batches: &Bytes) -> Option<Offset> {
         let (mut next, mut len) = (self.next, 0);
         for batch in Batches::new(batches.clone()) {
             let batch = Batch::parse_checked(batch.ok()?.into_bytes()).ok()?;
@@ -108,13 +116,14 @@ impl Target {
         missing: &[u8],
     ) -> io::Result<bool> {
         let index = |position: u64| {
-            usize::try_from(position - self.intact).map_or(found.len(), |at| at.min(found.len()))
+            usize::try_from(position - self.verified_len)
+                .map_or(found.len(), |at| at.min(found.len()))
         };
-        let (mut from, end) = (self.intact, self.intact + found.len() as u64);
+        let (mut from, end) = (self.verified_len, self.verified_len + found.len() as u64);
         while let Some(batch) = find_batch_within(file, from..end, len, self.next)? {
             let overlap = index(batch.start)..index(batch.end);
             // A batch that extends beyond the entry would no longer begin on a batch boundary.
-            let straddles = self.intact + (missing.len() as u64) < batch.end;
+            let straddles = self.verified_len + (missing.len() as u64) < batch.end;
             if straddles || found.get(overlap.clone()) != missing.get(overlap) {
                 return Ok(true);
             }

@@ -10,10 +10,10 @@ use ottla_types::{LeaderEpoch, Offset, ProducerId, Timestamp, WallTime};
 use super::PartitionLog;
 use crate::error::{AppendError, ReadError};
 use crate::prepare::{AppendOrigin, PreparedAppend};
-use crate::producer::{Marker, RememberedBatch, TransactionGuard, TransactionalWrite};
+use crate::producer::{BatchMetadata, Marker, TransactionGuard, TransactionalWrite};
 use crate::recovery::remove_segment;
-use crate::segment::{Outgoing, RollRules, Segment};
-use crate::storage::{Shortage, Storage, sync_names};
+use crate::segment::{OutgoingBatch, RollParams, Segment};
+use crate::storage::{Shortage, Storage, sync_dir_entries};
 
 /// Result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct AppendInfo {
 }
 
 // A producer has at most five requests in flight, each up to a megabyte by default.
-const RECALLED_BYTES: u64 = 8 << 20;
+const PRODUCER_SCAN_BYTES: u64 = 8 << 20;
 
 impl<S: Storage> PartitionLog<S> {
     /// Appends a batch as the partition's leader in `epoch`, assigning the next offsets to its records.
@@ -64,13 +64,13 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Few<Result<AppendInfo, AppendError>> {
         let mut results = Few::with_capacity(run.len());
         while let Some(first) = run.first() {
-            let taken = match self.prove_end().and_then(|()| self.check_producer(first)) {
+            let appended = match self.verify_log_end().and_then(|()| self.check_producer(first)) {
                 Err(error) => Err(error),
-                Ok(Some(earlier)) => Ok(Few::from_buf([self.duplicate(&earlier)])),
-                Ok(None) => self.append_some(run, epoch, now),
+                Ok(Some(original)) => Ok(Few::from_buf([self.duplicate_info(&original)])),
+                Ok(None) => self.append_prefix(run, epoch, now),
             };
-            let count = taken.as_ref().map_or(1, Few::len);
-            match taken {
+            let count = appended.as_ref().map_or(1, Few::len);
+            match appended {
                 Ok(infos) => results.extend(infos.into_iter().map(Ok)),
                 Err(error) => results.push(Err(error)),
             }
@@ -80,18 +80,18 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// Appends the first batch, which has been validated, and any following batches that can share its write.
-    fn append_some(
+    fn append_prefix(
         &mut self,
         run: &[PreparedAppend],
         epoch: LeaderEpoch,
         now: WallTime,
     ) -> Result<Few<AppendInfo>, AppendError> {
-        let count = self.written_together(run, now);
+        let count = self.single_write_batch_count(run, now);
         let together = run.get(..count).unwrap_or_default();
-        match self.append_together(together, epoch, now) {
+        match self.append_in_one_write(together, epoch, now) {
             // The disk may still have space for the first batch.
             Err(AppendError::NoSpace { .. }) if 1 < count => {
-                self.append_together(run.get(..1).unwrap_or_default(), epoch, now)
+                self.append_in_one_write(run.get(..1).unwrap_or_default(), epoch, now)
             }
             other => other,
         }
@@ -99,10 +99,10 @@ impl<S: Storage> PartitionLog<S> {
 
     /// The number of leading batches in `run`, at least one, that fit in the active segment and need no producer state
     /// validation in between.
-    fn written_together(&mut self, run: &[PreparedAppend], now: WallTime) -> usize {
-        let rules = self.roll_rules();
+    fn single_write_batch_count(&mut self, run: &[PreparedAppend], now: WallTime) -> usize {
+        let params = self.roll_params();
         let end = self.end;
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         // A segment's age limit depends on its first batch.
         if active.size() == 0 {
@@ -114,10 +114,10 @@ impl<S: Storage> PartitionLog<S> {
             bytes += prepared.size() as u64;
             records += header.next_offset().since(header.base_offset);
             let before = count.checked_sub(1).and_then(|at| run.get(at));
-            let follows = before.is_none_or(|before| goes_on(before, prepared));
+            let follows = before.is_none_or(|before| is_continuation(before, prepared));
             let last = Offset(end.0 + records - 1);
             let newest = prepared.max_timestamp;
-            let roll = active.must_roll(home, &rules, bytes, last, newest, now);
+            let roll = active.should_roll(location, &params, bytes, last, newest, now);
             let fits = matches!(roll, Ok(false));
             if !follows || !fits {
                 return count.max(1);
@@ -126,14 +126,14 @@ impl<S: Storage> PartitionLog<S> {
         run.len().max(1)
     }
 
-    fn append_together(
+    fn append_in_one_write(
         &mut self,
         run: &[PreparedAppend],
         epoch: LeaderEpoch,
         now: WallTime,
     ) -> Result<Few<AppendInfo>, AppendError> {
         let mut next = self.end;
-        let mut placed = Few::with_capacity(run.len());
+        let mut assigned = Few::with_capacity(run.len());
         for prepared in run {
             let mut header = *prepared.batch.header();
             header.base_offset = next;
@@ -144,21 +144,21 @@ impl<S: Storage> PartitionLog<S> {
             Patch::place(&mut head, header.base_offset, epoch);
             let marker = read_marker(&prepared.batch, &self.config.decompress_limits)?;
             next = header.next_offset();
-            placed.push((header, head, marker));
+            assigned.push((header, head, marker));
         }
-        let outgoing: Few<Outgoing<'_>> = run
+        let outgoing: Few<OutgoingBatch<'_>> = run
             .iter()
-            .zip(&placed)
+            .zip(&assigned)
             .map(|(prepared, (header, head, _))| {
                 let body = prepared.batch.bytes().get(HEADER_LEN..).unwrap_or_default();
-                Outgoing { header: *header, head, body }
+                OutgoingBatch { header: *header, header_bytes: head, body }
             })
             .collect();
         self.write(&outgoing, now)?;
         drop(outgoing);
-        let infos = run.iter().zip(placed).map(|(prepared, (header, _, marker))| {
+        let infos = run.iter().zip(assigned).map(|(prepared, (header, _, marker))| {
             self.epochs.assign(epoch, header.base_offset);
-            self.note_producer(&header, marker);
+            self.update_producer_state(&header, marker);
             AppendInfo {
                 base_offset: header.base_offset,
                 last_offset: header.last_offset(),
@@ -174,21 +174,21 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Before the first write after a clean shutdown, verifies that the last batch ends at the recorded log end offset.
     /// A failed log rejects the write.
-    pub(super) fn prove_end(&mut self) -> Result<(), AppendError> {
-        if !self.condition.is_open() {
+    pub(super) fn verify_log_end(&mut self) -> Result<(), AppendError> {
+        if !self.health.is_open() {
             return Err(AppendError::Failed);
         }
-        if !self.end_unproven {
+        if !self.end_unverified {
             return Ok(());
         }
         let end = self.end;
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        let refused = match active.last_batch(home) {
+        let error = match active.last_batch(location) {
             Ok(last) => {
                 let found = last.map_or_else(|| active.base(), |last| last.header.next_offset());
                 if found == end {
-                    self.end_unproven = false;
+                    self.end_unverified = false;
                     return Ok(());
                 }
                 AppendError::WrongEnd { end, found }
@@ -199,8 +199,8 @@ impl<S: Storage> PartitionLog<S> {
             Err(ReadError::Disk(source)) => AppendError::Disk { at: end, source },
             Err(_) => AppendError::WrongEnd { end, found: active.base() },
         };
-        self.condition.fail();
-        Err(refused)
+        self.health.fail();
+        Err(error)
     }
 
     /// Validates a batch against the producer state. A snapshot holds only each producer's last batch, so the state may
@@ -208,12 +208,12 @@ impl<S: Storage> PartitionLog<S> {
     fn check_producer(
         &mut self,
         prepared: &PreparedAppend,
-    ) -> Result<Option<RememberedBatch>, AppendError> {
-        match self.judge_producer(prepared) {
+    ) -> Result<Option<BatchMetadata>, AppendError> {
+        match self.validate_producer(prepared) {
             Err(AppendError::OutOfOrderSequence { producer_id, .. })
-                if self.recall(producer_id) =>
+                if self.reload_producer_batches(producer_id) =>
             {
-                self.judge_producer(prepared)
+                self.validate_producer(prepared)
             }
             other => other,
         }
@@ -221,28 +221,28 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Reloads a producer's recent batches from the log, once after startup; returns true if there were more than in
     /// the snapshot. If they cannot be read, a duplicate is rejected and the producer bumps its epoch.
-    fn recall(&mut self, producer_id: ProducerId) -> bool {
+    fn reload_producer_batches(&mut self, producer_id: ProducerId) -> bool {
         if !self.producers.take_partial(producer_id) {
             return false;
         }
-        let Self { segments, home, producers, .. } = self;
+        let Self { segments, location, producers, .. } = self;
         let older = segments.len().saturating_sub(2);
         let headers = segments
             .iter_mut()
             .skip(older)
-            .filter_map(|segment| segment.last_headers(home, RECALLED_BYTES).ok());
-        producers.recall(producer_id, &headers.flatten().collect::<Vec<_>>())
+            .filter_map(|segment| segment.last_headers(location, PRODUCER_SCAN_BYTES).ok());
+        producers.restore_batches(producer_id, &headers.flatten().collect::<Vec<_>>())
     }
 
-    fn judge_producer(
+    fn validate_producer(
         &self,
         prepared: &PreparedAppend,
-    ) -> Result<Option<RememberedBatch>, AppendError> {
+    ) -> Result<Option<BatchMetadata>, AppendError> {
         let header = prepared.batch.header();
         if header.producer_id.is_none() {
             return Ok(None);
         }
-        let earlier = match prepared.origin {
+        let original = match prepared.origin {
             AppendOrigin::Client => self.producers.check(header)?,
             AppendOrigin::Coordinator => {
                 self.producers.check_epoch(header)?;
@@ -256,10 +256,10 @@ impl<S: Storage> PartitionLog<S> {
                 None
             }
         };
-        if earlier.is_none() && !header.attributes.is_control() {
+        if original.is_none() && !header.attributes.is_control() {
             self.producers.check_transaction(header, prepared.admission)?;
         }
-        Ok(earlier)
+        Ok(original)
     }
 
     /// Checks whether a producer may write, or whether the transaction must first be verified with its coordinator. In
@@ -273,15 +273,15 @@ impl<S: Storage> PartitionLog<S> {
         bumps_epochs: bool,
         now: WallTime,
     ) -> Result<Option<TransactionGuard>, AppendError> {
-        self.producers.ask(write, bumps_epochs, now)
+        self.producers.start_verification(write, bumps_epochs, now)
     }
 
-    fn duplicate(&self, earlier: &RememberedBatch) -> AppendInfo {
+    fn duplicate_info(&self, original: &BatchMetadata) -> AppendInfo {
         AppendInfo {
-            base_offset: earlier.first_offset(),
-            last_offset: earlier.last_offset,
-            max_timestamp: earlier.timestamp,
-            log_append_time: Some(earlier.timestamp),
+            base_offset: original.first_offset(),
+            last_offset: original.last_offset,
+            max_timestamp: original.timestamp,
+            log_append_time: Some(original.timestamp),
             log_start_offset: self.log_start,
             bytes: 0,
             duplicate: true,
@@ -291,19 +291,20 @@ impl<S: Storage> PartitionLog<S> {
     // Modifies only the end of the log; on error, only unused bytes of the file.
     pub(super) fn write(
         &mut self,
-        batches: &[Outgoing<'_>],
+        batches: &[OutgoingBatch<'_>],
         now: WallTime,
     ) -> Result<(), AppendError> {
         let at = self.end;
         let last = batches.last().map_or(at, |batch| batch.header.last_offset());
         assert!(at <= last, "appended offsets are at or above the log end offset");
-        let bytes = batches.iter().map(|batch| (batch.head.len() + batch.body.len()) as u64).sum();
+        let bytes =
+            batches.iter().map(|batch| (batch.header_bytes.len() + batch.body.len()) as u64).sum();
         let newest = max_timestamp(batches.iter().map(|batch| &batch.header));
-        let rules = self.roll_rules();
-        let Self { segments, home, .. } = self;
+        let params = self.roll_params();
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         let first = batches.first().map_or(at, |batch| batch.header.base_offset);
-        let roll = active.must_roll(home, &rules, bytes, last, newest, now);
+        let roll = active.should_roll(location, &params, bytes, last, newest, now);
         if roll.map_err(|error| self.write_failed(at, error.into_io()))? {
             // Keep an offset gap inside the new segment if its indexes allow it, because recovery treats a gap between
             // segments as a lost write.
@@ -312,21 +313,21 @@ impl<S: Storage> PartitionLog<S> {
             (self.end, self.closed_at) = (base, None);
         }
         let interval = self.config.index_interval_bytes;
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         let before = active.size();
         if self.config.preallocate {
-            let reserved = active.reserve(home, bytes, self.config.segment_bytes);
+            let reserved = active.preallocate(location, bytes, self.config.segment_bytes);
             reserved.map_err(|source| self.write_failed(at, source))?;
         }
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        match active.append(home, batches, interval, now) {
+        match active.append(location, batches, interval, now) {
             Ok(()) => {
                 assert!(active.size() == before + bytes, "the segment grew by the appended bytes");
                 self.end = last.next();
                 self.closed_at = None;
-                self.check();
+                self.check_invariants();
                 Ok(())
             }
             Err(source) => Err(self.write_failed(at, source)),
@@ -336,47 +337,47 @@ impl<S: Storage> PartitionLog<S> {
     // After a resource shortage the log stays usable, provided that the partial batch can be truncated. After other
     // errors the log rejects all changes.
     fn write_failed(&mut self, at: Offset, source: io::Error) -> AppendError {
-        let restored = match Shortage::of(&source).filter(|_| self.condition.is_open()) {
+        let restored = match Shortage::of(&source).filter(|_| self.health.is_open()) {
             None => Err(source),
             Some(_) => self.discard_failed_write().map(|()| source),
         };
         match restored {
             Ok(source) => AppendError::NoSpace { at, source },
             Err(source) => {
-                self.condition.fail();
+                self.health.fail();
                 AppendError::Disk { at, source }
             }
         }
     }
 
     fn discard_failed_write(&mut self) -> io::Result<()> {
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         // A write leaves its file open, so nothing was written if the file is closed.
         if active.is_open() {
-            active.give_back(home)?;
+            active.trim(location)?;
             // Until the truncation is synced, a power failure can bring back complete batches of the failed write,
             // which journal replay would not overwrite. This flag keeps the log from using the journal until then.
-            self.names_unsynced = true;
+            self.dir_unsynced = true;
         }
         Ok(())
     }
 
-    pub(super) fn note_producer(&mut self, header: &BatchHeader, marker: Option<Marker>) {
+    pub(super) fn update_producer_state(&mut self, header: &BatchHeader, marker: Option<Marker>) {
         match marker {
             Some(marker) => {
-                if let Some(aborted) = self.producers.note_marker(header, marker) {
-                    self.active().note_aborted(aborted);
+                if let Some(aborted) = self.producers.apply_marker(header, marker) {
+                    self.active().append_aborted_txn(aborted);
                 }
             }
-            None if !header.attributes.is_control() => self.producers.note(header),
+            None if !header.attributes.is_control() => self.producers.apply_batch(header),
             None => {}
         }
     }
 
-    pub(super) fn roll_rules(&self) -> RollRules {
+    pub(super) fn roll_params(&self) -> RollParams {
         let age = self.config.segment_age_max.saturating_sub(self.config.segment_jitter);
-        RollRules {
+        RollParams {
             segment_bytes: self.config.segment_bytes,
             index_bytes: self.config.index_bytes,
             age_max_ms: i64::try_from(age.as_millis()).unwrap_or(i64::MAX),
@@ -388,7 +389,7 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The disk failed. After a [`Shortage`] nothing has changed.
     pub fn roll(&mut self, now: WallTime) -> Result<(), AppendError> {
-        if !self.condition.is_open() {
+        if !self.health.is_open() {
             return Err(AppendError::Failed);
         }
         if self.active().size() == 0 {
@@ -399,19 +400,20 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     fn roll_at(&mut self, base: Offset, now: WallTime) -> io::Result<()> {
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        active.seal(home)?;
+        active.seal(location)?;
         // The indexes were just written and must be synced, because recovery trusts them.
         active.set_unsynced(true);
-        let names_unsynced = self.names_unsynced || self.flushing.iter().any(|job| job.has_names());
+        let names_unsynced =
+            self.dir_unsynced || self.flushing.iter().any(|job| job.syncs_dir_entries());
         // The snapshot is synced by the next flush; until then an older snapshot and the batches after it are
         // sufficient.
         self.take_snapshot(false)?;
         if names_unsynced {
             // After a power failure the new segment must not exist without the earlier ones, or the log would start at
             // it.
-            sync_names(&*self.home.storage, &self.home.dir)?;
+            sync_dir_entries(&*self.location.storage, &self.location.dir)?;
         }
         self.add_segment(base, now)
     }
@@ -422,11 +424,11 @@ impl<S: Storage> PartitionLog<S> {
             self.active_segment_base() < base,
             "a new segment's base offset is above the active segment's"
         );
-        self.names_unsynced = true;
-        let next = Segment::create(&self.home, base, now).or_else(|error| {
+        self.dir_unsynced = true;
+        let next = Segment::create(&self.location, base, now).or_else(|error| {
             // The old segment may still receive records, which a leftover file with this name would hide at the next
             // startup.
-            remove_segment(&self.home, base).map_err(io::Error::other).and(Err(error))
+            remove_segment(&self.location, base).map_err(io::Error::other).and(Err(error))
         })?;
         self.segments.push(next);
         Ok(())
@@ -435,7 +437,7 @@ impl<S: Storage> PartitionLog<S> {
 
 /// Whether `next` needs no validation after `before`: neither is transactional, and either both have no producer id or
 /// `next` continues the same producer's sequence.
-fn goes_on(before: &PreparedAppend, next: &PreparedAppend) -> bool {
+fn is_continuation(before: &PreparedAppend, next: &PreparedAppend) -> bool {
     let (before, next) = (before.batch.header(), next.batch.header());
     let plain = |header: &BatchHeader| {
         !header.attributes.is_control() && !header.attributes.is_transactional()

@@ -4,7 +4,7 @@ use std::io;
 
 use ottla_types::Offset;
 
-use super::{PartitionLog, sync_if_there};
+use super::{PartitionLog, sync_if_exists};
 use crate::error::LogError;
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
 use crate::producer::encode;
@@ -18,20 +18,20 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed, now or earlier, so the clean-shutdown marker must not be written. After a [`Shortage`] the call
     /// can be retried.
     pub fn close(&mut self) -> Result<(), LogError> {
-        self.refuse_if_failed()?;
-        self.close_files().inspect_err(|error| self.condition.fail_unless_shortage(error))
+        self.reject_if_failed()?;
+        self.close_files().inspect_err(|error| self.health.fail_unless_shortage(error))
     }
 
     fn close_files(&mut self) -> Result<(), LogError> {
         self.revoke_flushes()?;
-        if !self.is_as_closed() && !self.was_never_used() {
-            let Self { segments, home, .. } = self;
+        if !self.is_unchanged_since_close() && !self.was_never_used() {
+            let Self { segments, location, .. } = self;
             let active = segments.last_mut().expect("a log has at least one segment");
             if active.size() > 0 || active.indexes_dirty() {
-                active.seal(home)?;
+                active.seal(location)?;
                 // Startup after a clean shutdown trusts the indexes, no matter when they were written.
                 active.set_unsynced(true);
-                self.names_unsynced = true;
+                self.dir_unsynced = true;
             }
             self.take_snapshot(true)?;
             self.flush_with(true)?;
@@ -42,18 +42,19 @@ impl<S: Storage> PartitionLog<S> {
             self.closed_at = Some(self.end);
         }
         self.end_synced_incarnations(self.end.next())?;
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         for segment in segments.iter_mut() {
-            segment.release(home)?;
+            segment.release(location)?;
         }
         Ok(())
     }
 
     // Whether the files have not been modified since the last close.
-    fn is_as_closed(&self) -> bool {
-        let whole = self.flushed == self.end && self.segments.iter().all(|s| !s.is_unsynced());
-        let changed = self.names_unsynced || self.new || self.epochs.is_changed_before(self.end);
-        self.closed_at == Some(self.end) && whole && !changed
+    fn is_unchanged_since_close(&self) -> bool {
+        let all_synced = self.flushed == self.end && self.segments.iter().all(|s| !s.is_unsynced());
+        let changed =
+            self.dir_unsynced || self.is_new_dir || self.epochs.is_changed_before(self.end);
+        self.closed_at == Some(self.end) && all_synced && !changed
     }
 
     // Whether losing the directory is harmless, because the next startup would create an identical one.
@@ -69,11 +70,11 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The indexes could not be written; they stay in memory, and the log is unchanged.
     pub fn release(&mut self) -> Result<(), LogError> {
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         self.cursors.clear();
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         for segment in segments.iter_mut() {
-            segment.release(home)?;
+            segment.release(location)?;
         }
         Ok(())
     }
@@ -87,16 +88,16 @@ impl<S: Storage> PartitionLog<S> {
     /// Kafka, one is kept per segment.
     pub(super) fn take_snapshot(&mut self, sync: bool) -> io::Result<()> {
         let at = self.end;
-        let storage = &self.home.storage;
-        let path = |offset| self.home.dir.join(file_name(offset, SNAPSHOT_SUFFIX));
+        let storage = &self.location.storage;
+        let path = |offset| self.location.dir.join(file_name(offset, SNAPSHOT_SUFFIX));
         if self.snapshots.last() == Some(&at) {
-            return if sync { sync_if_there(&**storage, &path(at)) } else { Ok(()) };
+            return if sync { sync_if_exists(&**storage, &path(at)) } else { Ok(()) };
         }
         if self.producers.len() == 0 && at == Offset::ZERO {
             return Ok(());
         }
         let file = storage.create(&path(at))?;
-        self.names_unsynced = true;
+        self.dir_unsynced = true;
         if let Err(error) = file.write_at(&[&encode(&self.producers)], 0) {
             if Shortage::of(&error).is_some() {
                 storage.remove_file(&path(at))?;

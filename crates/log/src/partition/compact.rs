@@ -15,13 +15,14 @@ use ottla_types::{Offset, WallTime};
 use super::PartitionLog;
 use super::retention::DeletedFiles;
 use crate::compact::{
-    Cleanable, CleanedSegment, CleanedSegments, CompactionError, CompactionJob, Prepared, Rules,
-    Running, SEGMENT_SUFFIXES, SegmentFacts, SourceSegment, delay, first_dirty, holding,
+    Cleanable, CleanedSegment, CleanedSegments, CleaningParams, CompactionError, CompactionJob,
+    JobControl, JobParts, SEGMENT_SUFFIXES, SegmentSizes, SourceSegment, delay, first_dirty,
+    segments_in_range,
 };
 use crate::error::LogError;
 use crate::format::{CLEANED_SUFFIX, SWAP_SUFFIX, file_name};
 use crate::segment::Segment;
-use crate::storage::{Storage, if_exists, sync_names};
+use crate::storage::{Storage, if_exists, sync_dir_entries};
 
 impl<S: Storage> PartitionLog<S> {
     /// The cleanable range of the log, and how dirty it is. `cleaned_to` is the offset at which the last pass ended.
@@ -40,16 +41,21 @@ impl<S: Storage> PartitionLog<S> {
         let (first_dirty, restarts) = first_dirty(cleaned_to, self.log_start, self.end);
         let bases: Vec<_> = self.segments.iter().map(Segment::base).collect();
         let (&active, sealed) = bases.split_last().expect("a log has at least one segment");
-        let dirty = if first_dirty > active { 0..0 } else { holding(sealed, first_dirty, active) };
+        let dirty = if first_dirty > active {
+            0..0
+        } else {
+            segments_in_range(sealed, first_dirty, active)
+        };
         let stable = self.first_unstable_offset(high_watermark).unwrap_or(high_watermark);
         let mut until = stable.min(high_watermark).min(self.recovery_point()).min(active);
         let config = Arc::clone(&self.config);
         if config.compaction_lag_min > Duration::ZERO {
             let newest = now.minus(config.compaction_lag_min).as_millis();
-            until = until.min(self.first_newer(dirty.clone(), newest)?.unwrap_or(until));
+            until =
+                until.min(self.first_segment_newer_than(dirty.clone(), newest)?.unwrap_or(until));
         }
         let delay = match config.compaction_lag_max {
-            Some(lag_max) => self.waited(dirty, lag_max, now)?,
+            Some(lag_max) => self.compaction_delay(dirty, lag_max, now)?,
             None => Duration::ZERO,
         };
         // Only entire segments are compacted.
@@ -60,40 +66,40 @@ impl<S: Storage> PartitionLog<S> {
             first_dirty,
             until,
             clean_bytes: bytes(0..bases.partition_point(|&base| base < first_dirty)),
-            dirty_bytes: bytes(holding(&bases, first_dirty.min(until), until)),
+            dirty_bytes: bytes(segments_in_range(&bases, first_dirty.min(until), until)),
             delay,
             restarts,
         })
     }
 
     // The base offset of the first segment in `range` with a record newer than `newest`.
-    fn first_newer(
+    fn first_segment_newer_than(
         &mut self,
         range: Range<usize>,
         newest: i64,
     ) -> Result<Option<Offset>, LogError> {
         let interval = self.config.index_interval_bytes;
-        let Self { segments, home, .. } = self;
+        let Self { segments, location, .. } = self;
         for segment in &mut segments[range] {
-            if segment.age_mark(home, newest.saturating_add(1), interval)? > newest {
+            if segment.largest_timestamp(location, newest.saturating_add(1), interval)? > newest {
                 return Ok(Some(segment.base()));
             }
         }
         Ok(None)
     }
 
-    fn waited(
+    fn compaction_delay(
         &mut self,
         range: Range<usize>,
         lag_max: Duration,
         now: WallTime,
     ) -> Result<Duration, LogError> {
-        let Self { segments, home, .. } = self;
-        let mut firsts = Vec::with_capacity(range.len());
+        let Self { segments, location, .. } = self;
+        let mut first_timestamps = Vec::with_capacity(range.len());
         for segment in &mut segments[range] {
-            firsts.extend(segment.first_timestamp(home)?.map(|first| first.0));
+            first_timestamps.extend(segment.first_timestamp(location)?.map(|first| first.0));
         }
-        Ok(delay(firsts.into_iter(), lag_max, now))
+        Ok(delay(first_timestamps.into_iter(), lag_max, now))
     }
 
     /// Starts a compaction pass on the result of [`PartitionLog::cleanable`], which must be current. Returns `None` if
@@ -107,7 +113,7 @@ impl<S: Storage> PartitionLog<S> {
         cleanable: Cleanable,
         now: WallTime,
     ) -> Result<Option<CompactionJob<S>>, LogError> {
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         if self.is_compacting() || cleanable.dirty_bytes == 0 {
             return Ok(None);
         }
@@ -121,29 +127,29 @@ impl<S: Storage> PartitionLog<S> {
         let source = |(segment, &next_base): (&Segment<S::File>, &Offset)| {
             let [index_bytes, time_index_bytes, _] = segment.index_bytes();
             let (base, bytes) = (segment.base(), segment.size());
-            let facts = SegmentFacts { base, bytes, index_bytes, time_index_bytes };
-            SourceSegment { facts, modified: segment.modified(), next_base }
+            let sizes = SegmentSizes { base, bytes, index_bytes, time_index_bytes };
+            SourceSegment { sizes, modified: segment.modified(), next_base }
         };
         let segments = sources.map(source).collect();
         // A transaction may end after the compacted part.
         let aborted = self.aborted_between(bases[0], cleanable.until)?;
         let lease = self.compaction_lease.upgrade().unwrap_or_default();
         self.compaction_lease = Arc::downgrade(&lease);
-        let running = Arc::new(Running { aborted: false.into(), lease });
-        self.compaction = Arc::downgrade(&running);
-        let rules = Rules {
+        let control = Arc::new(JobControl { aborted: false.into(), lease });
+        self.compaction = Arc::downgrade(&control);
+        let params = CleaningParams {
             producers: self.producers.last_records(),
             until: cleanable.until,
             now,
             delete_retention: self.config.delete_retention,
             limits: self.config.decompress_limits,
         };
-        Ok(Some(CompactionJob::new(Prepared {
-            home: self.home.clone(),
-            running,
+        Ok(Some(CompactionJob::new(JobParts {
+            location: self.location.clone(),
+            control,
             config: Arc::clone(&self.config),
             cleanable,
-            rules,
+            params,
             segments,
             aborted,
         })))
@@ -151,14 +157,14 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Whether a compaction job exists and has not been aborted.
     pub fn is_compacting(&self) -> bool {
-        let running = self.compaction.upgrade();
-        running.is_some_and(|running| !running.aborted.load(Ordering::Acquire))
+        let control = self.compaction.upgrade();
+        control.is_some_and(|control| !control.aborted.load(Ordering::Acquire))
     }
 
     /// Aborts the current compaction pass. The job stops shortly afterwards, and can no longer replace segments.
     pub fn abort_compaction(&mut self) {
-        if let Some(running) = std::mem::take(&mut self.compaction).upgrade() {
-            running.aborted.store(true, Ordering::Release);
+        if let Some(control) = std::mem::take(&mut self.compaction).upgrade() {
+            control.aborted.store(true, Ordering::Release);
         }
     }
 
@@ -172,17 +178,17 @@ impl<S: Storage> PartitionLog<S> {
         &mut self,
         cleaned: CleanedSegments<S>,
     ) -> Result<DeletedFiles<S>, CompactionError> {
-        self.refuse_if_failed()?;
-        let CleanedSegments { running, old, new, .. } = &cleaned;
-        let current = self.compaction.upgrade().is_some_and(|own| Arc::ptr_eq(&own, running));
+        self.reject_if_failed()?;
+        let CleanedSegments { control, old, new, .. } = &cleaned;
+        let current = self.compaction.upgrade().is_some_and(|active| Arc::ptr_eq(&active, control));
         let first = old.first().and_then(|first| {
             self.segments.binary_search_by_key(first, |segment| segment.base()).ok()
         });
-        let same = first.filter(|&first| {
+        let matching = first.filter(|&first| {
             let bases = self.segments[first..].iter().map(Segment::base).take(old.len());
             bases.eq(old.iter().copied()) && first + old.len() < self.segments.len()
         });
-        let Some(first) = same.filter(|_| current && !running.aborted.load(Ordering::Acquire))
+        let Some(first) = matching.filter(|_| current && !control.aborted.load(Ordering::Acquire))
         else {
             // Files that cannot be deleted now are deleted by the next pass or at the next startup.
             let _ = cleaned.discard();
@@ -192,21 +198,21 @@ impl<S: Storage> PartitionLog<S> {
             let _ = cleaned.discard();
             return Err(LogError::Disk(error).into());
         }
-        let put = self.put_in_place(first..first + old.len(), new);
-        if put.is_err() {
-            self.condition.fail();
+        let replaced = self.replace_segments(first..first + old.len(), new);
+        if replaced.is_err() {
+            self.health.fail();
         }
-        self.check();
-        Ok(put.map_err(LogError::Disk)?)
+        self.check_invariants();
+        Ok(replaced.map_err(LogError::Disk)?)
     }
 
-    fn put_in_place(
+    fn replace_segments(
         &mut self,
         old: Range<usize>,
         new: &[CleanedSegment],
     ) -> std::io::Result<DeletedFiles<S>> {
-        let storage = Arc::clone(&self.home.storage);
-        let dir = self.home.dir.clone();
+        let storage = Arc::clone(&self.location.storage);
+        let dir = self.location.dir.clone();
         let (head, rest) = new.split_first().expect("a group has at least one segment");
         // A `.swap` file after a `.cleaned` one is ignored, so renaming the first file last makes
         // all of them valid.
@@ -214,26 +220,26 @@ impl<S: Storage> PartitionLog<S> {
             rename_segment(&*storage, &dir, segment.base, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         }
         if !rest.is_empty() {
-            sync_names(&*storage, &dir)?;
+            sync_dir_entries(&*storage, &dir)?;
         }
         rename_segment(&*storage, &dir, head.base, CLEANED_SUFFIX, SWAP_SUFFIX)?;
-        sync_names(&*storage, &dir)?;
+        sync_dir_entries(&*storage, &dir)?;
         let bases: Vec<_> = self.segments[old.clone()].iter().map(Segment::base).collect();
         let mut paths = Vec::new();
         for base in bases {
-            let stays = new.iter().any(|segment| segment.base == base);
-            paths.extend(self.rename_away(base, !stays)?);
+            let base_is_reused = new.iter().any(|segment| segment.base == base);
+            paths.extend(self.mark_deleted(base, !base_is_reused)?);
         }
         // The old files' renames must be durable before a new file loses its suffix.
-        sync_names(&*storage, &dir)?;
+        sync_dir_entries(&*storage, &dir)?;
         for segment in new {
             rename_segment(&*storage, &dir, segment.base, SWAP_SUFFIX, "")?;
         }
         // The `.swap` renames must be durable before the next group writes `.cleaned` files that sort before them.
-        sync_names(&*storage, &dir)?;
+        sync_dir_entries(&*storage, &dir)?;
         let replaced = new.iter().map(|segment| {
             let CleanedSegment { base, size, index_bytes, modified } = *segment;
-            Segment::existing(base, size, index_bytes, modified).with_proven_times()
+            Segment::existing(base, size, index_bytes, modified).with_verified_times()
         });
         self.segments.splice(old, replaced);
         self.cursors.clear();

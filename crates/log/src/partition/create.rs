@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_types::{Offset, TopicId, TopicPartition, WallTime};
 
-use super::{PartitionLog, Parts};
+use super::{LogParts, PartitionLog};
 use crate::checkpoint::{parse_topic_id, render_topic_id};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
@@ -14,8 +14,8 @@ use crate::error::OpenError;
 use crate::format::{
     EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, SWAP_SUFFIX, file_name,
 };
-use crate::producer::Producers;
-use crate::segment::{Home, Segment};
+use crate::producer::ProducerStateManager;
+use crate::segment::{LogLocation, Segment};
 use crate::storage::{DirEntry, Storage, StorageFile as _, if_exists};
 
 impl<S: Storage> PartitionLog<S> {
@@ -47,23 +47,23 @@ impl<S: Storage> PartitionLog<S> {
         config: Arc<LogConfig>,
         now: WallTime,
     ) -> Result<Self, OpenError> {
-        let home = Home { storage, dir };
-        check_vacant(&home, topic_id, start)?;
-        let first = || -> io::Result<_> {
-            home.storage.create_dir(&home.dir)?;
+        let location = LogLocation { storage, dir };
+        check_vacant(&location, topic_id, start)?;
+        let create_files = || -> io::Result<_> {
+            location.storage.create_dir(&location.dir)?;
             if let Some(id) = topic_id {
-                let file = home.storage.create(&home.dir.join(PARTITION_METADATA_FILE))?;
+                let file = location.storage.create(&location.dir.join(PARTITION_METADATA_FILE))?;
                 file.write_at(&[render_topic_id(id).as_bytes()], 0)?;
             }
-            Segment::create(&home, start, now)
+            Segment::create(&location, start, now)
         };
-        let segment = first().map_err(|source| match source.kind() {
+        let segment = create_files().map_err(|source| match source.kind() {
             // A symbolic link whose target is missing.
-            io::ErrorKind::AlreadyExists => OpenError::Exists { path: home.dir.clone() },
-            _ => OpenError::Disk { path: home.dir.clone(), source },
+            io::ErrorKind::AlreadyExists => OpenError::Exists { path: location.dir.clone() },
+            _ => OpenError::Disk { path: location.dir.clone(), source },
         })?;
-        Ok(Self::assemble(Parts {
-            home,
+        Ok(Self::from_parts(LogParts {
+            location,
             partition,
             topic_id,
             config,
@@ -73,34 +73,39 @@ impl<S: Storage> PartitionLog<S> {
             end: start,
             flushed: start,
             epochs: LeaderEpochs::default(),
-            producers: Producers::default(),
+            producers: ProducerStateManager::default(),
             snapshots: Vec::new(),
-            names_unsynced: true,
-            new: true,
+            dir_unsynced: true,
+            is_new_dir: true,
             closed_at: None,
-            end_unproven: false,
+            end_unverified: false,
         }))
     }
 }
 
 /// Checks that the directory contains nothing but the leftovers of an earlier attempt to create the same log.
 fn check_vacant<S: Storage>(
-    home: &Home<S>,
+    location: &LogLocation<S>,
     topic_id: Option<TopicId>,
     start: Offset,
 ) -> Result<(), OpenError> {
-    let disk = |source| OpenError::Disk { path: home.dir.clone(), source };
-    let entries = match if_exists(home.storage.list(&home.dir)) {
+    let disk_error = |source| OpenError::Disk { path: location.dir.clone(), source };
+    let entries = match if_exists(location.storage.list(&location.dir)) {
         Ok(None) => return Ok(()),
         Ok(Some(entries)) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-            return Err(OpenError::Exists { path: home.dir.clone() });
+            return Err(OpenError::Exists { path: location.dir.clone() });
         }
-        Err(error) => return Err(disk(error)),
+        Err(error) => return Err(disk_error(error)),
     };
-    let text = home.storage.read_small(&home.dir.join(PARTITION_METADATA_FILE)).map_err(disk)?;
+    let text = location
+        .storage
+        .read_small(&location.dir.join(PARTITION_METADATA_FILE))
+        .map_err(disk_error)?;
     let found = text.and_then(|text| parse_topic_id(&String::from_utf8_lossy(&text)).ok());
-    if let Some((found, expected)) = found.zip(topic_id).filter(|(found, own)| found != own) {
+    if let Some((found, expected)) =
+        found.zip(topic_id).filter(|(found, wanted_id)| found != wanted_id)
+    {
         return Err(OpenError::WrongTopic { found, expected });
     }
     match entries.into_iter().find(|entry| has_history(entry, start)) {

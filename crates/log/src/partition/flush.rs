@@ -15,7 +15,7 @@ use super::PartitionLog;
 use crate::error::LogError;
 use crate::format::{PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, file_name};
 use crate::lease::Lease;
-use crate::storage::{Shortage, Storage, if_exists, sync_file, sync_names};
+use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries, sync_file};
 
 /// The syncs that make a log durable up to [`FlushJob::end_offset`].
 #[derive(Debug)]
@@ -32,28 +32,28 @@ pub struct FlushJob<S: Storage> {
     epochs_unwritten: AtomicBool,
     end: Offset,
     /// The active segment and its size.
-    reached: (Offset, u64),
-    duties: Arc<Duties>,
+    end_position: (Offset, u64),
+    work: Arc<FlushWork>,
 }
 
 /// The unsynced state that a job has taken over from its log. The log reclaims it if the job does not complete.
 #[derive(Debug, Default)]
-pub(super) struct Duties {
+pub(super) struct FlushWork {
     lease: Lease,
     /// Whether the disk failed during the job.
     failed: AtomicBool,
     segments: Vec<Offset>,
-    names: bool,
+    dir_entries: bool,
     /// Whether the directory is new, so that `partition.metadata` and the parent directory must be synced too.
-    new: bool,
+    is_new_dir: bool,
     epochs: bool,
     unsettled: bool,
 }
 
-impl Duties {
+impl FlushWork {
     /// Whether the job syncs directory entries.
-    pub(super) fn has_names(&self) -> bool {
-        self.names || self.new
+    pub(super) fn syncs_dir_entries(&self) -> bool {
+        self.dir_entries || self.is_new_dir
     }
 }
 
@@ -66,7 +66,7 @@ impl<S: Storage> FlushJob<S> {
     /// Whether the log has revoked the job, for a truncation, a move or a synchronous flush. A revoked job makes
     /// nothing durable, so another one may be needed.
     pub fn is_revoked(&self) -> bool {
-        self.duties.lease.is_revoked()
+        self.work.lease.is_revoked()
     }
 
     /// Syncs the files. Call it once, without the partition lock. Does nothing if the log was truncated, moved or
@@ -77,10 +77,10 @@ impl<S: Storage> FlushJob<S> {
     pub fn run(&self) -> io::Result<()> {
         let run = || {
             self.sync().inspect_err(|error| {
-                self.duties.failed.store(Shortage::of(error).is_none(), Ordering::Release);
+                self.work.failed.store(Shortage::of(error).is_none(), Ordering::Release);
             })
         };
-        self.duties.lease.hold(run).unwrap_or(Ok(()))
+        self.work.lease.run_if_valid(run).unwrap_or(Ok(()))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -88,16 +88,16 @@ impl<S: Storage> FlushJob<S> {
             sync_file(&**file)?;
         }
         for path in &self.trusted_paths {
-            sync_if_there(&*self.storage, path)?;
+            sync_if_exists(&*self.storage, path)?;
         }
-        if self.duties.new {
-            sync_if_there(&*self.storage, &self.dir.join(PARTITION_METADATA_FILE))?;
+        if self.work.is_new_dir {
+            sync_if_exists(&*self.storage, &self.dir.join(PARTITION_METADATA_FILE))?;
         }
-        if !self.write_epochs()? && self.duties.names {
-            sync_names(&*self.storage, &self.dir)?;
+        if !self.write_epochs()? && self.work.dir_entries {
+            sync_dir_entries(&*self.storage, &self.dir)?;
         }
         match self.dir.parent() {
-            Some(parent) if self.duties.new => sync_names(&*self.storage, parent),
+            Some(parent) if self.work.is_new_dir => sync_dir_entries(&*self.storage, parent),
             _ => Ok(()),
         }
     }
@@ -136,12 +136,12 @@ impl<S: Storage> PartitionLog<S> {
         &mut self,
         active_indexes: bool,
     ) -> Result<Option<FlushJob<S>>, LogError> {
-        self.refuse_if_failed()?;
-        let names = self.names_unsynced || self.new || self.epochs.is_changed();
-        if self.flushed == self.end && !names && !self.shared.unsettled {
+        self.reject_if_failed()?;
+        let dir_entries = self.dir_unsynced || self.is_new_dir || self.epochs.is_changed();
+        if self.flushed == self.end && !dir_entries && !self.journal_state.depends_on_journal {
             return Ok(None);
         }
-        let Self { segments, home, snapshots, condition, .. } = self;
+        let Self { segments, location, snapshots, health: condition, .. } = self;
         let (mut bases, mut files, mut trusted_paths) = (Vec::new(), Vec::new(), Vec::new());
         for index in 0..segments.len() {
             let after = segments.get(index + 1).map(|next| next.base());
@@ -149,56 +149,56 @@ impl<S: Storage> PartitionLog<S> {
             if !segment.is_unsynced() {
                 continue;
             }
-            let file = segment.file(home);
+            let file = segment.file(location);
             files.push(file.inspect_err(|error| condition.fail_unless_shortage(error))?);
             bases.push(segment.base());
             if active_indexes || after.is_some() {
-                trusted_paths.extend(segment.index_paths(home));
+                trusted_paths.extend(segment.index_paths(location));
             }
             let snapshot = after.filter(|after| snapshots.binary_search(after).is_ok());
             trusted_paths.extend(
-                snapshot.map(|snapshot| home.dir.join(file_name(snapshot, SNAPSHOT_SUFFIX))),
+                snapshot.map(|snapshot| location.dir.join(file_name(snapshot, SNAPSHOT_SUFFIX))),
             );
         }
         let epochs = self.epochs.is_changed().then(|| (self.epochs_path(), self.epochs.render()));
-        let duties = self.hand_over(bases);
-        let reached = (self.active_segment_base(), self.active().size());
+        let work = self.take_unsynced(bases);
+        let end_position = (self.active_segment_base(), self.active().size());
         Ok(Some(FlushJob {
-            storage: Arc::clone(&self.home.storage),
-            dir: self.home.dir.clone(),
+            storage: Arc::clone(&self.location.storage),
+            dir: self.location.dir.clone(),
             files,
             trusted_paths,
             epochs,
             epochs_unwritten: AtomicBool::new(false),
             end: self.end,
-            reached,
-            duties,
+            end_position,
+            work,
         }))
     }
 
     /// Transfers all unsynced state to a new job, which does not cover later changes.
-    fn hand_over(&mut self, segments: Vec<Offset>) -> Arc<Duties> {
+    fn take_unsynced(&mut self, segments: Vec<Offset>) -> Arc<FlushWork> {
         self.mark_unsynced(&segments, false);
-        let duties = Arc::new(Duties {
+        let work = Arc::new(FlushWork {
             segments,
-            names: std::mem::take(&mut self.names_unsynced),
-            new: std::mem::take(&mut self.new),
+            dir_entries: std::mem::take(&mut self.dir_unsynced),
+            is_new_dir: std::mem::take(&mut self.is_new_dir),
             epochs: self.epochs.is_changed(),
-            unsettled: std::mem::take(&mut self.shared.unsettled),
-            ..Duties::default()
+            unsettled: std::mem::take(&mut self.journal_state.depends_on_journal),
+            ..FlushWork::default()
         });
         self.epochs.set_changed(false);
         self.flushing.reserve_exact(1);
-        self.flushing.push(Arc::clone(&duties));
-        duties
+        self.flushing.push(Arc::clone(&work));
+        work
     }
 
-    fn take_back(&mut self, duties: &Duties) {
-        self.mark_unsynced(&duties.segments, true);
-        self.names_unsynced |= duties.names;
-        self.new |= duties.new;
-        self.shared.unsettled |= duties.unsettled;
-        if duties.epochs {
+    fn restore_unsynced(&mut self, work: &FlushWork) {
+        self.mark_unsynced(&work.segments, true);
+        self.dir_unsynced |= work.dir_entries;
+        self.is_new_dir |= work.is_new_dir;
+        self.journal_state.depends_on_journal |= work.unsettled;
+        if work.epochs {
             self.epochs.set_changed(true);
         }
     }
@@ -215,22 +215,22 @@ impl<S: Storage> PartitionLog<S> {
     /// Revokes all incomplete flush jobs, waiting for running ones, and reclaims their work.
     pub(super) fn revoke_flushes(&mut self) -> io::Result<()> {
         let mut failed = false;
-        for duties in std::mem::take(&mut self.flushing) {
-            duties.lease.revoke();
-            failed |= duties.failed.load(Ordering::Acquire);
-            self.take_back(&duties);
+        for work in std::mem::take(&mut self.flushing) {
+            work.lease.revoke();
+            failed |= work.failed.load(Ordering::Acquire);
+            self.restore_unsynced(&work);
         }
         if failed {
-            self.condition.fail();
+            self.health.fail();
             return Err(io::Error::other("a concurrent flush failed"));
         }
         Ok(())
     }
 
     /// Whether anything other than appended bytes is not durable yet.
-    pub(super) fn has_unsynced_names(&self) -> bool {
-        let running = self.flushing.iter().any(|duties| duties.has_names());
-        self.names_unsynced || self.new || self.epochs.is_changed() || running
+    pub(super) fn has_unsynced_dir_entries(&self) -> bool {
+        let running = self.flushing.iter().any(|work| work.syncs_dir_entries());
+        self.dir_unsynced || self.is_new_dir || self.epochs.is_changed() || running
     }
 
     /// Handles the result of a job; returns the offset up to which the log is durable.
@@ -243,44 +243,44 @@ impl<S: Storage> PartitionLog<S> {
         job: FlushJob<S>,
         outcome: io::Result<()>,
     ) -> Result<Offset, LogError> {
-        let own = self.flushing.iter().position(|duties| Arc::ptr_eq(duties, &job.duties));
-        let Some(own) = own else {
+        let index = self.flushing.iter().position(|work| Arc::ptr_eq(work, &job.work));
+        let Some(index) = index else {
             // The job was revoked, and may belong to the log as it was before a move.
-            return self.refuse_if_failed().map(|()| self.flushed);
+            return self.reject_if_failed().map(|()| self.flushed);
         };
-        self.flushing.remove(own);
+        self.flushing.remove(index);
         if let Err(source) = outcome {
-            self.take_back(&job.duties);
-            self.condition.fail_unless_shortage(&source);
+            self.restore_unsynced(&job.work);
+            self.health.fail_unless_shortage(&source);
             return Err(LogError::Disk(source));
         }
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         if job.epochs_unwritten.load(Ordering::Acquire) {
             self.epochs.set_changed(true);
             self.epochs_written_to.get_or_insert(self.flushed);
-        } else if job.duties.epochs {
+        } else if job.work.epochs {
             self.epochs_written_to = None;
         }
         self.flushed = self.flushed.max(job.end);
-        if job.reached.0 == self.active_segment_base() {
-            self.shared.note_durable(job.reached);
+        if job.end_position.0 == self.active_segment_base() {
+            self.journal_state.advance_durable(job.end_position);
         }
-        self.check();
+        self.check_invariants();
         let closed = self.close_synced(&job);
-        closed.inspect_err(|error| self.condition.fail_unless_shortage(error))?;
+        closed.inspect_err(|error| self.health.fail_unless_shortage(error))?;
         Ok(self.flushed)
     }
 
     /// Closes rolled segments and ends their journal incarnations once they are synced.
     fn close_synced(&mut self, job: &FlushJob<S>) -> io::Result<()> {
-        let Self { segments, home, .. } = self;
-        for base in job.duties.segments.iter().filter(|base| **base < job.reached.0) {
+        let Self { segments, location, .. } = self;
+        for base in job.work.segments.iter().filter(|base| **base < job.end_position.0) {
             let at = segments.binary_search_by_key(base, |segment| segment.base()).ok();
             if let Some(segment) = at.map(|at| &mut segments[at]).filter(|it| !it.is_unsynced()) {
-                segment.release(home)?;
+                segment.release(location)?;
             }
         }
-        self.end_synced_incarnations(job.reached.0)
+        self.end_synced_incarnations(job.end_position.0)
     }
 
     /// Makes all records durable on the calling thread, taking over the work of incomplete [`FlushJob`]s.
@@ -292,7 +292,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     pub(super) fn flush_with(&mut self, active_indexes: bool) -> Result<Offset, LogError> {
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         self.revoke_flushes()?;
         let Some(job) = self.prepare_flush_with(active_indexes)? else { return Ok(self.flushed) };
         let outcome = job.run();
@@ -301,6 +301,6 @@ impl<S: Storage> PartitionLog<S> {
 }
 
 // Retention may have deleted the file in the meantime, and a topic may have no id.
-pub(crate) fn sync_if_there<S: Storage>(storage: &S, path: &Path) -> io::Result<()> {
+pub(crate) fn sync_if_exists<S: Storage>(storage: &S, path: &Path) -> io::Result<()> {
     if_exists(storage.open(path))?.map_or(Ok(()), |file| sync_file(&file))
 }

@@ -7,15 +7,15 @@
 mod append;
 mod close;
 mod compact;
-mod condition;
 mod create;
 mod flush;
-mod given;
+mod follower;
+mod group_commit;
+mod health;
 mod read;
 mod relocate;
 mod retention;
 mod scrub;
-mod share;
 mod time;
 mod truncate;
 
@@ -26,31 +26,31 @@ use std::sync::{Arc, Weak};
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition, Uuid, WallTime};
 
 use crate::checkpoint::render_topic_id;
-use crate::compact::Running;
+use crate::compact::JobControl;
 use crate::config::LogConfig;
 use crate::epochs::{EpochEnd, LeaderEpochs};
 use crate::error::{LogError, OpenError};
 use crate::format::{DELETE_DIR_SUFFIX, EPOCHS_FILE, PARTITION_METADATA_FILE};
 use crate::lease::Lease;
-use crate::producer::{ProducerView, Producers};
+use crate::producer::{ProducerStateManager, ProducerView};
 use crate::recovery::{OpenInfo, UnrecoveredLog};
-use crate::segment::{Home, Segment};
-use crate::storage::{Storage, sync_names};
+use crate::segment::{LogLocation, Segment};
+use crate::storage::{Storage, sync_dir_entries};
 
 pub use append::AppendInfo;
 pub(crate) use append::read_marker;
-use condition::Condition;
 pub(crate) use create::has_history;
-use flush::Duties;
 pub use flush::FlushJob;
-pub(crate) use flush::sync_if_there;
-use read::Cursors;
+use flush::FlushWork;
+pub(crate) use flush::sync_if_exists;
+use group_commit::JournalState;
+pub use group_commit::Pending;
+use health::LogHealth;
 pub use read::FetchSlice;
+use read::ReadCursors;
 pub use relocate::{CopyJob, RelocateError, Relocation, future_dir_name};
 pub use retention::{DeletedFiles, Expired, Expiry, ExpiryReason};
 pub use scrub::ScrubJob;
-pub use share::Pending;
-use share::Shared;
 pub use time::TimestampedOffset;
 
 /// The log of one partition, after recovery.
@@ -59,7 +59,7 @@ pub use time::TimestampedOffset;
 /// segment is the active one.
 #[derive(Debug)]
 pub struct PartitionLog<S: Storage> {
-    home: Home<S>,
+    location: LogLocation<S>,
     partition: TopicPartition,
     topic_id: Option<TopicId>,
     config: Arc<LogConfig>,
@@ -72,34 +72,34 @@ pub struct PartitionLog<S: Storage> {
     epochs: LeaderEpochs,
     /// While the disk is too full to write the leader epoch checkpoint: the offset up to which that file is valid.
     epochs_written_to: Option<Offset>,
-    producers: Producers,
+    producers: ProducerStateManager,
     /// Offsets of the snapshot files, ascending.
     snapshots: Vec<Offset>,
     /// Whether files were created or deleted since the directory was last synced.
-    names_unsynced: bool,
+    dir_unsynced: bool,
     /// Flushes that were prepared but not completed yet.
-    flushing: Vec<Arc<Duties>>,
+    flushing: Vec<Arc<FlushWork>>,
     /// Whether the directory's entry in its parent, and its `partition.metadata`, have never been synced.
-    new: bool,
+    is_new_dir: bool,
     /// The log end offset when the log was last closed or cleanly opened, with complete files.
     closed_at: Option<Offset>,
     /// Whether the log end offset comes from a clean shutdown and has not been verified against the last batch yet.
-    end_unproven: bool,
+    end_unverified: bool,
     /// Number of truncations, so that a move to another log directory can detect them.
     truncations: u64,
-    shared: Shared,
-    cursors: Cursors,
+    journal_state: JournalState,
+    cursors: ReadCursors,
     /// The current compaction pass.
-    compaction: Weak<Running>,
+    compaction: Weak<JobControl>,
     /// Held by all compaction passes, including aborted ones that have not stopped yet.
     compaction_lease: Weak<Lease>,
-    condition: Condition,
+    health: LogHealth,
 }
 
 /// The state from which a [`PartitionLog`] is constructed, after recovery or creation.
 #[derive(Debug)]
-pub(crate) struct Parts<S: Storage> {
-    pub(crate) home: Home<S>,
+pub(crate) struct LogParts<S: Storage> {
+    pub(crate) location: LogLocation<S>,
     pub(crate) partition: TopicPartition,
     pub(crate) topic_id: Option<TopicId>,
     pub(crate) config: Arc<LogConfig>,
@@ -109,20 +109,20 @@ pub(crate) struct Parts<S: Storage> {
     pub(crate) end: Offset,
     pub(crate) flushed: Offset,
     pub(crate) epochs: LeaderEpochs,
-    pub(crate) producers: Producers,
+    pub(crate) producers: ProducerStateManager,
     pub(crate) snapshots: Vec<Offset>,
-    pub(crate) names_unsynced: bool,
-    pub(crate) new: bool,
+    pub(crate) dir_unsynced: bool,
+    pub(crate) is_new_dir: bool,
     pub(crate) closed_at: Option<Offset>,
-    pub(crate) end_unproven: bool,
+    pub(crate) end_unverified: bool,
 }
 
 impl<S: Storage> PartitionLog<S> {
-    pub(crate) fn assemble(parts: Parts<S>) -> Self {
+    pub(crate) fn from_parts(parts: LogParts<S>) -> Self {
         let active = parts.segments.last().filter(|segment| !segment.is_unsynced());
         let durable = active.map_or((Offset::ZERO, 0), |segment| (segment.base(), segment.size()));
         let log = Self {
-            home: parts.home,
+            location: parts.location,
             partition: parts.partition,
             topic_id: parts.topic_id,
             config: parts.config,
@@ -135,19 +135,19 @@ impl<S: Storage> PartitionLog<S> {
             epochs_written_to: None,
             producers: parts.producers,
             snapshots: parts.snapshots,
-            names_unsynced: parts.names_unsynced,
+            dir_unsynced: parts.dir_unsynced,
             flushing: Vec::new(),
-            new: parts.new,
+            is_new_dir: parts.is_new_dir,
             closed_at: parts.closed_at,
-            end_unproven: parts.end_unproven,
+            end_unverified: parts.end_unverified,
             truncations: 0,
-            shared: Shared::new(durable),
-            cursors: Cursors::default(),
+            journal_state: JournalState::new(durable),
+            cursors: ReadCursors::default(),
             compaction: Weak::new(),
             compaction_lease: Weak::new(),
-            condition: Condition::default(),
+            health: LogHealth::default(),
         };
-        log.check();
+        log.check_invariants();
         log
     }
 
@@ -166,18 +166,18 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The directory belongs to another topic, or the disk failed.
     pub fn set_topic_id(&mut self, id: TopicId) -> io::Result<()> {
-        if let Some(own) = self.topic_id.filter(|own| *own != id) {
-            return Err(io::Error::other(OpenError::WrongTopic { found: own, expected: id }));
+        if let Some(current) = self.topic_id.filter(|current| *current != id) {
+            return Err(io::Error::other(OpenError::WrongTopic { found: current, expected: id }));
         }
-        let path = self.home.dir.join(PARTITION_METADATA_FILE);
-        self.home.storage.replace_small(&path, render_topic_id(id).as_bytes())?;
+        let path = self.location.dir.join(PARTITION_METADATA_FILE);
+        self.location.storage.replace_small(&path, render_topic_id(id).as_bytes())?;
         self.topic_id = Some(id);
         Ok(())
     }
 
     /// Directory of the partition.
     pub fn dir(&self) -> &Path {
-        &self.home.dir
+        &self.location.dir
     }
 
     /// Current settings.
@@ -258,7 +258,7 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Whether the log rejects all changes because of an earlier failure.
     pub fn is_failed(&self) -> bool {
-        !self.condition.is_open()
+        !self.health.is_open()
     }
 
     /// Epoch of the leader that wrote the newest records.
@@ -274,7 +274,7 @@ impl<S: Storage> PartitionLog<S> {
     /// The end offset of the largest epoch that is at most `epoch`; `None` if the log has no entry for it (Kafka's
     /// OffsetForLeaderEpoch).
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
-        self.epochs.end_of(epoch, self.end)
+        self.epochs.end_offset_for(epoch, self.end)
     }
 
     /// Starts a new leader epoch at the end of the log, before its first append.
@@ -300,7 +300,7 @@ impl<S: Storage> PartitionLog<S> {
     /// Marks the log as failed, so that it rejects all changes, because its disk is gone.
     pub fn fail(&mut self) {
         self.abort_compaction();
-        self.condition.fail();
+        self.health.fail();
     }
 
     /// Marks the partition for deletion by renaming its directory, and returns the new path. The caller deletes that
@@ -312,10 +312,10 @@ impl<S: Storage> PartitionLog<S> {
     pub fn delete(mut self, unique: Uuid) -> io::Result<PathBuf> {
         self.vacate()?;
         let name = deleted_dir_name(&self.partition, unique);
-        let target = self.home.dir.with_file_name(name);
-        let parent = self.home.dir.parent().unwrap_or_else(|| Path::new(".")).to_path_buf();
-        self.home.storage.rename(&self.home.dir, &target)?;
-        sync_names(&*self.home.storage, &parent)?;
+        let target = self.location.dir.with_file_name(name);
+        let parent = self.location.dir.parent().unwrap_or_else(|| Path::new(".")).to_path_buf();
+        self.location.storage.rename(&self.location.dir, &target)?;
+        sync_dir_entries(&*self.location.storage, &parent)?;
         Ok(target)
     }
 
@@ -331,7 +331,7 @@ impl<S: Storage> PartitionLog<S> {
     pub fn prepare_recovery(&mut self, now: WallTime) -> Result<UnrecoveredLog<S>, OpenError> {
         assert!(self.is_failed(), "only a failed log can be recovered");
         let vacated = self.vacate().and_then(|()| self.secure_name());
-        vacated.map_err(|source| OpenError::Disk { path: self.home.dir.clone(), source })?;
+        vacated.map_err(|source| OpenError::Disk { path: self.location.dir.clone(), source })?;
         let info = OpenInfo {
             partition: self.partition.clone(),
             topic_id: self.topic_id,
@@ -342,7 +342,7 @@ impl<S: Storage> PartitionLog<S> {
             accept_damage: false,
             now,
         };
-        UnrecoveredLog::open(Arc::clone(&self.home.storage), self.home.dir.clone(), info)
+        UnrecoveredLog::open(Arc::clone(&self.location.storage), self.location.dir.clone(), info)
     }
 
     /// Replaces this log with the recovered log of the same directory. A move in progress treats this as a truncation.
@@ -351,7 +351,7 @@ impl<S: Storage> PartitionLog<S> {
     /// If `recovered` belongs to another directory.
     pub fn replace_with(&mut self, mut recovered: Self) {
         assert!(
-            self.home.dir == recovered.home.dir,
+            self.location.dir == recovered.location.dir,
             "the recovered log must be in the same directory"
         );
         recovered.truncations = self.truncations + 1;
@@ -380,16 +380,17 @@ impl<S: Storage> PartitionLog<S> {
         self.segments.last_mut().expect("a log has at least one segment")
     }
 
-    fn refuse_if_failed(&self) -> Result<(), LogError> {
-        if self.condition.is_open() { Ok(()) } else { Err(LogError::Failed) }
+    fn reject_if_failed(&self) -> Result<(), LogError> {
+        if self.health.is_open() { Ok(()) } else { Err(LogError::Failed) }
     }
 
-    fn check(&self) {
+    fn check_invariants(&self) {
         assert!(!self.segments.is_empty(), "a log has at least one segment");
         // Segments are only added and removed at the ends, or replaced by segments that cover the same range.
-        let ascend = |last: &[Segment<S::File>]| last.is_sorted_by(|a, b| a.base() < b.base());
+        let is_ascending =
+            |last: &[Segment<S::File>]| last.is_sorted_by(|a, b| a.base() < b.base());
         assert!(
-            self.segments.last_chunk::<2>().is_none_or(|last| ascend(last)),
+            self.segments.last_chunk::<2>().is_none_or(|last| is_ascending(last)),
             "segment base offsets must be increasing"
         );
         assert!(self.log_start <= self.end, "the log start offset is above the log end offset");
@@ -405,7 +406,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     fn epochs_path(&self) -> PathBuf {
-        self.home.dir.join(EPOCHS_FILE)
+        self.location.dir.join(EPOCHS_FILE)
     }
 }
 
@@ -415,9 +416,13 @@ fn deleted_dir_name(partition: &TopicPartition, unique: Uuid) -> String {
 }
 
 /// The name for a deleted or stray directory, truncated to the file system's name limit as in Kafka.
-pub(crate) fn capped_dir_name(partition: &TopicPartition, unique: Uuid, ending: &str) -> String {
+pub(crate) fn capped_dir_name(
+    partition: &TopicPartition,
+    unique: Uuid,
+    dir_suffix: &str,
+) -> String {
     const NAME_MAX: usize = 255;
-    let suffix = format!("-{}.{}{ending}", partition.partition, hex(unique));
+    let suffix = format!("-{}.{}{dir_suffix}", partition.partition, hex(unique));
     let topic: &str = &partition.topic;
     let len = topic.len().min(NAME_MAX - suffix.len());
     format!("{}{suffix}", topic.get(..len).unwrap_or(topic))

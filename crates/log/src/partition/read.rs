@@ -12,8 +12,8 @@ use crate::format::{LOG_SUFFIX, file_name};
 use crate::segment::Segment;
 use crate::storage::{Storage, StorageFile};
 use crate::txn_index::AbortedTransaction;
-use crate::walk::{Boundary, Placed, read_range};
-use crate::window::{ReadBuffer, Window};
+use crate::walk::{Boundary, LocatedBatch, read_range};
+use crate::window::{ReadBuffer, ReadWindow};
 
 /// The result of a read: contiguous batches of one segment.
 #[derive(Clone, Debug)]
@@ -33,14 +33,14 @@ pub struct FetchSlice {
 ///
 /// As in an index, entries are hints.
 #[derive(Debug, Default)]
-pub(super) struct Cursors(Option<Box<Ends>>);
+pub(super) struct ReadCursors(Option<Box<CursorSlots>>);
 
 #[derive(Debug, Default)]
-struct Ends {
-    ends: [Option<Cursor>; CURSORS],
+struct CursorSlots {
+    slots: [Option<Cursor>; MAX_CURSORS],
     oldest: usize,
     /// The latest results of `far_range`, by segment.
-    far: [Option<(Offset, std::ops::Range<u64>)>; CURSORS],
+    cold_ranges: [Option<(Offset, std::ops::Range<u64>)>; MAX_CURSORS],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -49,30 +49,30 @@ struct Cursor {
     segment: Offset,
     position: u64,
     /// The batch at this position, if the earlier read has already read its header.
-    seen: Option<Placed>,
+    next_batch: Option<LocatedBatch>,
 }
 
 // Few consumers of a partition read old records at different positions at the same time.
-const CURSORS: usize = 4;
+const MAX_CURSORS: usize = 4;
 // This many bytes at the end of a log are assumed to be in the page cache.
-const RECENT_BYTES: usize = 4 << 20;
+const CACHED_TAIL_BYTES: usize = 4 << 20;
 // Extra bytes that a read touches for the headers before and after its batches.
-const HEADERS_AROUND: usize = 32 << 10;
+const HEADER_SLACK_BYTES: usize = 32 << 10;
 // Minimum prefetch range, so that consecutive short reads share one page cache check.
-const FAR_BYTES_MIN: usize = 1 << 20;
+const COLD_RANGE_MIN_BYTES: usize = 1 << 20;
 
-impl Cursors {
+impl ReadCursors {
     fn take(&mut self, offset: Offset) -> Option<Cursor> {
-        let ends = &mut self.0.as_mut()?.ends;
-        let found = ends.iter_mut().find(|end| end.is_some_and(|end| end.offset == offset))?;
+        let slots = &mut self.0.as_mut()?.slots;
+        let found = slots.iter_mut().find(|end| end.is_some_and(|end| end.offset == offset))?;
         found.take()
     }
 
     fn put(&mut self, cursor: Cursor) {
-        let Ends { ends, oldest, .. } = &mut **self.0.get_or_insert_default();
-        let free = ends.iter().position(Option::is_none).unwrap_or(*oldest);
-        ends[free] = Some(cursor);
-        *oldest = (free + 1) % CURSORS;
+        let CursorSlots { slots, oldest, .. } = &mut **self.0.get_or_insert_default();
+        let free = slots.iter().position(Option::is_none).unwrap_or(*oldest);
+        slots[free] = Some(cursor);
+        *oldest = (free + 1) % MAX_CURSORS;
     }
 
     /// Removes all entries, because positions have changed or the log is not in use.
@@ -83,7 +83,7 @@ impl Cursors {
 
 /// A range of a segment that consists of complete batches.
 #[derive(Debug)]
-pub(super) struct Range<F> {
+pub(super) struct SegmentRange<F> {
     /// Kept open from the first access to the last.
     pub(super) file: Arc<F>,
     pub(super) position: u64,
@@ -126,14 +126,14 @@ impl<S: Storage> PartitionLog<S> {
         min_one_batch: bool,
     ) -> Result<FetchSlice, ReadError> {
         let mut window =
-            buffer.map_or_else(Window::default, |buffer| Window::new(buffer, max_bytes));
-        let range = self.plan(from, max_bytes, upper_bound, min_one_batch, &mut window)?;
+            buffer.map_or_else(ReadWindow::default, |buffer| ReadWindow::new(buffer, max_bytes));
+        let range = self.find_range(from, max_bytes, upper_bound, min_one_batch, &mut window)?;
         let Some(range) = range else {
             return Ok(FetchSlice { records: None, len: 0, first_offset: from, next_offset: from });
         };
         let records = match window.into_bytes(range.position, range.len) {
             Some(bytes) => Part::Bytes(bytes),
-            None => lent_range(&range)?,
+            None => range_to_part(&range)?,
         };
         Ok(FetchSlice {
             records: Some(records),
@@ -153,8 +153,8 @@ impl<S: Storage> PartitionLog<S> {
         max_bytes: usize,
         upper_bound: Offset,
     ) -> Result<Bytes, ReadError> {
-        let mut window = Window::default();
-        let Some(range) = self.plan(from, max_bytes, upper_bound, true, &mut window)? else {
+        let mut window = ReadWindow::default();
+        let Some(range) = self.find_range(from, max_bytes, upper_bound, true, &mut window)? else {
             return Ok(Bytes::new());
         };
         read_range(&*range.file, range.position, range.len)
@@ -178,23 +178,27 @@ impl<S: Storage> PartitionLog<S> {
         let index = self.segment_of(from);
         let is_active = index + 1 == self.segments.len();
         let segment = &mut self.segments[index];
-        let position = segment.hint(&self.home, |entry| entry.offset <= from)?;
+        let position = segment.lookup_position(&self.location, |entry| entry.offset <= from)?;
         let rest = usize::try_from(segment.size() - position).unwrap_or(usize::MAX);
-        if is_active && rest <= RECENT_BYTES {
+        if is_active && rest <= CACHED_TAIL_BYTES {
             return Ok(None);
         }
-        let needed = max_bytes.saturating_add(HEADERS_AROUND).min(rest);
-        let (base, len) = (segment.base(), needed.max(FAR_BYTES_MIN).min(rest));
-        let far = &mut self.cursors.0.get_or_insert_default().far;
+        let needed = max_bytes.saturating_add(HEADER_SLACK_BYTES).min(rest);
+        let (base, len) = (segment.base(), needed.max(COLD_RANGE_MIN_BYTES).min(rest));
+        let cold_ranges = &mut self.cursors.0.get_or_insert_default().cold_ranges;
         let covers = |(segment, range): &(Offset, std::ops::Range<u64>)| {
             *segment == base && range.start <= position && position + needed as u64 <= range.end
         };
-        if far.iter().flatten().any(covers) {
+        if cold_ranges.iter().flatten().any(covers) {
             return Ok(None);
         }
-        far.rotate_right(1);
-        far[0] = Some((base, position..position + len as u64));
-        Ok(StorageFile::lend(&self.opened(index)?).map(|file| FileRange { file, position, len }))
+        cold_ranges.rotate_right(1);
+        cold_ranges[0] = Some((base, position..position + len as u64));
+        Ok(StorageFile::lend(&self.open_segment(index)?).map(|file| FileRange {
+            file,
+            position,
+            len,
+        }))
     }
 
     /// The position that the offset index returns for `offset`; for benchmarks.
@@ -204,18 +208,19 @@ impl<S: Storage> PartitionLog<S> {
     #[cfg(feature = "test-support")]
     pub fn indexed_position(&mut self, offset: Offset) -> Result<usize, ReadError> {
         let segment = self.segment_of(offset);
-        let position = self.segments[segment].hint(&self.home, |e| e.offset <= offset)?;
+        let position =
+            self.segments[segment].lookup_position(&self.location, |e| e.offset <= offset)?;
         Ok(usize::try_from(position).unwrap_or(usize::MAX))
     }
 
-    pub(super) fn plan(
+    pub(super) fn find_range(
         &mut self,
         from: Offset,
         max_bytes: usize,
         upper_bound: Offset,
         min_one_batch: bool,
-        window: &mut Window,
-    ) -> Result<Option<Range<S::File>>, ReadError> {
+        window: &mut ReadWindow,
+    ) -> Result<Option<SegmentRange<S::File>>, ReadError> {
         if from < self.log_start || self.end < from {
             return Err(ReadError::OutOfRange { start: self.log_start, end: self.end });
         }
@@ -224,40 +229,42 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         // Keep the file open until the last access here; the storage may keep it longer.
-        let near = self.segment_of(from);
-        let opened = self.opened(near)?;
+        let first_index = self.segment_of(from);
+        let opened = self.open_segment(first_index)?;
         let Some((index, start)) = self.locate_start(from, window)? else { return Ok(None) };
-        let file = if index == near { opened } else { self.opened(index)? };
+        let file = if index == first_index { opened } else { self.open_segment(index)? };
         if start.header.next_offset() > upper_bound {
             return Ok(None);
         }
         let next_base = self.segments.get(index + 1).map(Segment::base);
         let segment_end = next_base.unwrap_or(self.end);
-        let (segment, home) = (&mut self.segments[index], &self.home);
+        let (segment, location) = (&mut self.segments[index], &self.location);
         // Find the end of the last batch below the bound; a batch that extends beyond it is excluded.
         let beyond = match segment_end <= upper_bound {
             true => None,
-            false => segment.locate(home, upper_bound, window)?,
+            false => segment.locate(location, upper_bound, window)?,
         };
-        let whole = Boundary { position: segment.size(), next_offset: segment_end, batch: None };
-        let mut found = beyond.map_or(whole, Boundary::before);
+        let segment_boundary =
+            Boundary { position: segment.size(), next_offset: segment_end, batch: None };
+        let mut found = beyond.map_or(segment_boundary, Boundary::before);
         let limit = start.position.saturating_add(max_bytes as u64);
         if found.position <= limit {
             found.next_offset = found.next_offset.max(start.header.next_offset());
         } else {
-            found = match segment.boundary(home, &start, limit, window)? {
+            found = match segment.boundary(location, &start, limit, window)? {
                 Some(boundary) => boundary,
-                None if min_one_batch => Boundary::behind(start),
+                None if min_one_batch => Boundary::after(start),
                 None => return Ok(None),
             }
         }
-        let Boundary { position: end, next_offset, batch: seen } = found;
+        let Boundary { position: end, next_offset, batch: next_batch } = found;
         assert!(start.position < end, "a read yields at least one batch");
-        let cursor = Cursor { offset: next_offset, segment: segment.base(), position: end, seen };
+        let cursor =
+            Cursor { offset: next_offset, segment: segment.base(), position: end, next_batch };
         self.cursors.put(cursor);
         let len = usize::try_from(end - start.position).unwrap_or(usize::MAX);
         let (position, first_offset) = (start.position, start.header.base_offset);
-        Ok(Some(Range { file, position, len, first_offset, next_offset }))
+        Ok(Some(SegmentRange { file, position, len, first_offset, next_offset }))
     }
 
     /// Aborted transactions with records in `from..end`, ordered by marker offset; a `read_committed` consumer must
@@ -273,8 +280,8 @@ impl<S: Storage> PartitionLog<S> {
         let first = self.segment_of(from);
         let mut found = Vec::new();
         for segment in self.segments.iter_mut().skip(first) {
-            let aborted = segment.aborted(&self.home)?;
-            found.extend(aborted.iter().filter(|one| one.touches(from, end)));
+            let aborted = segment.aborted(&self.location)?;
+            found.extend(aborted.iter().filter(|txn| txn.overlaps(from, end)));
             if aborted.last().is_some_and(|last| end <= last.last_stable_offset) {
                 break;
             }
@@ -284,13 +291,13 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Opens the file of a segment. The storage decides how long the files of closed segments stay
     /// open.
-    fn opened(&mut self, index: usize) -> Result<Arc<S::File>, ReadError> {
+    fn open_segment(&mut self, index: usize) -> Result<Arc<S::File>, ReadError> {
         let segment = &mut self.segments[index];
-        let file = segment.file(&self.home)?;
+        let file = segment.file(&self.location)?;
         // There is no other reference, so the file was just opened.
         if !segment.is_open() && Arc::strong_count(&file) == 1 {
-            let path = self.home.dir.join(file_name(segment.base(), LOG_SUFFIX));
-            self.home.storage.keep_for_reads(&path, &file);
+            let path = self.location.dir.join(file_name(segment.base(), LOG_SUFFIX));
+            self.location.storage.keep_for_reads(&path, &file);
         }
         Ok(file)
     }
@@ -299,18 +306,21 @@ impl<S: Storage> PartitionLog<S> {
     pub(super) fn locate_start(
         &mut self,
         from: Offset,
-        window: &mut Window,
-    ) -> Result<Option<(usize, Placed)>, ReadError> {
+        window: &mut ReadWindow,
+    ) -> Result<Option<(usize, LocatedBatch)>, ReadError> {
         if let Some(cursor) = self.cursors.take(from) {
             let index = self.segment_of(cursor.segment);
             let segment = &mut self.segments[index];
             if segment.base() == cursor.segment && cursor.position < segment.size() {
-                let placed = match cursor.seen {
-                    Some(placed) => Some(placed),
-                    None => segment.batch_at(&self.home, cursor.position, window).ok().flatten(),
+                let located = match cursor.next_batch {
+                    Some(located) => Some(located),
+                    None => {
+                        segment.batch_at(&self.location, cursor.position, window).ok().flatten()
+                    }
                 };
-                if let Some(placed) = placed.filter(|placed| placed.header.base_offset == from) {
-                    return Ok(Some((index, placed)));
+                if let Some(located) = located.filter(|located| located.header.base_offset == from)
+                {
+                    return Ok(Some((index, located)));
                 }
             }
         }
@@ -321,13 +331,13 @@ impl<S: Storage> PartitionLog<S> {
     pub(super) fn locate(
         &mut self,
         from: Offset,
-        window: &mut Window,
-    ) -> Result<Option<(usize, Placed)>, ReadError> {
+        window: &mut ReadWindow,
+    ) -> Result<Option<(usize, LocatedBatch)>, ReadError> {
         let first = self.segment_of(from);
         for (index, segment) in self.segments.iter_mut().enumerate().skip(first) {
             // A compacted segment may end before the next one begins.
-            if let Some(placed) = segment.locate(&self.home, from, window)? {
-                return Ok(Some((index, placed)));
+            if let Some(located) = segment.locate(&self.location, from, window)? {
+                return Ok(Some((index, located)));
             }
         }
         Ok(None)
@@ -340,7 +350,7 @@ impl<S: Storage> PartitionLog<S> {
 }
 
 /// Returns the range as a file range if the storage supports that, or else reads it into memory.
-fn lent_range<F: StorageFile>(range: &Range<F>) -> Result<Part, ReadError> {
+fn range_to_part<F: StorageFile>(range: &SegmentRange<F>) -> Result<Part, ReadError> {
     match StorageFile::lend(&range.file) {
         Some(file) => Ok(Part::File(FileRange { file, position: range.position, len: range.len })),
         None => read_range(&*range.file, range.position, range.len).map(Part::Bytes),

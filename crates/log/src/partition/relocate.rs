@@ -14,14 +14,14 @@ use bytes::Bytes;
 use ottla_record::BatchError;
 use ottla_types::{Offset, TopicPartition, Uuid, WallTime};
 
-use super::read::Range;
+use super::read::SegmentRange;
 use super::{PartitionLog, deleted_dir_name, hex};
 use crate::error::{AppendError, LogError, ReadError};
 use crate::format::{DELETE_DIR_SUFFIX, FUTURE_DIR_SUFFIX};
 use crate::segment::Segment;
-use crate::storage::{Shortage, Storage, if_exists, sync_names, unless_shortage};
+use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries, unless_shortage};
 use crate::walk::read_range;
-use crate::window::Window;
+use crate::window::ReadWindow;
 
 /// Why a move failed, and on which side.
 #[derive(Debug, thiserror::Error)]
@@ -43,13 +43,13 @@ pub struct Relocation<S: Storage> {
     truncations: u64,
     /// An error in records that were read without the log's lock, and the truncation count when they were selected. It
     /// is reported only if no truncation has happened since.
-    doubt: Option<Box<(u64, BatchError)>>,
+    deferred_error: Option<Box<(u64, BatchError)>>,
 }
 
 /// Records to copy, selected under the log's lock and read without it.
 #[derive(Debug)]
 pub struct CopyJob<S: Storage> {
-    range: Option<Range<S::File>>,
+    range: Option<SegmentRange<S::File>>,
     truncations: u64,
     start: Offset,
     reaches_end: bool,
@@ -95,18 +95,18 @@ impl<S: Storage> Relocation<S> {
         unique: Uuid,
         now: WallTime,
     ) -> Result<Self, RelocateError> {
-        source.refuse_if_failed().map_err(RelocateError::Source)?;
-        if source.new {
+        source.reject_if_failed().map_err(RelocateError::Source)?;
+        if source.is_new_dir {
             // A future log without a current log is treated as complete, so the current log must be durable first.
             source.flush().map_err(RelocateError::Source)?;
         }
-        let start = source.first_batch().map_err(from_source)?;
+        let start = source.first_batch_offset().map_err(source_read_error)?;
         let dir = parent.join(future_dir_name(&source.partition, unique));
         let (partition, id) = (source.partition.clone(), source.topic_id);
         let config = Arc::clone(&source.config);
         let future = PartitionLog::create_in(storage, dir, partition, id, start, config, now);
         let future = future.map_err(|error| RelocateError::Target(error.into_io().into()))?;
-        Ok(Self { future: Box::new(future), truncations: source.truncations, doubt: None })
+        Ok(Self { future: Box::new(future), truncations: source.truncations, deferred_error: None })
     }
 
     /// Resumes a move after a restart. The future log is truncated to the point where it diverges from the current log
@@ -121,19 +121,23 @@ impl<S: Storage> Relocation<S> {
     ) -> Result<Self, RelocateError> {
         // The current log may have been truncated in any way; the first `plan` checks the rest.
         let truncations = source.truncations.wrapping_sub(1);
-        let mut relocation = Self { future: Box::new(future), truncations, doubt: None };
-        relocation.cut_back(source)?;
+        let mut relocation = Self { future: Box::new(future), truncations, deferred_error: None };
+        relocation.truncate_to_divergence(source)?;
         Ok(relocation)
     }
 
-    fn cut_back(&mut self, source: &PartitionLog<S>) -> Result<(), RelocateError> {
+    fn truncate_to_divergence(&mut self, source: &PartitionLog<S>) -> Result<(), RelocateError> {
         let future = &mut *self.future;
         while let Some(latest) = future.latest_epoch() {
             // If the current log lacks that epoch, the logs agree at most up to the end of an earlier one (KIP-279).
-            let known = source.end_offset_for_epoch(latest).and_then(|known| {
-                Some(known.end_offset.min(future.end_offset_for_epoch(known.epoch)?.end_offset))
+            let source_end = source.end_offset_for_epoch(latest).and_then(|source_end| {
+                Some(
+                    source_end
+                        .end_offset
+                        .min(future.end_offset_for_epoch(source_end.epoch)?.end_offset),
+                )
             });
-            let common = known.unwrap_or(Offset::ZERO).min(source.end).max(future.log_start);
+            let common = source_end.unwrap_or(Offset::ZERO).min(source.end).max(future.log_start);
             if future.end <= common {
                 break;
             }
@@ -154,11 +158,11 @@ impl<S: Storage> Relocation<S> {
         if self.truncations == source.truncations {
             return Ok(());
         }
-        self.cut_back(source)?;
+        self.truncate_to_divergence(source)?;
         // The current log may have been fully truncated to before the first copied record, or may have no records with
         // an epoch.
         if source.log_start < self.future.log_start || source.end < self.future.end {
-            let start = source.first_batch().map_err(from_source)?;
+            let start = source.first_batch_offset().map_err(source_read_error)?;
             self.future.truncate_fully(start, now).map_err(RelocateError::Target)?;
         }
         self.truncations = source.truncations;
@@ -186,28 +190,29 @@ impl<S: Storage> Relocation<S> {
         max_bytes: usize,
         now: WallTime,
     ) -> Result<CopyJob<S>, RelocateError> {
-        source.refuse_if_failed().map_err(RelocateError::Source)?;
+        source.reject_if_failed().map_err(RelocateError::Source)?;
         self.future.set_config(Arc::clone(&source.config));
         self.follow_truncations(source, now)?;
-        if let Some((truncations, error)) = self.doubt.take().map(|doubt| *doubt)
+        if let Some((truncations, error)) =
+            self.deferred_error.take().map(|deferred_error| *deferred_error)
             && truncations == source.truncations
         {
-            return Err(RelocateError::Source(source.damaged_at(self.future.end, error)));
+            return Err(RelocateError::Source(source.corruption_error_at(self.future.end, error)));
         }
         if self.future.end < source.log_start {
-            let start = source.first_batch().map_err(from_source)?;
+            let start = source.first_batch_offset().map_err(source_read_error)?;
             if self.future.end < start {
                 self.future.truncate_fully(start, now).map_err(RelocateError::Target)?;
             }
         }
-        let range = source.plan(
+        let range = source.find_range(
             self.future.end.max(source.log_start),
             max_bytes,
             source.end,
             true,
-            &mut Window::default(),
+            &mut ReadWindow::default(),
         );
-        let range = range.map_err(from_source)?;
+        let range = range.map_err(source_read_error)?;
         let reaches_end = range.as_ref().is_none_or(|range| source.end <= range.next_offset);
         let (truncations, start) = (source.truncations, source.log_start);
         Ok(CopyJob { range, truncations, start, reaches_end })
@@ -225,21 +230,21 @@ impl<S: Storage> Relocation<S> {
         now: WallTime,
     ) -> Result<(), RelocateError> {
         match self.future.append_given(records, now) {
-            Ok(_) => self.follow_start(job.start),
+            Ok(_) => self.advance_log_start(job.start),
             Err(AppendError::Batch(error)) => {
-                self.doubt = Some(Box::new((job.truncations, error)));
+                self.deferred_error = Some(Box::new((job.truncations, error)));
                 Ok(())
             }
             Err(AppendError::UnexpectedOffset { first, .. }) => {
                 let error = BatchError::BaseOffset(first.to_wire());
-                self.doubt = Some(Box::new((job.truncations, error)));
+                self.deferred_error = Some(Box::new((job.truncations, error)));
                 Ok(())
             }
-            Err(error) => Err(RelocateError::Target(append_failed(error))),
+            Err(error) => Err(RelocateError::Target(to_log_error(error))),
         }
     }
 
-    fn follow_start(&mut self, start: Offset) -> Result<(), RelocateError> {
+    fn advance_log_start(&mut self, start: Offset) -> Result<(), RelocateError> {
         let end = self.future.end;
         let moved = self.future.delete_records(start.min(end), end);
         moved.map(drop).map_err(RelocateError::Target)
@@ -271,13 +276,13 @@ impl<S: Storage> Relocation<S> {
         unique: Uuid,
         now: WallTime,
     ) -> Result<PathBuf, (Self, RelocateError)> {
-        match self.exchange(source, unique, now) {
+        match self.catch_up_and_switch(source, unique, now) {
             Ok(path) => Ok(path),
             Err(error) => Err((self, error)),
         }
     }
 
-    fn exchange(
+    fn catch_up_and_switch(
         &mut self,
         source: &mut PartitionLog<S>,
         unique: Uuid,
@@ -288,15 +293,15 @@ impl<S: Storage> Relocation<S> {
             // Planning alone makes progress if all remaining records have been deleted.
             let before = self.future.end;
             let job = self.plan(source, COPY_MAX, now)?;
-            let records = job.read().map_err(from_source)?;
+            let records = job.read().map_err(source_read_error)?;
             self.append(&job, records, now)?;
             // The next `plan` reports corrupt records.
             assert!(
-                before < self.future.end || self.doubt.is_some(),
+                before < self.future.end || self.deferred_error.is_some(),
                 "each copy must make progress"
             );
         }
-        self.follow_start(source.log_start)?;
+        self.advance_log_start(source.log_start)?;
         assert!(self.future.end == source.end, "the future log must have caught up");
         // Copy what cannot be derived from the batches: expired producers, and epochs without
         // records.
@@ -314,39 +319,42 @@ impl<S: Storage> Relocation<S> {
         source: &mut PartitionLog<S>,
         unique: Uuid,
     ) -> Result<PathBuf, RelocateError> {
-        let of_target = |error| RelocateError::Target(LogError::Disk(error));
-        let (current, future) = (source.home.dir.clone(), self.future.home.dir.clone());
+        let target_disk_error = |error| RelocateError::Target(LogError::Disk(error));
+        let (current, future) = (source.location.dir.clone(), self.future.location.dir.clone());
         let target = future.with_file_name(source.partition.to_string());
-        if if_exists(self.future.home.storage.list(&target)).map_err(of_target)?.is_some() {
-            return Err(of_target(io::ErrorKind::AlreadyExists.into()));
+        if if_exists(self.future.location.storage.list(&target))
+            .map_err(target_disk_error)?
+            .is_some()
+        {
+            return Err(target_disk_error(io::ErrorKind::AlreadyExists.into()));
         }
-        source.vacate().map_err(disk_of_source)?;
+        source.vacate().map_err(source_disk_error)?;
         let deleted = current.with_file_name(deleted_dir_name(&source.partition, unique));
         // The old directory's rename must be durable first, so that there are never two current logs.
-        source.rename_dir(deleted.clone()).and_then(|()| source.sync_own_name()).map_err(
+        source.rename_dir(deleted.clone()).and_then(|()| source.sync_parent_dir()).map_err(
             |error| {
                 source.restore_name(&current);
-                disk_of_source(error)
+                source_disk_error(error)
             },
         )?;
         let renamed = self.future.rename_dir(target);
-        match renamed.and_then(|()| self.future.sync_own_name()) {
+        match renamed.and_then(|()| self.future.sync_parent_dir()) {
             Ok(()) => {}
             // The next startup would complete the move too, and the next flush syncs the rename.
-            Err(error) if self.future.home.dir != future && Shortage::of(&error).is_some() => {}
+            Err(error) if self.future.location.dir != future && Shortage::of(&error).is_some() => {}
             Err(error) => {
                 self.future.restore_name(&future);
-                match self.future.home.dir == future {
+                match self.future.location.dir == future {
                     true => source.restore_name(&current),
                     // The partition has no usable directory until the next startup.
-                    false => source.condition.fail(),
+                    false => source.health.fail(),
                 }
-                return Err(of_target(error));
+                return Err(target_disk_error(error));
             }
         }
         std::mem::swap(&mut *self.future, source);
         // The old directory was renamed, and must not be written to any more.
-        self.future.condition.fail();
+        self.future.health.fail();
         Ok(deleted)
     }
 }
@@ -358,31 +366,31 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The disk failed.
     pub fn promote(&mut self) -> io::Result<()> {
-        let target = self.home.dir.with_file_name(self.partition.to_string());
+        let target = self.location.dir.with_file_name(self.partition.to_string());
         self.rename_dir(target)?;
         // After a resource shortage, the next flush syncs the rename.
-        unless_shortage(self.sync_own_name()).map(drop)
+        unless_shortage(self.sync_parent_dir()).map(drop)
     }
 
     /// Renames the directory. No further record becomes durable until the rename is.
     fn rename_dir(&mut self, to: PathBuf) -> io::Result<()> {
-        self.home.storage.rename(&self.home.dir, &to)?;
-        (self.home.dir, self.new) = (to, true);
+        self.location.storage.rename(&self.location.dir, &to)?;
+        (self.location.dir, self.is_new_dir) = (to, true);
         Ok(())
     }
 
-    fn sync_own_name(&mut self) -> io::Result<()> {
-        let parent = self.home.dir.parent().unwrap_or_else(|| Path::new("."));
-        let synced = sync_names(&*self.home.storage, parent);
-        synced.inspect_err(|error| self.condition.fail_unless_shortage(error))
+    fn sync_parent_dir(&mut self) -> io::Result<()> {
+        let parent = self.location.dir.parent().unwrap_or_else(|| Path::new("."));
+        let synced = sync_dir_entries(&*self.location.storage, parent);
+        synced.inspect_err(|error| self.health.fail_unless_shortage(error))
     }
 
     /// Undoes [`PartitionLog::rename_dir`]; the log fails if that is not possible.
     fn restore_name(&mut self, name: &Path) {
-        if self.home.dir != name {
+        if self.location.dir != name {
             let renamed = self.rename_dir(name.to_owned());
-            if renamed.and_then(|()| unless_shortage(self.sync_own_name())).is_err() {
-                self.condition.fail();
+            if renamed.and_then(|()| unless_shortage(self.sync_parent_dir())).is_err() {
+                self.health.fail();
             }
         }
     }
@@ -393,25 +401,25 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The disk failed, or there is a [`Shortage`].
     pub fn secure_name(&mut self) -> io::Result<()> {
-        if self.home.dir.to_string_lossy().ends_with(DELETE_DIR_SUFFIX) {
-            self.rename_dir(self.home.dir.with_file_name(self.partition.to_string()))?;
+        if self.location.dir.to_string_lossy().ends_with(DELETE_DIR_SUFFIX) {
+            self.rename_dir(self.location.dir.with_file_name(self.partition.to_string()))?;
         }
-        if self.new { self.sync_own_name() } else { Ok(()) }
+        if self.is_new_dir { self.sync_parent_dir() } else { Ok(()) }
     }
 
-    fn damaged_at(&mut self, offset: Offset, source: BatchError) -> LogError {
-        let placed = self.locate(offset, &mut Window::default()).ok().flatten();
-        let position = placed.map_or(0, |(_, placed)| placed.position);
-        let index = placed.map_or_else(|| self.segment_of(offset), |(index, _)| index);
+    fn corruption_error_at(&mut self, offset: Offset, source: BatchError) -> LogError {
+        let located = self.locate(offset, &mut ReadWindow::default()).ok().flatten();
+        let position = located.map_or(0, |(_, located)| located.position);
+        let index = located.map_or_else(|| self.segment_of(offset), |(index, _)| index);
         let segment = self.segments.get(index).map_or(offset, Segment::base);
         LogError::Read(ReadError::Corrupt { segment, position, source })
     }
 
     // The log start offset may be in the middle of a batch, which is copied in full.
-    fn first_batch(&mut self) -> Result<Offset, ReadError> {
+    fn first_batch_offset(&mut self) -> Result<Offset, ReadError> {
         let start = self.log_start;
-        let first = self.locate(start, &mut Window::default())?;
-        Ok(first.map_or(start, |(_, placed)| placed.header.base_offset.min(start)))
+        let first = self.locate(start, &mut ReadWindow::default())?;
+        Ok(first.map_or(start, |(_, located)| located.header.base_offset.min(start)))
     }
 }
 
@@ -420,15 +428,15 @@ pub fn future_dir_name(partition: &TopicPartition, unique: Uuid) -> String {
     format!("{partition}.{}{FUTURE_DIR_SUFFIX}", hex(unique))
 }
 
-fn from_source(error: ReadError) -> RelocateError {
+fn source_read_error(error: ReadError) -> RelocateError {
     RelocateError::Source(error.into())
 }
 
-fn disk_of_source(error: io::Error) -> RelocateError {
+fn source_disk_error(error: io::Error) -> RelocateError {
     RelocateError::Source(LogError::Disk(error))
 }
 
-fn append_failed(error: AppendError) -> LogError {
+fn to_log_error(error: AppendError) -> LogError {
     match error {
         AppendError::Failed => LogError::Failed,
         AppendError::Disk { source, .. } | AppendError::NoSpace { source, .. } => {

@@ -16,7 +16,7 @@ use crate::format::{
 };
 use crate::recovery::remove_segment;
 use crate::segment::Segment;
-use crate::storage::{Shortage, Storage, if_exists, sync_file, sync_names, unless_shortage};
+use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries, sync_file, unless_shortage};
 
 /// Why a segment has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl<S: Storage> PartitionLog<S> {
         &mut self,
         now: WallTime,
         high_watermark: Offset,
-        most: usize,
+        limit: usize,
     ) -> Result<Vec<Expired>, LogError> {
         let mut expired = Vec::new();
         let config = Arc::clone(&self.config);
@@ -104,16 +104,16 @@ impl<S: Storage> PartitionLog<S> {
         let interval = config.index_interval_bytes;
         let size_max = config.retention_bytes.filter(|_| config.delete);
         let mut excess = size_max.map_or(0, |size_max| self.size().saturating_sub(size_max));
-        for index in 0..self.segments.len().min(most) {
+        for index in 0..self.segments.len().min(limit) {
             let next_base = self.segments.get(index + 1).map(Segment::base);
             let upper = next_base.unwrap_or(self.end);
-            let (segment, home) = (&mut self.segments[index], &self.home);
+            let (segment, location) = (&mut self.segments[index], &self.location);
             // An empty active segment does not expire.
             if upper > high_watermark || (next_base.is_none() && segment.size() == 0) {
                 break;
             }
             let too_old = match oldest {
-                Some(oldest) => segment.age_mark(home, oldest, interval)? < oldest,
+                Some(oldest) => segment.largest_timestamp(location, oldest, interval)? < oldest,
                 None => false,
             };
             let reason = if next_base.is_some_and(|next| next <= self.log_start) {
@@ -143,7 +143,7 @@ impl<S: Storage> PartitionLog<S> {
         now: WallTime,
         high_watermark: Offset,
     ) -> Result<Option<Expiry>, LogError> {
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         if self.is_compacting() {
             return Ok(None);
         }
@@ -160,7 +160,7 @@ impl<S: Storage> PartitionLog<S> {
         }
         let start = self.segments.get(segments.len()).map_or(self.end, Segment::base);
         self.set_log_start(self.log_start.max(start));
-        self.check();
+        self.check_invariants();
         Ok(Some(Expiry { segments, start }))
     }
 
@@ -170,29 +170,30 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The disk failed: the log rejects all later changes.
     pub fn delete_expired(&mut self, expiry: Expiry) -> Result<Option<DeletedFiles<S>>, LogError> {
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         // The log may have been truncated since, and may now start earlier.
         let start = self.log_start.min(expiry.start);
         let count = self.segments.iter().skip(1).take_while(|next| next.base() <= start).count();
         if count == 0 || self.is_compacting() {
             return Ok(None);
         }
-        let gone: Vec<_> = self.segments.drain(..count).map(|segment| segment.base()).collect();
+        let removed_bases: Vec<_> =
+            self.segments.drain(..count).map(|segment| segment.base()).collect();
         let mut paths = Vec::new();
-        for base in &gone {
-            match self.rename_away(*base, true) {
+        for base in &removed_bases {
+            match self.mark_deleted(*base, true) {
                 Ok(renamed) => paths.extend(renamed),
                 Err(error) => {
-                    self.condition.fail();
+                    self.health.fail();
                     return Err(LogError::Disk(error));
                 }
             }
         }
-        self.names_unsynced = true;
-        self.check();
+        self.dir_unsynced = true;
+        self.check_invariants();
         let mut segments = expiry.segments;
-        segments.retain(|segment| gone.contains(&segment.base_offset));
-        Ok(Some(DeletedFiles::new(Arc::clone(&self.home.storage), paths, segments)))
+        segments.retain(|segment| removed_bases.contains(&segment.base_offset));
+        Ok(Some(DeletedFiles::new(Arc::clone(&self.location.storage), paths, segments)))
     }
 
     /// Immediately deletes up to `limit` expired segments, and returns them. Meant for a full disk: it needs neither
@@ -204,14 +205,14 @@ impl<S: Storage> PartitionLog<S> {
         &mut self,
         now: WallTime,
         high_watermark: Offset,
-        most: usize,
+        limit: usize,
     ) -> Result<Vec<Expired>, LogError> {
-        self.refuse_if_failed()?;
-        let mut expired = self.first_expired(now, high_watermark, most)?;
+        self.reject_if_failed()?;
+        let mut expired = self.first_expired(now, high_watermark, limit)?;
         // As in Kafka, DeleteRecords keeps the active segment until it rolls, which never happens on a full disk.
         let (base_offset, bytes) = (self.active_segment_base(), self.active().size());
-        let is_next = expired.len() < most && expired.len() + 1 == self.segments.len();
-        if is_next && self.log_start == self.end && 0 < bytes {
+        let active_is_next = expired.len() < limit && expired.len() + 1 == self.segments.len();
+        if active_is_next && self.log_start == self.end && 0 < bytes {
             expired.push(Expired { base_offset, bytes, reason: ExpiryReason::BeforeStart });
         }
         if !expired.is_empty() {
@@ -219,25 +220,25 @@ impl<S: Storage> PartitionLog<S> {
         }
         for _ in &expired {
             let purged = self.purge_first(now);
-            purged.inspect_err(|error| self.condition.fail_unless_shortage(error))?;
+            purged.inspect_err(|error| self.health.fail_unless_shortage(error))?;
         }
-        self.check();
+        self.check_invariants();
         Ok(expired)
     }
 
     fn purge_first(&mut self, now: WallTime) -> io::Result<()> {
         let was_active = self.segments.len() == 1;
         if was_active {
-            self.replace_unsealed(now)?;
+            self.roll_without_sealing(now)?;
         } else {
             // An earlier deletion, or the next segment's directory entry, may not be durable yet.
-            sync_names(&*self.home.storage, &self.home.dir)?;
+            sync_dir_entries(&*self.location.storage, &self.location.dir)?;
         }
         let base = self.segments.remove(0).base();
         self.set_log_start(self.log_start.max(self.segments[0].base()));
-        self.names_unsynced = true;
+        self.dir_unsynced = true;
         self.cursors.clear();
-        remove_segment(&self.home, base).map_err(io::Error::other)?;
+        remove_segment(&self.location, base).map_err(io::Error::other)?;
         self.remove_snapshots(|at| at == base)?;
         if was_active {
             // Without the snapshot a restart forgets producers whose records are all deleted.
@@ -248,21 +249,21 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Rolls a new segment without writing the indexes of the active one, which is about to be deleted. After a crash
     /// before the deletion, recovery rebuilds them, because that segment holds the last records.
-    pub(super) fn replace_unsealed(&mut self, now: WallTime) -> io::Result<()> {
-        let Self { segments, home, .. } = self;
+    pub(super) fn roll_without_sealing(&mut self, now: WallTime) -> io::Result<()> {
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        active.give_back(home)?;
-        sync_file(&*active.file(home)?)?;
+        active.trim(location)?;
+        sync_file(&*active.file(location)?)?;
         self.add_segment(self.end, now)?;
-        sync_names(&*self.home.storage, &self.home.dir).or_else(|error| {
+        sync_dir_entries(&*self.location.storage, &self.location.dir).or_else(|error| {
             self.segments.pop();
-            remove_segment(&self.home, self.end).map_err(io::Error::other).and(Err(error))
+            remove_segment(&self.location, self.end).map_err(io::Error::other).and(Err(error))
         })
     }
 
     /// Adds the `.deleted` suffix to a segment's files, and optionally to the snapshot at its base offset; returns the
     /// new paths.
-    pub(super) fn rename_away(
+    pub(super) fn mark_deleted(
         &mut self,
         base: Offset,
         with_snapshot: bool,
@@ -277,8 +278,8 @@ impl<S: Storage> PartitionLog<S> {
         let files = [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX];
         for suffix in files.into_iter().chain(snapshot.map(|_| SNAPSHOT_SUFFIX)) {
             let name = file_name(base, suffix);
-            let target = self.home.dir.join(format!("{name}{DELETED_SUFFIX}"));
-            let (storage, path) = (&self.home.storage, self.home.dir.join(name));
+            let target = self.location.dir.join(format!("{name}{DELETED_SUFFIX}"));
+            let (storage, path) = (&self.location.storage, self.location.dir.join(name));
             match if_exists(storage.rename(&path, &target)) {
                 // The longer name may need a new directory block. Deleting is safe, as reads in progress have the file
                 // open.
@@ -299,7 +300,7 @@ impl<S: Storage> PartitionLog<S> {
         before: Offset,
         high_watermark: Offset,
     ) -> Result<Offset, LogError> {
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         if before > high_watermark.min(self.end) {
             let (start, limit) = (self.log_start, high_watermark);
             return Err(LogError::OutOfRange { offset: before, start, limit });
@@ -307,7 +308,7 @@ impl<S: Storage> PartitionLog<S> {
         if before > self.log_start {
             self.set_log_start(before);
         }
-        self.check();
+        self.check_invariants();
         Ok(self.log_start)
     }
 

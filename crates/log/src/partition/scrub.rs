@@ -18,7 +18,7 @@ use crate::format::{INDEX_SUFFIX, TIME_INDEX_SUFFIX, offset_in_name};
 use crate::recovery::{SegmentCheck, read_epochs};
 use crate::segment::Segment;
 use crate::storage::Storage;
-use crate::verify::{Remedy, Segments, Verified, verify_segments};
+use crate::verify::{Remedy, SegmentList, Verified, verify_segments};
 
 /// A job that verifies a log's closed and synced segments.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub struct ScrubJob<S: Storage> {
     /// Base offsets and lengths.
     segments: Vec<(Offset, u64)>,
     /// Base offset of the next segment.
-    followed_by: Offset,
+    next_base: Offset,
     epochs: LeaderEpochs,
     /// Base offsets of all segments.
     bases: Vec<Offset>,
@@ -42,11 +42,11 @@ impl<S: Storage> ScrubJob<S> {
     /// # Errors
     /// The disk failed.
     pub fn run(&self, pace: Pace<'_>) -> io::Result<Verified> {
-        let mut seen = Verified::default();
-        let (followed_by, epochs) = (Some(self.followed_by), Some(&self.epochs));
-        let all = Segments { files: &self.segments, followed_by, epochs };
-        verify_segments(&*self.storage, &self.dir, &all, &mut seen, pace)?;
-        Ok(seen)
+        let mut verified = Verified::default();
+        let (next_base, epochs) = (Some(self.next_base), Some(&self.epochs));
+        let all = SegmentList { files: &self.segments, next_base, epochs };
+        verify_segments(&*self.storage, &self.dir, &all, &mut verified, pace)?;
+        Ok(verified)
     }
 }
 
@@ -55,17 +55,17 @@ impl<S: Storage> PartitionLog<S> {
     /// failed.
     pub fn prepare_scrub(&self) -> Option<ScrubJob<S>> {
         let segments: Vec<_> = self.scrubbable().into_iter().collect();
-        if !self.condition.is_open() || segments.is_empty() {
+        if !self.health.is_open() || segments.is_empty() {
             return None;
         }
-        let (storage, dir) = (Arc::clone(&self.home.storage), self.home.dir.clone());
-        let followed_by = self.active_segment_base();
+        let (storage, dir) = (Arc::clone(&self.location.storage), self.location.dir.clone());
+        let next_base = self.active_segment_base();
         let (epochs, truncations) = (self.epochs.clone(), self.truncations);
         Some(ScrubJob {
             storage,
             dir,
             segments,
-            followed_by,
+            next_base,
             epochs,
             bases: self.bases(),
             truncations,
@@ -73,28 +73,28 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// Returns those of a job's findings that are still valid.
-    pub fn complete_scrub(&self, job: ScrubJob<S>, mut seen: Verified) -> Verified {
-        let (now, bases) = (self.scrubbable(), self.bases());
+    pub fn complete_scrub(&self, job: ScrubJob<S>, mut verified: Verified) -> Verified {
+        let (current, bases) = (self.scrubbable(), self.bases());
         let next =
             |bases: &[Offset], base| bases.get(bases.partition_point(|it| *it <= base)).copied();
-        let as_it_was = |base: Offset| {
-            let then = job.segments.binary_search_by_key(&base, |(base, _)| *base).ok();
-            then.and_then(|at| job.segments.get(at)).map(|(_, len)| len) == now.get(&base)
+        let is_unchanged = |base: Offset| {
+            let index_in_job = job.segments.binary_search_by_key(&base, |(base, _)| *base).ok();
+            index_in_job.and_then(|at| job.segments.get(at)).map(|(_, len)| len) == current.get(&base)
                 // Compaction may have merged several segments into one of the same length.
                 && next(&job.bases, base) == next(&bases, base)
                 && job.truncations == self.truncations
         };
-        let named = |name: &str| {
+        let base_in_name = |name: &str| {
             let suffix = name.find('.').and_then(|at| name.get(at..))?;
             offset_in_name(name, suffix)
         };
-        seen.findings.retain(|finding| {
+        verified.findings.retain(|finding| {
             let name = finding.path.file_name().unwrap_or_default().to_string_lossy();
             // Keep findings for files without an offset in their name; the leader epochs were compared with those in
             // memory.
-            named(&name).is_none_or(as_it_was)
+            base_in_name(&name).is_none_or(is_unchanged)
         });
-        seen
+        verified
     }
 
     /// Rebuilds the leader epoch cache from the headers of all batches, for when it is wrong. An epoch without batches
@@ -103,8 +103,8 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The disk failed, or a header is corrupt.
     pub fn recount_epochs(&mut self) -> Result<(), LogError> {
-        self.refuse_if_failed()?;
-        self.epochs = read_epochs(&self.home, &mut self.segments)?;
+        self.reject_if_failed()?;
+        self.epochs = read_epochs(&self.location, &mut self.segments)?;
         self.epochs.truncate_from_start(self.log_start);
         self.epochs.set_changed(true);
         Ok(())
@@ -115,34 +115,35 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn mend_indexes(&mut self, seen: &Verified) -> Result<usize, LogError> {
-        self.refuse_if_failed()?;
-        let lost = seen.lost_from();
-        let wrong = seen.findings.iter().filter(|one| one.problem.remedy() == Remedy::Rebuild);
-        let bases: BTreeSet<Offset> = wrong
-            .filter_map(|one| {
-                let name = one.path.file_name()?.to_string_lossy();
-                let of = |suffix| offset_in_name(&name, suffix);
-                of(INDEX_SUFFIX).or_else(|| of(TIME_INDEX_SUFFIX))
+    pub fn mend_indexes(&mut self, verified: &Verified) -> Result<usize, LogError> {
+        self.reject_if_failed()?;
+        let lost = verified.lost_from();
+        let rebuildable =
+            verified.findings.iter().filter(|finding| finding.problem.remedy() == Remedy::Rebuild);
+        let bases: BTreeSet<Offset> = rebuildable
+            .filter_map(|finding| {
+                let name = finding.path.file_name()?.to_string_lossy();
+                let offset_with = |suffix| offset_in_name(&name, suffix);
+                offset_with(INDEX_SUFFIX).or_else(|| offset_with(TIME_INDEX_SUFFIX))
             })
             // The index of a corrupt segment cannot be rebuilt from it.
             .filter(|base| lost.is_none_or(|lost| *base < lost))
             .collect();
-        let mut mended = 0;
+        let mut rebuilt = 0;
         for base in bases {
             let Ok(at) = self.segments.binary_search_by_key(&base, Segment::base) else { continue };
             let interval = self.config.index_interval_bytes;
-            let check = SegmentCheck::new(&self.home, self.segments.remove(at), interval);
+            let check = SegmentCheck::new(&self.location, self.segments.remove(at), interval);
             let (mut segment, checked) = check.finish();
             let sealed = checked.map_err(OpenError::into_io).and_then(|_| {
-                segment.seal(&self.home)?;
-                segment.release(&self.home)
+                segment.seal(&self.location)?;
+                segment.release(&self.location)
             });
             self.segments.insert(at, segment);
-            sealed.inspect_err(|_| self.condition.fail())?;
-            mended += 1;
+            sealed.inspect_err(|_| self.health.fail())?;
+            rebuilt += 1;
         }
-        Ok(mended)
+        Ok(rebuilt)
     }
 
     fn bases(&self) -> Vec<Offset> {

@@ -5,8 +5,8 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp};
 use super::PartitionLog;
 use crate::error::ReadError;
 use crate::storage::Storage;
-use crate::walk::{Placed, read_batch, with_true_time};
-use crate::window::Window;
+use crate::walk::{LocatedBatch, read_batch, with_true_time};
+use crate::window::ReadWindow;
 
 /// A record found by its timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,8 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let (start, interval) = (self.log_start, self.config.index_interval_bytes);
         for index in self.segment_of(start)..self.segments.len() {
-            let newest = self.segments[index].newest_to_search(&self.home, target, interval)?;
+            let newest =
+                self.segments[index].max_timestamp_for_search(&self.location, target, interval)?;
             if newest.is_none_or(|newest| newest.timestamp < target) {
                 continue;
             }
@@ -50,10 +51,10 @@ impl<S: Storage> PartitionLog<S> {
         if offset < self.log_start || self.end <= offset {
             return Ok(None);
         }
-        let found = self.locate_start(offset, &mut Window::default())?;
+        let found = self.locate_start(offset, &mut ReadWindow::default())?;
         let Some((index, batch)) = found else { return Ok(None) };
-        let (segment, home) = (&mut self.segments[index], &self.home);
-        let header = with_true_time(&*segment.file(home)?, segment.base(), &batch)?;
+        let (segment, location) = (&mut self.segments[index], &self.location);
+        let header = with_true_time(&*segment.file(location)?, segment.base(), &batch)?;
         Ok(Some(header.max_timestamp))
     }
 
@@ -63,15 +64,19 @@ impl<S: Storage> PartitionLog<S> {
     /// See [`PartitionLog::offset_for_timestamp`].
     pub fn max_timestamp_offset(&mut self) -> Result<Option<TimestampedOffset>, ReadError> {
         let interval = self.config.index_interval_bytes;
-        let mut known = Timestamp::NONE;
+        let mut indexed_max = Timestamp::NONE;
         for segment in &mut self.segments {
-            known = known.max(segment.max_timestamp(&self.home)?.unwrap_or_default().timestamp);
+            indexed_max = indexed_max
+                .max(segment.max_timestamp(&self.location)?.unwrap_or_default().timestamp);
         }
-        let later = Timestamp(known.0.saturating_add(1));
+        let later = Timestamp(indexed_max.0.saturating_add(1));
         let mut best: Option<(usize, Timestamp)> = None;
         for (index, segment) in self.segments.iter_mut().enumerate() {
             // As in Kafka, the first record is returned if none has a timestamp.
-            let newest = segment.newest(&self.home, later, interval)?.unwrap_or_default().timestamp;
+            let newest = segment
+                .verified_max_timestamp(&self.location, later, interval)?
+                .unwrap_or_default()
+                .timestamp;
             if segment.size() > 0 && best.is_none_or(|(_, best)| best < newest) {
                 best = Some((index, newest));
             }
@@ -92,14 +97,16 @@ impl<S: Storage> PartitionLog<S> {
         // A batch may begin before the log start offset, and its header may have a wrong maximum timestamp, so the
         // first batch whose header qualifies may contain no matching record.
         let mut from = start.max(self.segments[index].base());
-        while let Some(placed) = self.segments[index].locate_timestamp(&self.home, target, from)? {
-            let found = self.first_record(index, &placed, |timestamp, offset| {
+        while let Some(located) =
+            self.segments[index].locate_timestamp(&self.location, target, from)?
+        {
+            let found = self.first_record(index, &located, |timestamp, offset| {
                 timestamp >= target && offset >= start
             })?;
             if found.is_some() {
                 return Ok(found);
             }
-            from = placed.header.next_offset();
+            from = located.header.next_offset();
         }
         Ok(None)
     }
@@ -107,21 +114,21 @@ impl<S: Storage> PartitionLog<S> {
     fn first_record(
         &mut self,
         index: usize,
-        placed: &Placed,
-        wanted: impl Fn(Timestamp, Offset) -> bool,
+        located: &LocatedBatch,
+        matches: impl Fn(Timestamp, Offset) -> bool,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let limits = self.config.decompress_limits;
-        let (segment, home) = (&mut self.segments[index], &self.home);
-        let (base, position) = (segment.base(), placed.position);
+        let (segment, location) = (&mut self.segments[index], &self.location);
+        let (base, position) = (segment.base(), located.position);
         let corrupt = |source| ReadError::Corrupt { segment: base, position, source };
-        let batch = read_batch(&*segment.file(home)?, base, placed)?;
+        let batch = read_batch(&*segment.file(location)?, base, located)?;
         for record in batch.records(&limits).map_err(corrupt)? {
             let record = record.map_err(corrupt)?;
-            if wanted(record.timestamp, record.offset) {
+            if matches(record.timestamp, record.offset) {
                 return Ok(Some(TimestampedOffset {
                     timestamp: record.timestamp,
                     offset: record.offset,
-                    leader_epoch: placed.header.leader_epoch,
+                    leader_epoch: located.header.leader_epoch,
                 }));
             }
         }

@@ -8,11 +8,11 @@ use ottla_types::{Offset, WallTime};
 use super::PartitionLog;
 use crate::error::LogError;
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
-use crate::producer::Producers;
-use crate::recovery::{Replay, rebuild_producers, remove_segment};
+use crate::producer::ProducerStateManager;
+use crate::recovery::{ProducerRebuild, rebuild_producers, remove_segment};
 use crate::segment::Segment;
-use crate::storage::{Storage, if_exists, sync_file, sync_names};
-use crate::window::Window;
+use crate::storage::{Storage, if_exists, sync_dir_entries, sync_file};
+use crate::window::ReadWindow;
 
 impl<S: Storage> PartitionLog<S> {
     /// Truncates the log to `offset`, or to the start of the batch that contains it, and returns the new log end
@@ -26,10 +26,10 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
     /// all later changes and must be recovered.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<Offset, LogError> {
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         if offset < self.log_start {
-            let written = self.active().modified();
-            return self.truncate_fully(offset, written).map(|()| self.end);
+            let modified = self.active().modified();
+            return self.truncate_fully(offset, modified).map(|()| self.end);
         }
         if offset >= self.end {
             // KAFKA-10706: an epoch in which this replica was leader but wrote no record may start at the log end
@@ -38,10 +38,10 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(self.end);
         }
         self.begin_truncation()?;
-        let cut = self.cut(offset);
-        self.condition.end_truncation(cut.is_ok());
-        self.check();
-        cut.map(|()| self.end)
+        let truncated = self.truncate_segments(offset);
+        self.health.end_truncation(truncated.is_ok());
+        self.check_invariants();
+        truncated.map(|()| self.end)
     }
 
     // Stops everything that could write stale bytes or epochs after the truncation. If that fails, no record has
@@ -50,52 +50,57 @@ impl<S: Storage> PartitionLog<S> {
         self.abort_compaction();
         self.revoke_flushes()?;
         self.end_incarnations(self.end.next())?;
-        self.condition.begin_truncation();
+        self.health.begin_truncation();
         Ok(())
     }
 
     // The truncation is made durable before anything is appended: otherwise old bytes could reappear after newer ones,
     // as if they continued them.
-    fn cut(&mut self, offset: Offset) -> Result<(), LogError> {
+    fn truncate_segments(&mut self, offset: Offset) -> Result<(), LogError> {
         let keep = self.segment_of(offset) + 1;
-        let gone = self.segments.split_off(keep);
-        let Self { segments, home, .. } = self;
+        let removed_segments = self.segments.split_off(keep);
+        let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        let place = active.locate(home, offset, &mut Window::default())?;
-        let end = match place {
-            Some(placed) => placed.header.base_offset,
-            None => match active.last_batch(home)? {
+        let first_removed = active.locate(location, offset, &mut ReadWindow::default())?;
+        let end = match first_removed {
+            Some(located) => located.header.base_offset,
+            None => match active.last_batch(location)? {
                 Some(last) => last.header.next_offset(),
                 None => active.base(),
             },
         };
-        self.remove_all(&gone, |at| at > end)?;
-        if let Some(placed) = place {
-            let Self { segments, home, .. } = self;
+        self.remove_all(&removed_segments, |at| at > end)?;
+        if let Some(located) = first_removed {
+            let Self { segments, location, .. } = self;
             let (active, older) =
                 segments.split_last_mut().expect("a log has at least one segment");
             // The records before the truncation point must be durable before the truncation is.
             for segment in older.iter_mut().filter(|segment| segment.is_unsynced()) {
-                sync_file(&*segment.file(home)?)?;
+                sync_file(&*segment.file(location)?)?;
             }
-            active.truncate(home, placed.position, end)?;
+            active.truncate(location, located.position, end)?;
         }
         self.truncations += 1;
         self.cursors.clear();
-        self.names_unsynced = true;
+        self.dir_unsynced = true;
         self.end = end;
         self.closed_at = None;
-        self.shared.reset(self.active_segment_base());
+        self.journal_state.reset(self.active_segment_base());
         self.flushed = self.flushed.min(end);
-        self.epochs_written_to = self.epochs_written_to.map(|written| written.min(end));
+        self.epochs_written_to = self.epochs_written_to.map(|valid_to| valid_to.min(end));
         self.log_start = self.log_start.min(end);
         self.requested_start = self.requested_start.min(end);
         self.epochs.truncate_from_end(end);
         self.producers = rebuild_producers(
-            &self.home,
+            &self.location,
             &mut self.segments,
             &mut self.snapshots,
-            Replay { untold: None, plain: &[], end, limits: &self.config.decompress_limits },
+            ProducerRebuild {
+                rebuild_txn_index_from: None,
+                without_producers: &[],
+                end,
+                limits: &self.config.decompress_limits,
+            },
         )?;
         Ok(())
     }
@@ -104,14 +109,14 @@ impl<S: Storage> PartitionLog<S> {
     // no gap.
     fn remove_all(
         &mut self,
-        gone: &[Segment<S::File>],
+        removed_segments: &[Segment<S::File>],
         snapshots: impl Fn(Offset) -> bool,
     ) -> io::Result<()> {
         self.remove_snapshots(snapshots)?;
-        for segment in gone.iter().rev() {
-            remove_segment(&self.home, segment.base())?;
+        for segment in removed_segments.iter().rev() {
+            remove_segment(&self.location, segment.base())?;
         }
-        sync_names(&*self.home.storage, &self.home.dir)
+        sync_dir_entries(&*self.location.storage, &self.location.dir)
     }
 
     /// Deletes all records and durably restarts the log at offset `start`. If `start` is the log end offset, a crash
@@ -122,57 +127,60 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
     /// all later changes and must be recovered.
     pub fn truncate_fully(&mut self, start: Offset, now: WallTime) -> Result<(), LogError> {
-        self.refuse_if_failed()?;
+        self.reject_if_failed()?;
         if start == self.end && self.active_segment_base() < start {
-            self.replace_unsealed(now)
-                .inspect_err(|error| self.condition.fail_unless_shortage(error))?;
+            self.roll_without_sealing(now)
+                .inspect_err(|error| self.health.fail_unless_shortage(error))?;
         }
         self.begin_truncation()?;
-        let emptied = self.empty(start, now);
-        self.condition.end_truncation(emptied.is_ok());
-        self.check();
+        let emptied = self.remove_all_records(start, now);
+        self.health.end_truncation(emptied.is_ok());
+        self.check_invariants();
         emptied?;
         // Flush, because from now on the log is considered durable up to `start`.
-        self.flush().map(drop).inspect_err(|_| self.condition.fail())
+        self.flush().map(drop).inspect_err(|_| self.health.fail())
     }
 
-    fn empty(&mut self, start: Offset, now: WallTime) -> io::Result<()> {
+    fn remove_all_records(&mut self, start: Offset, now: WallTime) -> io::Result<()> {
         self.truncations += 1;
         self.cursors.clear();
-        self.names_unsynced = true;
+        self.dir_unsynced = true;
         // Otherwise old epochs could apply to records after a gap.
-        if_exists(self.home.storage.remove_file(&self.epochs_path()))?;
+        if_exists(self.location.storage.remove_file(&self.epochs_path()))?;
         if start == self.end {
             self.remove_snapshots(|_| true)?;
             while let [oldest, _, ..] = self.segments.as_slice() {
                 // Delete one segment at a time, so that a power failure leaves no gap.
-                sync_names(&*self.home.storage, &self.home.dir)?;
-                remove_segment(&self.home, oldest.base())?;
+                sync_dir_entries(&*self.location.storage, &self.location.dir)?;
+                remove_segment(&self.location, oldest.base())?;
                 self.segments.remove(0);
             }
         } else {
-            let gone = std::mem::take(&mut self.segments);
-            let removed = self.remove_all(&gone, |_| true);
-            self.segments = gone;
+            let removed_segments = std::mem::take(&mut self.segments);
+            let removed = self.remove_all(&removed_segments, |_| true);
+            self.segments = removed_segments;
             removed?;
-            self.segments = vec![Segment::create(&self.home, start, now)?];
+            self.segments = vec![Segment::create(&self.location, start, now)?];
         }
-        self.shared.reset(start);
+        self.journal_state.reset(start);
         (self.log_start, self.end, self.flushed) = (start, start, start);
         (self.requested_start, self.epochs_written_to) = (Offset::ZERO, None);
-        self.end_unproven = false;
+        self.end_unverified = false;
         self.closed_at = None;
         self.epochs.clear();
-        self.producers = Producers::default();
+        self.producers = ProducerStateManager::default();
         Ok(())
     }
 
-    pub(super) fn remove_snapshots(&mut self, gone: impl Fn(Offset) -> bool) -> io::Result<()> {
-        for offset in self.snapshots.iter().copied().filter(|&offset| gone(offset)) {
-            let path = self.home.dir.join(file_name(offset, SNAPSHOT_SUFFIX));
-            if_exists(self.home.storage.remove_file(&path))?;
+    pub(super) fn remove_snapshots(
+        &mut self,
+        should_remove: impl Fn(Offset) -> bool,
+    ) -> io::Result<()> {
+        for offset in self.snapshots.iter().copied().filter(|&offset| should_remove(offset)) {
+            let path = self.location.dir.join(file_name(offset, SNAPSHOT_SUFFIX));
+            if_exists(self.location.storage.remove_file(&path))?;
         }
-        self.snapshots.retain(|&offset| !gone(offset));
+        self.snapshots.retain(|&offset| !should_remove(offset));
         Ok(())
     }
 }

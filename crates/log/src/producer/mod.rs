@@ -23,20 +23,20 @@ use verification::Verifications;
 pub use verification::{TransactionGuard, TransactionalWrite};
 
 /// Number of batches retained per producer: as many as a client may have in flight.
-const BATCHES_KEPT: usize = 5;
+const NUM_BATCHES_TO_RETAIN: usize = 5;
 
 /// The metadata of a producer's appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RememberedBatch {
+pub(crate) struct BatchMetadata {
     pub(crate) last_sequence: Sequence,
     pub(crate) last_offset: Offset,
     pub(crate) offset_delta: u32,
     pub(crate) timestamp: Timestamp,
 }
 
-impl RememberedBatch {
+impl BatchMetadata {
     /// Extracts the metadata from a header; `None` if the batch has no sequence.
-    fn of(header: &BatchHeader) -> Option<Self> {
+    fn from_header(header: &BatchHeader) -> Option<Self> {
         Some(Self {
             last_sequence: header.last_sequence()?,
             last_offset: header.last_offset(),
@@ -59,7 +59,7 @@ impl RememberedBatch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerEntry {
     pub(crate) epoch: Option<ProducerEpoch>,
-    pub(crate) batches: VecDeque<RememberedBatch>,
+    pub(crate) batches: VecDeque<BatchMetadata>,
     pub(crate) last_timestamp: Timestamp,
     // The coordinator epoch of the last transaction marker; -1 for none, as in Kafka's files.
     pub(crate) coordinator_epoch: i32,
@@ -89,12 +89,12 @@ impl ProducerEntry {
         }
     }
 
-    fn remember(&mut self, batch: RememberedBatch) {
-        if self.batches.len() == BATCHES_KEPT {
+    fn add_batch(&mut self, batch: BatchMetadata) {
+        if self.batches.len() == NUM_BATCHES_TO_RETAIN {
             self.batches.pop_front();
         }
         self.batches.push_back(batch);
-        assert!(self.batches.len() <= BATCHES_KEPT, "at most five batches are retained");
+        assert!(self.batches.len() <= NUM_BATCHES_TO_RETAIN, "at most five batches are retained");
     }
 
     pub(crate) fn last_sequence(&self) -> Option<Sequence> {
@@ -121,11 +121,11 @@ pub struct ProducerView {
 
 /// The producer state of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Producers {
+pub(crate) struct ProducerStateManager {
     entries: HashMap<ProducerId, ProducerEntry>,
-    open: BTreeMap<Offset, ProducerId>,
+    ongoing_transactions: BTreeMap<Offset, ProducerId>,
     /// First and last offsets of completed transactions whose markers may not be below the high watermark yet.
-    ended: VecDeque<(Offset, Offset)>,
+    unreplicated_transactions: VecDeque<(Offset, Offset)>,
     verifications: Verifications,
 }
 
@@ -153,25 +153,22 @@ impl Default for Admission {
     }
 }
 
-impl Producers {
+impl ProducerStateManager {
     /// Validates a client's batch against the producer's previous batches.
     ///
     /// Returns the original batch if this one is a duplicate.
-    pub(crate) fn check(
-        &self,
-        header: &BatchHeader,
-    ) -> Result<Option<RememberedBatch>, AppendError> {
-        let Some((producer_id, epoch, first)) = identity(header) else { return Ok(None) };
+    pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<BatchMetadata>, AppendError> {
+        let Some((producer_id, epoch, first)) = producer_fields(header) else { return Ok(None) };
         let Some(entry) = self.entries.get(&producer_id) else {
             // The state was lost through retention or expiration. Any sequence is then valid (KIP-360), unless the
             // producer's epoch is bumped with each transaction.
-            let allowed = self.verifications.allows(producer_id, first, false);
+            let allowed = self.verifications.allows_sequence(producer_id, first, false);
             let error = AppendError::OutOfOrderSequence { producer_id, first, last: None };
             return if allowed { Ok(None) } else { Err(error) };
         };
         if entry.epoch == Some(epoch) {
             let last = header.last_sequence();
-            let same = |batch: &&RememberedBatch| {
+            let same = |batch: &&BatchMetadata| {
                 batch.first_sequence() == first && Some(batch.last_sequence) == last
             };
             if let Some(batch) = entry.batches.iter().find(same) {
@@ -180,7 +177,8 @@ impl Producers {
         }
         self.check_epoch(header)?;
         let Some(current) = entry.epoch else { return Ok(None) };
-        let allowed = self.verifications.allows(producer_id, first, !entry.batches.is_empty());
+        let allowed =
+            self.verifications.allows_sequence(producer_id, first, !entry.batches.is_empty());
         let in_order = allowed
             && if current == epoch {
                 entry.last_sequence().map_or(first == Sequence::ZERO, |last| last.plus(1) == first)
@@ -196,11 +194,12 @@ impl Producers {
 
     /// Checks that the producer is not fenced by a newer epoch.
     pub(crate) fn check_epoch(&self, header: &BatchHeader) -> Result<(), AppendError> {
-        let identity = identity(header);
-        identity.map_or(Ok(()), |(producer_id, epoch, _)| self.check_newer(producer_id, epoch))
+        let producer_fields = producer_fields(header);
+        producer_fields
+            .map_or(Ok(()), |(producer_id, epoch, _)| self.check_not_fenced(producer_id, epoch))
     }
 
-    fn check_newer(
+    fn check_not_fenced(
         &self,
         producer_id: ProducerId,
         epoch: ProducerEpoch,
@@ -226,12 +225,12 @@ impl Producers {
             let outside = AppendError::OutsideTransaction(producer_id);
             return if open.is_some() { Err(outside) } else { Ok(()) };
         }
-        let goes_on = open.is_some_and(|entry| entry.epoch == header.producer_epoch);
+        let continues = open.is_some_and(|entry| entry.epoch == header.producer_epoch);
         let begins = match admission {
             Admission::Free => true,
-            Admission::Guarded(guard) => self.verifications.holds(producer_id, guard),
+            Admission::Guarded(guard) => self.verifications.is_guard_valid(producer_id, guard),
         };
-        if goes_on || begins {
+        if continues || begins {
             return Ok(());
         }
         self.check_epoch(header)?;
@@ -240,13 +239,13 @@ impl Producers {
 
     /// Creates a verification guard for a producer that begins a transaction; `None` if its transaction is already
     /// open.
-    pub(crate) fn ask(
+    pub(crate) fn start_verification(
         &mut self,
         write: TransactionalWrite,
         bumps_epochs: bool,
         now: WallTime,
     ) -> Result<Option<TransactionGuard>, AppendError> {
-        self.check_newer(write.producer, write.epoch)?;
+        self.check_not_fenced(write.producer, write.epoch)?;
         let entry = self.entries.get(&write.producer);
         let open = |entry: &ProducerEntry| {
             entry.transaction_start.is_some() && entry.epoch == Some(write.epoch)
@@ -254,7 +253,7 @@ impl Producers {
         if entry.is_some_and(open) {
             return Ok(None);
         }
-        Ok(Some(self.verifications.ask(write, bumps_epochs, now)))
+        Ok(Some(self.verifications.start(write, bumps_epochs, now)))
     }
 
     /// Validates a marker before it is written. With `bumps_epochs`, the marker's epoch must be higher than the
@@ -269,9 +268,9 @@ impl Producers {
             return Ok(());
         };
         let Some(entry) = self.entries.get(&producer_id) else { return Ok(()) };
-        let repeated = entry.transaction_start.is_none() || epoch.to_wire() == i16::MAX;
+        let is_retry = entry.transaction_start.is_none() || epoch.to_wire() == i16::MAX;
         if let Some(current) = entry.epoch
-            && (epoch < current || (bumps_epochs && epoch == current && !repeated))
+            && (epoch < current || (bumps_epochs && epoch == current && !is_retry))
         {
             return Err(AppendError::ProducerFenced { producer_id, epoch, current });
         }
@@ -283,40 +282,41 @@ impl Producers {
     }
 
     /// Updates the state for an appended data batch.
-    pub(crate) fn note(&mut self, header: &BatchHeader) {
-        let (Some(producer_id), Some(batch)) = (header.producer_id, RememberedBatch::of(header))
+    pub(crate) fn apply_batch(&mut self, header: &BatchHeader) {
+        let (Some(producer_id), Some(batch)) =
+            (header.producer_id, BatchMetadata::from_header(header))
         else {
             return;
         };
         let entry = self.entries.entry(producer_id).or_default();
         entry.set_epoch(header.producer_epoch);
-        entry.remember(batch);
+        entry.add_batch(batch);
         entry.last_timestamp = header.max_timestamp;
         if header.attributes.is_transactional() {
-            self.verifications.begun(producer_id);
+            self.verifications.on_transaction_start(producer_id);
             if entry.transaction_start.is_none() {
                 entry.transaction_start = Some(header.base_offset);
-                self.open.insert(header.base_offset, producer_id);
+                self.ongoing_transactions.insert(header.base_offset, producer_id);
             }
         }
     }
 
     /// Updates the state for a marker that ends a producer's transaction; returns the transaction if it was aborted.
-    pub(crate) fn note_marker(
+    pub(crate) fn apply_marker(
         &mut self,
         header: &BatchHeader,
         marker: Marker,
     ) -> Option<AbortedTransaction> {
         let producer_id = header.producer_id?;
-        self.verifications.ended(producer_id, header.producer_epoch);
+        self.verifications.on_transaction_end(producer_id, header.producer_epoch);
         let entry = self.entries.entry(producer_id).or_default();
         entry.set_epoch(header.producer_epoch);
         entry.coordinator_epoch = marker.coordinator_epoch;
         entry.last_timestamp = header.max_timestamp;
         let first_offset = entry.transaction_start.take()?;
-        self.open.remove(&first_offset);
+        self.ongoing_transactions.remove(&first_offset);
         let last_offset = header.last_offset();
-        self.ended.push_back((first_offset, last_offset));
+        self.unreplicated_transactions.push_back((first_offset, last_offset));
         let last_stable_offset = self.first_open().unwrap_or_else(|| last_offset.next());
         let aborted =
             AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
@@ -324,13 +324,13 @@ impl Producers {
     }
 
     /// Last offsets of the producers whose last batch has no valid timestamp.
-    pub(crate) fn without_a_time(&self) -> Vec<(ProducerId, Offset)> {
+    pub(crate) fn missing_timestamps(&self) -> Vec<(ProducerId, Offset)> {
         let untimed = self.entries.iter().filter(|(_, entry)| entry.last_timestamp.0 <= 0);
         untimed.filter_map(|(id, entry)| Some((*id, entry.batches.back()?.last_offset))).collect()
     }
 
     /// Corrects the timestamp of a producer's last batch.
-    pub(crate) fn set_time(&mut self, producer_id: ProducerId, timestamp: Timestamp) {
+    pub(crate) fn set_last_timestamp(&mut self, producer_id: ProducerId, timestamp: Timestamp) {
         if let Some(entry) = self.entries.get_mut(&producer_id) {
             entry.last_timestamp = timestamp;
             entry.batches.back_mut().expect("the producer has a last batch").timestamp = timestamp;
@@ -343,36 +343,43 @@ impl Producers {
     }
 
     /// Restores a producer's recent batches from log headers, given oldest first; returns true if that added any.
-    pub(crate) fn recall(&mut self, producer_id: ProducerId, headers: &[BatchHeader]) -> bool {
+    pub(crate) fn restore_batches(
+        &mut self,
+        producer_id: ProducerId,
+        headers: &[BatchHeader],
+    ) -> bool {
         let Some(entry) = self.entries.get_mut(&producer_id) else { return false };
         let same = |header: &&BatchHeader| {
             (header.producer_id, header.producer_epoch) == (Some(producer_id), entry.epoch)
                 && !header.attributes.is_control()
         };
-        let found: Vec<_> = headers.iter().filter(same).filter_map(RememberedBatch::of).collect();
+        let found: Vec<_> =
+            headers.iter().filter(same).filter_map(BatchMetadata::from_header).collect();
         let found: VecDeque<_> =
-            found.split_at(found.len().saturating_sub(BATCHES_KEPT)).1.to_vec().into();
-        let last = |batches: &VecDeque<RememberedBatch>| batches.back().map(|b| b.last_offset);
-        let more = last(&found) == last(&entry.batches) && entry.batches.len() < found.len();
-        if more {
+            found.split_at(found.len().saturating_sub(NUM_BATCHES_TO_RETAIN)).1.to_vec().into();
+        let last = |batches: &VecDeque<BatchMetadata>| batches.back().map(|b| b.last_offset);
+        let found_more = last(&found) == last(&entry.batches) && entry.batches.len() < found.len();
+        if found_more {
             entry.batches = found;
         }
-        more
+        found_more
     }
 
     /// First offset of the oldest open transaction.
     pub(crate) fn first_open(&self) -> Option<Offset> {
-        self.open.keys().next().copied()
+        self.ongoing_transactions.keys().next().copied()
     }
 
     /// The first offset of the oldest transaction that is open, or whose marker is not below the high watermark and may
     /// therefore be missing on a new leader. Forgets transactions that completed below the high watermark.
     pub(crate) fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
-        while self.ended.front().is_some_and(|(_, last)| *last < high_watermark) {
-            self.ended.pop_front();
+        while self.unreplicated_transactions.front().is_some_and(|(_, last)| *last < high_watermark)
+        {
+            self.unreplicated_transactions.pop_front();
         }
-        let ended = self.ended.iter().map(|(first, _)| *first).min();
-        self.first_open().into_iter().chain(ended).min()
+        let unreplicated_transactions =
+            self.unreplicated_transactions.iter().map(|(first, _)| *first).min();
+        self.first_open().into_iter().chain(unreplicated_transactions).min()
     }
 
     /// Removes producers that have been idle for `expiration` and have no open transaction.
@@ -420,6 +427,6 @@ impl Producers {
 }
 
 // Batches with a producer id but without an epoch or sequence have already been rejected.
-fn identity(header: &BatchHeader) -> Option<(ProducerId, ProducerEpoch, Sequence)> {
+fn producer_fields(header: &BatchHeader) -> Option<(ProducerId, ProducerEpoch, Sequence)> {
     Some((header.producer_id?, header.producer_epoch?, header.base_sequence?))
 }

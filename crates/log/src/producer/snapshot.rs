@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_codec::{DecodeError, Message as _, Reader, Sink, Writer};
 use ottla_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use super::{ProducerEntry, Producers, RememberedBatch};
+use super::{BatchMetadata, ProducerEntry, ProducerStateManager};
 use crate::format::{SNAPSHOT_CRC_AT, SNAPSHOT_ENTRIES_AT, SNAPSHOT_ENTRY_LEN, SNAPSHOT_VERSION};
 use crate::generated::ProducerSnapshot;
 use crate::generated::producer_snapshot::ProducerEntry as StoredEntry;
@@ -20,11 +20,12 @@ pub(crate) enum SnapshotError {
     Malformed(#[from] DecodeError),
 }
 
-pub(crate) fn encode(producers: &Producers) -> Bytes {
+pub(crate) fn encode(producers: &ProducerStateManager) -> Bytes {
     // Sort by id, so that equal states produce identical files.
     let mut sorted: Vec<_> = producers.entries.iter().collect();
     sorted.sort_unstable_by_key(|(id, _)| **id);
-    let producer_entries = sorted.into_iter().map(|(id, entry)| store(*id, entry)).collect();
+    let producer_entries =
+        sorted.into_iter().map(|(id, entry)| to_stored_entry(*id, entry)).collect();
     let snapshot = ProducerSnapshot { crc: 0, producer_entries };
     let capacity = SNAPSHOT_ENTRIES_AT + 4 + producers.entries.len() * SNAPSHOT_ENTRY_LEN;
     let mut file = Writer::with_capacity(capacity);
@@ -38,7 +39,7 @@ pub(crate) fn encode(producers: &Producers) -> Bytes {
     file.freeze()
 }
 
-fn store(id: ProducerId, entry: &ProducerEntry) -> StoredEntry {
+fn to_stored_entry(id: ProducerId, entry: &ProducerEntry) -> StoredEntry {
     let last = entry.batches.back();
     StoredEntry {
         producer_id: id.to_wire(),
@@ -52,7 +53,7 @@ fn store(id: ProducerId, entry: &ProducerEntry) -> StoredEntry {
     }
 }
 
-pub(crate) fn decode(file: Bytes) -> Result<Producers, SnapshotError> {
+pub(crate) fn decode(file: Bytes) -> Result<ProducerStateManager, SnapshotError> {
     let mut reader = Reader::new(file.clone());
     let version = reader.i16("version")?;
     if version != SNAPSHOT_VERSION {
@@ -63,27 +64,27 @@ pub(crate) fn decode(file: Bytes) -> Result<Producers, SnapshotError> {
     if snapshot.crc != crc {
         return Err(SnapshotError::Crc);
     }
-    let mut producers = Producers::default();
+    let mut producers = ProducerStateManager::default();
     for stored in snapshot.producer_entries {
         // A negative id is invalid.
         let Some(id) = ProducerId::from_wire(stored.producer_id) else { continue };
-        let entry = restore(&stored);
+        let entry = from_stored_entry(&stored);
         if let Some(start) = entry.transaction_start {
-            producers.open.insert(start, id);
+            producers.ongoing_transactions.insert(start, id);
         }
         producers.entries.insert(id, entry);
     }
     Ok(producers)
 }
 
-fn restore(stored: &StoredEntry) -> ProducerEntry {
+fn from_stored_entry(stored: &StoredEntry) -> ProducerEntry {
     let last_timestamp = Timestamp(stored.timestamp);
     let offset_delta = u32::try_from(stored.offset_delta).unwrap_or_default();
     let last_offset = Offset::from_wire(stored.last_offset);
     let batch = Sequence::from_wire(stored.last_sequence)
         .zip(last_offset)
         .filter(|(_, last)| last.0 >= offset_delta.into())
-        .map(|(last_sequence, last_offset)| RememberedBatch {
+        .map(|(last_sequence, last_offset)| BatchMetadata {
             last_sequence,
             last_offset,
             offset_delta,

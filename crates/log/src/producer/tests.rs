@@ -22,10 +22,10 @@ fn batch(id: u64, epoch: u16, first: u32, count: u32, at: u64) -> BatchHeader {
     }
 }
 
-fn outcome(producers: &mut Producers, header: &BatchHeader) -> String {
+fn outcome(producers: &mut ProducerStateManager, header: &BatchHeader) -> String {
     match producers.check(header) {
         Ok(None) => {
-            producers.note(header);
+            producers.apply_batch(header);
             "new".to_owned()
         }
         Ok(Some(batch)) => format!("duplicate of {}..{}", batch.first_offset(), batch.last_offset),
@@ -40,10 +40,10 @@ fn outcome(producers: &mut Producers, header: &BatchHeader) -> String {
 }
 
 #[test]
-fn a_producers_story() {
-    let mut producers = Producers::default();
+fn detects_duplicates_gaps_and_fenced_epochs() {
+    let mut producers = ProducerStateManager::default();
     let mut offset = 0;
-    let story = [
+    let cases = [
         // (epoch, first sequence, record count) -> expected outcome
         ((0, 5, 1), "new"), // unknown producer: any sequence
         ((0, 6, 2), "new"),
@@ -58,7 +58,7 @@ fn a_producers_story() {
         ((0, 8, 1), "epoch 0 is fenced by 1"), // duplicates from older epochs are fenced too
         ((1, 1, 1), "new"),
     ];
-    for ((epoch, first, count), expected) in story {
+    for ((epoch, first, count), expected) in cases {
         let header = batch(7, epoch, first, count, offset);
         let got = outcome(&mut producers, &header);
         assert_eq!(got, expected, "epoch {epoch}, sequence {first}");
@@ -69,8 +69,8 @@ fn a_producers_story() {
 }
 
 #[test]
-fn five_batches_are_remembered_and_sequences_wrap() {
-    let mut producers = Producers::default();
+fn five_batches_are_retained_and_sequences_wrap() {
+    let mut producers = ProducerStateManager::default();
     let start = i32::MAX.unsigned_abs() - 2;
     for step in 0..6_u32 {
         let first = Sequence(start).plus(step).0;
@@ -86,28 +86,28 @@ fn five_batches_are_remembered_and_sequences_wrap() {
 }
 
 #[test]
-fn silent_producers_expire_unless_in_a_transaction() {
-    let mut producers = Producers::default();
-    producers.note(&batch(1, 0, 0, 1, 0));
+fn idle_producers_expire_unless_in_a_transaction() {
+    let mut producers = ProducerStateManager::default();
+    producers.apply_batch(&batch(1, 0, 0, 1, 0));
     let mut open = batch(2, 0, 0, 1, 1);
     open.attributes.0 |= format::TRANSACTIONAL_BIT;
-    producers.note(&open);
+    producers.apply_batch(&open);
     assert_eq!(producers.first_open(), Some(Offset(1)));
     let later = WallTime::from_millis(1000 + 60_000);
     assert_eq!(producers.expire(later, Duration::from_secs(61)), 0);
     assert_eq!(producers.expire(later, Duration::from_secs(60)), 1);
     let mut marker = batch(2, 0, 0, 1, 2);
     marker.attributes.0 |= format::TRANSACTIONAL_BIT | format::CONTROL_BIT;
-    producers.note_marker(&marker, Marker { aborts: false, coordinator_epoch: 4 });
+    producers.apply_marker(&marker, Marker { aborts: false, coordinator_epoch: 4 });
     assert_eq!(producers.first_open(), None);
     assert_eq!(producers.views()[0].coordinator_epoch, Some(4));
     assert_eq!(producers.expire(later, Duration::from_secs(60)), 1);
 }
 
 #[test]
-fn a_snapshot_is_kafkas() {
-    let mut producers = Producers::default();
-    producers.note(&batch(0x0102, 3, 10, 5, 100));
+fn snapshot_matches_kafka_format() {
+    let mut producers = ProducerStateManager::default();
+    producers.apply_batch(&batch(0x0102, 3, 10, 5, 100));
     let file = encode(&producers);
     let expected = [
         &[0, 1][..],                  // version
@@ -133,7 +133,7 @@ fn a_snapshot_is_kafkas() {
 }
 
 /// The state as loaded from a snapshot, which holds only each producer's last batch, as in Kafka.
-fn as_stored(mut producers: Producers) -> Producers {
+fn as_stored(mut producers: ProducerStateManager) -> ProducerStateManager {
     for entry in producers.entries.values_mut() {
         entry.partial = true;
         while entry.batches.len() > 1 {
@@ -145,10 +145,10 @@ fn as_stored(mut producers: Producers) -> Producers {
 
 proptest! {
     #[test]
-    fn snapshots_come_back(stories in prop::collection::vec((0..50_u64, 0..3_u16, 0..9_u32), 0..40)) {
-        let mut producers = Producers::default();
-        for (at, (id, epoch, first)) in stories.into_iter().enumerate() {
-            producers.note(&batch(id, epoch, first, 1, at as u64));
+    fn snapshots_round_trip(batches in prop::collection::vec((0..50_u64, 0..3_u16, 0..9_u32), 0..40)) {
+        let mut producers = ProducerStateManager::default();
+        for (at, (id, epoch, first)) in batches.into_iter().enumerate() {
+            producers.apply_batch(&batch(id, epoch, first, 1, at as u64));
         }
         prop_assert_eq!(decode(encode(&producers)).unwrap(), as_stored(producers));
     }

@@ -34,7 +34,7 @@ impl TransactionalWrite {
 
 /// A pending verification with a transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Question {
+struct VerificationEntry {
     guard: TransactionGuard,
     epoch: ProducerEpoch,
     /// The lowest sequence seen so far: a later batch must not be written before that batch.
@@ -47,63 +47,83 @@ struct Question {
 /// Pending verifications, at most one per producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verifications {
-    questions: HashMap<ProducerId, Question>,
-    asked: u64,
+    entries: HashMap<ProducerId, VerificationEntry>,
+    last_guard_id: u64,
 }
 
 impl Verifications {
     /// Creates a guard for a producer that begins a transaction with this batch.
-    pub(crate) fn ask(
+    pub(crate) fn start(
         &mut self,
         write: TransactionalWrite,
         bumps_epochs: bool,
         now: WallTime,
     ) -> TransactionGuard {
         let TransactionalWrite { producer, epoch, first } = write;
-        let asked = &mut self.asked;
-        let question = self.questions.entry(producer).or_insert_with(|| {
-            *asked += 1;
-            Question { guard: TransactionGuard(*asked), epoch, first, bumps_epochs, since: now }
+        let last_guard_id = &mut self.last_guard_id;
+        let entry = self.entries.entry(producer).or_insert_with(|| {
+            *last_guard_id += 1;
+            VerificationEntry {
+                guard: TransactionGuard(*last_guard_id),
+                epoch,
+                first,
+                bumps_epochs,
+                since: now,
+            }
         });
-        if question.epoch < epoch {
-            (question.epoch, question.first) = (epoch, first);
-        } else if question.epoch == epoch {
-            question.first = question.first.min(first);
+        if entry.epoch < epoch {
+            (entry.epoch, entry.first) = (epoch, first);
+        } else if entry.epoch == epoch {
+            entry.first = entry.first.min(first);
         }
-        question.guard
+        entry.guard
     }
 
     /// Whether a guard is still valid.
-    pub(crate) fn holds(&self, producer: ProducerId, guard: Option<TransactionGuard>) -> bool {
-        guard.is_some() && self.questions.get(&producer).map(|question| question.guard) == guard
+    pub(crate) fn is_guard_valid(
+        &self,
+        producer: ProducerId,
+        guard: Option<TransactionGuard>,
+    ) -> bool {
+        guard.is_some() && self.entries.get(&producer).map(|entry| entry.guard) == guard
     }
 
     /// Whether the first batch of a transaction may have this sequence; `has_state` is false for an unknown producer.
-    pub(crate) fn allows(&self, producer: ProducerId, first: Sequence, known: bool) -> bool {
-        self.questions.get(&producer).is_none_or(|question| {
-            let begins = known || !question.bumps_epochs || first == Sequence::ZERO;
-            begins && first <= question.first
+    pub(crate) fn allows_sequence(
+        &self,
+        producer: ProducerId,
+        first: Sequence,
+        has_state: bool,
+    ) -> bool {
+        self.entries.get(&producer).is_none_or(|entry| {
+            let begins = has_state || !entry.bumps_epochs || first == Sequence::ZERO;
+            begins && first <= entry.first
         })
     }
 
     /// Clears the verification once the transaction has begun.
-    pub(crate) fn begun(&mut self, producer: ProducerId) {
-        self.questions.remove(&producer);
+    pub(crate) fn on_transaction_start(&mut self, producer: ProducerId) {
+        self.entries.remove(&producer);
     }
 
     /// Invalidates the verification when a transaction ends, unless the epoch is bumped with each transaction and the
     /// verification is for the next one.
-    pub(crate) fn ended(&mut self, producer: ProducerId, epoch: Option<ProducerEpoch>) {
-        let next = |question: &Question| question.bumps_epochs && Some(question.epoch) == epoch;
-        if self.questions.get(&producer).is_some_and(|question| !next(question)) {
-            self.questions.remove(&producer);
+    pub(crate) fn on_transaction_end(
+        &mut self,
+        producer: ProducerId,
+        epoch: Option<ProducerEpoch>,
+    ) {
+        let is_for_next_transaction =
+            |entry: &VerificationEntry| entry.bumps_epochs && Some(entry.epoch) == epoch;
+        if self.entries.get(&producer).is_some_and(|entry| !is_for_next_transaction(entry)) {
+            self.entries.remove(&producer);
         }
     }
 
     /// Removes verifications that are older than `expiration`.
     pub(crate) fn expire(&mut self, now: WallTime, expiration: Duration) {
         let oldest = now.minus(expiration);
-        self.questions.retain(|_, question| oldest < question.since);
+        self.entries.retain(|_, entry| oldest < entry.since);
     }
 }
 
@@ -113,49 +133,58 @@ mod tests {
 
     const PRODUCER: ProducerId = ProducerId(1);
 
-    fn ask(all: &mut Verifications, epoch: u16, first: u32, bumps: bool) -> TransactionGuard {
+    fn start(
+        verifications: &mut Verifications,
+        epoch: u16,
+        first: u32,
+        bumps: bool,
+    ) -> TransactionGuard {
         let now = WallTime::from_millis(1000);
         let (epoch, first) = (ProducerEpoch(epoch), Sequence(first));
-        all.ask(TransactionalWrite { producer: PRODUCER, epoch, first }, bumps, now)
+        verifications.start(TransactionalWrite { producer: PRODUCER, epoch, first }, bumps, now)
     }
 
     #[test]
-    fn a_marker_in_between_makes_the_answer_worthless() {
-        for (bumps, marker, holds) in [(false, 1, false), (true, 1, true), (true, 0, false)] {
-            let mut all = Verifications::default();
-            let guard = ask(&mut all, 1, 0, bumps);
-            all.ended(PRODUCER, Some(ProducerEpoch(marker)));
-            assert_eq!(all.holds(PRODUCER, Some(guard)), holds, "{bumps} {marker}");
+    fn marker_during_verification_invalidates_the_guard() {
+        for (bumps, marker, stays_valid) in [(false, 1, false), (true, 1, true), (true, 0, false)] {
+            let mut verifications = Verifications::default();
+            let guard = start(&mut verifications, 1, 0, bumps);
+            verifications.on_transaction_end(PRODUCER, Some(ProducerEpoch(marker)));
+            assert_eq!(
+                verifications.is_guard_valid(PRODUCER, Some(guard)),
+                stays_valid,
+                "{bumps} {marker}"
+            );
             // The next verification gets a new guard, even if everything else is equal.
-            assert_eq!(ask(&mut all, 1, 0, bumps) == guard, holds);
+            assert_eq!(start(&mut verifications, 1, 0, bumps) == guard, stays_valid);
         }
     }
 
     #[test]
-    fn batches_that_wait_together_do_not_overtake_each_other() {
-        let mut all = Verifications::default();
-        assert_eq!(ask(&mut all, 0, 5, false), ask(&mut all, 0, 3, false));
-        assert!(!all.allows(PRODUCER, Sequence(5), true));
-        assert!(all.allows(PRODUCER, Sequence(3), true));
+    fn batches_awaiting_verification_stay_in_order() {
+        let mut verifications = Verifications::default();
+        assert_eq!(start(&mut verifications, 0, 5, false), start(&mut verifications, 0, 3, false));
+        assert!(!verifications.allows_sequence(PRODUCER, Sequence(5), true));
+        assert!(verifications.allows_sequence(PRODUCER, Sequence(3), true));
         // A new epoch resets the lowest sequence.
-        ask(&mut all, 1, 7, false);
-        assert!(all.allows(PRODUCER, Sequence(7), true));
-        all.begun(PRODUCER);
-        assert!(all.allows(PRODUCER, Sequence(9), true));
+        start(&mut verifications, 1, 7, false);
+        assert!(verifications.allows_sequence(PRODUCER, Sequence(7), true));
+        verifications.on_transaction_start(PRODUCER);
+        assert!(verifications.allows_sequence(PRODUCER, Sequence(9), true));
         // An unknown producer must start at sequence 0 if its epoch is bumped with each transaction.
-        ask(&mut all, 1, 7, true);
-        assert!(!all.allows(PRODUCER, Sequence(7), false));
-        assert!(all.allows(PRODUCER, Sequence(7), true));
+        start(&mut verifications, 1, 7, true);
+        assert!(!verifications.allows_sequence(PRODUCER, Sequence(7), false));
+        assert!(verifications.allows_sequence(PRODUCER, Sequence(7), true));
     }
 
     #[test]
-    fn nobody_is_waited_for_for_ever() {
-        let mut all = Verifications::default();
-        let guard = ask(&mut all, 0, 0, false);
-        all.expire(WallTime::from_millis(1500), Duration::from_secs(1));
-        assert!(all.holds(PRODUCER, Some(guard)));
-        all.expire(WallTime::from_millis(2000), Duration::from_secs(1));
-        assert!(!all.holds(PRODUCER, Some(guard)));
-        assert!(!all.holds(PRODUCER, None));
+    fn pending_verifications_expire() {
+        let mut verifications = Verifications::default();
+        let guard = start(&mut verifications, 0, 0, false);
+        verifications.expire(WallTime::from_millis(1500), Duration::from_secs(1));
+        assert!(verifications.is_guard_valid(PRODUCER, Some(guard)));
+        verifications.expire(WallTime::from_millis(2000), Duration::from_secs(1));
+        assert!(!verifications.is_guard_valid(PRODUCER, Some(guard)));
+        assert!(!verifications.is_guard_valid(PRODUCER, None));
     }
 }

@@ -8,37 +8,37 @@ use std::sync::Arc;
 use ottla_record::BatchError;
 use ottla_types::{LeaderEpoch, Offset};
 
-use super::disk;
+use super::disk_error;
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, file_name};
-use crate::segment::{Home, Segment};
+use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::{CheckedWalk, written_end};
+use crate::walk::{VerifyingScanner, written_end};
 
 /// A segment that recovery must check.
 ///
 /// [`SegmentCheck::run`] may be called on any thread. Recovery itself runs any checks that the caller has not.
 #[derive(Debug)]
 pub struct SegmentCheck<S: Storage> {
-    home: Home<S>,
+    location: LogLocation<S>,
     pub(super) segment: Segment<S::File>,
     index_interval: u32,
-    outcome: Option<io::Result<Checked>>,
+    outcome: Option<io::Result<CheckResult>>,
 }
 
 /// Result of a check.
 #[derive(Debug)]
-pub(crate) struct Checked {
+pub(crate) struct CheckResult {
     /// The leader epochs and their start offsets, in order.
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
     /// Whether any complete batch has a producer id.
-    pub(super) producers: bool,
+    pub(super) has_producers: bool,
     /// End of the last complete batch in the file.
     pub(super) position: u64,
     /// Offset after the last complete batch.
     pub(super) next: Offset,
     /// The error in the batch after the last complete one, if any.
-    pub(super) damage: Option<BatchError>,
+    pub(super) corruption: Option<BatchError>,
     /// Length of the file.
     pub(super) len: u64,
     /// Length of the file without its trailing zeros, which are preallocated space.
@@ -46,9 +46,14 @@ pub(crate) struct Checked {
 }
 
 impl<S: Storage> SegmentCheck<S> {
-    pub(crate) fn new(home: &Home<S>, segment: Segment<S::File>, index_interval: u32) -> Self {
-        let home = Home { storage: Arc::clone(&home.storage), dir: home.dir.clone() };
-        Self { home, segment, index_interval, outcome: None }
+    pub(crate) fn new(
+        location: &LogLocation<S>,
+        segment: Segment<S::File>,
+        index_interval: u32,
+    ) -> Self {
+        let location =
+            LogLocation { storage: Arc::clone(&location.storage), dir: location.dir.clone() };
+        Self { location, segment, index_interval, outcome: None }
     }
 
     /// Checks the segment, unless it was already checked. Errors are reported by the recovery.
@@ -59,32 +64,32 @@ impl<S: Storage> SegmentCheck<S> {
     }
 
     /// The segment and the result of its check.
-    pub(crate) fn finish(mut self) -> (Segment<S::File>, Result<Checked, OpenError>) {
+    pub(crate) fn finish(mut self) -> (Segment<S::File>, Result<CheckResult, OpenError>) {
         self.run();
         let path = self.path();
         let outcome = self.outcome.unwrap_or_else(|| Err(io::ErrorKind::NotFound.into()));
-        (self.segment, outcome.map_err(|source| disk(&path, source)))
+        (self.segment, outcome.map_err(|source| disk_error(&path, source)))
     }
 
     fn path(&self) -> PathBuf {
-        self.home.dir.join(file_name(self.segment.base(), LOG_SUFFIX))
+        self.location.dir.join(file_name(self.segment.base(), LOG_SUFFIX))
     }
 
-    fn check(&mut self) -> io::Result<Checked> {
+    fn check(&mut self) -> io::Result<CheckResult> {
         let segment = &mut self.segment;
         let len = segment.size();
-        let file = segment.file(&self.home)?;
-        let mut walk = CheckedWalk::new(&*file, segment.base(), len);
+        let file = segment.file(&self.location)?;
+        let mut walk = VerifyingScanner::new(&*file, segment.base(), len);
         segment.reset();
         let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
-        let mut producers = false;
-        let damage = loop {
+        let mut has_producers = false;
+        let corruption = loop {
             match walk.next()? {
                 None => break None,
                 Some(Ok(header)) => {
                     let header = walk.with_true_time(header);
-                    segment.note(&header, header.total_len() as u64, self.index_interval);
-                    producers |= header.producer_id.is_some();
+                    segment.index_batch(&header, header.total_len() as u64, self.index_interval);
+                    has_producers |= header.producer_id.is_some();
                     if let Some(epoch) = header.leader_epoch
                         && epochs.last().is_none_or(|(last, _)| *last != epoch)
                     {
@@ -95,10 +100,10 @@ impl<S: Storage> SegmentCheck<S> {
             }
         };
         let (position, next) = (walk.position(), walk.next_offset());
-        let written = match damage {
+        let written = match corruption {
             Some(_) => written_end(&*file, position, len)?,
             None => len,
         };
-        Ok(Checked { epochs, producers, position, next, damage, len, written })
+        Ok(CheckResult { epochs, has_producers, position, next, corruption, len, written })
     }
 }

@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 
 use ottla_types::{Offset, TopicId};
 
-use super::{RecoveryReport, disk, remove_segment};
+use super::{RecoveryReport, disk_error, remove_segment};
 use crate::checkpoint::render_topic_id;
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, QUARANTINE_SUFFIX, file_name};
 use crate::journal::remove_marker;
-use crate::partition::Parts;
-use crate::segment::{Home, Segment};
+use crate::partition::LogParts;
+use crate::segment::{LogLocation, Segment};
 use crate::storage::{
-    Storage, StorageFile, if_exists, read_full, sync_file, sync_names, unless_shortage,
+    Storage, StorageFile, if_exists, read_full, sync_dir_entries, sync_file, unless_shortage,
 };
 
 /// One change on disk. After a crash between any two steps, the next recovery completes the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum RecoveryStep {
     /// Writes the id of the topic into a directory that has none.
     WriteTopicId(TopicId),
     /// Syncs a segment, and removes the marker that lets the journal write to it.
@@ -30,13 +30,13 @@ pub(super) enum Step {
     /// Renames a file of a compaction that was interrupted by a crash.
     Rename { from: PathBuf, to: PathBuf },
     /// Syncs the directory.
-    SyncNames,
+    SyncDir,
     /// Writes the rebuilt indexes of a segment.
     WriteIndexes(Offset),
     /// Copies a segment's bytes to a quarantine file before they are truncated.
     Quarantine { segment: Offset, from: u64, to: u64 },
     /// Removes a segment from the log. A non-empty log file is renamed to a quarantine file.
-    SetAside(Offset),
+    QuarantineSegment(Offset),
     /// Truncates a segment durably, so that old bytes cannot reappear after later appends.
     Truncate { segment: Offset, to: u64 },
     /// Creates the files of an empty segment.
@@ -44,36 +44,36 @@ pub(super) enum Step {
 }
 
 /// All steps in order, and the state of the log after them.
-pub(super) struct Plan<S: Storage> {
-    pub(super) steps: Vec<Step>,
-    pub(super) parts: Parts<S>,
+pub(super) struct RecoveryPlan<S: Storage> {
+    pub(super) steps: Vec<RecoveryStep>,
+    pub(super) parts: LogParts<S>,
     pub(super) report: RecoveryReport,
 }
 
-impl<S: Storage> Plan<S> {
+impl<S: Storage> RecoveryPlan<S> {
     /// Applies all steps.
-    pub(super) fn carry_out(self) -> Result<(Parts<S>, RecoveryReport), OpenError> {
+    pub(super) fn apply(self) -> Result<(LogParts<S>, RecoveryReport), OpenError> {
         let Self { steps, mut parts, mut report } = self;
-        if steps.iter().any(|step| matches!(step, Step::Rename { .. })) {
-            parts.segments.iter_mut().for_each(Segment::take_final_names);
+        if steps.iter().any(|step| matches!(step, RecoveryStep::Rename { .. })) {
+            parts.segments.iter_mut().for_each(Segment::use_final_names);
         }
         for step in steps {
-            let Parts { home, segments, .. } = &mut parts;
-            let done = step.make(home, segments, &mut report);
-            done.map_err(|source| disk(&step.place(&home.dir), source))?;
+            let LogParts { location, segments, .. } = &mut parts;
+            let result = step.apply(location, segments, &mut report);
+            result.map_err(|source| disk_error(&step.error_path(&location.dir), source))?;
         }
         Ok((parts, report))
     }
 }
 
-impl Step {
-    fn make<S: Storage>(
+impl RecoveryStep {
+    fn apply<S: Storage>(
         &self,
-        home: &Home<S>,
+        location: &LogLocation<S>,
         segments: &mut [Segment<S::File>],
         report: &mut RecoveryReport,
     ) -> io::Result<()> {
-        let Home { storage, dir } = home;
+        let LogLocation { storage, dir } = location;
         match self {
             Self::WriteTopicId(id) => {
                 let path = dir.join(PARTITION_METADATA_FILE);
@@ -83,40 +83,40 @@ impl Step {
             // In a running process, the delayed deletion may already have removed the file.
             Self::Remove(path) => if_exists(storage.remove_file(path)).map(drop),
             Self::Rename { from, to } => storage.rename(from, to),
-            Self::SyncNames => sync_names(&**storage, dir),
-            Self::WriteIndexes(base) => write_indexes(home, segments, *base),
+            Self::SyncDir => sync_dir_entries(&**storage, dir),
+            Self::WriteIndexes(base) => write_indexes(location, segments, *base),
             Self::Quarantine { segment, from, to } => {
-                let kept = quarantine(home, *segment, *from, *to)?;
-                report.truncated_bytes += kept.1;
-                report.quarantined.push(kept.0);
+                let quarantined = quarantine(location, *segment, *from, *to)?;
+                report.truncated_bytes += quarantined.1;
+                report.quarantined.push(quarantined.0);
                 Ok(())
             }
-            Self::SetAside(base) => {
+            Self::QuarantineSegment(base) => {
                 let path = dir.join(file_name(*base, LOG_SUFFIX));
                 let len = storage.open(&path)?.len()?;
                 if 0 < len {
-                    let kept = quarantine_path(&**storage, dir, *base, "0")?;
-                    storage.rename(&path, &kept)?;
+                    let quarantined = quarantine_path(&**storage, dir, *base, "0")?;
+                    storage.rename(&path, &quarantined)?;
                     report.truncated_bytes += len;
-                    report.quarantined.push(kept);
+                    report.quarantined.push(quarantined);
                 }
-                remove_segment(home, *base)
+                remove_segment(location, *base)
             }
             Self::Truncate { segment, to } => {
                 let file = storage.open(&dir.join(file_name(*segment, LOG_SUFFIX)))?;
-                sync_names(&**storage, dir)?;
+                sync_dir_entries(&**storage, dir)?;
                 file.set_len(*to)?;
                 sync_file(&file)
             }
-            Self::CreateSegment(base) => match find(segments, *base) {
-                Some(at) => segments[at].create_files(home),
+            Self::CreateSegment(base) => match segment_index(segments, *base) {
+                Some(at) => segments[at].create_files(location),
                 None => Ok(()),
             },
         }
     }
 
     /// The path to report if the step fails.
-    fn place(&self, dir: &Path) -> PathBuf {
+    fn error_path(&self, dir: &Path) -> PathBuf {
         match self {
             Self::Remove(path) | Self::EndIncarnation { marker: path, .. } => path.clone(),
             Self::WriteIndexes(segment) | Self::Truncate { segment, .. } => {
@@ -124,49 +124,49 @@ impl Step {
             }
             Self::WriteTopicId(_)
             | Self::Rename { .. }
-            | Self::SyncNames
+            | Self::SyncDir
             | Self::Quarantine { .. }
-            | Self::SetAside(_)
+            | Self::QuarantineSegment(_)
             | Self::CreateSegment(_) => dir.to_path_buf(),
         }
     }
 }
 
-fn find<F: StorageFile>(segments: &[Segment<F>], base: Offset) -> Option<usize> {
+fn segment_index<F: StorageFile>(segments: &[Segment<F>], base: Offset) -> Option<usize> {
     segments.binary_search_by_key(&base, Segment::base).ok()
 }
 
 /// Writes a segment's indexes. The last segment keeps its indexes in memory because it will grow, so a resource
 /// shortage is tolerated for it.
 fn write_indexes<S: Storage>(
-    home: &Home<S>,
+    location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
     base: Offset,
 ) -> io::Result<()> {
-    let Some(at) = find(segments, base) else { return Ok(()) };
+    let Some(at) = segment_index(segments, base) else { return Ok(()) };
     if at + 1 == segments.len() {
-        unless_shortage(segments[at].persist_indexes(home)).map(drop)
+        unless_shortage(segments[at].persist_indexes(location)).map(drop)
     } else {
-        segments[at].release(home)
+        segments[at].release(location)
     }
 }
 
 /// Copies the bytes to a quarantine file and syncs it; returns its path and the number of bytes.
 fn quarantine<S: Storage>(
-    home: &Home<S>,
+    location: &LogLocation<S>,
     segment: Offset,
     from: u64,
     to: u64,
 ) -> io::Result<(PathBuf, u64)> {
-    let source = home.storage.open(&home.dir.join(file_name(segment, LOG_SUFFIX)))?;
-    let path = quarantine_path(&*home.storage, &home.dir, segment, &from.to_string())?;
-    let target = home.storage.create(&path)?;
+    let source = location.storage.open(&location.dir.join(file_name(segment, LOG_SUFFIX)))?;
+    let path = quarantine_path(&*location.storage, &location.dir, segment, &from.to_string())?;
+    let target = location.storage.create(&path)?;
     let copied = copy(&source, from..to, &target).and_then(|len| {
         sync_file(&target)?;
-        sync_names(&*home.storage, &home.dir).map(|()| len)
+        sync_dir_entries(&*location.storage, &location.dir).map(|()| len)
     });
     // The segment still has the bytes, and the next attempt copies them again.
-    let len = copied.or_else(|error| home.storage.remove_file(&path).and(Err(error)))?;
+    let len = copied.or_else(|error| location.storage.remove_file(&path).and(Err(error)))?;
     Ok((path, len))
 }
 

@@ -8,19 +8,19 @@ use ottla_types::Offset;
 use crate::error::ReadError;
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
 use crate::partition::read_marker;
-use crate::producer::{Producers, decode};
-use crate::segment::{Home, Segment};
+use crate::producer::{ProducerStateManager, decode};
+use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::{HeaderWalk, read_batch, with_true_time};
-use crate::window::Window;
+use crate::walk::{HeaderScanner, read_batch, with_true_time};
+use crate::window::ReadWindow;
 
 /// The input to a producer state rebuild.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Replay<'a> {
+pub(crate) struct ProducerRebuild<'a> {
     /// The first segment whose transaction index must be rebuilt; so must those of all later segments.
-    pub(crate) untold: Option<Offset>,
+    pub(crate) rebuild_txn_index_from: Option<Offset>,
     /// Segments that have no batches with a producer id, in order.
-    pub(crate) plain: &'a [Offset],
+    pub(crate) without_producers: &'a [Offset],
     /// The log end offset.
     pub(crate) end: Offset,
     pub(crate) limits: &'a DecompressLimits,
@@ -30,29 +30,38 @@ pub(crate) struct Replay<'a> {
 /// unreadable snapshot is skipped in favor of the next older one. Modifies no file: the caller writes the rebuilt
 /// transaction indexes.
 pub(crate) fn rebuild_producers<S: Storage>(
-    home: &Home<S>,
+    location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
     snapshots: &mut Vec<Offset>,
-    replay: Replay<'_>,
-) -> Result<Producers, ReadError> {
+    rebuild: ProducerRebuild<'_>,
+) -> Result<ProducerStateManager, ReadError> {
     // A snapshot from before the first segment would contain state for deleted records.
     let first = segments.first().map_or(Offset::ZERO, Segment::base);
     snapshots.retain(|at| first <= *at);
-    let (mut producers, from) = newest_snapshot(home, snapshots, replay.untold)?;
-    ask_the_records(home, segments, &mut producers)?;
-    if replay.end <= from && replay.untold.is_none() {
+    let (mut producers, from) =
+        newest_snapshot(location, snapshots, rebuild.rebuild_txn_index_from)?;
+    fix_missing_timestamps(location, segments, &mut producers)?;
+    if rebuild.end <= from && rebuild.rebuild_txn_index_from.is_none() {
         return Ok(producers);
     }
     let first = segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
     for segment in segments.iter_mut().skip(first) {
-        let untold = replay.untold.is_some_and(|untold| untold <= segment.base());
-        if untold {
+        let rebuild_txn_index = rebuild
+            .rebuild_txn_index_from
+            .is_some_and(|rebuild_txn_index| rebuild_txn_index <= segment.base());
+        if rebuild_txn_index {
             segment.reset_aborted();
         }
-        if segment.size() > 0 && replay.plain.binary_search(&segment.base()).is_err() {
-            replay_segment(home, segment, from, (&mut producers, untold), replay.limits)?;
+        if segment.size() > 0 && rebuild.without_producers.binary_search(&segment.base()).is_err() {
+            replay_segment(
+                location,
+                segment,
+                from,
+                (&mut producers, rebuild_txn_index),
+                rebuild.limits,
+            )?;
         }
-        if untold {
+        if rebuild_txn_index {
             segment.set_unsynced(true);
         }
     }
@@ -61,68 +70,69 @@ pub(crate) fn rebuild_producers<S: Storage>(
 
 /// Corrects a snapshot's last timestamps from the records. They are 0 or less if the batch header had no valid
 /// timestamp.
-fn ask_the_records<S: Storage>(
-    home: &Home<S>,
+fn fix_missing_timestamps<S: Storage>(
+    location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
-    producers: &mut Producers,
+    producers: &mut ProducerStateManager,
 ) -> Result<(), ReadError> {
-    for (producer, last) in producers.without_a_time() {
+    for (producer, last) in producers.missing_timestamps() {
         let at = segments.partition_point(|segment| segment.base() <= last);
         let segment = at.checked_sub(1).and_then(|at| segments.get_mut(at));
         let Some(segment) = segment.filter(|segment| segment.size() > 0) else { continue };
-        let placed = segment.locate(home, last, &mut Window::default())?;
-        if let Some(placed) = placed.filter(|placed| placed.header.last_offset() == last) {
-            let header = with_true_time(&*segment.file(home)?, segment.base(), &placed)?;
-            producers.set_time(producer, header.max_timestamp);
+        let located = segment.locate(location, last, &mut ReadWindow::default())?;
+        if let Some(located) = located.filter(|located| located.header.last_offset() == last) {
+            let header = with_true_time(&*segment.file(location)?, segment.base(), &located)?;
+            producers.set_last_timestamp(producer, header.max_timestamp);
         }
     }
     Ok(())
 }
 
 fn newest_snapshot<S: Storage>(
-    home: &Home<S>,
+    location: &LogLocation<S>,
     snapshots: &mut Vec<Offset>,
     at_most: Option<Offset>,
-) -> Result<(Producers, Offset), ReadError> {
-    let early = |at: &Offset| at_most.is_none_or(|most| *at <= most);
-    while let Some(place) = snapshots.iter().rposition(early) {
-        let at = snapshots[place];
-        let file = home.storage.read_small(&home.dir.join(file_name(at, SNAPSHOT_SUFFIX)))?;
-        if let Some(Ok(read)) = file.map(|file| decode(file.into())) {
-            return Ok((read, at));
+) -> Result<(ProducerStateManager, Offset), ReadError> {
+    let is_eligible = |at: &Offset| at_most.is_none_or(|limit| *at <= limit);
+    while let Some(index) = snapshots.iter().rposition(is_eligible) {
+        let at = snapshots[index];
+        let file =
+            location.storage.read_small(&location.dir.join(file_name(at, SNAPSHOT_SUFFIX)))?;
+        if let Some(Ok(producers)) = file.map(|file| decode(file.into())) {
+            return Ok((producers, at));
         }
-        snapshots.remove(place);
+        snapshots.remove(index);
     }
-    Ok((Producers::default(), Offset::ZERO))
+    Ok((ProducerStateManager::default(), Offset::ZERO))
 }
 
 fn replay_segment<S: Storage>(
-    home: &Home<S>,
+    location: &LogLocation<S>,
     segment: &mut Segment<S::File>,
     from: Offset,
-    (producers, untold): (&mut Producers, bool),
+    (producers, rebuild_txn_index): (&mut ProducerStateManager, bool),
     limits: &DecompressLimits,
 ) -> Result<(), ReadError> {
-    let file = segment.file(home)?;
-    let mut window = Window::default();
-    let start = segment.locate(home, from.max(segment.base()), &mut window)?;
+    let file = segment.file(location)?;
+    let mut window = ReadWindow::default();
+    let start = segment.locate(location, from.max(segment.base()), &mut window)?;
     let Some(start) = start else { return Ok(()) };
     let (base, size) = (segment.base(), segment.size());
-    let mut walk = HeaderWalk::new(Arc::clone(&file), base, start.position, size, &mut window);
-    while let Some(placed) = walk.next()? {
-        let header = placed.header;
+    let mut walk = HeaderScanner::new(Arc::clone(&file), base, start.position, size, &mut window);
+    while let Some(located) = walk.next()? {
+        let header = located.header;
         if header.producer_id.is_none() || header.next_offset() <= from {
             continue;
         }
         if !header.attributes.is_control() {
-            producers.note(&with_true_time(&*file, base, &placed)?);
+            producers.apply_batch(&with_true_time(&*file, base, &located)?);
             continue;
         }
-        let batch = read_batch(&*file, base, &placed)?;
+        let batch = read_batch(&*file, base, &located)?;
         let Ok(Some(marker)) = read_marker(&batch, limits) else { continue };
-        let aborted = producers.note_marker(&header, marker);
-        if let Some(aborted) = aborted.filter(|_| untold) {
-            segment.note_aborted(aborted);
+        let aborted = producers.apply_marker(&header, marker);
+        if let Some(aborted) = aborted.filter(|_| rebuild_txn_index) {
+            segment.append_aborted_txn(aborted);
         }
     }
     Ok(())

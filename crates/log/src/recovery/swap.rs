@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use ottla_types::Offset;
 
-use super::plan::Step;
-use super::{disk, read_failed};
+use super::plan::RecoveryStep;
+use super::{disk_error, read_error};
 use crate::error::OpenError;
 use crate::format::{
     CLEANED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, SNAPSHOT_SUFFIX, SWAP_SUFFIX, TIME_INDEX_SUFFIX,
     TXN_INDEX_SUFFIX, offset_in_name,
 };
-use crate::segment::Home;
+use crate::segment::LogLocation;
 use crate::storage::{DirEntry, Storage};
-use crate::walk::HeaderWalk;
-use crate::window::Window;
+use crate::walk::HeaderScanner;
+use crate::window::ReadWindow;
 
 const SUFFIXES: [&str; 5] =
     [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, SNAPSHOT_SUFFIX];
@@ -26,9 +26,9 @@ const SUFFIXES: [&str; 5] =
 /// Returns the steps that swap in completed segments, and updates `entries` to the directory's contents after those
 /// steps. Each entry keeps its file's current path.
 pub(super) fn finish_swaps<S: Storage>(
-    home: &Home<S>,
+    location: &LogLocation<S>,
     entries: &mut Vec<DirEntry>,
-) -> Result<Vec<Step>, OpenError> {
+) -> Result<Vec<RecoveryStep>, OpenError> {
     let cleaned_from = entries.iter().filter_map(|entry| offset_of(entry, CLEANED_SUFFIX)).min();
     let all = std::mem::take(entries).into_iter();
     let (swaps, files): (Vec<_>, Vec<_>) =
@@ -40,31 +40,32 @@ pub(super) fn finish_swaps<S: Storage>(
     let (invalid, valid): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|entry| {
         cleaned_from.is_some_and(|from| offset_of(entry, SWAP_SUFFIX) >= Some(from))
     });
-    let mut steps: Vec<_> = invalid.into_iter().map(|entry| Step::Remove(entry.path)).collect();
+    let mut steps: Vec<_> =
+        invalid.into_iter().map(|entry| RecoveryStep::Remove(entry.path)).collect();
     // Sync the removals: without the `.cleaned` files, which are removed next, these `.swap` files would be considered
     // valid.
-    steps.push(Step::SyncNames);
+    steps.push(RecoveryStep::SyncDir);
     let mut replaced = None;
     for entry in &valid {
         let name = entry.name.strip_suffix(SWAP_SUFFIX).unwrap_or_default();
         let Some(base) = offset_in_name(name, LOG_SUFFIX) else { continue };
-        let end = end_of(home, base, entry)?;
+        let end = segment_end_offset(location, base, entry)?;
         let (from, to) = replaced.unwrap_or((base, end));
         replaced = Some((from.min(base), to.max(end)));
     }
     entries.retain(|entry| {
         let within = |offset| replaced.is_some_and(|(from, to)| (from..to).contains(&offset));
-        let gone = offset_of(entry, "").is_some_and(within);
-        steps.extend(gone.then(|| Step::Remove(entry.path.clone())));
-        !gone
+        let is_replaced = offset_of(entry, "").is_some_and(within);
+        steps.extend(is_replaced.then(|| RecoveryStep::Remove(entry.path.clone())));
+        !is_replaced
     });
     // The replaced segments must be durably deleted before the new ones are renamed.
-    steps.push(Step::SyncNames);
+    steps.push(RecoveryStep::SyncDir);
     for mut entry in valid {
         entry.name.truncate(entry.name.len() - SWAP_SUFFIX.len());
         entries.retain(|other| other.name != entry.name);
-        let (from, to) = (entry.path.clone(), home.dir.join(&entry.name));
-        steps.push(Step::Rename { from, to });
+        let (from, to) = (entry.path.clone(), location.dir.join(&entry.name));
+        steps.push(RecoveryStep::Rename { from, to });
         entries.push(entry);
     }
     Ok(steps)
@@ -77,13 +78,18 @@ fn offset_of(entry: &DirEntry, suffix: &str) -> Option<Offset> {
 }
 
 /// Offset after the last batch of a segment, which was complete when it was renamed.
-fn end_of<S: Storage>(home: &Home<S>, base: Offset, entry: &DirEntry) -> Result<Offset, OpenError> {
-    let file = home.storage.open(&entry.path).map_err(|error| disk(&entry.path, error))?;
-    let mut window = Window::default();
-    let mut walk = HeaderWalk::new(Arc::new(file), base, 0, entry.len, &mut window);
+fn segment_end_offset<S: Storage>(
+    location: &LogLocation<S>,
+    base: Offset,
+    entry: &DirEntry,
+) -> Result<Offset, OpenError> {
+    let file =
+        location.storage.open(&entry.path).map_err(|error| disk_error(&entry.path, error))?;
+    let mut window = ReadWindow::default();
+    let mut walk = HeaderScanner::new(Arc::new(file), base, 0, entry.len, &mut window);
     let mut end = base;
-    while let Some(placed) = walk.next().map_err(|error| read_failed(&home.dir, error))? {
-        end = placed.header.next_offset();
+    while let Some(located) = walk.next().map_err(|error| read_error(&location.dir, error))? {
+        end = located.header.next_offset();
     }
     Ok(end)
 }

@@ -26,27 +26,27 @@ use super::{
 #[derive(Clone, Debug, Default)]
 pub struct FsStorage {
     indexes: Arc<Mutex<OpenIndexes>>,
-    read: Arc<Mutex<VecDeque<ReadFile>>>,
+    read_files: Arc<Mutex<VecDeque<CachedFile>>>,
 }
 
 type OpenIndexes = VecDeque<(PathBuf, Arc<IndexFile>)>;
 
 /// A file that is kept open after a read.
 #[derive(Debug)]
-struct ReadFile {
+struct CachedFile {
     path: PathBuf,
     _open: Arc<File>,
 }
 
 /// Number of most recently opened index files that stay mapped.
-const INDEXES_KEPT: usize = 1024;
+const MAX_CACHED_INDEXES: usize = 1024;
 const _: () = assert!(
-    INDEXES_KEPT < ottla_sys::MappedFile::MOST,
+    MAX_CACHED_INDEXES < ottla_sys::MappedFile::MOST,
     "the index cache must stay below the limit on mapped files"
 );
 
 /// Number of most recently opened closed-segment files that stay open.
-const READ_FILES_KEPT: usize = 64;
+const MAX_CACHED_FILES: usize = 64;
 
 /// Extra delay for each sync, in nanoseconds; applies to the entire process.
 static SYNC_DELAY: AtomicU64 = AtomicU64::new(0);
@@ -56,7 +56,7 @@ pub fn delay_syncs(by: Duration) {
     SYNC_DELAY.store(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
 }
 
-fn wait_as_slow_disks_do() {
+fn apply_sync_delay() {
     let delay = SYNC_DELAY.load(Ordering::Relaxed);
     if 0 < delay {
         std::thread::sleep(Duration::from_nanos(delay));
@@ -65,17 +65,17 @@ fn wait_as_slow_disks_do() {
 
 impl FsStorage {
     /// Closes cached files at or below a path that is being renamed or removed.
-    fn forget(&self, path: &Path) {
-        self.read.lock().retain(|kept| !is_within(&kept.path, path));
+    fn evict(&self, path: &Path) {
+        self.read_files.lock().retain(|cached| !is_within(&cached.path, path));
         // A removed file occupies space for as long as it is mapped.
-        self.indexes.lock().retain(|(kept, _)| !is_within(kept, path));
+        self.indexes.lock().retain(|(cached, _)| !is_within(cached, path));
     }
 
     /// Runs a call that needs a file descriptor. If none is available, closes the files cached for reads and retries.
     fn with_descriptor<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match call() {
             Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) => {
-                drop(std::mem::take(&mut *self.read.lock()));
+                drop(std::mem::take(&mut *self.read_files.lock()));
                 call()
             }
             other => other,
@@ -154,23 +154,23 @@ impl Storage for FsStorage {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.forget(from);
-        self.forget(to);
+        self.evict(from);
+        self.evict(to);
         fs::rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.forget(path);
+        self.evict(path);
         fs::remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.forget(path);
+        self.evict(path);
         self.with_descriptor(|| fs::remove_dir_all(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        wait_as_slow_disks_do();
+        apply_sync_delay();
         self.with_descriptor(|| File::open(path))?.sync_all()
     }
 
@@ -196,24 +196,24 @@ impl Storage for FsStorage {
                 return Ok(Arc::new(IndexFile::read(content)));
             }
         };
-        let mut kept = self.indexes.lock();
-        kept.push_back((path.to_path_buf(), Arc::clone(&index)));
-        let surplus = kept.len().saturating_sub(INDEXES_KEPT);
-        let forgotten: Vec<_> = kept.drain(..surplus).collect();
-        drop(kept);
+        let mut cached = self.indexes.lock();
+        cached.push_back((path.to_path_buf(), Arc::clone(&index)));
+        let surplus = cached.len().saturating_sub(MAX_CACHED_INDEXES);
+        let evicted: Vec<_> = cached.drain(..surplus).collect();
+        drop(cached);
         // Unmap after the lock is released.
-        drop(forgotten);
+        drop(evicted);
         Ok(index)
     }
 
     fn keep_for_reads(&self, path: &Path, file: &Arc<File>) {
-        let mut kept = self.read.lock();
-        kept.push_back(ReadFile { path: path.to_path_buf(), _open: Arc::clone(file) });
-        let surplus = kept.len().saturating_sub(READ_FILES_KEPT);
-        let forgotten: Vec<_> = kept.drain(..surplus).collect();
-        drop(kept);
+        let mut cached = self.read_files.lock();
+        cached.push_back(CachedFile { path: path.to_path_buf(), _open: Arc::clone(file) });
+        let surplus = cached.len().saturating_sub(MAX_CACHED_FILES);
+        let evicted: Vec<_> = cached.drain(..surplus).collect();
+        drop(cached);
         // Close after the lock is released.
-        drop(forgotten);
+        drop(evicted);
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<File>> {
@@ -256,7 +256,7 @@ impl StorageFile for File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        wait_as_slow_disks_do();
+        apply_sync_delay();
         self.sync_data()
     }
 
@@ -269,28 +269,28 @@ impl StorageFile for File {
 mod tests {
     use std::sync::Weak;
 
-    use ottla_testkit::Folder;
+    use ottla_testkit::TempDir;
 
     use super::*;
 
     #[test]
-    fn so_many_indexes_are_kept_and_no_more() {
-        let folder = Folder::new("indexes").unwrap();
-        let path = folder.path().join("0.index");
+    fn index_cache_is_bounded() {
+        let dir = TempDir::new("indexes").unwrap();
+        let path = dir.path().join("0.index");
         fs::write(&path, [7; 16]).unwrap();
         let storage = FsStorage::default();
         let open = || Arc::downgrade(&storage.clone().open_index(&path).unwrap());
-        let all: Vec<Weak<IndexFile>> = (0..=INDEXES_KEPT).map(|_| open()).collect();
-        let kept: Vec<bool> = all.iter().map(|index| index.upgrade().is_some()).collect();
-        assert_eq!(kept.iter().filter(|kept| **kept).count(), INDEXES_KEPT);
-        assert_eq!(kept.first(), Some(&false), "the oldest entry is evicted first");
+        let all: Vec<Weak<IndexFile>> = (0..=MAX_CACHED_INDEXES).map(|_| open()).collect();
+        let cached: Vec<bool> = all.iter().map(|index| index.upgrade().is_some()).collect();
+        assert_eq!(cached.iter().filter(|cached| **cached).count(), MAX_CACHED_INDEXES);
+        assert_eq!(cached.first(), Some(&false), "the oldest entry is evicted first");
         drop(storage);
         assert!(all.iter().all(|index| index.upgrade().is_none()));
     }
 
     #[test]
-    fn a_file_that_was_read_stays_open_until_its_name_goes() {
-        let folder = Folder::new("reads").unwrap();
+    fn cached_file_stays_open_until_renamed_or_removed() {
+        let temp_dir = TempDir::new("reads").unwrap();
         let storage = FsStorage::default();
         let read = |path: &Path| {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -299,21 +299,21 @@ mod tests {
             storage.keep_for_reads(path, &file);
             Arc::downgrade(&file)
         };
-        let (dir, path) = (folder.path().join("t-0"), folder.path().join("t-0/0.log"));
-        let other = read(&folder.path().join("t-00/0.log"));
+        let (dir, path) = (temp_dir.path().join("t-0"), temp_dir.path().join("t-0/0.log"));
+        let other = read(&temp_dir.path().join("t-00/0.log"));
         let renamed = read(&path);
-        storage.rename(&path, &folder.path().join("t-0/0.log.deleted")).unwrap();
+        storage.rename(&path, &temp_dir.path().join("t-0/0.log.deleted")).unwrap();
         assert!(renamed.upgrade().is_none());
-        let (removed, replaced) = (read(&path), read(&folder.path().join("t-0/1.log")));
-        storage.rename(&path, &folder.path().join("t-0/1.log")).unwrap();
+        let (removed, replaced) = (read(&path), read(&temp_dir.path().join("t-0/1.log")));
+        storage.rename(&path, &temp_dir.path().join("t-0/1.log")).unwrap();
         assert!(removed.upgrade().is_none() && replaced.upgrade().is_none());
         let moved = read(&path);
-        storage.rename(&dir, &folder.path().join("t-0-delete")).unwrap();
+        storage.rename(&dir, &temp_dir.path().join("t-0-delete")).unwrap();
         assert!(moved.upgrade().is_none());
         let removed = read(&path);
         storage.remove_dir_all(&dir).unwrap();
         assert!(removed.upgrade().is_none() && other.upgrade().is_some());
-        let all: Vec<_> = (0..READ_FILES_KEPT).map(|_| read(&path)).collect();
+        let all: Vec<_> = (0..MAX_CACHED_FILES).map(|_| read(&path)).collect();
         assert!(other.upgrade().is_none(), "the oldest entry is evicted first");
         assert!(all.iter().all(|file| file.upgrade().is_some()));
         storage.remove_file(&path).unwrap();
@@ -321,11 +321,11 @@ mod tests {
     }
 
     #[test]
-    fn an_index_is_what_the_file_was() {
-        let folder = Folder::new("indexes").unwrap();
+    fn opened_index_matches_file_contents() {
+        let dir = TempDir::new("indexes").unwrap();
         let storage = FsStorage::default();
         for content in [vec![], vec![1; 8], vec![2; 10_000]] {
-            let path = folder.path().join("0.index");
+            let path = dir.path().join("0.index");
             fs::write(&path, &content).unwrap();
             let index = storage.open_index(&path).unwrap();
             let mut out = vec![0; content.len()];
@@ -336,6 +336,6 @@ mod tests {
             file.set_len(0).unwrap();
             assert!(index.copy_to(0, &mut out), "an evicted index stays readable");
         }
-        assert!(storage.open_index(&folder.path().join("1.index")).is_err());
+        assert!(storage.open_index(&dir.path().join("1.index")).is_err());
     }
 }

@@ -137,7 +137,7 @@ pub trait Storage: Debug + Send + Sync + 'static {
             }
             return Err(error);
         }
-        sync_names(self, path.parent().unwrap_or_else(|| Path::new(".")))
+        sync_dir_entries(self, path.parent().unwrap_or_else(|| Path::new(".")))
     }
 }
 
@@ -145,7 +145,7 @@ pub trait Storage: Debug + Send + Sync + 'static {
 /// the directory entries is then unknown. Only opening the directory can run out of file descriptors, and in that case
 /// nothing was synced.
 #[track_caller]
-pub(crate) fn sync_names<S: Storage + ?Sized>(storage: &S, path: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir_entries<S: Storage + ?Sized>(storage: &S, path: &Path) -> io::Result<()> {
     storage.sync_dir(path).map_err(|error| match Shortage::of(&error) {
         Some(Shortage::Space | Shortage::Memory) => io::Error::other(error),
         Some(Shortage::Descriptors) | None => error,

@@ -50,10 +50,10 @@ mod tests {
 
     #[test]
     fn classifies_by_the_first_io_error() {
-        let of = |code| Shortage::of(&LogError::Disk(io::Error::from_raw_os_error(code)));
-        assert_eq!(of(28), Some(Shortage::Space));
-        assert_eq!([of(ENFILE), of(EMFILE)], [Some(Shortage::Descriptors); 2]);
-        assert_eq!(of(5), None);
+        let classify = |code| Shortage::of(&LogError::Disk(io::Error::from_raw_os_error(code)));
+        assert_eq!(classify(28), Some(Shortage::Space));
+        assert_eq!([classify(ENFILE), classify(EMFILE)], [Some(Shortage::Descriptors); 2]);
+        assert_eq!(classify(5), None);
         let quota = io::Error::from(io::ErrorKind::QuotaExceeded);
         assert_eq!(Shortage::of(&quota), Some(Shortage::Space));
         assert_eq!(Shortage::of(&io::Error::other(quota)), None, "wrapping hides a shortage");

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::{DIR, at, batch, client, config, partition};
+use crate::common::{DIR, at, batch, client_batch, config, partition};
 use ottla_log::storage::SimStorage;
 use ottla_log::{LogConfig, OpenInfo, PartitionLog, Storage, StorageFile as _, UnrecoveredLog};
 use ottla_testkit::cases;
@@ -29,7 +29,7 @@ const SUFFIXES: [&str; 14] = [
 ];
 
 /// The name of a segment file or another known file, or an arbitrary name.
-fn name() -> impl Strategy<Value = String> {
+fn file_name() -> impl Strategy<Value = String> {
     let segment = (0..40_u64, 0..SUFFIXES.len())
         .prop_map(|(offset, suffix)| format!("{offset:020}{}", SUFFIXES[suffix]));
     let known = prop_oneof![Just("leader-epoch-checkpoint"), Just("partition.metadata")];
@@ -38,7 +38,7 @@ fn name() -> impl Strategy<Value = String> {
 
 /// A mix of batches, a header whose length exceeds the file, checkpoint text and arbitrary bytes, with a few bytes
 /// overwritten.
-fn content() -> impl Strategy<Value = Vec<u8>> {
+fn file_content() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         4 => (0..40_u8, 1..4_usize).prop_map(|(offset, records)| {
             let mut bytes = batch(&["x", "yy", "zzz"][..records]).to_vec();
@@ -63,15 +63,20 @@ fn content() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Opens the directory, then reads and appends as a broker would.
-fn use_it(storage: Arc<SimStorage>, clean: bool, accept_damage: bool, [point, start]: [u64; 2]) {
+fn open_and_exercise(
+    storage: Arc<SimStorage>,
+    clean: bool,
+    accept_corruption: bool,
+    [recovery_point, log_start]: [u64; 2],
+) {
     let info = OpenInfo {
         partition: partition(),
         topic_id: None,
         clean,
-        recovery_point: Offset(point),
-        log_start: Offset(start),
+        recovery_point: Offset(recovery_point),
+        log_start: Offset(log_start),
         config: Arc::new(LogConfig { segment_bytes: 1000, ..config() }),
-        accept_damage,
+        accept_damage: accept_corruption,
         now: at(1),
     };
     let opened = UnrecoveredLog::open(storage, Path::new(DIR).to_path_buf(), info);
@@ -86,11 +91,11 @@ fn use_it(storage: Arc<SimStorage>, clean: bool, accept_damage: bool, [point, st
         }
     }
     let _ = log.aborted_between(first, end);
-    appends(&mut log, end);
+    check_append(&mut log, end);
 }
 
-fn appends(log: &mut PartitionLog<SimStorage>, end: Offset) {
-    let prepared = client(log, &["after"]);
+fn check_append(log: &mut PartitionLog<SimStorage>, end: Offset) {
+    let prepared = client_batch(log, &["after"]);
     // After a clean shutdown the recorded log end offset is trusted; only the first append checks it.
     if let Ok(info) = log.append(&prepared, LeaderEpoch(1000), at(2)) {
         assert_eq!(info.base_offset, end);
@@ -100,13 +105,13 @@ fn appends(log: &mut PartitionLog<SimStorage>, end: Offset) {
 
 /// Found by `cargo xtask nightly fuzz`.
 #[test]
-fn a_last_batch_from_before_its_segment_is_refused() {
+fn last_batch_below_segment_base_offset_is_rejected() {
     let storage = Arc::new(SimStorage::new());
     storage.create_dir(Path::new(crate::common::PARENT)).expect("creates");
     storage.create_dir(Path::new(DIR)).expect("creates");
     let file = storage.create(&Path::new(DIR).join(format!("{:020}.log", 9))).expect("creates");
     file.write_at(&[&batch(&["x"])], 0).expect("writes");
-    use_it(storage, true, true, [0, 0]);
+    open_and_exercise(storage, true, true, [0, 0]);
 }
 
 proptest! {
@@ -117,10 +122,10 @@ proptest! {
     })]
 
     #[test]
-    fn any_directory_is_opened_or_refused(
-        files in prop::collection::btree_map(name(), content(), 0..8),
+    fn arbitrary_directory_is_opened_or_rejected(
+        files in prop::collection::btree_map(file_name(), file_content(), 0..8),
         clean: bool,
-        accept_damage: bool,
+        accept_corruption: bool,
         offsets in prop::array::uniform2(0..40_u64),
     ) {
         let storage = Arc::new(SimStorage::new());
@@ -130,6 +135,6 @@ proptest! {
             let file = storage.create(&Path::new(DIR).join(name)).expect("creates");
             file.write_at(&[content], 0).expect("writes");
         }
-        use_it(storage, clean, accept_damage, offsets);
+        open_and_exercise(storage, clean, accept_corruption, offsets);
     }
 }

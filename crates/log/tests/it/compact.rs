@@ -2,43 +2,43 @@
 
 use std::sync::Arc;
 
-use crate::common::compacted::{Told, pass, settings};
-use crate::common::{at, names, reopen, retain, try_open};
+use crate::common::compacted::{ScriptedLog, compaction_config, run_cleaner};
+use crate::common::{apply_retention, at, file_names, reopen, try_open};
 use ottla_log::{CompactionError, LogConfig, MapSettings, OpenError};
 use ottla_record::Compression;
 use ottla_types::Offset;
 
 /// Runs the script and compares the segments with `expected`.
 fn check(script: &str, expected: &str) {
-    let mut told = Told::new(settings());
-    told.tell(script);
-    assert_eq!(told.dump(), lines(expected), "{script}");
+    let mut scripted = ScriptedLog::new(compaction_config());
+    scripted.run_script(script);
+    assert_eq!(scripted.dump(), normalize_dump(expected), "{script}");
     // The result must be the same with every codec and after a restart.
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
-        let mut other = Told::new(settings());
+        let mut other = ScriptedLog::new(compaction_config());
         other.codec = codec;
-        other.tell(script);
-        assert_eq!(other.dump(), lines(expected), "{codec:?}: {script}");
+        other.run_script(script);
+        assert_eq!(other.dump(), normalize_dump(expected), "{codec:?}: {script}");
     }
-    let end = told.log.end_offset();
-    told.log.close().expect("closes");
-    let shared = told.log.config().clone();
-    let (reopened, _) = reopen(&told.storage, &shared, false, 0);
+    let end = scripted.log.end_offset();
+    scripted.log.close().expect("closes");
+    let config = scripted.log.config().clone();
+    let (reopened, _) = reopen(&scripted.storage, &config, false, 0);
     assert_eq!(reopened.end_offset(), end);
-    assert_eq!(told.dump(), lines(expected), "after recovery: {script}");
+    assert_eq!(scripted.dump(), normalize_dump(expected), "after recovery: {script}");
 }
 
-fn lines(text: &str) -> String {
+fn normalize_dump(text: &str) -> String {
     let text: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let line = |line: &&str| {
-        let top = line.starts_with("segment");
-        format!("{}{line}\n", if top { "" } else { "  " })
+        let is_segment = line.starts_with("segment");
+        format!("{}{line}\n", if is_segment { "" } else { "  " })
     };
     text.iter().map(line).collect()
 }
 
 #[test]
-fn the_newest_record_of_each_key_stays() {
+fn latest_record_of_each_key_is_retained() {
     check(
         "a=1 b=1
          a=2
@@ -58,7 +58,7 @@ fn the_newest_record_of_each_key_stays() {
 }
 
 #[test]
-fn a_batch_keeps_its_offsets_when_some_records_go() {
+fn partly_cleaned_batch_keeps_its_offset_range() {
     check(
         "a=1 b=1 a=2 c=1 b=2
          roll
@@ -72,7 +72,7 @@ fn a_batch_keeps_its_offsets_when_some_records_go() {
 }
 
 #[test]
-fn the_segment_that_grows_is_left_alone() {
+fn active_segment_is_not_compacted() {
     check(
         "a=1 a=2
          compact 10",
@@ -82,7 +82,7 @@ fn the_segment_that_grows_is_left_alone() {
 }
 
 #[test]
-fn records_without_a_key_go() {
+fn records_without_a_key_are_removed() {
     check(
         "a=1 ?x
          ?y
@@ -99,7 +99,7 @@ fn records_without_a_key_go() {
 }
 
 #[test]
-fn the_last_batch_of_a_pass_stays_without_records() {
+fn last_batch_of_a_pass_is_retained_even_if_empty() {
     check(
         "a=1
          ?y
@@ -115,7 +115,7 @@ fn the_last_batch_of_a_pass_stays_without_records() {
 }
 
 #[test]
-fn tombstones_get_a_horizon_and_go_behind_it() {
+fn tombstones_are_removed_after_the_delete_horizon() {
     let script = "a=1 b=1
          -a c=1
          roll
@@ -160,7 +160,7 @@ fn tombstones_get_a_horizon_and_go_behind_it() {
 }
 
 #[test]
-fn what_the_map_has_no_room_for_stays() {
+fn records_beyond_a_full_offset_map_are_retained() {
     let script = "a=1 b=1
          a=2 c=1
          roll
@@ -195,7 +195,7 @@ fn what_the_map_has_no_room_for_stays() {
 }
 
 #[test]
-fn the_last_batch_of_a_producer_stays_without_records() {
+fn last_batch_of_a_producer_is_retained_even_if_empty() {
     check(
         "#1 a=1
          #1 a=2
@@ -214,7 +214,7 @@ fn the_last_batch_of_a_producer_stays_without_records() {
 }
 
 #[test]
-fn aborted_records_go_at_once_and_their_markers_later() {
+fn aborted_records_are_removed_before_their_markers() {
     let script = "a=1
          t1 a=2 b=2
          t2 c=2
@@ -264,7 +264,7 @@ fn aborted_records_go_at_once_and_their_markers_later() {
 }
 
 #[test]
-fn an_open_transaction_ends_what_is_compacted() {
+fn compaction_stops_at_an_open_transaction() {
     check(
         "a=1
          a=2
@@ -287,7 +287,7 @@ fn an_open_transaction_ends_what_is_compacted() {
 }
 
 #[test]
-fn a_transaction_may_end_behind_what_is_compacted() {
+fn abort_marker_after_the_cleaned_range_is_honored() {
     check(
         "a=1
          t1 a=2
@@ -312,10 +312,10 @@ fn a_transaction_may_end_behind_what_is_compacted() {
 }
 
 #[test]
-fn segments_are_merged_up_to_their_size() {
-    let config = LogConfig { segment_bytes: 240, ..settings() };
-    let mut told = Told::new(config);
-    told.tell("a=1\nroll\nb=1\nroll\nc=1\nroll\nd=1\nroll\na=2\nroll\ne=1\ncompact 10");
+fn segments_are_merged_up_to_segment_bytes() {
+    let config = LogConfig { segment_bytes: 240, ..compaction_config() };
+    let mut scripted = ScriptedLog::new(config);
+    scripted.run_script("a=1\nroll\nb=1\nroll\nc=1\nroll\nd=1\nroll\na=2\nroll\ne=1\ncompact 10");
     let expected = "segment 0
            1..1 b=1
            2..2 c=1
@@ -324,20 +324,21 @@ fn segments_are_merged_up_to_their_size() {
            4..4 a=2
          segment 5
            5..5 e=1";
-    assert_eq!(told.dump(), lines(expected));
-    assert_eq!(told.log.segment_count(), 3);
-    let kept: Vec<_> = crate::common::records(&mut told.log).iter().map(|r| r.offset.0).collect();
-    assert_eq!(kept, [1, 2, 3, 4, 5], "reads skip offset gaps");
-    let stats = told.stats.last().expect("a pass has run");
+    assert_eq!(scripted.dump(), normalize_dump(expected));
+    assert_eq!(scripted.log.segment_count(), 3);
+    let offsets: Vec<_> =
+        crate::common::records(&mut scripted.log).iter().map(|r| r.offset.0).collect();
+    assert_eq!(offsets, [1, 2, 3, 4, 5], "reads skip offset gaps");
+    let stats = scripted.stats.last().expect("a pass has run");
     assert_eq!((stats.read_records, stats.written_records, stats.indexed_records), (5, 4, 5));
-    let none = names(&told.storage)
+    let leftover = file_names(&scripted.storage)
         .into_iter()
         .find(|name| [".cleaned", ".swap", ".deleted"].iter().any(|suffix| name.ends_with(suffix)));
-    assert_eq!(none, None, "no temporary files remain");
+    assert_eq!(leftover, None, "no temporary files remain");
 }
 
 #[test]
-fn a_pass_ends_when_the_log_is_changed_otherwise() {
+fn truncation_or_abort_cancels_a_running_pass() {
     type Change = fn(&mut crate::common::Log);
     let changes: [(&str, Change); 3] = [
         ("truncated", |log| {
@@ -346,15 +347,16 @@ fn a_pass_ends_when_the_log_is_changed_otherwise() {
         ("emptied", |log| log.truncate_fully(Offset(9), at(1)).expect("empties")),
         ("ended", crate::common::Log::abort_compaction),
     ];
-    for (what, change) in changes {
-        let mut told = Told::new(settings());
-        told.tell("a=1 a=2\nroll\na=3\nroll\nb=1");
-        told.log.flush().expect("flushes");
-        let end = told.log.end_offset();
-        let cleanable = told.log.cleanable(None, end, at(5)).expect("decides");
-        let mut job = told.log.prepare_compaction(cleanable, at(5)).expect("fine").expect("dirty");
+    for (label, change) in changes {
+        let mut scripted = ScriptedLog::new(compaction_config());
+        scripted.run_script("a=1 a=2\nroll\na=3\nroll\nb=1");
+        scripted.log.flush().expect("flushes");
+        let end = scripted.log.end_offset();
+        let cleanable = scripted.log.cleanable(None, end, at(5)).expect("decides");
+        let mut job =
+            scripted.log.prepare_compaction(cleanable, at(5)).expect("fine").expect("dirty");
         assert!(
-            told.log.prepare_compaction(cleanable, at(5)).expect("fine").is_none(),
+            scripted.log.prepare_compaction(cleanable, at(5)).expect("fine").is_none(),
             "only one compaction job at a time"
         );
         let mut map = job.offset_map(MapSettings { memory: 2400, load: 0.9, seed: 0 });
@@ -362,106 +364,111 @@ fn a_pass_ends_when_the_log_is_changed_otherwise() {
         job.index(&mut map, &mut pace).expect("indexes");
         let cleaned =
             job.clean_next(&map, &mut pace).expect("cleans").expect("at least one segment group");
-        change(&mut told.log);
-        assert!(!told.log.is_compacting(), "{what}");
-        let got = told.log.complete_compaction(cleaned);
-        assert!(matches!(got, Err(CompactionError::Aborted)), "{what}: {got:?}");
+        change(&mut scripted.log);
+        assert!(!scripted.log.is_compacting(), "{label}");
+        let got = scripted.log.complete_compaction(cleaned);
+        assert!(matches!(got, Err(CompactionError::Aborted)), "{label}: {got:?}");
         let got = job.clean_next(&map, &mut pace);
-        assert!(matches!(got, Err(CompactionError::Aborted) | Ok(None)), "{what}: {got:?}");
-        assert!(names(&told.storage).iter().all(|name| !name.ends_with(".cleaned")), "{what}");
-        let end = told.log.end_offset();
-        pass(&mut told.log, None, end, 6, 10, &mut Vec::new()).expect("the next pass succeeds");
+        assert!(matches!(got, Err(CompactionError::Aborted) | Ok(None)), "{label}: {got:?}");
+        assert!(
+            file_names(&scripted.storage).iter().all(|name| !name.ends_with(".cleaned")),
+            "{label}"
+        );
+        let end = scripted.log.end_offset();
+        run_cleaner(&mut scripted.log, None, end, 6, 10, &mut Vec::new())
+            .expect("the next pass succeeds");
     }
 }
 
 #[test]
-fn what_is_not_on_disk_is_left_alone() {
-    let mut told = Told::new(settings());
-    told.tell("a=1\na=2\nroll\nb=1\nroll\nb=2");
-    let end = told.log.end_offset();
-    let until = |told: &mut Told, high_watermark| {
-        told.log.cleanable(None, high_watermark, at(5)).expect("decides").until
+fn unflushed_or_uncommitted_segments_are_not_cleanable() {
+    let mut scripted = ScriptedLog::new(compaction_config());
+    scripted.run_script("a=1\na=2\nroll\nb=1\nroll\nb=2");
+    let end = scripted.log.end_offset();
+    let until = |scripted: &mut ScriptedLog, high_watermark| {
+        scripted.log.cleanable(None, high_watermark, at(5)).expect("decides").until
     };
-    assert_eq!(until(&mut told, end), Offset(0), "nothing is flushed");
-    told.log.flush().expect("flushes");
-    assert_eq!(until(&mut told, end), Offset(3));
-    assert_eq!(until(&mut told, Offset(2)), Offset(2), "limited by the high watermark");
-    assert_eq!(until(&mut told, Offset(1)), Offset(0), "whole segments only");
+    assert_eq!(until(&mut scripted, end), Offset(0), "nothing is flushed");
+    scripted.log.flush().expect("flushes");
+    assert_eq!(until(&mut scripted, end), Offset(3));
+    assert_eq!(until(&mut scripted, Offset(2)), Offset(2), "limited by the high watermark");
+    assert_eq!(until(&mut scripted, Offset(1)), Offset(0), "whole segments only");
 }
 
 #[test]
-fn lags_hold_back_and_push() {
+fn min_lag_delays_and_max_lag_forces_compaction() {
     use std::time::Duration;
-    let told = |min, max: Option<u64>| {
+    let scripted = |min, max: Option<u64>| {
         let config = LogConfig {
             compaction_lag_min: Duration::from_millis(min),
             compaction_lag_max: max.map(Duration::from_millis),
-            ..settings()
+            ..compaction_config()
         };
-        let mut told = Told::new(config);
+        let mut scripted = ScriptedLog::new(config);
         // The timestamp of each record is its offset plus one.
-        told.tell("a=1\na=2\nroll\nb=1\nb=2\nroll\nb=3");
-        told.log.flush().expect("flushes");
-        told
+        scripted.run_script("a=1\na=2\nroll\nb=1\nb=2\nroll\nb=3");
+        scripted.log.flush().expect("flushes");
+        scripted
     };
-    let cleanable =
-        |mut told: Told, now| told.log.cleanable(None, Offset(5), at(now)).expect("decides");
-    assert_eq!(cleanable(told(10, None), 11).until, Offset(0));
-    assert_eq!(cleanable(told(10, None), 12).until, Offset(2));
-    assert_eq!(cleanable(told(10, None), 14).until, Offset(4));
-    assert_eq!(cleanable(told(0, Some(10)), 11).delay, Duration::ZERO);
-    assert_eq!(cleanable(told(0, Some(10)), 31).delay, Duration::from_millis(20));
-    assert!(cleanable(told(0, Some(10)), 31).is_due(1.0));
-    let config = told(0, None);
+    let cleanable = |mut scripted: ScriptedLog, now| {
+        scripted.log.cleanable(None, Offset(5), at(now)).expect("decides")
+    };
+    assert_eq!(cleanable(scripted(10, None), 11).until, Offset(0));
+    assert_eq!(cleanable(scripted(10, None), 12).until, Offset(2));
+    assert_eq!(cleanable(scripted(10, None), 14).until, Offset(4));
+    assert_eq!(cleanable(scripted(0, Some(10)), 11).delay, Duration::ZERO);
+    assert_eq!(cleanable(scripted(0, Some(10)), 31).delay, Duration::from_millis(20));
+    assert!(cleanable(scripted(0, Some(10)), 31).is_due(1.0));
+    let config = scripted(0, None);
     assert_eq!(config.log.config().cleanable_ratio_min, 0.5);
 }
 
 #[test]
-fn damage_is_not_carried_on() {
+fn corrupt_batch_fails_the_pass_and_leaves_the_segment_unchanged() {
     use ottla_log::{Storage as _, StorageFile as _};
-    let mut told = Told::new(settings());
-    told.tell("a=1\na=2\nroll\nb=1");
-    told.log.flush().expect("flushes");
+    let mut scripted = ScriptedLog::new(compaction_config());
+    scripted.run_script("a=1\na=2\nroll\nb=1");
+    scripted.log.flush().expect("flushes");
     let path = std::path::Path::new(crate::common::DIR).join("00000000000000000000.log");
-    let file = told.storage.open(&path).expect("opens");
+    let file = scripted.storage.open(&path).expect("opens");
     file.write_at(&[b"?"], 70).expect("writes");
-    let before = told.storage.read_small(&path).expect("reads");
-    let got = pass(&mut told.log, None, Offset(3), 5, 10, &mut Vec::new());
+    let before = scripted.storage.read_small(&path).expect("reads");
+    let got = run_cleaner(&mut scripted.log, None, Offset(3), 5, 10, &mut Vec::new());
     assert!(matches!(got, Err(CompactionError::Read(_))), "{got:?}");
-    assert_eq!(told.storage.read_small(&path).expect("reads"), before);
-    assert!(!told.log.is_failed() && !told.log.is_compacting());
+    assert_eq!(scripted.storage.read_small(&path).expect("reads"), before);
+    assert!(!scripted.log.is_failed() && !scripted.log.is_compacting());
 }
 
 #[test]
-fn retention_waits_for_a_pass() {
-    let mut told = Told::new(LogConfig {
+fn retention_is_paused_during_compaction() {
+    let mut scripted = ScriptedLog::new(LogConfig {
         delete: true,
         retention: Some(std::time::Duration::from_millis(1)),
-        ..settings()
+        ..compaction_config()
     });
-    told.tell("a=1\nroll\nb=1\nroll\nc=1");
-    told.log.flush().expect("flushes");
-    let end = told.log.end_offset();
-    let cleanable = told.log.cleanable(None, end, at(5)).expect("decides");
-    let job = told.log.prepare_compaction(cleanable, at(5)).expect("fine").expect("dirty");
-    assert!(retain(&mut told.log, 1000, end).is_none());
+    scripted.run_script("a=1\nroll\nb=1\nroll\nc=1");
+    scripted.log.flush().expect("flushes");
+    let end = scripted.log.end_offset();
+    let cleanable = scripted.log.cleanable(None, end, at(5)).expect("decides");
+    let job = scripted.log.prepare_compaction(cleanable, at(5)).expect("fine").expect("dirty");
+    assert!(apply_retention(&mut scripted.log, 1000, end).is_none());
     drop(job);
-    let gone = retain(&mut told.log, 1000, end).expect("expired");
-    assert_eq!(gone.segments.len(), 3);
-    gone.remove().expect("removes");
+    let deleted = apply_retention(&mut scripted.log, 1000, end).expect("expired");
+    assert_eq!(deleted.segments.len(), 3);
+    deleted.remove().expect("removes");
 }
 
 #[test]
-fn gaps_stay_fine_once_a_topic_is_not_compacted_any_more() {
-    let mut told = Told::new(LogConfig { segment_bytes: 180, ..settings() });
-    told.tell("a=1\nb=1\nb=2\nc=1\nd=1\ncompact 10");
-    let segments = told.dump().lines().filter(|line| line.starts_with("segment")).count();
-    assert_eq!(segments, 3, "{}", told.dump());
-    let deletes = Arc::new(LogConfig { compact: false, ..**told.log.config() });
-    let end = told.log.end_offset();
+fn offset_gaps_stay_valid_after_compaction_is_disabled() {
+    let mut scripted = ScriptedLog::new(LogConfig { segment_bytes: 180, ..compaction_config() });
+    scripted.run_script("a=1\nb=1\nb=2\nc=1\nd=1\ncompact 10");
+    let segments = scripted.dump().lines().filter(|line| line.starts_with("segment")).count();
+    assert_eq!(segments, 3, "{}", scripted.dump());
+    let delete_only = Arc::new(LogConfig { compact: false, ..**scripted.log.config() });
+    let end = scripted.log.end_offset();
     // A pass only covers flushed records, so the recovery point written after it is above the gaps.
-    let (log, _) = reopen(&told.storage, &deletes, false, end.0);
+    let (log, _) = reopen(&scripted.storage, &delete_only, false, end.0);
     assert_eq!(log.end_offset(), end);
-    let refused = try_open(&told.storage, &deletes, false, 0, false).unwrap_err();
-    assert!(matches!(refused, OpenError::Corrupt { .. }), "{refused}");
+    let rejected = try_open(&scripted.storage, &delete_only, false, 0, false).unwrap_err();
+    assert!(matches!(rejected, OpenError::Corrupt { .. }), "{rejected}");
 }

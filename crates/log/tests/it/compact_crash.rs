@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::compacted::{Told, data, pass, settings};
-use crate::common::{DIR, names, try_open};
+use crate::common::compacted::{ScriptedLog, compaction_config, data_records, run_cleaner};
+use crate::common::{DIR, file_names, try_open};
 use ottla_log::storage::{CrashMode, Fault, SimStorage, StorageFile as _};
 use ottla_log::{LogConfig, Storage};
 use ottla_types::Offset;
@@ -18,12 +18,12 @@ type Records = Vec<(u64, String, Option<String>)>;
 
 /// Results in three segment groups, one of which loses all its records.
 fn config() -> LogConfig {
-    LogConfig { segment_bytes: 300, ..settings() }
+    LogConfig { segment_bytes: 300, ..compaction_config() }
 }
 
-fn told() -> Told {
-    let mut told = Told::new(config());
-    told.tell(
+fn scripted_log() -> ScriptedLog {
+    let mut scripted_log = ScriptedLog::new(config());
+    scripted_log.run_script(
         "a=1 b=1 c=1
          roll
          #4 a=2 d=1
@@ -42,80 +42,86 @@ fn told() -> Told {
          roll
          h=1",
     );
-    told.log.flush().expect("flushes");
-    told
+    scripted_log.log.flush().expect("flushes");
+    scripted_log
 }
 
 /// Runs two cleaner passes; returns `None` if one fails.
-fn compact(told: &mut Told, end: Offset) -> Option<()> {
+fn compact(scripted: &mut ScriptedLog, end: Offset) -> Option<()> {
     for now in [1000, 2000] {
-        pass(&mut told.log, None, end, now, 100, &mut Vec::new()).ok()?;
+        run_cleaner(&mut scripted.log, None, end, now, 100, &mut Vec::new()).ok()?;
     }
     Some(())
 }
 
-fn newest(records: &Records) -> BTreeMap<String, String> {
-    let mut newest = BTreeMap::new();
+fn latest_values(records: &Records) -> BTreeMap<String, String> {
+    let mut latest_values = BTreeMap::new();
     for (_, key, value) in records {
         match value {
-            Some(value) => newest.insert(key.clone(), value.clone()),
-            None => newest.remove(key),
+            Some(value) => latest_values.insert(key.clone(), value.clone()),
+            None => latest_values.remove(key),
         };
     }
-    newest
+    latest_values
 }
 
-fn check(found: &SimStorage, before: &Records, end: Offset, context: &str) {
-    let shared = Arc::new(config());
-    let (mut log, _) = try_open(found, &shared, false, end.0, false)
+fn check(disk: &SimStorage, before: &Records, end: Offset, context: &str) {
+    let log_config = Arc::new(config());
+    let (mut log, _) = try_open(disk, &log_config, false, end.0, false)
         .unwrap_or_else(|error| panic!("{error}: {context}"));
     assert_eq!(log.end_offset(), end, "{context}");
-    let after = data(found);
+    let after = data_records(disk);
     // A `read_committed` consumer does not see the aborted records.
     let committed = |records: &Records| {
-        let aborted = |&&(offset, ..): &&(u64, String, Option<String>)| !(5..7).contains(&offset);
-        records.iter().filter(aborted).cloned().collect::<Vec<_>>()
+        let is_committed =
+            |&&(offset, ..): &&(u64, String, Option<String>)| !(5..7).contains(&offset);
+        records.iter().filter(is_committed).cloned().collect::<Vec<_>>()
     };
-    assert_eq!(newest(&committed(&after)), newest(&committed(before)), "{context}");
+    assert_eq!(latest_values(&committed(&after)), latest_values(&committed(before)), "{context}");
     assert!(
         after.iter().all(|record| before.contains(record)),
         "found a record that was never appended: {context}"
     );
     let offsets: Vec<_> = after.iter().map(|record| record.0).collect();
     assert!(offsets.is_sorted_by(|a, b| a < b), "{offsets:?}: {context}");
-    let left = |name: &String| [".cleaned", ".swap", ".deleted"].iter().any(|s| name.ends_with(s));
-    assert!(!names(found).iter().any(left), "{:?}: {context}", names(found));
+    let is_temporary =
+        |name: &String| [".cleaned", ".swap", ".deleted"].iter().any(|s| name.ends_with(s));
+    assert!(!file_names(disk).iter().any(is_temporary), "{:?}: {context}", file_names(disk));
     let read: Vec<_> =
         crate::common::records(&mut log).iter().map(|record| record.offset).collect();
     assert!(read.is_sorted(), "{read:?}: {context}");
     assert_eq!(log.describe_producers().len(), 3, "producers: {context}");
     // The recovered log can be used, and recovered again.
     log.flush().expect("flushes");
-    pass(&mut log, None, end, 3000, 100, &mut Vec::new()).expect("compacts after recovery");
+    run_cleaner(&mut log, None, end, 3000, 100, &mut Vec::new()).expect("compacts after recovery");
     log.flush().expect("flushes");
-    let again = found.crash(CrashMode::Nothing);
-    try_open(&again, &shared, false, end.0, false).expect("recovers a second time");
-    assert_eq!(newest(&committed(&data(&again))), newest(&committed(before)), "{context}");
+    let second_crash = disk.crash(CrashMode::Nothing);
+    try_open(&second_crash, &log_config, false, end.0, false).expect("recovers a second time");
+    assert_eq!(
+        latest_values(&committed(&data_records(&second_crash))),
+        latest_values(&committed(before)),
+        "{context}"
+    );
 }
 
 #[test]
-fn a_crash_in_a_pass_takes_no_value() {
-    let whole = told();
-    let end = whole.log.end_offset();
-    let before = data(&whole.storage);
+fn crash_during_compaction_loses_no_value() {
+    let baseline = scripted_log();
+    let end = baseline.log.end_offset();
+    let before = data_records(&baseline.storage);
     let mut images = 0;
     for number in 1.. {
-        let mut told = told();
-        told.storage.lose_power_at_sync(told.storage.syncs() + number);
-        let done = compact(&mut told, end).is_some();
-        let ends =
+        let mut scripted = scripted_log();
+        scripted.storage.lose_power_at_sync(scripted.storage.syncs() + number);
+        let done = compact(&mut scripted, end).is_some();
+        let fixed_modes =
             [CrashMode::Nothing, CrashMode::Everything, CrashMode::Names, CrashMode::Content];
-        let modes = ends
+        let modes = fixed_modes
             .into_iter()
             .chain((0..SEEDS).map(CrashMode::Prefix))
             .chain((0..SEEDS).map(|seed| CrashMode::Blocks { seed, size: 512 }));
         for mode in modes {
-            let found = told.storage.crash(mode);
+            let found = scripted.storage.crash(mode);
             check(&found, &before, end, &format!("power lost at sync {number}, {mode:?}"));
             images += 1;
         }
@@ -128,56 +134,61 @@ fn a_crash_in_a_pass_takes_no_value() {
 }
 
 #[test]
-fn any_call_of_a_pass_may_fail() {
-    let whole = told();
-    let end = whole.log.end_offset();
-    let before = data(&whole.storage);
-    let (mut images, mut places) = (0, BTreeSet::new());
+fn compaction_survives_any_io_error() {
+    let baseline = scripted_log();
+    let end = baseline.log.end_offset();
+    let before = data_records(&baseline.storage);
+    let (mut images, mut failed_sites) = (0, BTreeSet::new());
     for full in [false, true] {
         for call in 1.. {
-            let mut told = told();
-            told.storage.record_sites();
+            let mut scripted = scripted_log();
+            scripted.storage.record_sites();
             let fault = Fault::any().nth(call);
-            told.storage.inject(if full { fault.full() } else { fault });
-            let _ = compact(&mut told, end);
-            let sites = told.storage.sites();
-            let Some(place) = sites.iter().find_map(|(site, hit)| hit.then_some(*site)) else {
+            scripted.storage.inject(if full { fault.full() } else { fault });
+            let _ = compact(&mut scripted, end);
+            let sites = scripted.storage.sites();
+            let Some(failed_site) = sites.iter().find_map(|(site, hit)| hit.then_some(*site))
+            else {
                 break;
             };
-            places.insert(place);
-            told.storage.clear_faults();
+            failed_sites.insert(failed_site);
+            scripted.storage.clear_faults();
             for mode in [CrashMode::Everything, CrashMode::Nothing, CrashMode::Prefix(call as u64)]
             {
-                let found = told.storage.crash(mode);
-                check(&found, &before, end, &format!("call {call}, {place:?}, {mode:?}"));
+                let found = scripted.storage.crash(mode);
+                check(&found, &before, end, &format!("call {call}, {failed_site:?}, {mode:?}"));
                 images += 1;
             }
         }
     }
-    assert!(images > 500 && places.len() > 15, "{images} images, {} fault sites", places.len());
+    assert!(
+        images > 500 && failed_sites.len() > 15,
+        "{images} images, {} fault sites",
+        failed_sites.len()
+    );
 }
 
 /// Files left by a crash are handled as in Kafka's `LogLoader`.
 #[test]
-fn unfinished_swaps_are_finished_or_undone() {
-    let check = |left: &[(&str, &str)], expected: &[&str]| {
-        let mut told = Told::new(settings());
-        told.tell("a=1\na=2\nroll\na=3\nroll\nb=1");
-        told.log.close().expect("closes");
+fn interrupted_swap_is_completed_or_rolled_back() {
+    let check = |leftovers: &[(&str, &str)], expected: &[&str]| {
+        let mut scripted = ScriptedLog::new(compaction_config());
+        scripted.run_script("a=1\na=2\nroll\na=3\nroll\nb=1");
+        scripted.log.close().expect("closes");
         let path = |name: &str| Path::new(DIR).join(name);
-        for (from, to) in left {
+        for (from, to) in leftovers {
             let content =
-                told.storage.read_small(&path(from)).expect("reads").expect("file exists");
-            let file = told.storage.create(&path(to)).expect("creates");
+                scripted.storage.read_small(&path(from)).expect("reads").expect("file exists");
+            let file = scripted.storage.create(&path(to)).expect("creates");
             file.write_at(&[&content], 0).expect("writes");
         }
-        let (log, _) =
-            try_open(&told.storage, &Arc::new(settings()), true, 4, false).expect("opens");
-        let found = names(&told.storage);
+        let (log, _) = try_open(&scripted.storage, &Arc::new(compaction_config()), true, 4, false)
+            .expect("opens");
+        let found = file_names(&scripted.storage);
         let logs: Vec<_> =
             found.iter().filter(|name| name.starts_with('0') && !name.ends_with("index")).collect();
-        assert_eq!(logs, expected, "{left:?}");
-        assert_eq!(log.end_offset(), Offset(4), "{left:?}");
+        assert_eq!(logs, expected, "{leftovers:?}");
+        assert_eq!(log.end_offset(), Offset(4), "{leftovers:?}");
     };
     let (zero, two, three) =
         ("00000000000000000000.log", "00000000000000000002.log", "00000000000000000003.log");

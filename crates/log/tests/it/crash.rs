@@ -6,8 +6,8 @@
 #![allow(clippy::print_stderr, reason = "a long run reports its progress")]
 #![allow(clippy::disallowed_methods, reason = "images are checked on all CPU cores")]
 
+mod bit_rot;
 mod model;
-mod rot;
 mod verify;
 mod workload;
 
@@ -18,56 +18,62 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_log::storage::{CrashMode, Fault, SimStorage, Site};
 use ottla_testkit::{Random, cases, seed};
 
-use verify::Tally;
-use workload::{Run, Step};
+use verify::CrashStats;
+use workload::{Step, WorkloadRunner};
 
 /// Number of steps in a random workload.
 const STEPS: usize = 40;
 
 /// The disk states to check at each crash point.
-fn modes(seed: u64) -> Vec<CrashMode> {
-    let mut modes =
+fn crash_modes(seed: u64) -> Vec<CrashMode> {
+    let mut crash_modes =
         vec![CrashMode::Nothing, CrashMode::Everything, CrashMode::Names, CrashMode::Content];
     for size in [512, 4096, 64] {
-        modes.push(CrashMode::Blocks { seed, size });
+        crash_modes.push(CrashMode::Blocks { seed, size });
     }
-    modes.extend([CrashMode::Prefix(seed), CrashMode::Prefix(!seed), CrashMode::Subset(seed)]);
-    modes
+    crash_modes.extend([
+        CrashMode::Prefix(seed),
+        CrashMode::Prefix(!seed),
+        CrashMode::Subset(seed),
+    ]);
+    crash_modes
 }
 
 /// Cuts the power at every step of a workload.
-fn crash_everywhere(steps: &[Step], seed: u64) -> Tally {
-    let whole = SimStorage::new();
-    let context = Context { seed, point: 0, mode: CrashMode::Everything };
-    Run::new(whole.clone()).play(steps).expect("the workload completes without a power cut");
+fn crash_at_every_step(steps: &[Step], seed: u64) -> CrashStats {
+    let baseline = SimStorage::new();
+    let context = CrashContext { seed, point: 0, mode: CrashMode::Everything };
+    WorkloadRunner::new(baseline.clone())
+        .run(steps)
+        .expect("the workload completes without a power cut");
     drop(context);
-    let mut tally = Tally::default();
-    for point in 1..=whole.steps() {
+    let mut stats = CrashStats::default();
+    for point in 1..=baseline.steps() {
         let disk = SimStorage::new();
         disk.lose_power_at_step(point);
-        let mut run = Run::new(disk.clone());
+        let mut run = WorkloadRunner::new(disk.clone());
         assert!(
-            run.play(steps).is_none(),
+            run.run(steps).is_none(),
             "the power cut at step {point} must interrupt the workload"
         );
-        let scattered = seed.wrapping_mul(0x9e37_79b9).wrapping_add(point as u64);
-        for mode in modes(scattered) {
-            let context = Context { seed, point, mode };
-            tally.add(verify::check(&disk.crash(mode), &run.model, mode, scattered));
+        let crash_seed = seed.wrapping_mul(0x9e37_79b9).wrapping_add(point as u64);
+        for mode in crash_modes(crash_seed) {
+            let context = CrashContext { seed, point, mode };
+            stats.add(verify::check(&disk.crash(mode), &run.model, mode, crash_seed));
             drop(context);
         }
     }
-    tally
+    stats
 }
 
 /// On a panic, prints which crash was being checked and how to reproduce it.
-struct Context {
+struct CrashContext {
     seed: u64,
     point: usize,
     mode: CrashMode,
 }
 
-impl Drop for Context {
+impl Drop for CrashContext {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self { seed, point, mode } = self;
@@ -79,37 +85,37 @@ impl Drop for Context {
 
 /// Fails each I/O call of a workload in turn, with a full disk or a device error. The process then exits, and in some
 /// cases the power fails too.
-fn fail_everywhere(steps: &[Step], full: bool) -> (Tally, BTreeSet<Site>) {
-    let (mut tally, mut failed) = (Tally::default(), BTreeSet::new());
+fn fail_every_call(steps: &[Step], full: bool) -> (CrashStats, BTreeSet<Site>) {
+    let (mut stats, mut failed) = (CrashStats::default(), BTreeSet::new());
     for call in 1.. {
         let disk = SimStorage::new();
         disk.record_sites();
         let fault = Fault::any().nth(call);
         disk.inject(if full { fault.full() } else { fault });
-        let mut run = Run::new(disk.clone());
-        run.play(steps);
+        let mut run = WorkloadRunner::new(disk.clone());
+        run.run(steps);
         let sites = disk.sites();
         let site = sites.iter().find_map(|(site, hit)| hit.then_some(*site));
         let Some(site) = site else { break };
         failed.insert(site);
         disk.clear_faults();
         for mode in [CrashMode::Everything, CrashMode::Nothing, CrashMode::Prefix(call as u64)] {
-            let place = Place { site, call, mode };
-            tally.add(verify::check(&disk.crash(mode), &run.model, mode, call as u64));
-            drop(place);
+            let context = FaultContext { site, call, mode };
+            stats.add(verify::check(&disk.crash(mode), &run.model, mode, call as u64));
+            drop(context);
         }
     }
-    (tally, failed)
+    (stats, failed)
 }
 
 /// On a panic, prints which I/O call had the injected fault.
-struct Place {
+struct FaultContext {
     site: Site,
     call: usize,
     mode: CrashMode,
 }
 
-impl Drop for Place {
+impl Drop for FaultContext {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self { site, call, mode } = self;
@@ -119,40 +125,40 @@ impl Drop for Place {
 }
 
 #[test]
-fn every_call_of_the_script_may_fail() {
+fn scripted_workload_survives_any_io_error() {
     for full in [false, true] {
-        let (tally, failed) = fail_everywhere(&workload::script(), full);
-        eprintln!("{} fault sites, {tally:?}", failed.len());
+        let (stats, failed) = fail_every_call(&workload::script(), full);
+        eprintln!("{} fault sites, {stats:?}", failed.len());
         assert!(
-            tally.images > 1000 && failed.len() > 40,
-            "{} fault sites, {tally:?}",
+            stats.images > 1000 && failed.len() > 40,
+            "{} fault sites, {stats:?}",
             failed.len()
         );
     }
 }
 
 #[test]
-fn power_may_go_at_every_step_of_the_script() {
-    let tally = crash_everywhere(&workload::script(), 0);
-    assert!(tally.images > 5000, "too few images: {tally:?}");
+fn scripted_workload_survives_power_loss_at_every_step() {
+    let stats = crash_at_every_step(&workload::script(), 0);
+    assert!(stats.images > 5000, "too few images: {stats:?}");
 }
 
 #[test]
-fn power_may_go_at_every_step_of_random_workloads() {
-    let wanted = cases(100_000);
+fn random_workloads_survive_power_loss_at_every_step() {
+    let target_images = cases(100_000);
     let first = seed(1);
-    let (next, total) = (AtomicU64::new(first), Mutex::new(Tally::default()));
+    let (next, total) = (AtomicU64::new(first), Mutex::new(CrashStats::default()));
     let work = || loop {
         let seed = next.fetch_add(1, Ordering::Relaxed);
-        let steps = workload::draw(&mut Random::new(seed), STEPS);
-        let tally = crash_everywhere(&steps, seed);
+        let steps = workload::random_workload(&mut Random::new(seed), STEPS);
+        let stats = crash_at_every_step(&steps, seed);
         let mut total = total.lock().expect("no worker panicked");
         let before = total.images;
-        total.add(tally);
-        if before / REPORTED < total.images / REPORTED {
-            eprintln!("{} of {wanted} images, up to seed {seed}", total.images);
+        total.add(stats);
+        if before / PROGRESS_INTERVAL < total.images / PROGRESS_INTERVAL {
+            eprintln!("{} of {target_images} images, up to seed {seed}", total.images);
         }
-        if wanted <= total.images {
+        if target_images <= total.images {
             break;
         }
     };
@@ -163,8 +169,8 @@ fn power_may_go_at_every_step_of_random_workloads() {
     });
     let total = total.into_inner().expect("no worker panicked");
     eprintln!("{total:?}");
-    assert!(wanted < 100_000 || total.has_everything(), "{total:?}");
+    assert!(target_images < 100_000 || total.covers_all_outcomes(), "{total:?}");
 }
 
 /// Number of images between two progress messages.
-const REPORTED: u64 = 100_000;
+const PROGRESS_INTERVAL: u64 = 100_000;

@@ -10,7 +10,7 @@ use ottla_log::{
 };
 use ottla_types::{LeaderEpoch, Offset, TopicId, Uuid};
 
-use crate::common::{DIR, Log, PARENT, at, client, config, partition, values};
+use crate::common::{DIR, Log, PARENT, at, client_batch, config, partition, values};
 
 fn create(storage: &Arc<SimStorage>, id: u8) -> Result<Log, OpenError> {
     let (storage, id) = (Arc::clone(storage), Some(TopicId(Uuid([id; 16]))));
@@ -19,7 +19,7 @@ fn create(storage: &Arc<SimStorage>, id: u8) -> Result<Log, OpenError> {
 }
 
 fn append(log: &mut Log, value: &str) {
-    log.append(&client(log, &[value]), LeaderEpoch(7), at(1)).unwrap();
+    log.append(&client_batch(log, &[value]), LeaderEpoch(7), at(1)).unwrap();
 }
 
 fn open(storage: &Arc<SimStorage>, log_start: u64) -> UnrecoveredLog<SimStorage> {
@@ -51,7 +51,7 @@ fn creation_rejects_a_directory_with_records_or_another_topic_id() {
 }
 
 #[test]
-fn creation_can_be_repeated_after_any_call_found_the_disk_full() {
+fn creation_can_be_retried_after_disk_full_at_any_call() {
     for call in 1..12 {
         let storage = Arc::new(SimStorage::new());
         storage.inject(Fault::any().nth(call).full().after_bytes(15));
@@ -62,17 +62,17 @@ fn creation_can_be_repeated_after_any_call_found_the_disk_full() {
 }
 
 #[test]
-fn records_before_a_checkpointed_start_beyond_the_end_are_kept() {
+fn records_are_quarantined_if_checkpointed_start_is_beyond_log_end() {
     let storage = Arc::new(SimStorage::new());
     append(&mut create(&storage, 1).unwrap(), "kept");
     let (log, report) = open(&storage, 1000).recover().unwrap();
     assert_eq!(log.end_offset(), Offset(1000));
-    let [kept] = &report.quarantined[..] else { panic!("{report:?}") };
-    assert!(storage.read_small(kept).unwrap().unwrap().ends_with(b"kept\0"));
+    let [quarantined] = &report.quarantined[..] else { panic!("{report:?}") };
+    assert!(storage.read_small(quarantined).unwrap().unwrap().ends_with(b"kept\0"));
 }
 
 #[test]
-fn a_start_that_only_follows_from_the_first_segment_is_not_checkpointed() {
+fn log_start_derived_from_first_segment_is_not_checkpointed() {
     let storage = Arc::new(SimStorage::new());
     let mut log = create(&storage, 1).unwrap();
     append(&mut log, "tiered");
@@ -99,7 +99,7 @@ fn a_late_flush_does_not_write_into_a_recreated_directory() {
 }
 
 #[test]
-fn a_torn_tail_is_discarded_only_on_request_when_its_copy_does_not_fit() {
+fn torn_tail_too_large_to_quarantine_is_discarded_only_on_request() {
     let storage = Arc::new(SimStorage::new());
     let mut log = create(&storage, 1).unwrap();
     append(&mut log, "whole");

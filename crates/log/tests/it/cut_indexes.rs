@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ottla_log::{AppendOrigin, FsStorage, LogConfig, OpenInfo, PartitionLog, UnrecoveredLog};
 use ottla_record::{BatchBuilder, Batches, Compression};
-use ottla_testkit::Folder;
+use ottla_testkit::TempDir;
 use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicPartition, WallTime};
 
 const NOW: WallTime = WallTime::from_millis(10_000);
@@ -28,10 +28,10 @@ fn config() -> Arc<LogConfig> {
 }
 
 /// Writes and closes a log with several segments, whose indexes are larger than a page.
-fn filled(folder: &Folder) {
+fn write_log(temp_dir: &TempDir) {
     let storage = Arc::new(FsStorage::default());
     let created =
-        PartitionLog::create(storage, folder.path(), partition(), None, Offset(0), config(), NOW);
+        PartitionLog::create(storage, temp_dir.path(), partition(), None, Offset(0), config(), NOW);
     let mut log = created.expect("created");
     for number in 0..RECORDS {
         let mut builder = BatchBuilder::new(Compression::None);
@@ -44,7 +44,7 @@ fn filled(folder: &Folder) {
     log.close().expect("closes");
 }
 
-fn open(folder: &Folder) -> PartitionLog<FsStorage> {
+fn open(temp_dir: &TempDir) -> PartitionLog<FsStorage> {
     let info = OpenInfo {
         partition: partition(),
         topic_id: None,
@@ -55,12 +55,12 @@ fn open(folder: &Folder) -> PartitionLog<FsStorage> {
         accept_damage: false,
         now: NOW,
     };
-    let dir = folder.path().join("t-0");
+    let dir = temp_dir.path().join("t-0");
     let log = UnrecoveredLog::open(Arc::new(FsStorage::default()), dir, info).expect("opens");
     log.recover().expect("recovers").0
 }
 
-fn everything_is_found(log: &mut PartitionLog<FsStorage>) {
+fn assert_lookups_succeed(log: &mut PartitionLog<FsStorage>) {
     for number in (0..RECORDS).step_by(97) {
         let bytes = log.read_bytes(Offset(number), 1, log.end_offset()).expect("reads");
         let batch = Batches::new(bytes).next().expect("one").expect("whole");
@@ -74,16 +74,16 @@ fn everything_is_found(log: &mut PartitionLog<FsStorage>) {
     }
 }
 
-fn indexes(folder: &Folder) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder.path().join("t-0")).expect("lists");
+fn indexes(temp_dir: &TempDir) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(temp_dir.path().join("t-0")).expect("lists");
     let paths = entries.map(|entry| entry.expect("directory entry").path());
     paths.filter(|path| path.to_string_lossy().ends_with("index")).collect()
 }
 
 #[test]
-fn a_spoiled_index_costs_time_and_nothing_else() {
-    type Spoil = fn(&std::fs::File, u64);
-    let spoils: [Spoil; 4] = [
+fn lookups_stay_correct_with_a_corrupt_mapped_index() {
+    type Corruption = fn(&std::fs::File, u64);
+    let corruptions: [Corruption; 4] = [
         |file, _| file.set_len(0).expect("cuts"),
         |file, len| file.set_len(len / 3).expect("cuts"),
         |file, len| file.set_len(0).and_then(|()| file.set_len(len)).expect("zeroes the file"),
@@ -93,19 +93,19 @@ fn a_spoiled_index_costs_time_and_nothing_else() {
             std::os::unix::fs::FileExt::write_all_at(file, &bytes, 0).expect("writes");
         },
     ];
-    for spoil in spoils {
-        let folder = Folder::new("cut-indexes").expect("temporary directory");
-        filled(&folder);
-        let mut log = open(&folder);
+    for corrupt in corruptions {
+        let temp_dir = TempDir::new("cut-indexes").expect("temporary directory");
+        write_log(&temp_dir);
+        let mut log = open(&temp_dir);
         assert!(log.segment_count() > 3);
-        everything_is_found(&mut log);
-        let indexes = indexes(&folder);
+        assert_lookups_succeed(&mut log);
+        let indexes = indexes(&temp_dir);
         assert!(indexes.len() > 6);
         for path in indexes {
             let file = std::fs::File::options().write(true).open(&path).expect("opens");
             let len = file.metadata().expect("there").len();
-            spoil(&file, len);
+            corrupt(&file, len);
         }
-        everything_is_found(&mut log);
+        assert_lookups_succeed(&mut log);
     }
 }

@@ -15,9 +15,9 @@ use ottla_types::{
 };
 
 /// A directory that is removed at the end of the test.
-struct Scratch(PathBuf);
+struct ScratchDir(PathBuf);
 
-impl Scratch {
+impl ScratchDir {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("ottla-log-{name}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&path);
@@ -29,7 +29,7 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
@@ -40,8 +40,8 @@ fn partition(name: &str) -> TopicPartition {
 }
 
 #[test]
-fn one_process_at_a_time() {
-    let scratch = Scratch::new("lock");
+fn locked_directory_cannot_be_opened_twice() {
+    let scratch = ScratchDir::new("lock");
     let first = scratch.open().unwrap();
     assert!(matches!(scratch.open(), Err(DirectoryError::Locked(_))));
     drop(first);
@@ -49,8 +49,8 @@ fn one_process_at_a_time() {
 }
 
 #[test]
-fn identity_and_checkpoints_come_back() {
-    let scratch = Scratch::new("meta");
+fn meta_properties_and_checkpoints_survive_reopening() {
+    let scratch = ScratchDir::new("meta");
     let meta = MetaProperties {
         cluster_id: "4L6g3nShT-eMCtK--X86sw".to_owned(),
         node_id: NodeId(1),
@@ -64,16 +64,16 @@ fn identity_and_checkpoints_come_back() {
         directory.write_meta(meta.clone()).unwrap();
         directory.write_checkpoint(Checkpoint::RecoveryPoints, &offsets).unwrap();
         assert_eq!(directory.take_clean_mark().unwrap(), None);
-        let mark = CleanShutdown { broker_epoch: Some(BrokerEpoch(9)) };
-        directory.write_clean_mark(mark).unwrap();
+        let marker = CleanShutdown { broker_epoch: Some(BrokerEpoch(9)) };
+        directory.write_clean_mark(marker).unwrap();
     }
     let directory = scratch.open().unwrap();
     assert!(!directory.is_empty().unwrap());
     assert_eq!(directory.meta(), Some(&meta));
     assert_eq!(directory.read_checkpoint(Checkpoint::RecoveryPoints).unwrap(), offsets);
     assert!(directory.read_checkpoint(Checkpoint::HighWatermarks).unwrap().is_empty());
-    let mark = directory.take_clean_mark().unwrap().unwrap();
-    assert_eq!(mark.broker_epoch, Some(BrokerEpoch(9)));
+    let marker = directory.take_clean_mark().unwrap().unwrap();
+    assert_eq!(marker.broker_epoch, Some(BrokerEpoch(9)));
     assert_eq!(
         directory.take_clean_mark().unwrap(),
         None,
@@ -85,8 +85,8 @@ fn identity_and_checkpoints_come_back() {
 }
 
 #[test]
-fn partitions_are_told_apart_by_their_names() {
-    let scratch = Scratch::new("names");
+fn partition_dirs_are_classified_by_name() {
+    let scratch = ScratchDir::new("names");
     let directory = scratch.open().unwrap();
     let unique = "0123456789abcdef0123456789abcdef";
     for name in [
@@ -111,19 +111,19 @@ fn partitions_are_told_apart_by_their_names() {
         ]
     );
     // Kafka does not start if a directory's name has no partition number.
-    let at = directory.partition_path(&partition("a-0"));
+    let path = directory.partition_path(&partition("a-0"));
     let unique = Uuid([0xab; 16]);
-    let stray = directory.set_stray(&partition("a-0"), &at, unique).unwrap();
+    let stray = directory.set_stray(&partition("a-0"), &path, unique).unwrap();
     assert_eq!(stray, scratch.0.join(format!("a-0.{}-stray", "ab".repeat(16))));
     assert!(stray.is_dir());
-    std::fs::create_dir(&at).unwrap();
-    let second = directory.set_stray(&partition("a-0"), &at, Uuid([1; 16])).unwrap();
+    std::fs::create_dir(&path).unwrap();
+    let second = directory.set_stray(&partition("a-0"), &path, Uuid([1; 16])).unwrap();
     assert!(second.is_dir() && stray.is_dir(), "a stray directory never replaces another");
 }
 
 #[test]
-fn a_log_lives_in_real_files_and_lends_them() {
-    let scratch = Scratch::new("files");
+fn log_on_real_files_returns_file_ranges_and_reopens() {
+    let scratch = ScratchDir::new("files");
     let directory = scratch.open().unwrap();
     let storage = Arc::clone(directory.storage());
     let config = Arc::new(LogConfig::default());

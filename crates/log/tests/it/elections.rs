@@ -9,14 +9,16 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::common::{DIR, Log, at, client, common_end, config, create, partition, retain};
+use crate::common::{
+    DIR, Log, apply_retention, at, client_batch, config, create, partition, truncation_offset,
+};
 use bytes::Bytes;
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
     AppendError, CorruptDetail, EpochEnd, LogConfig, OpenError, OpenInfo, UnrecoveredLog,
 };
 use ottla_record::Batches;
-use ottla_testkit::{Random, Replay, cases, seed};
+use ottla_testkit::{Random, ReplayHint, cases, seed};
 use ottla_types::{LeaderEpoch, Offset};
 
 const REPLICAS: usize = 3;
@@ -42,7 +44,7 @@ struct Replica {
 }
 
 /// The leader's response to a fetch.
-enum Answer {
+enum FetchResponse {
     Diverging(EpochEnd),
     OutOfRange { start: Offset, end: Offset },
     Records { records: Bytes, start: Offset, high_watermark: Offset },
@@ -55,21 +57,28 @@ impl Replica {
         Self { storage, log, high_watermark, recovery_point, log_start }
     }
 
-    fn answer(&mut self, last: Option<LeaderEpoch>, from: Offset, max_bytes: usize) -> Answer {
+    fn handle_fetch(
+        &mut self,
+        last_epoch: Option<LeaderEpoch>,
+        from: Offset,
+        max_bytes: usize,
+    ) -> FetchResponse {
         let log = &mut self.log;
         let (start, end) = (log.log_start_offset(), log.end_offset());
-        match last.map(|last| (last, log.end_offset_for_epoch(last))) {
-            Some((_, None)) => return Answer::OutOfRange { start, end },
-            Some((last, Some(known))) if known.epoch < last || known.end_offset < from => {
-                return Answer::Diverging(known);
+        match last_epoch.map(|last_epoch| (last_epoch, log.end_offset_for_epoch(last_epoch))) {
+            Some((_, None)) => return FetchResponse::OutOfRange { start, end },
+            Some((last_epoch, Some(epoch_end)))
+                if epoch_end.epoch < last_epoch || epoch_end.end_offset < from =>
+            {
+                return FetchResponse::Diverging(epoch_end);
             }
             _ => {}
         }
         if from < start || end < from {
-            return Answer::OutOfRange { start, end };
+            return FetchResponse::OutOfRange { start, end };
         }
         let records = log.read_bytes(from, max_bytes, end).expect("reads");
-        Answer::Records { records, start, high_watermark: self.high_watermark }
+        FetchResponse::Records { records, start, high_watermark: self.high_watermark }
     }
 
     fn truncate(&mut self, to: Offset) {
@@ -79,17 +88,19 @@ impl Replica {
         self.high_watermark = self.high_watermark.min(self.log.end_offset());
     }
 
-    fn start_over(&mut self, start: Offset) {
+    fn truncate_fully(&mut self, start: Offset) {
         self.recovery_point = Offset(0);
         self.log.truncate_fully(start, at(5)).expect("truncates fully");
     }
 
-    fn follow(&mut self, answer: Answer, epoch: LeaderEpoch) {
-        match answer {
-            Answer::Diverging(end) => self.truncate(common_end(&self.log, end)),
-            Answer::OutOfRange { end, .. } if end < self.log.end_offset() => self.truncate(end),
-            Answer::OutOfRange { start, .. } => self.start_over(start),
-            Answer::Records { records, start, high_watermark } => {
+    fn apply_response(&mut self, response: FetchResponse, epoch: LeaderEpoch) {
+        match response {
+            FetchResponse::Diverging(end) => self.truncate(truncation_offset(&self.log, end)),
+            FetchResponse::OutOfRange { end, .. } if end < self.log.end_offset() => {
+                self.truncate(end)
+            }
+            FetchResponse::OutOfRange { start, .. } => self.truncate_fully(start),
+            FetchResponse::Records { records, start, high_watermark } => {
                 let appended = self.log.append_as_follower(records.clone(), epoch, at(5));
                 if let Err(AppendError::UnexpectedOffset { first, .. }) = appended {
                     let empty = self.log.log_start_offset() == self.log.end_offset();
@@ -97,7 +108,7 @@ impl Replica {
                         empty || first < start,
                         "unexpected offset is only allowed if the log starts in the middle of a batch"
                     );
-                    self.start_over(first);
+                    self.truncate_fully(first);
                     self.log
                         .append_as_follower(records, epoch, at(5))
                         .expect("appends after full truncation");
@@ -118,8 +129,8 @@ impl Replica {
     }
 
     fn lose_power(&mut self, mode: CrashMode) {
-        let found = Arc::new(self.storage.crash(mode));
-        let start = |accept_damage| {
+        let disk = Arc::new(self.storage.crash(mode));
+        let recover = |accept_corruption| {
             let info = OpenInfo {
                 partition: partition(),
                 topic_id: None,
@@ -127,21 +138,21 @@ impl Replica {
                 recovery_point: self.recovery_point,
                 log_start: self.log_start,
                 config: Arc::clone(self.log.config()),
-                accept_damage,
+                accept_damage: accept_corruption,
                 now: at(0),
             };
-            let log = UnrecoveredLog::open(Arc::clone(&found), PathBuf::from(DIR), info)?;
+            let log = UnrecoveredLog::open(Arc::clone(&disk), PathBuf::from(DIR), info)?;
             Ok(log.recover()?.0)
         };
-        let log = match start(false) {
+        let log = match recover(false) {
             // The segments reached the disk out of order. Other replicas have the records that are truncated.
-            Err(OpenError::Corrupt { detail: CorruptDetail::SegmentsFollow, .. }) => start(true),
+            Err(OpenError::Corrupt { detail: CorruptDetail::SegmentsFollow, .. }) => recover(true),
             other => other,
         };
         *self = match log {
             Ok(log) => {
                 let high_watermark = self.high_watermark.min(log.end_offset());
-                Self { storage: found, log, high_watermark, ..*self }
+                Self { storage: disk, log, high_watermark, ..*self }
             }
             Err(error) => {
                 assert_eq!(self.recovery_point, Offset(0), "{error}");
@@ -175,9 +186,9 @@ struct Cluster {
     leader: usize,
     epoch: u32,
     epoch_start: Offset,
-    in_sync: BTreeSet<usize>,
+    isr: BTreeSet<usize>,
     /// Each follower's log end offset, as known to the leader in this epoch.
-    known: [Option<Offset>; REPLICAS],
+    follower_ends: [Option<Offset>; REPLICAS],
     committed: BTreeSet<Batch>,
     serial: u64,
 }
@@ -189,8 +200,8 @@ impl Cluster {
             leader: 0,
             epoch: 0,
             epoch_start: Offset(0),
-            in_sync: (0..REPLICAS).collect(),
-            known: [None; REPLICAS],
+            isr: (0..REPLICAS).collect(),
+            follower_ends: [None; REPLICAS],
             committed: BTreeSet::new(),
             serial: 0,
         };
@@ -202,10 +213,13 @@ impl Cluster {
         let log = &mut self.replicas[leader].log;
         self.epoch += 1;
         log.start_epoch(LeaderEpoch(self.epoch));
-        (self.leader, self.epoch_start, self.known) = (leader, log.end_offset(), [None; REPLICAS]);
-        let held: BTreeSet<_> = self.replicas[leader].batches(Offset(0)).into_iter().collect();
+        (self.leader, self.epoch_start, self.follower_ends) =
+            (leader, log.end_offset(), [None; REPLICAS]);
+        let leader_batches: BTreeSet<_> =
+            self.replicas[leader].batches(Offset(0)).into_iter().collect();
         let start = self.replicas[leader].log.log_start_offset();
-        let lost = self.committed.iter().find(|one| start < one.next && !held.contains(one));
+        let lost =
+            self.committed.iter().find(|one| start < one.next && !leader_batches.contains(one));
         assert_eq!(
             lost, None,
             "a committed batch is missing on the leader of epoch {}",
@@ -218,7 +232,7 @@ impl Cluster {
         let values: Vec<_> = values.iter().map(String::as_str).collect();
         self.serial += 1;
         let log = &mut self.replicas[self.leader].log;
-        log.append(&client(log, &values), LeaderEpoch(self.epoch), at(5)).expect("appends");
+        log.append(&client_batch(log, &values), LeaderEpoch(self.epoch), at(5)).expect("appends");
     }
 
     fn fetch(&mut self, follower: usize, max_bytes: usize) {
@@ -226,24 +240,25 @@ impl Cluster {
             return;
         }
         let log = &self.replicas[follower].log;
-        let (last, from) = (log.latest_epoch(), log.end_offset());
-        let answer = self.replicas[self.leader].answer(last, from, max_bytes);
-        if let Answer::Records { .. } = answer {
-            self.known[follower] = Some(from);
+        let (last_epoch, from) = (log.latest_epoch(), log.end_offset());
+        let response = self.replicas[self.leader].handle_fetch(last_epoch, from, max_bytes);
+        if let FetchResponse::Records { .. } = response {
+            self.follower_ends[follower] = Some(from);
             let committed = self.replicas[self.leader].high_watermark;
             if committed <= from && self.epoch_start <= from {
-                self.in_sync.insert(follower);
+                self.isr.insert(follower);
             }
         }
-        self.replicas[follower].follow(answer, LeaderEpoch(self.epoch));
-        self.commit();
+        self.replicas[follower].apply_response(response, LeaderEpoch(self.epoch));
+        self.advance_high_watermark();
     }
 
-    fn commit(&mut self) {
+    fn advance_high_watermark(&mut self) {
         let leader = &mut self.replicas[self.leader];
         let end = leader.log.end_offset();
-        let followers = self.in_sync.iter().filter(|one| **one != self.leader);
-        let Some(followers) = followers.map(|one| self.known[*one]).collect::<Option<Vec<_>>>()
+        let followers = self.isr.iter().filter(|one| **one != self.leader);
+        let Some(followers) =
+            followers.map(|one| self.follower_ends[*one]).collect::<Option<Vec<_>>>()
         else {
             return;
         };
@@ -257,15 +272,15 @@ impl Cluster {
 
     /// Stops one replica, and elects another leader if necessary.
     fn stop(&mut self, replica: usize, random: &mut Random) -> bool {
-        let others: Vec<_> = self.in_sync.iter().copied().filter(|one| *one != replica).collect();
+        let others: Vec<_> = self.isr.iter().copied().filter(|one| *one != replica).collect();
         if others.is_empty() {
             return false;
         }
         if replica == self.leader {
             self.elect(*random.choose(&others));
         }
-        self.known[replica] = None;
-        self.in_sync.remove(&replica);
+        self.follower_ends[replica] = None;
+        self.isr.remove(&replica);
         true
     }
 
@@ -274,7 +289,7 @@ impl Cluster {
         match random.below(20) {
             0..=4 => self.append(1 + random.below(4)),
             5..=12 => self.fetch(replica, 1 + random.index(400)),
-            13 | 14 if self.in_sync.contains(&replica) => self.elect(replica),
+            13 | 14 if self.isr.contains(&replica) => self.elect(replica),
             15 => self.replicas[replica].checkpoint(),
             16 if self.stop(replica, random) => {
                 let modes =
@@ -289,22 +304,29 @@ impl Cluster {
             }
             18 => {
                 let Replica { log, high_watermark, .. } = &mut self.replicas[replica];
-                let deleted = retain(log, 5, *high_watermark);
+                let deleted = apply_retention(log, 5, *high_watermark);
                 deleted.map_or(Ok(()), |deleted| deleted.remove()).expect("removes");
             }
             _ => self.append(1),
         }
     }
 
-    fn settle(&mut self) {
+    fn catch_up(&mut self) {
         for _ in 0..1000 {
             (0..REPLICAS).for_each(|follower| self.fetch(follower, 1 << 16));
             let end = self.replicas[self.leader].log.end_offset();
-            if self.known.iter().flatten().filter(|known| **known == end).count() == REPLICAS - 1 {
+            if self
+                .follower_ends
+                .iter()
+                .flatten()
+                .filter(|follower_end| **follower_end == end)
+                .count()
+                == REPLICAS - 1
+            {
                 return;
             }
         }
-        panic!("the followers did not catch up: {:?}", self.known);
+        panic!("the followers did not catch up: {:?}", self.follower_ends);
     }
 
     fn check(&mut self) {
@@ -323,18 +345,18 @@ impl Cluster {
 }
 
 #[test]
-fn replicas_that_have_caught_up_are_the_same() {
+fn caught_up_replicas_have_identical_logs() {
     let first = seed(1);
     let mut committed = 0;
     for seed in first..first + cases(400) {
         let replay =
             format!("OTTLA_CASES=1 OTTLA_SEED={seed} cargo test -p ottla-log --test it elections");
-        let replay = Replay::with(replay);
+        let replay = ReplayHint::new(replay);
         let mut random = Random::new(seed);
         let mut cluster = Cluster::new();
         for _ in 0..3 {
             (0..STEPS).for_each(|_| cluster.step(&mut random));
-            cluster.settle();
+            cluster.catch_up();
             cluster.check();
         }
         committed += cluster.committed.len();

@@ -8,7 +8,7 @@ mod storage;
 mod tailing;
 
 #[test]
-fn the_examples_hold_what_they_say() {
+fn examples_run_successfully() {
     compaction::main().expect("compaction");
     storage::main().expect("storage");
     tailing::main().expect("tailing");

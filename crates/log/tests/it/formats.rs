@@ -6,19 +6,19 @@ use std::path::Path;
 use ottla_log::storage::SimStorage;
 use ottla_log::{AppendOrigin, Storage as _};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::{Form, check_example, hex_dump};
+use ottla_testkit::{FieldEncoding, check_example, hex_dump};
 use ottla_types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::common::{DIR, at, config, create};
 
-use Form::{Bytes, Int, Text, Varint};
+use FieldEncoding::{Bytes, Int, Text, Varint};
 
-fn file(storage: &SimStorage, name: &str) -> Vec<u8> {
+fn read_file(storage: &SimStorage, name: &str) -> Vec<u8> {
     storage.read_small(&Path::new(DIR).join(name)).expect("reads").expect("file exists")
 }
 
 #[test]
-fn the_page_shows_the_files_of_a_partition() {
+fn documented_examples_match_the_written_files() {
     let (storage, mut log) = create(config());
     let batch = BatchBuilder::new(Compression::None);
     let mut batch = batch.producer(ProducerId(1000), ProducerEpoch(0), Sequence(0));
@@ -52,11 +52,11 @@ fn the_page_shows_the_files_of_a_partition() {
         ("value", Text(3)),
         ("headers", Varint),
     ];
-    let dump = hex_dump(&file(&storage, "00000000000000000000.log"), &fields);
+    let dump = hex_dump(&read_file(&storage, "00000000000000000000.log"), &fields);
     check_example("log.md", "batch", &dump);
 
     let fields = [("timestamp", Int(8)), ("relativeOffset", Int(4))];
-    let dump = hex_dump(&file(&storage, "00000000000000000000.timeindex"), &fields);
+    let dump = hex_dump(&read_file(&storage, "00000000000000000000.timeindex"), &fields);
     check_example("log.md", "timeindex", &dump);
 
     let fields = [
@@ -72,13 +72,13 @@ fn the_page_shows_the_files_of_a_partition() {
         ("coordinatorEpoch", Int(4)),
         ("currentTxnFirstOffset", Int(8)),
     ];
-    let dump = hex_dump(&file(&storage, "00000000000000000001.snapshot"), &fields);
+    let dump = hex_dump(&read_file(&storage, "00000000000000000001.snapshot"), &fields);
     check_example("log.md", "snapshot", &dump);
-    check_example("log.md", "frame", &frame());
+    check_example("log.md", "frame", &frame_dump());
 }
 
 /// Hex dump of the first journal frame, which contains the record "second" of one partition.
-fn frame() -> String {
+fn frame_dump() -> String {
     let bytes = crate::journal::first_frame();
     let head = [
         ("magic", Text(4)),
@@ -90,7 +90,7 @@ fn frame() -> String {
         ("file", Int(8)),
         ("frame", Int(8)),
         ("entry", Int(1)),
-        ("partition's directory", Form::String),
+        ("partition's directory", FieldEncoding::String),
         ("topic id", Bytes(16)),
         ("first offset of the segment", Int(8)),
         ("incarnation", Int(8)),
@@ -98,6 +98,6 @@ fn frame() -> String {
         ("length", Int(4)),
     ];
     // Subtract the lengths of the frame header and of the entry header for `t-0`.
-    let rest = bytes.len() - 48 - (1 + 5 + 16 + 8 + 8 + 8 + 4);
-    hex_dump(&bytes, &[&head[..], &[("bytes", Bytes(rest))]].concat())
+    let payload_len = bytes.len() - 48 - (1 + 5 + 16 + 8 + 8 + 8 + 4);
+    hex_dump(&bytes, &[&head[..], &[("bytes", Bytes(payload_len))]].concat())
 }

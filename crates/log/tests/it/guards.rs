@@ -20,7 +20,11 @@ fn batch(log: &Log, epoch: u16, first: u32) -> PreparedAppend {
 }
 
 /// Starts verification and returns its guard; `None` if the transaction is already open.
-fn ask(log: &mut Log, batch: &PreparedAppend, bumps_epochs: bool) -> Option<TransactionGuard> {
+fn start_verification(
+    log: &mut Log,
+    batch: &PreparedAppend,
+    bumps_epochs: bool,
+) -> Option<TransactionGuard> {
     let write = TransactionalWrite::of(batch.header()).expect("transactional batch");
     log.ask_transaction(write, bumps_epochs, at(5)).expect("not fenced")
 }
@@ -37,7 +41,7 @@ fn append(log: &mut Log, prepared: &PreparedAppend) -> String {
     }
 }
 
-fn end(log: &mut Log, epoch: u16, coordinator_epoch: i32, bumps_epochs: bool) -> String {
+fn append_marker(log: &mut Log, epoch: u16, coordinator_epoch: i32, bumps_epochs: bool) -> String {
     let (producer, epoch) = (PRODUCER, ProducerEpoch(epoch));
     let marker = TransactionMarker { producer, epoch, committed: true, coordinator_epoch };
     let batch = marker.batch(Timestamp(1)).expect("valid batch");
@@ -47,27 +51,27 @@ fn end(log: &mut Log, epoch: u16, coordinator_epoch: i32, bumps_epochs: bool) ->
 }
 
 #[test]
-fn a_transaction_begins_only_with_a_guard_that_holds() {
+fn transaction_starts_only_with_a_valid_guard() {
     let (_, mut log) = create(config());
     let first = batch(&log, 0, 0);
     assert_eq!(append(&mut log, &first), "no transaction");
-    let guard = ask(&mut log, &first, false);
+    let guard = start_verification(&mut log, &first, false);
     // The transaction ends before the coordinator responds.
-    assert_eq!(end(&mut log, 0, 1, false), "ok");
+    assert_eq!(append_marker(&mut log, 0, 1, false), "ok");
     assert_eq!(
         append(&mut log, &first.clone().admitted(Admission::Guarded(guard))),
         "no transaction"
     );
-    let guard = ask(&mut log, &first, false);
+    let guard = start_verification(&mut log, &first, false);
     assert_eq!(append(&mut log, &first.clone().admitted(Admission::Guarded(guard))), "ok");
     assert_eq!(log.first_unstable_offset(log.end_offset()), Some(Offset(1)));
     // Further batches need no guard, and a duplicate is detected.
     let second = batch(&log, 0, 1);
-    assert_eq!(ask(&mut log, &second, false), None);
+    assert_eq!(start_verification(&mut log, &second, false), None);
     assert_eq!(append(&mut log, &second), "ok");
     assert_eq!(append(&mut log, &first), "repeat");
     // The guard was only valid for one transaction.
-    assert_eq!(end(&mut log, 0, 1, false), "ok");
+    assert_eq!(append_marker(&mut log, 0, 1, false), "ok");
     let late = batch(&log, 0, 2);
     assert_eq!(
         append(&mut log, &late.clone().admitted(Admission::Guarded(guard))),
@@ -77,7 +81,7 @@ fn a_transaction_begins_only_with_a_guard_that_holds() {
 }
 
 #[test]
-fn markers_end_what_they_belong_to() {
+fn markers_with_stale_epochs_are_fenced() {
     // Each row has the marker's producer epoch and coordinator epoch; the transaction has epoch 5 and coordinator epoch 3.
     let table = [
         // bumps epochs, open, epoch, coordinator -> outcome
@@ -91,12 +95,12 @@ fn markers_end_what_they_belong_to() {
     ];
     for (bumps_epochs, open, epoch, coordinator, expected) in table {
         let (_, mut log) = create(config());
-        assert_eq!(end(&mut log, 5, 3, false), "ok");
+        assert_eq!(append_marker(&mut log, 5, 3, false), "ok");
         if open {
             let first = batch(&log, 5, 0).admitted(Admission::Free);
             assert_eq!(append(&mut log, &first), "ok");
         }
-        let outcome = end(&mut log, epoch, coordinator, bumps_epochs);
+        let outcome = append_marker(&mut log, epoch, coordinator, bumps_epochs);
         assert_eq!(outcome, expected, "{bumps_epochs} {open} {epoch} {coordinator}");
         let stable = log.first_unstable_offset(Offset(100)).is_none();
         assert_eq!(stable, !open || expected == "ok");
@@ -104,11 +108,11 @@ fn markers_end_what_they_belong_to() {
 }
 
 #[test]
-fn a_producer_with_an_epoch_for_each_transaction_begins_at_zero() {
+fn epoch_bumping_producer_must_start_at_sequence_zero() {
     for (bumps_epochs, expected) in [(true, "out of order"), (false, "ok")] {
         let (_, mut log) = create(config());
         let late = batch(&log, 0, 3);
-        let guard = ask(&mut log, &late, bumps_epochs);
+        let guard = start_verification(&mut log, &late, bumps_epochs);
         assert_eq!(append(&mut log, &late.admitted(Admission::Guarded(guard))), expected);
     }
 }

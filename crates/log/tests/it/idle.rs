@@ -3,16 +3,16 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::{DIR, at, client, config, create, offsets, reopen, try_create, values};
+use crate::common::{DIR, at, client_batch, config, create, offsets, reopen, try_create, values};
 use ottla_log::Storage as _;
 use ottla_log::storage::CrashMode;
 use ottla_types::{LeaderEpoch, Offset};
 
 #[test]
-fn files_are_open_from_an_append_to_a_release() {
+fn files_stay_open_from_append_until_release() {
     let (storage, mut log) = create(config());
     assert!(!log.is_open());
-    log.append(&client(&log, &["a"]), LeaderEpoch(0), at(5)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(5)).unwrap();
     assert!(log.is_open());
     // Unsynced records stay unsynced until the next flush.
     log.release().unwrap();
@@ -20,7 +20,7 @@ fn files_are_open_from_an_append_to_a_release() {
     assert_eq!(values(&mut log), ["a"]);
     assert!(!log.is_open(), "a read leaves no file open");
     assert_eq!(log.flush().unwrap(), Offset(1));
-    log.append(&client(&log, &["b"]), LeaderEpoch(0), at(6)).unwrap();
+    log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(6)).unwrap();
     log.flush().unwrap();
     log.release().unwrap();
     let (mut log, _) = reopen(&storage.crash(CrashMode::Nothing), log.config(), false, 0);
@@ -29,32 +29,32 @@ fn files_are_open_from_an_append_to_a_release() {
 }
 
 #[test]
-fn a_stop_syncs_only_what_changed() {
+fn close_syncs_only_if_the_log_changed() {
     let (storage, mut log) = create(config());
     let before = storage.syncs();
     log.start_epoch(LeaderEpoch(0));
     log.close().unwrap();
     assert_eq!(storage.syncs(), before, "closing an empty log syncs nothing");
-    let lost = Arc::new(storage.crash(CrashMode::Nothing));
+    let crashed = Arc::new(storage.crash(CrashMode::Nothing));
     drop(log);
 
     // If the power fails after the shutdown, the unsynced directory may be lost; the next startup recreates it.
-    let settings = Arc::new(config());
-    assert!(lost.list(Path::new(DIR)).is_err());
-    let mut log = try_create(&lost, &settings).unwrap();
-    log.append(&client(&log, &["a"]), LeaderEpoch(1), at(5)).unwrap();
+    let log_config = Arc::new(config());
+    assert!(crashed.list(Path::new(DIR)).is_err());
+    let mut log = try_create(&crashed, &log_config).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(1), at(5)).unwrap();
     log.close().unwrap();
-    let (mut log, _) = reopen(&lost, &settings, true, 1);
-    let before = lost.syncs();
+    let (mut log, _) = reopen(&crashed, &log_config, true, 1);
+    let before = crashed.syncs();
     // Every startup begins a new epoch; without records this causes no write.
     log.start_epoch(LeaderEpoch(2));
     assert_eq!(values(&mut log), ["a"]);
     log.close().unwrap();
-    assert_eq!(lost.syncs(), before, "nothing was appended since the clean start");
-    log.append(&client(&log, &["b"]), LeaderEpoch(2), at(6)).unwrap();
+    assert_eq!(crashed.syncs(), before, "nothing was appended since the clean start");
+    log.append(&client_batch(&log, &["b"]), LeaderEpoch(2), at(6)).unwrap();
     log.close().unwrap();
-    assert!(lost.syncs() > before);
-    let (mut log, _) = reopen(&lost.crash(CrashMode::Nothing), &settings, true, 2);
+    assert!(crashed.syncs() > before);
+    let (mut log, _) = reopen(&crashed.crash(CrashMode::Nothing), &log_config, true, 2);
     assert_eq!(values(&mut log), ["a", "b"]);
     assert_eq!(log.epoch_at(Offset(1)), Some(LeaderEpoch(2)));
 }

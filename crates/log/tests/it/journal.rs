@@ -7,7 +7,7 @@ mod replay;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{PARENT, at, client, config, values};
+use crate::common::{PARENT, at, client_batch, config, values};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
     Checkpoint, Commit, DirectoryError, Journal, LogDirectory, MetaProperties, OpenInfo,
@@ -20,13 +20,13 @@ type Log = PartitionLog<SimStorage>;
 const TOPIC: TopicId = TopicId(Uuid([3; 16]));
 
 /// A formatted directory on a simulated disk.
-struct Disk {
+struct TestDisk {
     storage: Arc<SimStorage>,
     directory: LogDirectory<SimStorage>,
     journal: Arc<Journal<SimStorage>>,
 }
 
-impl Disk {
+impl TestDisk {
     fn new() -> Self {
         let storage = Arc::new(SimStorage::new());
         let mut directory = open(&storage).unwrap();
@@ -55,27 +55,27 @@ impl Disk {
 
     /// Makes these logs durable through the journal alone.
     fn commit(&self, logs: &mut [&mut Log]) {
-        let shares: Vec<_> = logs
+        let appends: Vec<_> = logs
             .iter_mut()
             .map(|log| match log.prepare_share(&self.journal, 1 << 20) {
-                Pending::Share(share) => share,
+                Pending::Share(pending) => pending,
                 other => panic!("{other:?}"),
             })
             .collect();
-        let committed = self.journal.commit(&shares).unwrap();
+        let committed = self.journal.commit(&appends).unwrap();
         assert!(matches!(committed, Commit::Done { .. }), "{committed:?}");
-        for (log, share) in logs.iter_mut().zip(&shares) {
-            assert_eq!(log.complete_share(share).unwrap(), log.end_offset());
+        for (log, pending) in logs.iter_mut().zip(&appends) {
+            assert_eq!(log.complete_share(pending).unwrap(), log.end_offset());
         }
     }
 
     /// The disk after a power cut that loses all unsynced data.
-    fn cut(&self) -> Arc<SimStorage> {
+    fn crash(&self) -> Arc<SimStorage> {
         Arc::new(self.storage.crash(CrashMode::Nothing))
     }
 
     /// The files of the journal.
-    fn files(storage: &SimStorage) -> Vec<PathBuf> {
+    fn journal_files(storage: &SimStorage) -> Vec<PathBuf> {
         let entries = storage.list(&Path::new(PARENT).join("ottla-journal"));
         entries.unwrap_or_default().into_iter().map(|entry| entry.path).collect()
     }
@@ -86,7 +86,7 @@ fn open(storage: &Arc<SimStorage>) -> Result<LogDirectory<SimStorage>, Directory
 }
 
 fn append(log: &mut Log, value: &str) {
-    log.append(&client(log, &[value]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(log, &[value]), LeaderEpoch(0), at(1)).unwrap();
 }
 
 fn flush(logs: &mut [Log]) {
@@ -97,11 +97,11 @@ fn flush(logs: &mut [Log]) {
 
 /// The first frame of a journal, containing one batch of one partition.
 pub(crate) fn first_frame() -> Vec<u8> {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     append(&mut log, "second");
     disk.commit(&mut [&mut log]);
-    let path = Disk::files(&disk.storage).remove(0);
+    let path = TestDisk::journal_files(&disk.storage).remove(0);
     let mut bytes = disk.storage.read_small(&path).unwrap().unwrap();
     let len = bytes.get(12..16).and_then(|len| len.try_into().ok());
     let len = len.map(u32::from_be_bytes).unwrap();
@@ -110,7 +110,7 @@ pub(crate) fn first_frame() -> Vec<u8> {
 }
 
 /// Recovers a partition and returns its record values. The log directory must have been opened first.
-fn found(storage: &Arc<SimStorage>, name: &str) -> Vec<String> {
+fn recovered_values(storage: &Arc<SimStorage>, name: &str) -> Vec<String> {
     let info = OpenInfo {
         partition: TopicPartition::parse(name).unwrap(),
         topic_id: Some(TOPIC),
@@ -127,7 +127,7 @@ fn found(storage: &Arc<SimStorage>, name: &str) -> Vec<String> {
 
 #[test]
 fn one_sync_makes_many_partitions_durable() {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     let mut logs: Vec<_> = (0..5).map(|index| disk.create(&format!("t-{index}"))).collect();
     // The first commit creates the journal's first file.
     logs.iter_mut().for_each(|log| append(log, "second"));
@@ -136,45 +136,45 @@ fn one_sync_makes_many_partitions_durable() {
     let before = disk.storage.steps();
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
     assert_eq!(disk.storage.steps() - before, 2, "one write and one sync");
-    let after = disk.cut();
-    let folded = open(&after).unwrap().folded().unwrap();
-    assert_eq!(folded.segments, 5);
+    let after = disk.crash();
+    let summary = open(&after).unwrap().folded().unwrap();
+    assert_eq!(summary.segments, 5);
     for index in 0..5 {
-        assert_eq!(found(&after, &format!("t-{index}")), ["first", "second", "third"]);
+        assert_eq!(recovered_values(&after, &format!("t-{index}")), ["first", "second", "third"]);
     }
-    assert!(Disk::files(&after).is_empty());
+    assert!(TestDisk::journal_files(&after).is_empty());
 }
 
 #[test]
-fn an_orderly_stop_leaves_kafkas_files_alone() {
-    let disk = Disk::new();
-    let text = |storage: &SimStorage| {
+fn clean_shutdown_leaves_only_kafka_compatible_files() {
+    let disk = TestDisk::new();
+    let read_checkpoint = |storage: &SimStorage| {
         let path = Path::new(PARENT).join("recovery-point-offset-checkpoint");
         String::from_utf8(storage.read_small(&path).unwrap().unwrap()).unwrap()
     };
     let mut logs = [disk.create("t-0"), disk.create("t-1")];
     let points = [(TopicPartition::parse("t-0").unwrap(), Offset(1))].into();
     disk.directory.write_checkpoint(Checkpoint::RecoveryPoints, &points).unwrap();
-    assert_eq!(text(&disk.storage), "0\n1\nt 0 1\n");
+    assert_eq!(read_checkpoint(&disk.storage), "0\n1\nt 0 1\n");
     logs.iter_mut().for_each(|log| append(log, "second"));
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
     // Kafka rejects the journal directory, and earlier Ottla releases reject this checkpoint version, which is kept
     // when the file is rewritten.
-    assert_eq!(text(&disk.cut()), "1\n1\nt 0 1\n");
+    assert_eq!(read_checkpoint(&disk.crash()), "1\n1\nt 0 1\n");
     disk.directory.write_checkpoint(Checkpoint::RecoveryPoints, &points).unwrap();
-    assert_eq!(text(&disk.storage), "1\n1\nt 0 1\n");
+    assert_eq!(read_checkpoint(&disk.storage), "1\n1\nt 0 1\n");
     assert_eq!(disk.directory.read_checkpoint(Checkpoint::RecoveryPoints).unwrap(), points);
     logs.iter_mut().for_each(|log| log.close().unwrap());
     disk.journal.close().unwrap();
-    let after = disk.cut();
-    assert_eq!(text(&after), "0\n1\nt 0 1\n");
-    assert!(Disk::files(&after).is_empty());
-    assert_eq!(found(&after, "t-1"), ["first", "second"]);
+    let after = disk.crash();
+    assert_eq!(read_checkpoint(&after), "0\n1\nt 0 1\n");
+    assert!(TestDisk::journal_files(&after).is_empty());
+    assert_eq!(recovered_values(&after, "t-1"), ["first", "second"]);
 }
 
 #[test]
-fn what_was_deleted_does_not_come_back_into_what_has_its_name() {
-    let disk = Disk::new();
+fn deleted_records_are_not_replayed_into_a_recreated_partition() {
+    let disk = TestDisk::new();
     let (mut log, mut other) = (disk.create("t-0"), disk.create("t-1"));
     for log in [&mut log, &mut other] {
         append(log, "second");
@@ -185,34 +185,34 @@ fn what_was_deleted_does_not_come_back_into_what_has_its_name() {
     let mut log = disk.create("t-0");
     append(&mut log, "another");
     log.flush().unwrap();
-    let after = disk.cut();
+    let after = disk.crash();
     open(&after).unwrap();
-    assert_eq!(found(&after, "t-0"), ["first", "another"]);
-    assert_eq!(found(&after, "t-1"), ["first", "second", "third"]);
+    assert_eq!(recovered_values(&after, "t-0"), ["first", "another"]);
+    assert_eq!(recovered_values(&after, "t-1"), ["first", "second", "third"]);
 }
 
 #[test]
-fn full_files_are_used_again() {
-    let disk = Disk::new();
+fn full_journal_files_are_reused() {
+    let disk = TestDisk::new();
     let mut logs = [disk.create("t-0"), disk.create("t-1")];
     let (mut releases, mut full) = (0, 0);
     for round in 0..400 {
         logs.iter_mut().for_each(|log| append(log, &format!("{round} {}", "x".repeat(3000))));
-        let shares: Vec<_> = logs
+        let appends: Vec<_> = logs
             .iter_mut()
             .filter_map(|log| match log.prepare_share(&disk.journal, 1 << 20) {
-                Pending::Share(share) => Some(share),
+                Pending::Share(pending) => Some(pending),
                 _ => None,
             })
             .collect();
-        match disk.journal.commit(&shares).unwrap() {
+        match disk.journal.commit(&appends).unwrap() {
             Commit::Full => {
                 full += 1;
                 flush(&mut logs);
             }
             Commit::Done { .. } => {
-                for (log, share) in logs.iter_mut().zip(&shares) {
-                    let _ = log.complete_share(share).unwrap();
+                for (log, pending) in logs.iter_mut().zip(&appends) {
+                    let _ = log.complete_share(pending).unwrap();
                 }
             }
         }
@@ -223,94 +223,91 @@ fn full_files_are_used_again() {
                 releases += 1;
             }
         }
-        assert!(Disk::files(&disk.storage).len() <= 2);
+        assert!(TestDisk::journal_files(&disk.storage).len() <= 2);
     }
     assert!(releases > 4 && full > 0, "{releases} releases, full {full} times");
-    let after = disk.cut();
+    let after = disk.crash();
     open(&after).unwrap();
-    assert_eq!(found(&after, "t-0").len(), 401);
+    assert_eq!(recovered_values(&after, "t-0").len(), 401);
 }
 
 #[test]
 fn a_suspended_journal_frees_its_files_once_their_segments_are_synced() {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     append(&mut log, "second");
     disk.commit(&mut [&mut log]);
     assert!(disk.journal.suspend().unwrap());
-    assert_eq!(Disk::files(&disk.storage).len(), 1);
+    assert_eq!(TestDisk::journal_files(&disk.storage).len(), 1);
     assert_eq!(disk.journal.commit([]).unwrap(), Commit::Full);
     log.flush().unwrap();
     disk.journal.release(disk.journal.oldest_full().unwrap()).unwrap();
     assert!(!disk.journal.suspend().unwrap());
-    assert_eq!(Disk::files(&disk.storage).len(), 0);
+    assert_eq!(TestDisk::journal_files(&disk.storage).len(), 0);
 
     disk.journal.resume();
     append(&mut log, "third");
     disk.commit(&mut [&mut log]);
-    let after = disk.cut();
+    let after = disk.crash();
     open(&after).unwrap();
-    assert_eq!(found(&after, "t-0"), ["first", "second", "third"]);
+    assert_eq!(recovered_values(&after, "t-0"), ["first", "second", "third"]);
 }
 
 /// A disk with records that are only in the journal, in two frames.
-fn two_frames() -> (Arc<SimStorage>, PathBuf) {
-    let disk = Disk::new();
+fn crashed_with_two_frames() -> (Arc<SimStorage>, PathBuf) {
+    let disk = TestDisk::new();
     let mut logs = [disk.create("t-0"), disk.create("t-1")];
     for value in ["second", "third"] {
         logs.iter_mut().for_each(|log| append(log, value));
         disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
     }
-    let after = disk.cut();
-    let file = Disk::files(&after).pop().unwrap();
+    let after = disk.crash();
+    let file = TestDisk::journal_files(&after).pop().unwrap();
     (after, file)
 }
 
-fn change(storage: &SimStorage, path: &Path, at: u64, bytes: &[u8]) {
+fn overwrite(storage: &SimStorage, path: &Path, at: u64, bytes: &[u8]) {
     let file = storage.open(path).unwrap();
     file.write_at(&[bytes], at).unwrap();
     file.sync().unwrap();
 }
 
 #[test]
-fn a_damaged_journal_is_refused_and_an_unfinished_one_is_not() {
-    let (storage, file) = two_frames();
-    change(&storage, &file, 70, &[0xff]);
-    let refused = open(&storage).unwrap_err().to_string();
-    assert!(refused.contains("corrupt at byte 0"), "{refused}");
+fn corrupt_journal_is_rejected_but_torn_last_frame_is_accepted() {
+    let (storage, file) = crashed_with_two_frames();
+    overwrite(&storage, &file, 70, &[0xff]);
+    let error = open(&storage).unwrap_err().to_string();
+    assert!(error.contains("corrupt at byte 0"), "{error}");
     // The operator removes the file, as the error message advises.
     storage.remove_file(&file).unwrap();
     open(&storage).unwrap();
-    assert_eq!(found(&storage, "t-0"), ["first"]);
+    assert_eq!(recovered_values(&storage, "t-0"), ["first"]);
 
-    let (storage, file) = two_frames();
-    change(&storage, &file, 4096 + 70, &[0xff]);
+    let (storage, file) = crashed_with_two_frames();
+    overwrite(&storage, &file, 4096 + 70, &[0xff]);
     open(&storage).unwrap();
-    assert_eq!(found(&storage, "t-0"), ["first", "second"]);
+    assert_eq!(recovered_values(&storage, "t-0"), ["first", "second"]);
 }
 
 #[test]
-fn a_journal_of_another_directory_or_a_newer_release_is_refused() {
-    let (storage, file) = two_frames();
+fn journal_of_another_directory_or_newer_release_is_rejected() {
+    let (storage, file) = crashed_with_two_frames();
     let meta = Path::new(PARENT).join("meta.properties");
     let text = String::from_utf8(storage.read_small(&meta).unwrap().unwrap()).unwrap();
-    let own = Uuid([7; 16]).to_string();
-    let moved = text.replace(&own, &Uuid([8; 16]).to_string());
-    storage.replace_small(&meta, moved.as_bytes()).unwrap();
-    let refused = open(&storage).unwrap_err().to_string();
-    assert!(refused.contains(&own), "{refused}");
+    let directory_id = Uuid([7; 16]).to_string();
+    let with_other_id = text.replace(&directory_id, &Uuid([8; 16]).to_string());
+    storage.replace_small(&meta, with_other_id.as_bytes()).unwrap();
+    let error = open(&storage).unwrap_err().to_string();
+    assert!(error.contains(&directory_id), "{error}");
     storage.replace_small(&meta, text.as_bytes()).unwrap();
-    change(&storage, &file, 4, &[0, 9]);
-    let refused = open(&storage).unwrap_err().to_string();
-    assert!(
-        refused.contains("unsupported journal version 9") && refused.contains("newer"),
-        "{refused}"
-    );
-    change(&storage, &file, 4, &[0, 2]);
+    overwrite(&storage, &file, 4, &[0, 9]);
+    let error = open(&storage).unwrap_err().to_string();
+    assert!(error.contains("unsupported journal version 9") && error.contains("newer"), "{error}");
+    overwrite(&storage, &file, 4, &[0, 2]);
     // `meta.properties` was removed in order to format the directory again: the records must
     // remain.
     storage.remove_file(&meta).unwrap();
     let directory = open(&storage).unwrap();
     assert!(directory.read_checkpoint(Checkpoint::LogStarts).unwrap().is_empty());
-    assert_eq!(found(&storage, "t-1"), ["first", "second", "third"]);
+    assert_eq!(recovered_values(&storage, "t-1"), ["first", "second", "third"]);
 }

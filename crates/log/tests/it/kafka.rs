@@ -18,10 +18,10 @@ use ottla_types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicPartition, WallTime,
 };
 
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/kafka-4.3.1");
+const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/kafka-4.3.1");
 
-fn files() -> BTreeMap<String, Vec<u8>> {
-    let entries = std::fs::read_dir(Path::new(FILES).join("t-0")).expect("golden files");
+fn golden_files() -> BTreeMap<String, Vec<u8>> {
+    let entries = std::fs::read_dir(Path::new(GOLDEN_DIR).join("t-0")).expect("golden files");
     entries
         .map(|entry| {
             let entry = entry.expect("directory entry");
@@ -32,10 +32,10 @@ fn files() -> BTreeMap<String, Vec<u8>> {
 }
 
 /// Copies Kafka's partition directory to a simulated disk.
-fn kafkas_disk() -> Arc<SimStorage> {
+fn golden_disk() -> Arc<SimStorage> {
     let storage = Arc::new(SimStorage::new());
     storage.create_dir(Path::new("t-0")).expect("creates");
-    for (name, content) in files() {
+    for (name, content) in golden_files() {
         let file = storage.create(&Path::new("t-0").join(name)).expect("creates");
         file.write_at(&[&content], 0).expect("writes");
     }
@@ -73,15 +73,15 @@ fn open(storage: &Arc<SimStorage>, clean: bool) -> PartitionLog<SimStorage> {
 }
 
 #[test]
-fn kafkas_records_and_producers_are_read() {
+fn reads_records_and_producers_written_by_kafka() {
     for clean in [true, false] {
-        let mut log = open(&kafkas_disk(), clean);
+        let mut log = open(&golden_disk(), clean);
         assert_eq!((log.end_offset(), log.segment_count()), (Offset(35), 2));
         assert!(log.topic_id().is_some());
         assert_eq!(log.latest_epoch(), Some(LeaderEpoch(0)));
         assert_eq!(log.producer_count(), 7);
         let mut from = Offset(0);
-        let mut texts = Vec::new();
+        let mut values = Vec::new();
         while from < log.end_offset() {
             let bytes = log.read_bytes(from, 100, log.end_offset()).unwrap();
             for batch in Batches::new(bytes) {
@@ -89,44 +89,44 @@ fn kafkas_records_and_producers_are_read() {
                 ottla_record::check_crc(batch.bytes()).unwrap();
                 from = batch.header().next_offset();
                 for record in batch.records(&DecompressLimits::default()).unwrap() {
-                    texts.push(record.unwrap().value.unwrap());
+                    values.push(record.unwrap().value.unwrap());
                 }
             }
         }
-        assert_eq!(texts.len(), 35);
-        assert!(texts[12].starts_with(b"hello from snappy number 3 "));
-        assert!(texts[22].starts_with(b"hello from zstd number 3 "));
+        assert_eq!(values.len(), 35);
+        assert!(values[12].starts_with(b"hello from snappy number 3 "));
+        assert!(values[22].starts_with(b"hello from zstd number 3 "));
     }
 }
 
 #[test]
-fn the_same_batches_make_the_same_files() {
-    let mut kafkas = open(&kafkas_disk(), true);
+fn same_batches_produce_the_same_files_as_kafka() {
+    let mut kafka_log = open(&golden_disk(), true);
     let storage = Arc::new(SimStorage::new());
-    let mut ours = PartitionLog::create(
+    let mut our_log = PartitionLog::create(
         Arc::clone(&storage),
         Path::new(""),
         partition(),
-        kafkas.topic_id(),
+        kafka_log.topic_id(),
         Offset(0),
         config(),
         WallTime::from_millis(0),
     )
     .unwrap();
     let mut from = Offset(0);
-    while from < kafkas.end_offset() {
-        let batch = kafkas.read_bytes(from, 1, kafkas.end_offset()).unwrap();
+    while from < kafka_log.end_offset() {
+        let batch = kafka_log.read_bytes(from, 1, kafka_log.end_offset()).unwrap();
         let now = WallTime::from_millis(0);
-        from = ours.append_given(batch, now).unwrap().unwrap().last_offset.next();
+        from = our_log.append_given(batch, now).unwrap().unwrap().last_offset.next();
     }
-    ours.close().unwrap();
+    our_log.close().unwrap();
     let written: BTreeMap<_, _> = storage
         .list(Path::new("t-0"))
         .unwrap()
         .into_iter()
         .map(|entry| (entry.name, storage.read_small(&entry.path).unwrap().unwrap()))
         .collect();
-    let expected = files();
+    let expected = golden_files();
     assert_eq!(written.keys().collect::<Vec<_>>(), expected.keys().collect::<Vec<_>>());
     for (name, content) in &expected {
         assert_eq!(written.get(name), Some(content), "{name}");
@@ -134,8 +134,8 @@ fn the_same_batches_make_the_same_files() {
 }
 
 #[test]
-fn kafkas_producers_go_on_where_they_were() {
-    let mut log = open(&kafkas_disk(), true);
+fn producer_sequences_continue_from_kafka_state() {
+    let mut log = open(&golden_disk(), true);
     let last = log.describe_producers().last().copied().unwrap();
     let mut send = |first: u32| {
         let mut builder = BatchBuilder::new(Compression::None).producer(
@@ -154,11 +154,11 @@ fn kafkas_producers_go_on_where_they_were() {
 }
 
 #[test]
-fn kafkas_directory_files_are_read() {
+fn reads_meta_properties_and_checkpoints_written_by_kafka() {
     // The golden directory must not change, so the lock file is created in a copy.
     let copy = std::env::temp_dir().join(format!("ottla-log-golden-{}", std::process::id()));
     std::fs::create_dir_all(copy.join("t-0")).unwrap();
-    for entry in std::fs::read_dir(FILES).unwrap().map(Result::unwrap) {
+    for entry in std::fs::read_dir(GOLDEN_DIR).unwrap().map(Result::unwrap) {
         if entry.file_type().unwrap().is_file() {
             std::fs::copy(entry.path(), copy.join(entry.file_name())).unwrap();
         }
@@ -167,10 +167,10 @@ fn kafkas_directory_files_are_read() {
     let meta = directory.meta().unwrap();
     assert_eq!((meta.node_id.0, meta.directory_id.is_some()), (1, true));
     assert!(directory.take_clean_mark().unwrap().unwrap().broker_epoch.is_some());
-    let points = directory.read_checkpoint(Checkpoint::RecoveryPoints).unwrap();
-    assert_eq!(points.get(&partition()), Some(&Offset(35)));
-    let marks = directory.read_checkpoint(Checkpoint::HighWatermarks).unwrap();
-    assert_eq!(marks.get(&partition()), Some(&Offset(35)));
+    let recovery_points = directory.read_checkpoint(Checkpoint::RecoveryPoints).unwrap();
+    assert_eq!(recovery_points.get(&partition()), Some(&Offset(35)));
+    let high_watermarks = directory.read_checkpoint(Checkpoint::HighWatermarks).unwrap();
+    assert_eq!(high_watermarks.get(&partition()), Some(&Offset(35)));
     assert!(directory.read_checkpoint(Checkpoint::LogStarts).unwrap().is_empty());
     assert!(directory.read_checkpoint(Checkpoint::CleanerOffsets).unwrap().is_empty());
     assert_eq!(directory.partitions().unwrap().len(), 1);

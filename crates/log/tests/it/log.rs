@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{
-    DIR, PARENT, at, batch, client, config, create, names, offsets, reopen, retain, values,
+    DIR, PARENT, apply_retention, at, batch, client_batch, config, create, file_names, offsets,
+    reopen, values,
 };
 use ottla_log::storage::{CrashMode, Fault, SimStorage};
 use ottla_log::{
@@ -18,11 +19,11 @@ use ottla_types::{
 };
 
 #[test]
-fn records_get_offsets_and_epochs() {
+fn append_assigns_offsets_and_epochs() {
     let (_, mut log) = create(config());
-    let info = log.append(&client(&log, &["a", "b"]), LeaderEpoch(3), at(5)).unwrap();
+    let info = log.append(&client_batch(&log, &["a", "b"]), LeaderEpoch(3), at(5)).unwrap();
     assert_eq!((info.base_offset, info.last_offset), (Offset(0), Offset(1)));
-    log.append(&client(&log, &["c"]), LeaderEpoch(4), at(6)).unwrap();
+    log.append(&client_batch(&log, &["c"]), LeaderEpoch(4), at(6)).unwrap();
     assert_eq!(values(&mut log), ["a", "b", "c"]);
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(4)));
     let end = |epoch| log.end_offset_for_epoch(LeaderEpoch(epoch)).map(|end| end.end_offset.0);
@@ -30,21 +31,21 @@ fn records_get_offsets_and_epochs() {
 }
 
 #[test]
-fn reads_are_whole_batches_within_their_bounds() {
+fn read_returns_complete_batches_within_limits() {
     let (_, mut log) = create(config());
     for text in ["a", "b", "c", "d"] {
-        log.append(&client(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
     }
-    let one = client(&log, &["a"]).size();
+    let batch_len = client_batch(&log, &["a"]).size();
     let mut read = |from: u64, max: usize, upper: u64, min_one: bool| {
         let slice = log.read(Offset(from), max, Offset(upper), min_one).unwrap();
-        (slice.first_offset.0, slice.next_offset.0, slice.len / one)
+        (slice.first_offset.0, slice.next_offset.0, slice.len / batch_len)
     };
     assert_eq!(read(0, 1 << 20, 4, false), (0, 4, 4));
     assert_eq!(read(1, 1 << 20, 3, false), (1, 3, 2));
-    assert_eq!(read(0, 3 * one - 1, 4, false), (0, 2, 2));
-    assert_eq!(read(0, one - 1, 4, false), (0, 0, 0));
-    assert_eq!(read(0, one - 1, 4, true), (0, 1, 1));
+    assert_eq!(read(0, 3 * batch_len - 1, 4, false), (0, 2, 2));
+    assert_eq!(read(0, batch_len - 1, 4, false), (0, 0, 0));
+    assert_eq!(read(0, batch_len - 1, 4, true), (0, 1, 1));
     assert_eq!(read(2, 1 << 20, 2, true), (2, 2, 0));
     assert_eq!(read(4, 1 << 20, 9, true), (4, 4, 0));
     let error = log.read(Offset(5), 1, Offset(9), true).unwrap_err();
@@ -54,8 +55,8 @@ fn reads_are_whole_batches_within_their_bounds() {
 #[test]
 fn a_batch_is_never_split_by_the_upper_bound() {
     let (_, mut log) = create(config());
-    log.append(&client(&log, &["a", "b", "c"]), LeaderEpoch(0), at(5)).unwrap();
-    log.append(&client(&log, &["d", "e"]), LeaderEpoch(0), at(5)).unwrap();
+    log.append(&client_batch(&log, &["a", "b", "c"]), LeaderEpoch(0), at(5)).unwrap();
+    log.append(&client_batch(&log, &["d", "e"]), LeaderEpoch(0), at(5)).unwrap();
     let mut next = |from: u64, upper: u64| {
         log.read(Offset(from), 1 << 20, Offset(upper), true).unwrap().next_offset.0
     };
@@ -67,14 +68,14 @@ fn segments_roll_by_size_and_by_the_age_of_their_first_batch() {
     let small = LogConfig { segment_bytes: 300, ..config() };
     let (storage, mut log) = create(small);
     for round in 0..6 {
-        log.append(&client(&log, &["0123456789"]), LeaderEpoch(0), at(round)).unwrap();
+        log.append(&client_batch(&log, &["0123456789"]), LeaderEpoch(0), at(round)).unwrap();
     }
-    assert_eq!(log.segment_count(), 2, "{:?}", names(&storage));
+    assert_eq!(log.segment_count(), 2, "{:?}", file_names(&storage));
     assert_eq!(values(&mut log).len(), 6);
 
     let old = LogConfig { segment_age_max: Duration::from_millis(10), ..config() };
     let (_, mut log) = create(old);
-    let mut stamped = |millis: i64| {
+    let mut append_at = |millis: i64| {
         let mut builder = BatchBuilder::new(Compression::None);
         builder.push_pair(Timestamp(millis), None, Some(b"x"));
         let prepared =
@@ -82,14 +83,14 @@ fn segments_roll_by_size_and_by_the_age_of_their_first_batch() {
         log.append(&prepared, LeaderEpoch(0), at(9)).unwrap();
         log.segment_count()
     };
-    assert_eq!([stamped(100), stamped(110), stamped(111)], [1, 1, 2]);
+    assert_eq!([append_at(100), append_at(110), append_at(111)], [1, 1, 2]);
 }
 
 #[test]
-fn a_clean_stop_is_opened_without_reading_batches() {
+fn open_after_clean_shutdown_reads_no_batches() {
     let (storage, mut log) = create(LogConfig { segment_bytes: 200, ..config() });
     for text in ["aaaaaaaaaa", "bbbbbbbbbb", "cccccccccc", "dddddddddd"] {
-        log.append(&client(&log, &[text]), LeaderEpoch(1), at(5)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(1), at(5)).unwrap();
     }
     log.close().unwrap();
     let after = storage.crash(CrashMode::Nothing);
@@ -98,15 +99,15 @@ fn a_clean_stop_is_opened_without_reading_batches() {
     assert_eq!((log.end_offset(), log.flushed_to()), (Offset(4), Offset(4)));
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(1)));
     assert_eq!(values(&mut log).len(), 4);
-    log.append(&client(&log, &["e"]), LeaderEpoch(1), at(6)).unwrap();
+    log.append(&client_batch(&log, &["e"]), LeaderEpoch(1), at(6)).unwrap();
     assert_eq!(offsets(&mut log), [0, 1, 2, 3, 4]);
 }
 
 #[test]
-fn a_torn_tail_is_cut_off_and_kept() {
+fn torn_tail_is_truncated_and_quarantined() {
     let (storage, mut log) = create(config());
     for text in ["a", "b", "c"] {
-        log.append(&client(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
     }
     let size = log.size_bytes();
     let path = Path::new(DIR).join("00000000000000000000.log");
@@ -114,35 +115,35 @@ fn a_torn_tail_is_cut_off_and_kept() {
     let (mut log, report) = reopen(&storage, log.config(), false, 0);
     assert_eq!(values(&mut log), ["a", "b"]);
     assert_eq!(report.truncated_bytes, size as u64 / 3 - 5);
-    let kept = storage.read_small(&report.quarantined[0]).unwrap().unwrap();
-    assert_eq!(kept.len() as u64, report.truncated_bytes);
-    log.append(&client(&log, &["d"]), LeaderEpoch(0), at(6)).unwrap();
+    let quarantined = storage.read_small(&report.quarantined[0]).unwrap().unwrap();
+    assert_eq!(quarantined.len() as u64, report.truncated_bytes);
+    log.append(&client_batch(&log, &["d"]), LeaderEpoch(0), at(6)).unwrap();
     assert_eq!(offsets(&mut log), [0, 1, 2]);
 }
 
 #[test]
-fn damage_that_is_no_torn_tail_keeps_the_log_offline() {
+fn corruption_other_than_a_torn_tail_keeps_the_log_offline() {
     let (storage, mut log) = create(config());
     for text in ["a", "b", "c"] {
-        log.append(&client(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(5)).unwrap();
     }
     let batch_len = log.size_bytes() as u64 / 3;
     let config = Arc::clone(log.config());
     let path = Path::new(DIR).join("00000000000000000000.log");
-    let damage = |position: u64| {
+    let corrupt_at = |position: u64| {
         let storage = storage.crash(CrashMode::Everything);
         storage.open(&path).unwrap().write_at(&[&[0xff; 8]], position).unwrap();
         storage
     };
-    let open = |storage: &SimStorage, point: u64, accept: bool| {
-        crate::common::try_open(storage, &config, false, point, accept)
+    let open = |storage: &SimStorage, recovery_point: u64, accept: bool| {
+        crate::common::try_open(storage, &config, false, recovery_point, accept)
             .map(|(mut log, _)| values(&mut log))
             .map_err(|error| error.to_string())
     };
-    let middle = damage(batch_len + 61);
+    let middle = corrupt_at(batch_len + 61);
     let text = open(&middle, 0, false).unwrap_err();
     assert!(text.contains("intact batches follow"), "{text}");
-    let tail = damage(2 * batch_len + 61);
+    let tail = corrupt_at(2 * batch_len + 61);
     let text = open(&tail, 3, false).unwrap_err();
     assert!(text.contains("before the recovery point"), "{text}");
     // No file was changed, so a second attempt has the same result.
@@ -154,7 +155,7 @@ fn damage_that_is_no_torn_tail_keeps_the_log_offline() {
 }
 
 #[test]
-fn repeats_are_answered_with_the_first_offsets() {
+fn duplicate_batch_returns_the_original_offsets() {
     let (storage, mut log) = create(config());
     let send = |log: &mut PartitionLog<SimStorage>, epoch: u16, first: u32| {
         let mut builder = BatchBuilder::new(Compression::None).producer(
@@ -168,8 +169,8 @@ fn repeats_are_answered_with_the_first_offsets() {
     };
     assert_eq!(send(&mut log, 0, 0).unwrap().base_offset, Offset(0));
     assert_eq!(send(&mut log, 0, 1).unwrap().base_offset, Offset(1));
-    let again = send(&mut log, 0, 0).unwrap();
-    assert!(again.duplicate && again.bytes == 0 && again.base_offset == Offset(0));
+    let retry = send(&mut log, 0, 0).unwrap();
+    assert!(retry.duplicate && retry.bytes == 0 && retry.base_offset == Offset(0));
     assert!(matches!(send(&mut log, 0, 5), Err(AppendError::OutOfOrderSequence { .. })));
     send(&mut log, 1, 0).unwrap();
     assert!(matches!(send(&mut log, 0, 2), Err(AppendError::ProducerFenced { .. })));
@@ -184,12 +185,13 @@ fn repeats_are_answered_with_the_first_offsets() {
 }
 
 #[test]
-fn retention_takes_old_segments_but_none_above_the_high_watermark() {
+fn retention_deletes_old_segments_only_below_the_high_watermark() {
     let short =
         LogConfig { segment_bytes: 100, retention: Some(Duration::from_millis(100)), ..config() };
     let (storage, mut log) = create(short);
     for millis in [1000, 1010, 1500] {
-        log.append(&crate::common::stamped(&log, millis), LeaderEpoch(0), at(millis)).unwrap();
+        log.append(&crate::common::timestamped_batch(&log, millis), LeaderEpoch(0), at(millis))
+            .unwrap();
     }
     assert_eq!(log.segment_count(), 3);
     let mut expired = |now: i64, high_watermark: u64| {
@@ -201,22 +203,22 @@ fn retention_takes_old_segments_but_none_above_the_high_watermark() {
     assert_eq!(expired(1200, 3), [0, 1]);
     assert_eq!(expired(1200, 1), [0]);
     assert_eq!(expired(9999, 3), [0, 1, 2]);
-    let deleted = retain(&mut log, 9999, Offset(3)).unwrap();
+    let deleted = apply_retention(&mut log, 9999, Offset(3)).unwrap();
     assert_eq!(deleted.segments.len(), 3);
     assert_eq!((log.log_start_offset(), log.end_offset()), (Offset(3), Offset(3)));
-    assert!(names(&storage).iter().any(|name| name == "00000000000000000000.log.deleted"));
+    assert!(file_names(&storage).iter().any(|name| name == "00000000000000000000.log.deleted"));
     deleted.remove().unwrap();
-    assert!(!names(&storage).iter().any(|name| name.ends_with(".deleted")));
-    log.append(&crate::common::stamped(&log, 9999), LeaderEpoch(0), at(9999)).unwrap();
+    assert!(!file_names(&storage).iter().any(|name| name.ends_with(".deleted")));
+    log.append(&crate::common::timestamped_batch(&log, 9999), LeaderEpoch(0), at(9999)).unwrap();
     assert_eq!(offsets(&mut log), [3]);
 }
 
 #[test]
-fn retention_by_size_leaves_at_least_the_limit() {
+fn size_retention_keeps_at_least_retention_bytes() {
     let small = LogConfig { segment_bytes: 100, retention_bytes: Some(150), ..config() };
     let (_, mut log) = create(small);
     for _ in 0..4 {
-        log.append(&client(&log, &["x"]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &["x"]), LeaderEpoch(0), at(1)).unwrap();
     }
     let size = log.size_bytes() / 4;
     let expired = log.expired_segments(at(1), Offset(4)).unwrap();
@@ -226,17 +228,17 @@ fn retention_by_size_leaves_at_least_the_limit() {
 }
 
 #[test]
-fn deleted_records_are_out_of_range_and_their_segments_go() {
+fn deleted_records_are_out_of_range_and_their_segments_expire() {
     let (_, mut log) = create(LogConfig { segment_bytes: 100, ..config() });
     for _ in 0..4 {
-        log.append(&client(&log, &["x"]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &["x"]), LeaderEpoch(0), at(1)).unwrap();
     }
-    let refused = log.delete_records(Offset(4), Offset(3)).unwrap_err();
-    assert!(matches!(refused, LogError::OutOfRange { limit: Offset(3), .. }));
+    let result = log.delete_records(Offset(4), Offset(3)).unwrap_err();
+    assert!(matches!(result, LogError::OutOfRange { limit: Offset(3), .. }));
     assert_eq!(log.delete_records(Offset(2), Offset(3)).unwrap(), Offset(2));
     assert_eq!(log.delete_records(Offset(1), Offset(3)).unwrap(), Offset(2));
     assert!(matches!(log.read(Offset(1), 1, Offset(4), true), Err(ReadError::OutOfRange { .. })));
-    let deleted = retain(&mut log, 1, Offset(3)).unwrap();
+    let deleted = apply_retention(&mut log, 1, Offset(3)).unwrap();
     assert_eq!(deleted.segments.len(), 2);
     assert_eq!(deleted.segments[0].reason, ExpiryReason::BeforeStart);
     assert_eq!(offsets(&mut log), [2, 3]);
@@ -246,7 +248,8 @@ fn deleted_records_are_out_of_range_and_their_segments_go() {
 fn offsets_are_found_by_timestamp() {
     let (_, mut log) = create(LogConfig { segment_bytes: 300, ..config() });
     for millis in [100, 300, 200, 400, 350] {
-        log.append(&crate::common::stamped(&log, millis), LeaderEpoch(7), at(millis)).unwrap();
+        log.append(&crate::common::timestamped_batch(&log, millis), LeaderEpoch(7), at(millis))
+            .unwrap();
     }
     assert!(log.segment_count() > 1);
     let mut find = |millis: i64| {
@@ -264,10 +267,10 @@ fn offsets_are_found_by_timestamp() {
 }
 
 #[test]
-fn log_append_time_is_stamped_and_checked_by_readers() {
+fn log_append_time_is_set_and_crc_stays_valid() {
     let (_, mut log) =
         create(LogConfig { timestamp_type: TimestampType::LogAppendTime, ..config() });
-    let info = log.append(&client(&log, &["a"]), LeaderEpoch(0), at(777)).unwrap();
+    let info = log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(777)).unwrap();
     assert_eq!(info.log_append_time, Some(Timestamp(5)), "the time is assigned in prepare");
     let bytes = log.read_bytes(Offset(0), 1 << 20, Offset(1)).unwrap();
     let batch = Batches::new(bytes).next().unwrap().unwrap();
@@ -276,10 +279,10 @@ fn log_append_time_is_stamped_and_checked_by_readers() {
 }
 
 #[test]
-fn a_topic_may_demand_another_codec() {
+fn batch_is_recompressed_with_the_topic_codec() {
     let zstd = LogConfig { compression: Some(Compression::Zstd.into()), ..config() };
     let (_, mut log) = create(zstd);
-    log.append(&client(&log, &["a", "b"]), LeaderEpoch(0), at(5)).unwrap();
+    log.append(&client_batch(&log, &["a", "b"]), LeaderEpoch(0), at(5)).unwrap();
     let bytes = log.read_bytes(Offset(0), 1 << 20, Offset(2)).unwrap();
     let batch = Batches::new(bytes).next().unwrap().unwrap();
     assert_eq!(batch.header().compression(), Ok(Compression::Zstd));
@@ -287,20 +290,21 @@ fn a_topic_may_demand_another_codec() {
 }
 
 #[test]
-fn what_is_compressed_anew_is_numbered_anew() {
+fn recompression_reassigns_offset_deltas() {
     let (_, mut log) = create(LogConfig { compression: Some(Compression::Lz4.into()), ..config() });
-    let mut wrong = batch(&["a", "b"]).to_vec();
+    let mut bytes_with_bad_delta = batch(&["a", "b"]).to_vec();
     // The producer gives its first record the offset delta 5.
-    wrong[64] = 10;
-    let crc = ottla_record::crc32c(&wrong[21..]);
-    wrong[17..21].copy_from_slice(&crc.to_be_bytes());
-    let prepared = log.config().prepare(wrong.into(), AppendOrigin::Client, at(5)).unwrap();
+    bytes_with_bad_delta[64] = 10;
+    let crc = ottla_record::crc32c(&bytes_with_bad_delta[21..]);
+    bytes_with_bad_delta[17..21].copy_from_slice(&crc.to_be_bytes());
+    let prepared =
+        log.config().prepare(bytes_with_bad_delta.into(), AppendOrigin::Client, at(5)).unwrap();
     log.append(&prepared, LeaderEpoch(0), at(5)).unwrap();
     assert_eq!(offsets(&mut log), [0, 1]);
 }
 
 #[test]
-fn batches_that_no_leader_takes_are_named() {
+fn invalid_batches_are_rejected_with_specific_errors() {
     let (_, log) = create(LogConfig { max_message_bytes: 100, ..config() });
     let prepare = |bytes| log.config().prepare(bytes, AppendOrigin::Client, at(5));
     let big = batch(&["0123456789012345678901234567890123456789"]);
@@ -329,20 +333,20 @@ fn batches_that_no_leader_takes_are_named() {
 }
 
 #[test]
-fn given_offsets_are_kept_and_must_not_go_back() {
+fn preassigned_offsets_are_kept_and_must_increase() {
     let (_, mut log) = create(config());
-    let given = |base: u64, epoch: u32| {
+    let batch_at = |base: u64, epoch: u32| {
         let mut builder = BatchBuilder::new(Compression::None)
             .base_offset(Offset(base))
             .leader_epoch(LeaderEpoch(epoch));
         builder.push_pair(Timestamp(1), None, Some(b"x"));
         builder.build().unwrap()
     };
-    let both = [given(0, 1), given(5, 2)].concat();
-    let cut = [&both[..], &both[..20]].concat();
-    let info = log.append_given(cut.into(), at(1)).unwrap().unwrap();
+    let both = [batch_at(0, 1), batch_at(5, 2)].concat();
+    let with_partial_batch = [&both[..], &both[..20]].concat();
+    let info = log.append_given(with_partial_batch.into(), at(1)).unwrap().unwrap();
     assert_eq!((info.base_offset, info.last_offset), (Offset(0), Offset(5)));
-    let error = log.append_given(given(5, 2), at(1)).unwrap_err();
+    let error = log.append_given(batch_at(5, 2), at(1)).unwrap_err();
     assert!(matches!(error, AppendError::UnexpectedOffset { first: Offset(5), end: Offset(6) }));
     assert!(log.append_given(bytes::Bytes::new(), at(1)).unwrap().is_none());
     assert_eq!(log.epoch_at(Offset(5)), Some(LeaderEpoch(2)));
@@ -350,7 +354,7 @@ fn given_offsets_are_kept_and_must_not_go_back() {
 }
 
 #[test]
-fn truncation_forgets_records_epochs_and_producers() {
+fn truncation_removes_records_epochs_and_producer_state() {
     let (storage, mut log) = create(LogConfig { segment_bytes: 200, ..config() });
     for round in 0..6_u32 {
         let mut builder = BatchBuilder::new(Compression::None).producer(
@@ -370,7 +374,7 @@ fn truncation_forgets_records_epochs_and_producers() {
     assert!(log.segment_count() < segments);
     assert_eq!((log.flushed_to(), log.latest_epoch()), (Offset(3), Some(LeaderEpoch(2))));
     assert_eq!(log.describe_producers()[0].last_sequence, Some(Sequence(2)));
-    log.append(&client(&log, &["new"]), LeaderEpoch(9), at(6)).unwrap();
+    log.append(&client_batch(&log, &["new"]), LeaderEpoch(9), at(6)).unwrap();
     assert_eq!(offsets(&mut log), [0, 1, 2, 3]);
     let (mut log, _) = reopen(&storage, log.config(), false, 0);
     assert_eq!(offsets(&mut log), [0, 1, 2, 3]);
@@ -380,13 +384,13 @@ fn truncation_forgets_records_epochs_and_producers() {
 }
 
 #[test]
-fn a_flush_that_began_before_a_truncation_proves_nothing() {
+fn flush_started_before_truncation_does_not_advance_flushed_offset() {
     let (_, mut log) = create(config());
-    log.append(&client(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
-    log.append(&client(&log, &["b"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(1)).unwrap();
     let job = log.prepare_flush().unwrap();
     log.truncate_to(Offset(1)).unwrap();
-    log.append(&client(&log, &["c"]), LeaderEpoch(1), at(1)).unwrap();
+    log.append(&client_batch(&log, &["c"]), LeaderEpoch(1), at(1)).unwrap();
     let outcome = job.run();
     assert_eq!(log.complete_flush(job, outcome).unwrap(), Offset(0));
     assert_eq!(log.flush().unwrap(), Offset(2));
@@ -394,38 +398,38 @@ fn a_flush_that_began_before_a_truncation_proves_nothing() {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_until_there_is_room() {
+fn full_disk_rejects_appends_until_space_is_freed() {
     let (storage, mut log) = create(config());
-    log.append(&client(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
     storage.set_capacity(Some(log.size_bytes() + 10));
-    let refused = log.append(&client(&log, &["b"]), LeaderEpoch(0), at(1));
-    assert!(matches!(refused, Err(AppendError::NoSpace { at: Offset(1), .. })));
+    let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(1));
+    assert!(matches!(result, Err(AppendError::NoSpace { at: Offset(1), .. })));
     assert_eq!(values(&mut log), ["a"]);
     let file = storage.open(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
     assert_eq!(file.len().unwrap(), log.size_bytes() as u64, "no partial batch remains");
     storage.set_capacity(None);
-    log.append(&client(&log, &["c"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["c"]), LeaderEpoch(0), at(1)).unwrap();
     assert_eq!(values(&mut log), ["a", "c"]);
 }
 
 #[test]
-fn a_disk_that_is_full_while_rolling_hides_nothing() {
+fn disk_full_during_roll_loses_no_records() {
     let large = "x".repeat(200);
     for call in 1.. {
-        let rules = LogConfig { segment_bytes: 500, ..config() };
-        let (storage, mut log) = create(rules);
+        let log_config = LogConfig { segment_bytes: 500, ..config() };
+        let (storage, mut log) = create(log_config);
         let mut expected = vec!["a", &large];
         for text in &expected {
-            log.append(&client(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
+            log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
         }
         // This batch does not fit into the rest of the segment, but the next one does.
         storage.inject(Fault::any().full().nth(call));
-        let rolled = log.append(&client(&log, &[&large]), LeaderEpoch(0), at(1)).is_ok();
+        let rolled = log.append(&client_batch(&log, &[&large]), LeaderEpoch(0), at(1)).is_ok();
         storage.clear_faults();
         if rolled {
             expected.push(&large);
         }
-        if log.append(&client(&log, &["b"]), LeaderEpoch(0), at(1)).is_err() {
+        if log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(1)).is_err() {
             // After a failed sync the log rejects all changes, whatever the error.
             let disk = storage.crash(CrashMode::Everything);
             let (mut log, _) = reopen(&disk, log.config(), false, 0);
@@ -447,10 +451,10 @@ fn a_disk_that_is_full_while_rolling_hides_nothing() {
 }
 
 #[test]
-fn a_segment_that_begins_inside_the_one_before_hides_nothing() {
+fn empty_overlapping_segment_hides_no_records() {
     let (storage, mut log) = create(config());
     for text in ["a", "b", "c"] {
-        log.append(&client(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
     }
     log.flush().unwrap();
     storage.create(&Path::new(DIR).join("00000000000000000001.log")).unwrap();
@@ -459,22 +463,22 @@ fn a_segment_that_begins_inside_the_one_before_hides_nothing() {
 }
 
 #[test]
-fn a_failed_sync_is_the_end() {
+fn failed_sync_makes_the_log_unusable() {
     let (storage, mut log) = create(config());
-    log.append(&client(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
     storage.lose_power_at_sync(storage.syncs() + 1);
     assert!(matches!(log.flush(), Err(LogError::Disk(_))));
     assert!(log.is_failed());
-    let refused = log.append(&client(&log, &["b"]), LeaderEpoch(0), at(1));
-    assert!(matches!(refused, Err(AppendError::Failed)));
+    let result = log.append(&client_batch(&log, &["b"]), LeaderEpoch(0), at(1));
+    assert!(matches!(result, Err(AppendError::Failed)));
     assert!(matches!(log.close(), Err(LogError::Failed)));
     assert!(log.prepare_flush().is_none());
 }
 
 #[test]
-fn what_a_killed_process_left_in_memory_is_not_called_durable() {
+fn unsynced_records_of_a_killed_process_are_not_reported_durable() {
     let (storage, mut log) = create(config());
-    log.append(&client(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), at(1)).unwrap();
     // The process dies but the machine does not: the record is only in the page cache.
     let (mut log, _) = reopen(&storage, log.config(), false, 0);
     assert_eq!((log.end_offset(), log.flushed_to()), (Offset(1), Offset(0)));
@@ -488,7 +492,7 @@ fn missing_indexes_are_rebuilt_and_orphans_removed() {
     let (storage, mut log) =
         create(LogConfig { segment_bytes: 200, index_interval_bytes: 0, ..config() });
     for _ in 0..5 {
-        log.append(&client(&log, &["0123456789"]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &["0123456789"]), LeaderEpoch(0), at(1)).unwrap();
     }
     log.close().unwrap();
     let dir = Path::new(DIR);
@@ -497,21 +501,21 @@ fn missing_indexes_are_rebuilt_and_orphans_removed() {
     let (mut log, report) = reopen(&storage, log.config(), true, 0);
     assert_eq!((report.rebuilt_segments, report.removed_files), (1, 1));
     assert_eq!(values(&mut log).len(), 5);
-    assert!(names(&storage).contains(&"00000000000000000000.index".to_owned()));
+    assert!(file_names(&storage).contains(&"00000000000000000000.index".to_owned()));
 }
 
 #[test]
-fn a_lying_index_costs_time_and_nothing_else() {
+fn reads_stay_correct_with_a_corrupt_index() {
     let (storage, mut log) = create(LogConfig { index_interval_bytes: 0, ..config() });
     for text in ["a", "b", "c", "d", "e"] {
-        log.append(&client(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &[text]), LeaderEpoch(0), at(1)).unwrap();
     }
     log.close().unwrap();
     let path = Path::new(DIR).join("00000000000000000000.index");
     let len = storage.open(&path).unwrap().len().unwrap();
     assert_eq!(len, 4 * 8);
-    for lie in [[0_u8; 32], [0x7f; 32], [1; 32]] {
-        storage.open(&path).unwrap().write_at(&[&lie], 0).unwrap();
+    for garbage in [[0_u8; 32], [0x7f; 32], [1; 32]] {
+        storage.open(&path).unwrap().write_at(&[&garbage], 0).unwrap();
         let (mut log, _) = reopen(&storage, log.config(), true, 0);
         assert_eq!(values(&mut log), ["a", "b", "c", "d", "e"]);
         for from in 0..5 {
@@ -522,7 +526,7 @@ fn a_lying_index_costs_time_and_nothing_else() {
 }
 
 #[test]
-fn a_directory_belongs_to_one_topic() {
+fn open_with_another_topic_id_is_rejected() {
     let storage = Arc::new(SimStorage::new());
     let partition = crate::common::partition();
     let id = |byte: u8| TopicId(Uuid([byte; 16]));
@@ -539,39 +543,44 @@ fn a_directory_belongs_to_one_topic() {
     .unwrap();
     let text = storage.read_small(&Path::new(DIR).join("partition.metadata")).unwrap().unwrap();
     assert_eq!(text, format!("version: 0\ntopic_id: {}", id(1)).into_bytes());
-    let other = crate::common::open_as(&storage, &config, Some(id(2)));
+    let other = crate::common::open_with_topic_id(&storage, &config, Some(id(2)));
     assert!(other.unwrap_err().to_string().contains("belongs to topic id"));
-    let (log, _) = crate::common::open_as(&storage, &config, None).unwrap().recover().unwrap();
+    let (log, _) =
+        crate::common::open_with_topic_id(&storage, &config, None).unwrap().recover().unwrap();
     assert_eq!(log.topic_id(), Some(id(1)));
-    let gone = log.delete(Uuid([0xab; 16])).unwrap();
-    assert_eq!(gone, Path::new(PARENT).join(format!("t-0.{}-delete", "ab".repeat(16))));
+    let deleted_dir = log.delete(Uuid([0xab; 16])).unwrap();
+    assert_eq!(deleted_dir, Path::new(PARENT).join(format!("t-0.{}-delete", "ab".repeat(16))));
 }
 
 #[test]
-fn a_crash_may_leave_a_part_of_the_topic_id() {
+fn partly_written_topic_id_is_treated_as_missing() {
     let storage = Arc::new(SimStorage::new());
     let (config, id) = (Arc::new(config()), Some(TopicId(Uuid([1; 16]))));
     let (partition, start) = (crate::common::partition(), Offset(0));
     let parent = Path::new(PARENT);
-    let made = Arc::clone(&storage);
-    PartitionLog::create(made, parent, partition, id, start, Arc::clone(&config), at(0)).unwrap();
+    let log_storage = Arc::clone(&storage);
+    PartitionLog::create(log_storage, parent, partition, id, start, Arc::clone(&config), at(0))
+        .unwrap();
     let file = storage.open(&Path::new(DIR).join("partition.metadata")).unwrap();
     let len = file.len().unwrap();
-    for kept in (0..len).rev() {
-        file.set_len(kept).unwrap();
+    for valid_len in (0..len).rev() {
+        file.set_len(valid_len).unwrap();
         // The file's length may be durable before its content is.
         file.set_len(len).unwrap();
-        assert_eq!(crate::common::open_as(&storage, &config, id).unwrap().topic_id(), None);
+        assert_eq!(
+            crate::common::open_with_topic_id(&storage, &config, id).unwrap().topic_id(),
+            None
+        );
     }
     // It may be the id of an earlier topic with this name.
     file.write_at(&[b"version: 0\ntopic_id: of another"], 0).unwrap();
-    assert_eq!(crate::common::open_as(&storage, &config, id).unwrap().topic_id(), None);
+    assert_eq!(crate::common::open_with_topic_id(&storage, &config, id).unwrap().topic_id(), None);
     file.write_at(&[b"version: 1"], 0).unwrap();
-    assert!(crate::common::open_as(&storage, &config, id).is_err());
+    assert!(crate::common::open_with_topic_id(&storage, &config, id).is_err());
 }
 
 #[test]
-fn transactional_batches_need_a_transaction() {
+fn transactional_batch_without_a_transaction_is_rejected() {
     let (_, mut log) = create(config());
     let mut builder = BatchBuilder::new(Compression::None)
         .producer(ProducerId(1), ProducerEpoch(0), Sequence(0))
@@ -579,15 +588,15 @@ fn transactional_batches_need_a_transaction() {
     builder.push_pair(Timestamp(1), None, Some(b"x"));
     let prepared =
         log.config().prepare(builder.build().unwrap(), AppendOrigin::Client, at(5)).unwrap();
-    let refused = log.append(&prepared, LeaderEpoch(0), at(5));
-    assert!(matches!(refused, Err(AppendError::NoTransaction(ProducerId(1)))));
+    let result = log.append(&prepared, LeaderEpoch(0), at(5));
+    assert!(matches!(result, Err(AppendError::NoTransaction(ProducerId(1)))));
 }
 
 #[test]
-fn records_that_vanished_whole_are_missed() {
+fn missing_batches_below_the_recovery_point_are_reported() {
     let (storage, mut log) = create(config());
     for value in ["a", "b", "c"] {
-        log.append(&client(&log, &[value]), LeaderEpoch(0), at(1)).unwrap();
+        log.append(&client_batch(&log, &[value]), LeaderEpoch(0), at(1)).unwrap();
     }
     let size = log.size_bytes() as u64;
     let durable = log.flush().unwrap();

@@ -2,6 +2,7 @@
 //!
 //! Tests that count allocations are separate test binaries next to this one.
 
+mod append_run;
 mod arbitrary;
 mod common;
 mod compact;
@@ -13,6 +14,7 @@ mod cut_indexes;
 mod directory;
 mod elections;
 mod examples;
+mod failed_recovery;
 mod formats;
 mod guards;
 mod idle;
@@ -28,10 +30,8 @@ mod reads;
 mod relocate;
 mod replicas;
 mod reserve;
-mod run;
 mod shortages;
 mod sizes;
-mod times;
+mod timestamps;
 mod transactions;
-mod untouched;
 mod verify;

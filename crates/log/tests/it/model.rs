@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Log, at, config, create, records, reopen, retain};
+use crate::common::{Log, apply_retention, at, config, create, records, reopen};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{AppendOrigin, LogConfig};
 use ottla_record::{BatchBuilder, Compression};
@@ -19,7 +19,7 @@ enum Op {
     // Positions are fractions of the log, in units of 1/256.
     Truncate(u8),
     DeleteRecords(u8),
-    Retain,
+    Retention,
     Release,
     ReopenClean,
     ReopenUnclean(u8),
@@ -40,7 +40,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => Just(Op::NextEpoch),
         1 => any::<u8>().prop_map(Op::Truncate),
         1 => any::<u8>().prop_map(Op::DeleteRecords),
-        1 => Just(Op::Retain),
+        1 => Just(Op::Retention),
         1 => Just(Op::Release),
         1 => Just(Op::ReopenClean),
         2 => any::<u8>().prop_map(Op::ReopenUnclean),
@@ -65,18 +65,18 @@ impl Model {
         self.records.len() as u64
     }
 
-    fn part(&self, of_256: u8) -> u64 {
-        self.start + (self.end() - self.start) * u64::from(of_256) / 255
+    fn offset_at(&self, fraction: u8) -> u64 {
+        self.start + (self.end() - self.start) * u64::from(fraction) / 255
     }
 }
 
-struct Run {
+struct ModelRunner {
     storage: Arc<SimStorage>,
     log: Log,
     model: Model,
 }
 
-impl Run {
+impl ModelRunner {
     fn step(&mut self, op: &Op) {
         match *op {
             Op::Append { count, len, codec } => self.append(count, len, codec),
@@ -86,16 +86,16 @@ impl Run {
             }
             Op::Roll => self.log.roll(at(self.model.clock)).expect("rolls"),
             Op::NextEpoch => self.model.epoch += 1,
-            Op::Truncate(part) => self.truncate(part),
-            Op::DeleteRecords(part) => {
-                self.model.start = self.model.part(part);
+            Op::Truncate(fraction) => self.truncate(fraction),
+            Op::DeleteRecords(fraction) => {
+                self.model.start = self.model.offset_at(fraction);
                 let end = self.log.end_offset();
                 let start = self.log.delete_records(Offset(self.model.start), end);
                 assert_eq!(start.expect("in range"), Offset(self.model.start));
             }
-            Op::Retain => {
+            Op::Retention => {
                 let end = self.log.end_offset();
-                if let Some(deleted) = retain(&mut self.log, self.model.clock, end) {
+                if let Some(deleted) = apply_retention(&mut self.log, self.model.clock, end) {
                     deleted.remove().expect("removes");
                 }
                 self.model.start = self.log.log_start_offset().0;
@@ -107,13 +107,13 @@ impl Run {
                 self.log.close().expect("closes");
                 self.reopen(true, self.model.end());
             }
-            Op::ReopenUnclean(part) => {
+            Op::ReopenUnclean(fraction) => {
                 let flushed = self.log.flushed_to().0;
-                let point = flushed * u64::from(part) / 255;
+                let recovery_point = flushed * u64::from(fraction) / 255;
                 self.storage = Arc::new(self.storage.crash(CrashMode::Everything));
-                self.reopen(false, point);
+                self.reopen(false, recovery_point);
             }
-            Op::FindTimestamp(part) => self.find(part),
+            Op::FindTimestamp(fraction) => self.check_timestamp_lookup(fraction),
         }
     }
 
@@ -136,16 +136,17 @@ impl Run {
         assert_eq!(info.expect("appends").last_offset.next(), Offset(self.model.end()));
     }
 
-    fn truncate(&mut self, part: u8) {
-        let to = self.model.part(part);
-        let kept = self.log.truncate_to(Offset(to)).expect("truncates").0;
+    fn truncate(&mut self, fraction: u8) {
+        let to = self.model.offset_at(fraction);
+        let new_end = self.log.truncate_to(Offset(to)).expect("truncates").0;
         // The entire batch that contains the offset is removed.
-        let whole = self.model.batches.iter().map(|batch| batch.0).filter(|&base| base <= to);
-        let expected = if to == self.model.end() { to } else { whole.max().unwrap_or(to) };
-        assert_eq!(kept, expected);
-        self.model.records.truncate(usize::try_from(kept).expect("small"));
-        self.model.batches.retain(|batch| batch.0 < kept);
-        self.model.start = self.model.start.min(kept);
+        let base_offsets =
+            self.model.batches.iter().map(|batch| batch.0).filter(|&base| base <= to);
+        let expected = if to == self.model.end() { to } else { base_offsets.max().unwrap_or(to) };
+        assert_eq!(new_end, expected);
+        self.model.records.truncate(usize::try_from(new_end).expect("small"));
+        self.model.batches.retain(|batch| batch.0 < new_end);
+        self.model.start = self.model.start.min(new_end);
         // After a truncation the replica leads in a new epoch.
         self.model.epoch += 1;
     }
@@ -160,17 +161,17 @@ impl Run {
         self.log.delete_records(start, self.log.end_offset()).expect("in range");
     }
 
-    fn find(&mut self, part: u8) {
-        let target = self.model.clock * i64::from(part) / 255;
+    fn check_timestamp_lookup(&mut self, fraction: u8) {
+        let target = self.model.clock * i64::from(fraction) / 255;
         let found = self.log.offset_for_timestamp(Timestamp(target)).expect("searches");
-        let mut kept = (0_u64..).zip(&self.model.records);
-        let expected = kept
+        let mut candidates = (0_u64..).zip(&self.model.records);
+        let expected = candidates
             .find(|(offset, record)| *offset >= self.model.start && record.0 >= target)
             .map(|(offset, record)| (offset, record.0));
         assert_eq!(found.map(|found| (found.offset.0, found.timestamp.0)), expected);
     }
 
-    fn compare(&mut self) {
+    fn assert_matches_model(&mut self) {
         let model = &self.model;
         assert_eq!(self.log.end_offset(), Offset(model.end()));
         assert_eq!(self.log.log_start_offset(), Offset(model.start));
@@ -195,22 +196,22 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_log_holds_what_the_model_holds(
+    fn log_matches_model_after_random_operations(
         ops in prop::collection::vec(op(), 1..60),
         segment_bytes in 400..3000_u64,
         index_interval_bytes in 0..600_u32,
     ) {
-        let settings = LogConfig {
+        let log_config = LogConfig {
             segment_bytes: segment_bytes + 1500,
             index_interval_bytes,
             retention: Some(Duration::from_millis(500)),
             ..config()
         };
-        let (storage, log) = create(settings);
-        let mut run = Run { storage, log, model: Model::default() };
+        let (storage, log) = create(log_config);
+        let mut runner = ModelRunner { storage, log, model: Model::default() };
         for op in &ops {
-            run.step(op);
-            run.compare();
+            runner.step(op);
+            runner.assert_matches_model();
         }
     }
 }

@@ -6,18 +6,18 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{Log, at, client, config, partition, records};
+use crate::common::{Log, at, client_batch, config, partition, records};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
     LogConfig, OpenInfo, PartitionLog, Relocation, Storage, UnrecoveredLog, future_dir_name,
 };
-use ottla_testkit::{Random, Replay, cases, seed};
+use ottla_testkit::{Random, ReplayHint, cases, seed};
 use ottla_types::{LeaderEpoch, Offset, Uuid};
 
-const PARENTS: [&str; 2] = ["a", "b"];
+const LOG_DIRS: [&str; 2] = ["a", "b"];
 const STEPS: usize = 40;
 
-fn settings() -> Arc<LogConfig> {
+fn log_config() -> Arc<LogConfig> {
     Arc::new(LogConfig { segment_bytes: 400, index_interval_bytes: 100, ..config() })
 }
 
@@ -26,9 +26,9 @@ fn settings() -> Arc<LogConfig> {
 struct Model {
     numbers: Vec<u64>,
     /// The numbers as they were before a truncation that is still in progress.
-    before: Option<Vec<u64>>,
+    before_truncation: Option<Vec<u64>>,
     durable: u64,
-    last: u64,
+    last_number: u64,
 }
 
 impl Model {
@@ -37,7 +37,7 @@ impl Model {
     }
 }
 
-struct Run {
+struct MoveRunner {
     storage: Arc<SimStorage>,
     log: Log,
     relocation: Option<Relocation<SimStorage>>,
@@ -46,39 +46,41 @@ struct Run {
     moves: u8,
 }
 
-impl Run {
+impl MoveRunner {
     fn new(storage: Arc<SimStorage>) -> Option<Self> {
         let (parent, start) = (Path::new("a"), Offset(0));
-        let made = (storage.clone(), partition(), settings());
-        let log = PartitionLog::create(made.0, parent, made.1, None, start, made.2, at(0)).ok()?;
+        let args = (storage.clone(), partition(), log_config());
+        let log = PartitionLog::create(args.0, parent, args.1, None, start, args.2, at(0)).ok()?;
         let (relocation, model, epoch, moves) = (None, Model::default(), LeaderEpoch(1), 0);
         Some(Self { storage, log, relocation, model, epoch, moves })
     }
 
     /// Executes a step; returns `None` if the power failed.
     fn step(&mut self, random: &mut Random) -> Option<()> {
-        let part = random.below(256);
+        let fraction = random.below(256);
         match random.below(16) {
-            0..=4 => self.append(1 + part % 3),
+            0..=4 => self.append(1 + fraction % 3),
             5 | 6 => self.flush(),
-            7 => self.truncate(part),
+            7 => self.truncate(fraction),
             8 => {
                 let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
-                let to = Offset(start.0 + (self.model.durable.max(start.0) - start.0) * part / 255);
+                let to =
+                    Offset(start.0 + (self.model.durable.max(start.0) - start.0) * fraction / 255);
                 self.log.delete_records(to, end).ok().map(drop)
             }
-            9..=12 => self.copy(usize::try_from(1 + part * 2).expect("small")),
-            13 => self.relocation.as_mut().map_or(Some(()), |move_| move_.flush().ok()),
+            9..=12 => self.copy(usize::try_from(1 + fraction * 2).expect("small")),
+            13 => self.relocation.as_mut().map_or(Some(()), |relocation| relocation.flush().ok()),
             _ => self.take_over(),
         }
     }
 
     fn append(&mut self, count: u64) -> Option<()> {
-        let values: Vec<_> = (1..=count).map(|one| (self.model.last + one).to_string()).collect();
+        let values: Vec<_> =
+            (1..=count).map(|one| (self.model.last_number + one).to_string()).collect();
         let values: Vec<_> = values.iter().map(String::as_str).collect();
-        self.model.numbers.extend(self.model.last + 1..=self.model.last + count);
-        self.model.last += count;
-        let prepared = client(&self.log, &values);
+        self.model.numbers.extend(self.model.last_number + 1..=self.model.last_number + count);
+        self.model.last_number += count;
+        let prepared = client_batch(&self.log, &values);
         self.log.append(&prepared, self.epoch, at(5)).ok().map(drop)
     }
 
@@ -88,14 +90,14 @@ impl Run {
     }
 
     /// Truncates, as a follower does after an election.
-    fn truncate(&mut self, part: u64) -> Option<()> {
+    fn truncate(&mut self, fraction: u64) -> Option<()> {
         let start = self.log.log_start_offset().0;
-        let to = start + (self.model.end() - start) * part / 255;
-        self.model.before = Some(self.model.numbers.clone());
+        let to = start + (self.model.end() - start) * fraction / 255;
+        self.model.before_truncation = Some(self.model.numbers.clone());
         // The entire batch is removed, even if it begins below the log start offset.
         self.model.durable = 0;
         let end = self.log.truncate_to(Offset(to)).ok()?.0;
-        self.model.before = None;
+        self.model.before_truncation = None;
         self.model.numbers.truncate(usize::try_from(end).expect("small"));
         self.epoch = LeaderEpoch(self.epoch.0 + 1);
         self.log.start_epoch(self.epoch);
@@ -105,11 +107,12 @@ impl Run {
     fn copy(&mut self, bytes: usize) -> Option<()> {
         if self.relocation.is_none() {
             self.moves += 1;
-            let there = self.log.dir().starts_with("a").into();
-            let parent: &str = PARENTS.get::<usize>(there).expect("two");
+            let target_index = self.log.dir().starts_with("a").into();
+            let parent: &str = LOG_DIRS.get::<usize>(target_index).expect("two");
             let (storage, unique) = (self.storage.clone(), Uuid([self.moves; 16]));
-            let begun = Relocation::begin(&mut self.log, storage, Path::new(parent), unique, at(5));
-            self.relocation = Some(begun.ok()?);
+            let started =
+                Relocation::begin(&mut self.log, storage, Path::new(parent), unique, at(5));
+            self.relocation = Some(started.ok()?);
         }
         let relocation = self.relocation.as_mut()?;
         let job = relocation.plan(&mut self.log, bytes, at(5)).ok()?;
@@ -133,7 +136,7 @@ fn open(storage: &SimStorage, dir: PathBuf) -> Log {
         clean: false,
         recovery_point: Offset(0),
         log_start: Offset(0),
-        config: settings(),
+        config: log_config(),
         accept_damage: true,
         now: at(0),
     };
@@ -144,10 +147,10 @@ fn open(storage: &SimStorage, dir: PathBuf) -> Log {
 /// Opens the logs as broker startup does, and completes the move.
 fn restart(storage: &SimStorage) -> Option<Log> {
     let dirs =
-        PARENTS.iter().flat_map(|parent| storage.list(Path::new(parent)).unwrap_or_default());
-    let there = |dir: &PathBuf| storage.list(dir).is_ok_and(|files| !files.is_empty());
+        LOG_DIRS.iter().flat_map(|parent| storage.list(Path::new(parent)).unwrap_or_default());
+    let is_non_empty = |dir: &PathBuf| storage.list(dir).is_ok_and(|files| !files.is_empty());
     let (mut current, mut future) = (Vec::new(), Vec::new());
-    for dir in dirs.map(|entry| entry.path).filter(there) {
+    for dir in dirs.map(|entry| entry.path).filter(is_non_empty) {
         let name = dir.file_name().expect("path has a file name").to_string_lossy().into_owned();
         if name == partition().to_string() {
             current.push(dir);
@@ -173,8 +176,8 @@ fn restart(storage: &SimStorage) -> Option<Log> {
     }
 }
 
-fn check(found: &SimStorage, model: &Model) {
-    let Some(mut log) = restart(found) else {
+fn check(disk: &SimStorage, model: &Model) {
+    let Some(mut log) = restart(disk) else {
         assert_eq!(model.durable, 0, "a log with durable records is missing");
         return;
     };
@@ -190,19 +193,20 @@ fn check(found: &SimStorage, model: &Model) {
         let from = usize::try_from(start).expect("small");
         numbers.get(from..from + got.len()).is_some_and(|expected| expected == got)
     };
-    let whole = matches(&model.numbers) || model.before.as_ref().is_some_and(matches);
-    assert!(whole, "unexpected records from offset {start}: {got:?}");
-    let prepared = client(&log, &["1"]);
+    let matches_model =
+        matches(&model.numbers) || model.before_truncation.as_ref().is_some_and(matches);
+    assert!(matches_model, "unexpected records from offset {start}: {got:?}");
+    let prepared = client_batch(&log, &["1"]);
     log.append(&prepared, LeaderEpoch(1000), at(5)).expect("appends after recovery");
     log.flush().expect("flushes");
-    let again = restart(&found.crash(CrashMode::Nothing)).expect("the log exists");
-    assert_eq!(again.end_offset().0, end + 1);
+    let reopened = restart(&disk.crash(CrashMode::Nothing)).expect("the log exists");
+    assert_eq!(reopened.end_offset().0, end + 1);
 }
 
 /// On a panic, prints which crash was being checked.
-struct Context<'a>(usize, CrashMode, &'a Model);
+struct CrashContext<'a>(usize, CrashMode, &'a Model);
 
-impl Drop for Context<'_> {
+impl Drop for CrashContext<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("power lost at step {}, crash mode {:?}: {:?}", self.0, self.1, self.2);
@@ -210,40 +214,40 @@ impl Drop for Context<'_> {
     }
 }
 
-fn play(storage: &Arc<SimStorage>, seed: u64) -> (Model, u8) {
+fn run_workload(storage: &Arc<SimStorage>, seed: u64) -> (Model, u8) {
     let mut random = Random::new(seed);
-    let Some(mut run) = Run::new(storage.clone()) else { return (Model::default(), 0) };
+    let Some(mut runner) = MoveRunner::new(storage.clone()) else { return (Model::default(), 0) };
     for _ in 0..STEPS {
-        if run.step(&mut random).is_none() {
+        if runner.step(&mut random).is_none() {
             break;
         }
     }
-    (run.model, run.moves)
+    (runner.model, runner.moves)
 }
 
 #[test]
-fn power_may_go_at_every_step_of_a_move() {
+fn move_survives_power_loss_at_every_step() {
     let (mut images, mut moves, mut seed) = (0, 0, seed(1));
     while images < cases(20_000) {
         let replay =
             format!("OTTLA_CASES=1 OTTLA_SEED={seed} cargo test -p ottla-log --test it moves");
-        let replay = Replay::with(replay);
-        let whole = Arc::new(SimStorage::new());
-        moves += u64::from(play(&whole, seed).1);
-        for point in 1..=whole.steps() {
+        let replay = ReplayHint::new(replay);
+        let baseline = Arc::new(SimStorage::new());
+        moves += u64::from(run_workload(&baseline, seed).1);
+        for point in 1..=baseline.steps() {
             let storage = Arc::new(SimStorage::new());
             storage.lose_power_at_step(point);
-            let (model, _) = play(&storage, seed);
-            let scattered = seed.wrapping_mul(0x9e37_79b9).wrapping_add(point as u64);
+            let (model, _) = run_workload(&storage, seed);
+            let crash_seed = seed.wrapping_mul(0x9e37_79b9).wrapping_add(point as u64);
             for mode in [
                 CrashMode::Nothing,
                 CrashMode::Everything,
                 CrashMode::Names,
                 CrashMode::Content,
-                CrashMode::Prefix(scattered),
-                CrashMode::Subset(scattered),
+                CrashMode::Prefix(crash_seed),
+                CrashMode::Subset(crash_seed),
             ] {
-                let context = Context(point, mode, &model);
+                let context = CrashContext(point, mode, &model);
                 check(&storage.crash(mode), &model);
                 drop(context);
                 images += 1;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::common::{
-    DIR, Log, PARENT, at, client, config, create, names, partition, reopen, retain, try_open,
-    values,
+    DIR, Log, PARENT, apply_retention, at, client_batch, config, create, file_names, partition,
+    reopen, try_open, values,
 };
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{Checkpoint, LogConfig, LogDirectory, OpenInfo, Storage, UnrecoveredLog};
@@ -18,22 +18,22 @@ fn small_segments() -> LogConfig {
 
 fn fill(log: &mut Log, values: &[&str]) {
     for value in values {
-        log.append(&client(log, &[value]), LeaderEpoch(1), at(5)).expect("appends");
+        log.append(&client_batch(log, &[value]), LeaderEpoch(1), at(5)).expect("appends");
     }
 }
 
-fn given(log: &mut Log, builder: BatchBuilder) {
+fn append_replicated(log: &mut Log, builder: BatchBuilder) {
     let bytes = builder.base_offset(log.end_offset()).leader_epoch(LeaderEpoch(1)).build();
     log.append_given(bytes.expect("builds"), at(5)).expect("appends");
 }
 
 /// Appends a transaction with one record, and its abort marker.
-fn abort(log: &mut Log) {
+fn append_aborted_transaction(log: &mut Log) {
     let (id, epoch) = (ProducerId(7), ProducerEpoch(0));
     let mut data =
         BatchBuilder::new(Compression::None).producer(id, epoch, Sequence(0)).transactional();
     data.push_pair(Timestamp(5), None, Some(b"aborted"));
-    given(log, data);
+    append_replicated(log, data);
     let marker = BatchBuilder::new(Compression::None).marker_of(id, epoch);
     let mut marker = marker.transactional().control();
     marker.push(&NewRecord {
@@ -42,41 +42,41 @@ fn abort(log: &mut Log) {
         value: Some(&[0; 6]),
         headers: &[],
     });
-    given(log, marker);
+    append_replicated(log, marker);
 }
 
-fn aborted(log: &mut Log) -> usize {
+fn aborted_count(log: &mut Log) -> usize {
     log.aborted_between(log.log_start_offset(), log.end_offset()).expect("reads").len()
 }
 
 /// Interrupts an operation at each of its steps, and checks the disk state that a killed process would leave.
-fn killed_at_every_step(
-    made: impl Fn() -> (Arc<SimStorage>, Log),
-    doing: impl Fn(&mut Log),
-    look: impl Fn(&SimStorage, usize),
+fn kill_at_every_step(
+    setup: impl Fn() -> (Arc<SimStorage>, Log),
+    operation: impl Fn(&mut Log),
+    check: impl Fn(&SimStorage, usize),
 ) {
-    let (storage, mut log) = made();
+    let (storage, mut log) = setup();
     let before = storage.steps();
-    doing(&mut log);
+    operation(&mut log);
     let steps = storage.steps() - before;
     assert!(steps > 1);
     for step in 1..=steps {
-        let (storage, mut log) = made();
+        let (storage, mut log) = setup();
         storage.lose_power_at_step(storage.steps() + step);
-        doing(&mut log);
-        look(&storage.crash(CrashMode::Everything), step);
+        operation(&mut log);
+        check(&storage.crash(CrashMode::Everything), step);
     }
 }
 
 #[test]
-fn a_new_directory_has_a_durable_name() {
+fn new_log_directory_survives_a_crash() {
     let storage = Arc::new(SimStorage::new());
     LogDirectory::open(Arc::clone(&storage), Path::new("disk/kafka")).unwrap();
     storage.crash(CrashMode::Nothing).list(Path::new("disk/kafka")).unwrap();
 }
 
 #[test]
-fn a_start_makes_the_names_of_a_killed_process_durable() {
+fn startup_syncs_directory_entries_left_by_a_killed_process() {
     let storage = Arc::new(SimStorage::new());
     let (path, renamed) = (Path::new("kafka"), Path::new("kafka/t-0.1-delete"));
     drop(LogDirectory::open(Arc::clone(&storage), path).unwrap());
@@ -88,8 +88,8 @@ fn a_start_makes_the_names_of_a_killed_process_durable() {
 }
 
 #[test]
-fn a_log_that_was_killed_while_it_started_over_is_as_durable_as_it_says() {
-    let (settings, mut restarted) = (Arc::new(config()), 0);
+fn flushed_offset_is_durable_after_kill_during_full_truncation() {
+    let (log_config, mut restarted) = (Arc::new(config()), 0);
     for step in 1.. {
         let (storage, mut log) = create(config());
         storage.lose_power_at_step(storage.steps() + step);
@@ -98,8 +98,8 @@ fn a_log_that_was_killed_while_it_started_over_is_as_durable_as_it_says() {
         }
         let killed = Arc::new(storage.kill());
         LogDirectory::open(Arc::clone(&killed), Path::new(PARENT)).unwrap();
-        let (log, _) = try_open(&killed, &settings, false, 0, false).unwrap();
-        let (found, _) = reopen(&killed.crash(CrashMode::Nothing), &settings, false, 0);
+        let (log, _) = try_open(&killed, &log_config, false, 0, false).unwrap();
+        let (found, _) = reopen(&killed.crash(CrashMode::Nothing), &log_config, false, 0);
         assert_eq!(found.end_offset(), log.flushed_to(), "step {step}");
         restarted += usize::from(log.flushed_to() == Offset(9));
     }
@@ -129,33 +129,33 @@ fn deleted_records_are_synced_before_a_recovery_point_covers_them() {
 }
 
 #[test]
-fn a_truncation_cut_short_leaves_no_gap() {
-    let made = || {
+fn interrupted_truncation_leaves_no_gap() {
+    let setup = || {
         let (storage, mut log) = create(small_segments());
         fill(&mut log, &["a", "b", "c", "d", "e"]);
         log.flush().unwrap();
         (storage, log)
     };
-    let settings = Arc::new(small_segments());
-    let cut = |log: &mut Log| drop(log.truncate_to(Offset(1)));
-    killed_at_every_step(made, cut, |found, step| {
-        let (log, _) = try_open(found, &settings, false, 0, false).unwrap();
+    let log_config = Arc::new(small_segments());
+    let truncate = |log: &mut Log| drop(log.truncate_to(Offset(1)));
+    kill_at_every_step(setup, truncate, |found, step| {
+        let (log, _) = try_open(found, &log_config, false, 0, false).unwrap();
         assert!(Offset(1) <= log.end_offset(), "step {step}");
     });
-    let start_over = |log: &mut Log| drop(log.truncate_fully(Offset(9), at(5)));
-    killed_at_every_step(made, start_over, |found, step| {
-        let opened = try_open(found, &settings, false, 0, false);
+    let truncate_fully = |log: &mut Log| drop(log.truncate_fully(Offset(9), at(5)));
+    kill_at_every_step(setup, truncate_fully, |found, step| {
+        let opened = try_open(found, &log_config, false, 0, false);
         assert!(opened.is_ok(), "step {step}: {opened:?}");
     });
 }
 
 #[test]
-fn what_was_cut_off_does_not_continue_what_came_later() {
+fn truncated_records_do_not_reappear_after_newer_ones() {
     let (storage, mut log) = create(config());
     fill(&mut log, &["a", "b", "c", "d"]);
     log.flush().unwrap();
     log.truncate_to(Offset(1)).unwrap();
-    log.append(&client(&log, &["x"]), LeaderEpoch(2), at(5)).unwrap();
+    log.append(&client_batch(&log, &["x"]), LeaderEpoch(2), at(5)).unwrap();
     // The new batch reaches the disk, but the file's new length does not.
     for seed in 0..200 {
         let found = storage.crash(CrashMode::Blocks { seed, size: 64 });
@@ -166,14 +166,14 @@ fn what_was_cut_off_does_not_continue_what_came_later() {
 }
 
 #[test]
-fn a_clean_stop_makes_the_last_indexes_durable() {
+fn clean_shutdown_syncs_the_active_segment_indexes() {
     let (storage, mut log) = create(config());
-    abort(&mut log);
+    append_aborted_transaction(&mut log);
     log.flush().unwrap();
     log.close().unwrap();
     let found = storage.crash(CrashMode::Nothing);
     let (mut log, _) = reopen(&found, log.config(), true, 2);
-    assert_eq!(aborted(&mut log), 1);
+    assert_eq!(aborted_count(&mut log), 1);
     let found = log.offset_for_timestamp(Timestamp(6)).unwrap();
     assert_eq!(found.map(|found| found.offset), Some(Offset(1)));
 }
@@ -181,76 +181,78 @@ fn a_clean_stop_makes_the_last_indexes_durable() {
 #[test]
 fn a_segment_that_ends_at_the_recovery_point_is_not_trusted() {
     let (storage, mut log) = create(config());
-    abort(&mut log);
+    append_aborted_transaction(&mut log);
     assert_eq!(log.flush().unwrap(), Offset(2));
     // The roll writes the indexes only after the recovery point has reached the end of the segment.
     log.roll(at(5)).unwrap();
     fill(&mut log, &["a"]);
     let (mut log, _) = reopen(&storage.crash(CrashMode::Names), log.config(), false, 2);
-    assert_eq!(aborted(&mut log), 1);
+    assert_eq!(aborted_count(&mut log), 1);
 }
 
 #[test]
-fn a_segment_that_comes_back_has_its_aborted_transactions() {
-    let made = || {
+fn segment_surviving_interrupted_deletion_keeps_aborted_transactions() {
+    let setup = || {
         let (storage, mut log) = create(small_segments());
-        abort(&mut log);
+        append_aborted_transaction(&mut log);
         fill(&mut log, &["a", "b"]);
         log.flush().unwrap();
         log.delete_records(Offset(2), Offset(4)).unwrap();
         (storage, log)
     };
-    let settings = Arc::new(small_segments());
-    let retain = |log: &mut Log| {
+    let log_config = Arc::new(small_segments());
+    let run_retention = |log: &mut Log| {
         let expiry = log.expire(at(5), Offset(4));
         drop(expiry.map(|expiry| expiry.map(|expiry| log.delete_expired(expiry))));
     };
-    killed_at_every_step(made, retain, |found, step| {
-        let (mut log, _) = try_open(found, &settings, false, 4, false).unwrap();
+    kill_at_every_step(setup, run_retention, |found, step| {
+        let (mut log, _) = try_open(found, &log_config, false, 4, false).unwrap();
         let first = log.log_start_offset();
         let expected = usize::from(first < Offset(2));
-        assert_eq!(aborted(&mut log), expected, "step {step}, from {first}");
+        assert_eq!(aborted_count(&mut log), expected, "step {step}, from {first}");
     });
 }
 
 #[test]
-fn a_snapshot_of_deleted_records_tells_nothing() {
+fn snapshot_below_the_log_start_is_ignored() {
     let (storage, mut log) = create(small_segments());
     let begin = BatchBuilder::new(Compression::None);
     let mut begin = begin.producer(ProducerId(9), ProducerEpoch(0), Sequence(0)).transactional();
     begin.push_pair(Timestamp(5), None, Some(b"open"));
-    given(&mut log, begin);
+    append_replicated(&mut log, begin);
     log.roll(at(5)).unwrap();
     fill(&mut log, &["a", "b"]);
     log.flush().unwrap();
-    assert!(names(&storage).contains(&"00000000000000000001.snapshot".to_owned()));
+    assert!(file_names(&storage).contains(&"00000000000000000001.snapshot".to_owned()));
     log.delete_records(Offset(2), Offset(3)).unwrap();
-    drop(retain(&mut log, 5, Offset(3)));
+    drop(apply_retention(&mut log, 5, Offset(3)));
     // The segment with the batches after the snapshot is deleted, and the newer snapshots are lost.
     let found = storage.crash(CrashMode::Everything);
     let name = |offset| Path::new(DIR).join(format!("{offset:020}.snapshot"));
     for offset in [2, 3] {
         let _ = found.remove_file(&name(offset));
     }
-    let returned = name(1);
-    let gone = returned.with_extension("snapshot.deleted");
-    if found.open(&gone).is_ok() {
-        found.rename(&gone, &returned).unwrap();
+    let restored = name(1);
+    let deleted = restored.with_extension("snapshot.deleted");
+    if found.open(&deleted).is_ok() {
+        found.rename(&deleted, &restored).unwrap();
     }
     let (mut log, _) = reopen(&found, log.config(), false, 3);
     assert_eq!(log.first_unstable_offset(Offset(3)), None);
 }
 
 #[test]
-fn deleted_segments_come_back_without_a_gap() {
+fn deleted_segments_restored_by_a_crash_cause_no_gap() {
     let (storage, mut log) = create(small_segments());
     fill(&mut log, &["a", "b", "c", "d", "e", "f"]);
     log.flush().unwrap();
-    let starts = Checkpoint::LogStarts;
+    let checkpoint = Checkpoint::LogStarts;
     let directory = LogDirectory::open(Arc::clone(&storage), Path::new(PARENT)).unwrap();
     log.delete_records(Offset(5), Offset(6)).unwrap();
     let expiry = log.expire(at(5), Offset(6)).unwrap().unwrap();
-    directory.write_checkpoint(starts, &[(partition(), log.log_start_offset())].into()).unwrap();
+    directory
+        .write_checkpoint(checkpoint, &[(partition(), log.log_start_offset())].into())
+        .unwrap();
     drop(log.delete_expired(expiry).unwrap());
     for seed in 0..50 {
         let found = Arc::new(storage.crash(CrashMode::Blocks { seed, size: 512 }));
@@ -260,7 +262,7 @@ fn deleted_segments_come_back_without_a_gap() {
             topic_id: None,
             clean: false,
             recovery_point: Offset(0),
-            log_start: directory.read_checkpoint(starts).unwrap()[&partition()],
+            log_start: directory.read_checkpoint(checkpoint).unwrap()[&partition()],
             config: Arc::new(small_segments()),
             accept_damage: false,
             now: at(0),
@@ -272,7 +274,7 @@ fn deleted_segments_come_back_without_a_gap() {
 }
 
 #[test]
-fn a_log_that_was_not_used_before_a_stop_begins_with_its_first_segment() {
+fn log_unused_before_shutdown_keeps_its_start_offset_after_a_crash() {
     let (storage, mut log) = create(small_segments());
     log.close().unwrap();
     drop(log);
@@ -280,9 +282,9 @@ fn a_log_that_was_not_used_before_a_stop_begins_with_its_first_segment() {
     fill(&mut log, &["a", "b"]);
     let found = (0..50).map(|seed| storage.crash(CrashMode::Blocks { seed, size: 512 }));
     // The directory may be missing entirely.
-    let there: Vec<_> = found.filter(|found| found.list(Path::new(DIR)).is_ok()).collect();
-    assert!(there.len() > 10);
-    for found in there {
+    let with_dir: Vec<_> = found.filter(|found| found.list(Path::new(DIR)).is_ok()).collect();
+    assert!(with_dir.len() > 10);
+    for found in with_dir {
         let (log, _) = try_open(&found, log.config(), false, 0, true).unwrap();
         assert_eq!(log.log_start_offset(), Offset(0));
     }

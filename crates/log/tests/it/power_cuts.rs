@@ -17,41 +17,41 @@ use ottla_log::{
     AppendOrigin, FsStorage, LogConfig, OpenInfo, PartitionLog, Problem, UnrecoveredLog, verify,
 };
 use ottla_record::{BatchBuilder, Batches, Compression, DecompressLimits};
-use ottla_testkit::{CutDisk, CutFileSystem, Random};
+use ottla_testkit::{PowerCutDisk, PowerCutFileSystem, Random};
 use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicPartition, WallTime};
 
 type Log = PartitionLog<FsStorage>;
 
 const NOW: WallTime = WallTime::from_millis(1);
 /// Number of cuts after which a new log is created, long before the disk fills up.
-const CUTS_OF_A_LOG: u64 = 20;
+const CUTS_PER_LOG: u64 = 20;
 
 /// Counts the results.
 #[derive(Debug, Default)]
-struct Seen {
+struct CutStats {
     acknowledged: u64,
     torn: u64,
     lost_unacknowledged: u64,
 }
 
 #[test]
-fn what_was_acknowledged_survives_real_power_cuts() {
-    on_each_file_system(cut_often);
+fn acknowledged_records_survive_real_power_cuts() {
+    on_each_file_system(run_power_cuts);
 }
 
 /// Runs the test on each file system, with the requested number of cuts and seed.
-fn on_each_file_system(cut_often: impl Fn(&CutDisk, CutFileSystem, u64, u64)) {
-    let asked = std::env::var("OTTLA_POWER_CUTS").unwrap_or_default();
-    let Ok(cuts) = asked.parse::<u64>() else {
+fn on_each_file_system(test: impl Fn(&PowerCutDisk, PowerCutFileSystem, u64, u64)) {
+    let requested = std::env::var("OTTLA_POWER_CUTS").unwrap_or_default();
+    let Ok(cuts) = requested.parse::<u64>() else {
         eprintln!("skipped: power cuts run only with `cargo xtask power-cuts`");
         return;
     };
     let seed = std::env::var("OTTLA_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
     let mut tried = 0;
-    for file_system in CutFileSystem::ALL {
-        match CutDisk::create(file_system) {
+    for file_system in PowerCutFileSystem::ALL {
+        match PowerCutDisk::create(file_system) {
             Ok(disk) => {
-                cut_often(&disk, file_system, cuts, seed);
+                test(&disk, file_system, cuts, seed);
                 tried += 1;
             }
             Err(error) => eprintln!("SKIPPED {file_system:?}: {error:#}"),
@@ -60,77 +60,77 @@ fn on_each_file_system(cut_often: impl Fn(&CutDisk, CutFileSystem, u64, u64)) {
     assert!(tried > 0, "this test needs root, loop devices, and mkfs.ext4 or mkfs.xfs");
 }
 
-fn cut_often(disk: &CutDisk, file_system: CutFileSystem, cuts: u64, seed: u64) {
+fn run_power_cuts(disk: &PowerCutDisk, file_system: PowerCutFileSystem, cuts: u64, seed: u64) {
     let mut random = Random::new(seed);
-    let mut seen = Seen::default();
+    let mut stats = CutStats::default();
     for cut in 0..cuts {
-        let dir = disk.path().join(format!("log-{}", cut / CUTS_OF_A_LOG));
-        if cut % CUTS_OF_A_LOG == 0 && cut > 0 {
-            let old = disk.path().join(format!("log-{}", cut / CUTS_OF_A_LOG - 1));
+        let dir = disk.path().join(format!("log-{}", cut / CUTS_PER_LOG));
+        if cut % CUTS_PER_LOG == 0 && cut > 0 {
+            let old = disk.path().join(format!("log-{}", cut / CUTS_PER_LOG - 1));
             std::fs::remove_dir_all(old).expect("removes");
         }
         let ends = run_until_cut(disk, &dir, &mut random);
         disk.restore().expect("mounts");
-        check(&dir, ends, &mut seen);
+        check(&dir, ends, &mut stats);
         if (cut + 1) % 100 == 0 {
-            eprintln!("{file_system:?}: {} of {cuts} cuts, seed {seed}: {seen:?}", cut + 1);
+            eprintln!("{file_system:?}: {} of {cuts} cuts, seed {seed}: {stats:?}", cut + 1);
         }
     }
-    let worth = seen.acknowledged > cuts && seen.lost_unacknowledged > 0;
-    assert!(cuts < 100 || worth, "{file_system:?}: {seen:?}");
+    let is_meaningful = stats.acknowledged > cuts && stats.lost_unacknowledged > 0;
+    assert!(cuts < 100 || is_meaningful, "{file_system:?}: {stats:?}");
 }
 
 /// Appends and periodically flushes until the power is cut. Returns the end offsets of the acknowledged records and of
 /// all appended records.
-fn run_until_cut(disk: &CutDisk, dir: &Path, random: &mut Random) -> [Offset; 2] {
+fn run_until_cut(disk: &PowerCutDisk, dir: &Path, random: &mut Random) -> [Offset; 2] {
     let ends = [AtomicU64::new(0), AtomicU64::new(0)];
-    let settings = random.below(1 << 30);
-    let write = |begun| append_until_it_fails(dir, settings, &ends, begun);
+    let writer_seed = random.below(1 << 30);
+    let write = |started| append_until_it_fails(dir, writer_seed, &ends, started);
     // Records acknowledged during the cut are ignored, because no client would have received the response.
-    let heard = cut_while(disk, random, write, || ends[0].load(Ordering::Acquire));
-    [heard, ends[1].load(Ordering::Acquire)].map(Offset)
+    let acked = cut_while(disk, random, write, || ends[0].load(Ordering::Acquire));
+    [acked, ends[1].load(Ordering::Acquire)].map(Offset)
 }
 
 /// Cuts the power while a thread runs `write`, which signals when it has started. `read_acked` returns the acknowledged
 /// offsets just before the cut.
 fn cut_while<T>(
-    disk: &CutDisk,
+    disk: &PowerCutDisk,
     random: &mut Random,
     write: impl FnOnce(mpsc::Sender<()>) + Send,
-    hear: impl FnOnce() -> T,
+    read_acked: impl FnOnce() -> T,
 ) -> T {
-    let lifetime = Duration::from_micros(200 + random.below(12_000));
+    let cut_delay = Duration::from_micros(200 + random.below(12_000));
     std::thread::scope(|scope| {
-        let (begun, opened) = mpsc::channel();
-        let (end, ended) = mpsc::channel::<()>();
+        let (started, opened) = mpsc::channel();
+        let (exit_sender, exited) = mpsc::channel::<()>();
         let writer = scope.spawn(move || {
-            write(begun);
-            drop(end);
+            write(started);
+            drop(exit_sender);
         });
         opened.recv().expect("the writer opened the log");
         // The power is cut at a random point during the writes.
-        let early = ended.recv_timeout(lifetime);
+        let early = exited.recv_timeout(cut_delay);
         assert!(
             matches!(early, Err(mpsc::RecvTimeoutError::Timeout)),
             "the writer exited before the power cut"
         );
-        let heard = hear();
-        disk.cut().expect("cuts");
+        let acked = read_acked();
+        disk.cut_power().expect("cuts");
         writer.join().expect("the writer did not panic");
-        heard
+        acked
     })
 }
 
 fn append_until_it_fails(
     dir: &Path,
-    settings: u64,
+    writer_seed: u64,
     [acknowledged, appended]: &[AtomicU64; 2],
-    begun: mpsc::Sender<()>,
+    started: mpsc::Sender<()>,
 ) {
-    let mut random = Random::new(settings);
+    let mut random = Random::new(writer_seed);
     let mut log = open(dir);
     acknowledged.store(log.flush().expect("the power is still on").0, Ordering::Release);
-    begun.send(()).expect("the test is waiting");
+    started.send(()).expect("the test is waiting");
     loop {
         for _ in 0..=random.below(4) {
             let mut batch = BatchBuilder::new(Compression::None);
@@ -179,13 +179,13 @@ fn open(dir: &Path) -> Log {
         .0
 }
 
-fn check(dir: &Path, [acknowledged, appended]: [Offset; 2], seen: &mut Seen) {
+fn check(dir: &Path, [acknowledged, appended]: [Offset; 2], stats: &mut CutStats) {
     let partition = dir.join("t-0");
     if partition.exists() {
-        let mut pace = |_| ControlFlow::Continue(());
-        let verified = verify(&FsStorage::default(), &partition, &mut pace).expect("reads");
-        let torn = |problem: &Problem| matches!(problem, Problem::TornTail { .. });
-        seen.torn += u64::from(verified.findings.iter().any(|f| torn(&f.problem)));
+        let mut throttle = |_| ControlFlow::Continue(());
+        let verified = verify(&FsStorage::default(), &partition, &mut throttle).expect("reads");
+        let is_torn = |problem: &Problem| matches!(problem, Problem::TornTail { .. });
+        stats.torn += u64::from(verified.findings.iter().any(|f| is_torn(&f.problem)));
     } else {
         assert_eq!(acknowledged, Offset(0), "a partition with acknowledged records is missing");
     }
@@ -197,8 +197,8 @@ fn check(dir: &Path, [acknowledged, appended]: [Offset; 2], seen: &mut Seen) {
     );
     check_records(&mut log);
     log.close().expect("closes");
-    seen.acknowledged += acknowledged.0;
-    seen.lost_unacknowledged += appended.0.saturating_sub(log.end_offset().0);
+    stats.acknowledged += acknowledged.0;
+    stats.lost_unacknowledged += appended.0.saturating_sub(log.end_offset().0);
 }
 
 /// Checks that every record is intact and contains its own offset.

@@ -12,7 +12,7 @@ const SIZES: [usize; 12] =
     [10, 3_000, 40_000, 100, 17_000, 5, 32_000, 4_000, 70_000, 1, 15_000, 16_000];
 
 #[test]
-fn a_buffer_changes_nothing_but_where_bytes_lie() {
+fn buffered_read_matches_plain_read() {
     let small = LogConfig { segment_bytes: 100_000, index_interval_bytes: 1_000, ..config() };
     let (_, mut log) = create(small);
     for (number, size) in SIZES.into_iter().enumerate() {
@@ -37,13 +37,13 @@ fn a_buffer_changes_nothing_but_where_bytes_lie() {
                 let buffer = buffers.take();
                 assert!(buffer.is_some(), "the previous buffer was returned to the pool");
                 let read = log.read_into(buffer, Offset(from), max, upper, min_one).unwrap();
-                assert_eq!(told(&read), told(&plain), "{from} {max} {upper} {min_one}");
+                assert_eq!(comparable(&read), comparable(&plain), "{from} {max} {upper} {min_one}");
             }
         }
     }
 }
 
-fn told(slice: &FetchSlice) -> (Option<&[u8]>, usize, Offset, Offset) {
+fn comparable(slice: &FetchSlice) -> (Option<&[u8]>, usize, Offset, Offset) {
     let bytes = slice.records.as_ref().map(|part| match part {
         Part::Bytes(bytes) => bytes.as_ref(),
         Part::File(_) => panic!("simulated storage never returns a file range"),

@@ -5,41 +5,42 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{Log, at, client, config, partition, records, values};
+use crate::common::{Log, at, client_batch, config, partition, records, values};
 use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
 use ottla_log::{
     LogConfig, OpenInfo, PartitionLog, Relocation, Storage, UnrecoveredLog, future_dir_name,
 };
 use ottla_types::{LeaderEpoch, Offset, Uuid};
 
-const OLD: &str = "a/t-0";
-const NEW: &str = "b/t-0";
-const FUTURE: Uuid = Uuid([7; 16]);
+const OLD_DIR: &str = "a/t-0";
+const NEW_DIR: &str = "b/t-0";
+const FUTURE_ID: Uuid = Uuid([7; 16]);
 const IN_DOUBT: &str = "in doubt: ";
 
-fn settings() -> Arc<LogConfig> {
+fn log_config() -> Arc<LogConfig> {
     Arc::new(LogConfig { segment_bytes: 400, index_interval_bytes: 100, ..config() })
 }
 
 fn create(storage: &Arc<SimStorage>) -> Option<Log> {
     let (parent, start) = (Path::new("a"), Offset(0));
-    PartitionLog::create(storage.clone(), parent, partition(), None, start, settings(), at(0)).ok()
+    PartitionLog::create(storage.clone(), parent, partition(), None, start, log_config(), at(0))
+        .ok()
 }
 
 fn append(log: &mut Log, count: u64) -> Option<()> {
     for _ in 0..count {
         let next = log.end_offset().0.to_string();
-        let prepared = client(log, &[&next, "second"]);
+        let prepared = client_batch(log, &[&next, "second"]);
         log.append(&prepared, LeaderEpoch(1), at(5)).ok()?;
     }
     Some(())
 }
 
 fn begin(log: &mut Log, storage: &Arc<SimStorage>) -> Option<Relocation<SimStorage>> {
-    Relocation::begin(log, storage.clone(), Path::new("b"), FUTURE, at(5)).ok()
+    Relocation::begin(log, storage.clone(), Path::new("b"), FUTURE_ID, at(5)).ok()
 }
 
-fn step(relocation: &mut Relocation<SimStorage>, log: &mut Log, bytes: usize) -> Option<()> {
+fn copy_step(relocation: &mut Relocation<SimStorage>, log: &mut Log, bytes: usize) -> Option<()> {
     let job = relocation.plan(log, bytes, at(5)).ok()?;
     let records = job.read().ok()?;
     relocation.append(&job, records, at(5)).ok()
@@ -53,7 +54,7 @@ fn workload(storage: &Arc<SimStorage>, durable: &mut u64) -> Option<()> {
     *durable = log.flush().ok()?.0;
     let mut relocation = begin(&mut log, storage)?;
     for round in 0..6 {
-        step(&mut relocation, &mut log, 300)?;
+        copy_step(&mut relocation, &mut log, 300)?;
         append(&mut log, 1)?;
         if round % 2 == 0 {
             *durable = log.flush().ok()?.0;
@@ -74,7 +75,7 @@ fn open(storage: &SimStorage, dir: PathBuf) -> Log {
         clean: false,
         recovery_point: Offset(0),
         log_start: Offset(0),
-        config: settings(),
+        config: log_config(),
         accept_damage: true,
         now: at(0),
     };
@@ -82,37 +83,37 @@ fn open(storage: &SimStorage, dir: PathBuf) -> Log {
     log.recover().expect("recovers").0
 }
 
-fn has(storage: &SimStorage, dir: &str) -> bool {
+fn has_files(storage: &SimStorage, dir: &str) -> bool {
     storage.list(Path::new(dir)).is_ok_and(|entries| !entries.is_empty())
 }
 
 /// Opens the logs as broker startup does, and completes the move.
 fn restart(storage: &SimStorage, context: &str) -> Option<Log> {
-    let future = Path::new("b").join(future_dir_name(&partition(), FUTURE));
-    let (old, new) = (has(storage, OLD), has(storage, NEW));
-    let filled = has(storage, &future.to_string_lossy());
+    let future = Path::new("b").join(future_dir_name(&partition(), FUTURE_ID));
+    let (old, new) = (has_files(storage, OLD_DIR), has_files(storage, NEW_DIR));
+    let has_future = has_files(storage, &future.to_string_lossy());
     let in_doubt = context.starts_with(IN_DOUBT);
     assert!(in_doubt || !(old && new), "two current logs: {context}");
     if old && new {
         // The move failed, so the metadata still names the old directory, and the new one is stray.
-        storage.rename(Path::new(NEW), Path::new("b/t-0-stray")).expect("renames");
+        storage.rename(Path::new(NEW_DIR), Path::new("b/t-0-stray")).expect("renames");
         return restart(storage, context);
     }
-    assert!(!(new && filled), "both the promoted log and the future log exist: {context}");
+    assert!(!(new && has_future), "both the promoted log and the future log exist: {context}");
     if new {
-        return Some(open(storage, NEW.into()));
+        return Some(open(storage, NEW_DIR.into()));
     }
     if old {
-        let mut log = open(storage, OLD.into());
-        let mut relocation = match filled {
+        let mut log = open(storage, OLD_DIR.into());
+        let mut relocation = match has_future {
             true => Relocation::resume(open(storage, future), &log).expect("resumes"),
             false => begin(&mut log, &Arc::new(storage.clone())).expect("begins"),
         };
-        step(&mut relocation, &mut log, 300).expect("copies");
+        copy_step(&mut relocation, &mut log, 300).expect("copies");
         relocation.take_over(&mut log, Uuid([9; 16]), at(5)).map_err(|e| e.1).expect("moves");
         return Some(log);
     }
-    if filled {
+    if has_future {
         let mut log = open(storage, future);
         log.promote().expect("promoted");
         return Some(log);
@@ -121,7 +122,7 @@ fn restart(storage: &SimStorage, context: &str) -> Option<Log> {
 }
 
 #[test]
-fn power_may_go_at_every_sync_of_a_move() {
+fn move_survives_power_loss_at_every_sync() {
     let storage = Arc::new(SimStorage::new());
     workload(&storage, &mut 0).expect("the workload completes without a power cut");
     let syncs = storage.syncs();
@@ -143,8 +144,8 @@ fn power_may_go_at_every_sync_of_a_move() {
 }
 
 #[test]
-fn any_call_of_a_move_may_fail() {
-    let (mut states, mut places) = (0, BTreeSet::new());
+fn move_survives_any_io_error() {
+    let (mut states, mut failed_sites) = (0, BTreeSet::new());
     for full in [false, true] {
         for call in 1.. {
             let storage = Arc::new(SimStorage::new());
@@ -154,27 +155,34 @@ fn any_call_of_a_move_may_fail() {
             let mut durable = 0;
             workload(&storage, &mut durable);
             let sites = storage.sites();
-            let Some(place) = sites.iter().find_map(|(site, hit)| hit.then_some(*site)) else {
+            let Some(failed_site) = sites.iter().find_map(|(site, hit)| hit.then_some(*site))
+            else {
                 break;
             };
-            places.insert(place);
+            failed_sites.insert(failed_site);
             storage.clear_faults();
             for mode in [CrashMode::Everything, CrashMode::Nothing, CrashMode::Prefix(call as u64)]
             {
                 // After a failed directory sync and a power cut, the state of the directory's entries is unknown.
-                let doubt = place.operation == Operation::SyncDir && mode != CrashMode::Everything;
+                let doubt =
+                    failed_site.operation == Operation::SyncDir && mode != CrashMode::Everything;
                 let doubt = if doubt { IN_DOUBT } else { "" };
-                let context = format!("{doubt}call {call}, {place:?}, {mode:?}, durable {durable}");
+                let context =
+                    format!("{doubt}call {call}, {failed_site:?}, {mode:?}, durable {durable}");
                 states += check(&storage.crash(mode), durable, &context);
             }
         }
     }
-    assert!(states > 500 && places.len() > 15, "{states} states, {} fault sites", places.len());
+    assert!(
+        states > 500 && failed_sites.len() > 15,
+        "{states} states, {} fault sites",
+        failed_sites.len()
+    );
 }
 
 /// A switch that fails for lack of file descriptors leaves the log durably in its old directory.
 #[test]
-fn a_log_secures_its_name_after_a_switch_without_file_descriptors() {
+fn log_keeps_its_directory_if_the_switch_runs_out_of_descriptors() {
     for nth in 1.. {
         let storage = Arc::new(SimStorage::new());
         let mut log = create(&storage).unwrap();
@@ -188,13 +196,16 @@ fn a_log_secures_its_name_after_a_switch_without_file_descriptors() {
         storage.clear_faults();
         log.secure_name().unwrap();
         for seed in 0..20 {
-            assert!(has(&storage.crash(CrashMode::Prefix(seed)), OLD), "call {nth}, seed {seed}");
+            assert!(
+                has_files(&storage.crash(CrashMode::Prefix(seed)), OLD_DIR),
+                "call {nth}, seed {seed}"
+            );
         }
     }
 }
 
-fn check(found: &SimStorage, durable: u64, context: &str) -> u64 {
-    let Some(mut log) = restart(found, context) else {
+fn check(disk: &SimStorage, durable: u64, context: &str) -> u64 {
+    let Some(mut log) = restart(disk, context) else {
         assert_eq!(durable, 0, "{context}");
         return 0;
     };
@@ -210,13 +221,13 @@ fn check(found: &SimStorage, durable: u64, context: &str) -> u64 {
     append(&mut log, 1).expect("appends after recovery");
     log.flush().expect("flushes");
     let end = log.end_offset();
-    let again = restart(&found.crash(CrashMode::Nothing), context).expect("the log exists");
-    assert_eq!(again.end_offset(), end, "{context}");
+    let reopened = restart(&disk.crash(CrashMode::Nothing), context).expect("the log exists");
+    assert_eq!(reopened.end_offset(), end, "{context}");
     1
 }
 
 #[test]
-fn a_move_follows_deleted_records_and_keeps_producers() {
+fn move_follows_record_deletion_and_keeps_the_leader_epoch() {
     let storage = Arc::new(SimStorage::new());
     let mut log = create(&storage).expect("created");
     append(&mut log, 10).expect("appends");
@@ -224,17 +235,17 @@ fn a_move_follows_deleted_records_and_keeps_producers() {
     // The log starts in the middle of a batch, so the entire batch is copied.
     log.delete_records(Offset(3), end).expect("deletes");
     let mut relocation = begin(&mut log, &storage).expect("begins");
-    step(&mut relocation, &mut log, 1).expect("copies one batch");
+    copy_step(&mut relocation, &mut log, 1).expect("copies one batch");
     assert_eq!(relocation.future().end_offset(), Offset(4));
     assert_eq!(relocation.future().log_start_offset(), Offset(3));
     // Retention deletes records that were not copied yet.
     log.delete_records(Offset(12), end).expect("deletes");
-    step(&mut relocation, &mut log, 1).expect("copies the next batch");
+    copy_step(&mut relocation, &mut log, 1).expect("copies the next batch");
     assert_eq!(relocation.future().log_start_offset(), Offset(12));
     log.start_epoch(LeaderEpoch(4));
     let old = relocation.take_over(&mut log, Uuid([9; 16]), at(5)).map_err(|e| e.1);
     assert_eq!(old.expect("moves").to_string_lossy(), format!("a/t-0.{}-delete", "09".repeat(16)));
-    assert_eq!(log.dir(), Path::new(NEW));
+    assert_eq!(log.dir(), Path::new(NEW_DIR));
     assert_eq!((log.log_start_offset(), log.end_offset()), (Offset(12), end));
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(4)));
     assert_eq!(log.flushed_to(), end);
@@ -242,17 +253,17 @@ fn a_move_follows_deleted_records_and_keeps_producers() {
 }
 
 #[test]
-fn a_move_follows_what_its_log_gives_up() {
+fn move_follows_truncation_of_the_current_log() {
     let storage = Arc::new(SimStorage::new());
     let mut log = create(&storage).expect("created");
     append(&mut log, 10).expect("appends");
     let mut relocation = begin(&mut log, &storage).expect("begins");
-    step(&mut relocation, &mut log, 300).expect("copies");
+    copy_step(&mut relocation, &mut log, 300).expect("copies");
     // A new leader replaces the last records after the copy is planned but before they are read.
     let job = relocation.plan(&mut log, 1 << 20, at(5)).expect("plans");
     log.truncate_to(Offset(6)).expect("truncates");
     for value in ["new", "newer"] {
-        let prepared = client(&log, &[value]);
+        let prepared = client_batch(&log, &[value]);
         log.append(&prepared, LeaderEpoch(2), at(5)).expect("appends");
     }
     relocation

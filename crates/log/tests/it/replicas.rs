@@ -1,54 +1,56 @@
 //! Replication using only this crate's functions: leader epochs show where logs diverge, and truncation makes them
 //! equal again (KIP-101, KIP-279, KIP-320).
 
-use crate::common::{Log, at, client, common_end, config, create, offsets, reopen, values};
+use crate::common::{
+    Log, at, client_batch, config, create, offsets, reopen, truncation_offset, values,
+};
 use ottla_log::{AppendError, EpochEnd, LogConfig};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::{LeaderEpoch, Offset, Timestamp};
 
-fn lead(log: &mut Log, epoch: u32, values: &[&str]) {
+fn append_as_leader(log: &mut Log, epoch: u32, values: &[&str]) {
     log.start_epoch(LeaderEpoch(epoch));
     for value in values {
-        log.append(&client(log, &[value]), LeaderEpoch(epoch), at(5)).expect("appends");
+        log.append(&client_batch(log, &[value]), LeaderEpoch(epoch), at(5)).expect("appends");
     }
 }
 
 /// The batches starting at offset `from`, as a leader sends them.
-fn sent(leader: &mut Log, from: u64) -> bytes::Bytes {
+fn fetch_from(leader: &mut Log, from: u64) -> bytes::Bytes {
     let end = leader.end_offset();
     leader.read_bytes(Offset(from), 1 << 20, end).expect("reads")
 }
 
 #[test]
-fn an_epoch_that_was_led_without_records_is_given_up() {
+fn truncation_removes_an_epoch_without_records() {
     let (_, mut old) = create(config());
     let (_, mut new) = create(config());
-    lead(&mut new, 1, &["a", "b"]);
-    let both = sent(&mut new, 0);
+    append_as_leader(&mut new, 1, &["a", "b"]);
+    let both = fetch_from(&mut new, 0);
     old.append_as_follower(both, LeaderEpoch(1), at(5)).unwrap();
     // The old leader begins epoch 2 but appends nothing; the new leader has more records of epoch
     // 1.
     old.start_epoch(LeaderEpoch(2));
-    lead(&mut new, 1, &["c"]);
+    append_as_leader(&mut new, 1, &["c"]);
     new.start_epoch(LeaderEpoch(3));
-    let answer = new.end_offset_for_epoch(old.latest_epoch().unwrap()).unwrap();
-    assert_eq!(answer, EpochEnd { epoch: LeaderEpoch(1), end_offset: Offset(3) });
-    assert_eq!(common_end(&old, answer), Offset(2));
-    assert_eq!(old.truncate_to(answer.end_offset).unwrap(), Offset(2));
+    let epoch_end = new.end_offset_for_epoch(old.latest_epoch().unwrap()).unwrap();
+    assert_eq!(epoch_end, EpochEnd { epoch: LeaderEpoch(1), end_offset: Offset(3) });
+    assert_eq!(truncation_offset(&old, epoch_end), Offset(2));
+    assert_eq!(old.truncate_to(epoch_end.end_offset).unwrap(), Offset(2));
     assert_eq!(old.latest_epoch(), Some(LeaderEpoch(1)), "KAFKA-10706");
-    old.append_as_follower(sent(&mut new, 2), LeaderEpoch(3), at(5)).unwrap();
+    old.append_as_follower(fetch_from(&mut new, 2), LeaderEpoch(3), at(5)).unwrap();
     assert_eq!(old.epoch_at(Offset(2)), Some(LeaderEpoch(1)));
     assert_eq!(values(&mut old), ["a", "b", "c"]);
 }
 
 #[test]
-fn records_of_a_later_epoch_wait_for_its_leader() {
+fn follower_skips_batches_above_its_current_leader_epoch() {
     let (_, mut leader) = create(config());
     let (_, mut follower) = create(config());
-    lead(&mut leader, 1, &["a", "b"]);
-    lead(&mut leader, 2, &["c"]);
+    append_as_leader(&mut leader, 1, &["a", "b"]);
+    append_as_leader(&mut leader, 2, &["c"]);
     // The response to a fetch in epoch 1 was read after the next epoch had begun (KAFKA-18723).
-    let late = sent(&mut leader, 0);
+    let late = fetch_from(&mut leader, 0);
     let info = follower.append_as_follower(late.clone(), LeaderEpoch(1), at(5)).unwrap().unwrap();
     assert_eq!((info.last_offset, follower.latest_epoch()), (Offset(1), Some(LeaderEpoch(1))));
     let rest = late.slice(info.bytes..);
@@ -58,15 +60,15 @@ fn records_of_a_later_epoch_wait_for_its_leader() {
 }
 
 #[test]
-fn a_log_that_begins_in_the_middle_of_a_batch_is_followed() {
+fn follower_replicates_a_log_that_starts_mid_batch() {
     let (_, mut leader) = create(config());
-    leader.append(&client(&leader, &["a", "b", "c"]), LeaderEpoch(1), at(5)).unwrap();
+    leader.append(&client_batch(&leader, &["a", "b", "c"]), LeaderEpoch(1), at(5)).unwrap();
     leader.delete_records(Offset(1), Offset(3)).unwrap();
     let (_, mut follower) = create(config());
     follower.truncate_fully(leader.log_start_offset(), at(5)).unwrap();
-    let batch = sent(&mut leader, 1);
-    let refused = follower.append_as_follower(batch.clone(), LeaderEpoch(1), at(5));
-    let Err(AppendError::UnexpectedOffset { first, end }) = refused else { panic!("{refused:?}") };
+    let batch = fetch_from(&mut leader, 1);
+    let result = follower.append_as_follower(batch.clone(), LeaderEpoch(1), at(5));
+    let Err(AppendError::UnexpectedOffset { first, end }) = result else { panic!("{result:?}") };
     assert_eq!((first, end), (Offset(0), Offset(1)));
     follower.truncate_fully(first, at(5)).unwrap();
     follower.append_as_follower(batch, LeaderEpoch(1), at(5)).unwrap();
@@ -76,30 +78,30 @@ fn a_log_that_begins_in_the_middle_of_a_batch_is_followed() {
 }
 
 #[test]
-fn a_truncation_before_the_start_starts_over() {
+fn truncation_below_the_log_start_truncates_fully() {
     let (storage, mut log) = create(config());
-    lead(&mut log, 1, &["a", "b", "c", "d"]);
+    append_as_leader(&mut log, 1, &["a", "b", "c", "d"]);
     log.flush().unwrap();
     log.delete_records(Offset(3), Offset(4)).unwrap();
     assert_eq!(log.truncate_to(Offset(2)).unwrap(), Offset(2));
     assert_eq!((log.log_start_offset(), log.latest_epoch()), (Offset(2), None));
-    lead(&mut log, 2, &["e"]);
+    append_as_leader(&mut log, 2, &["e"]);
     log.flush().unwrap();
     let (mut log, _) = reopen(&storage, log.config(), false, 2);
     assert_eq!(offsets(&mut log), [2]);
 }
 
 #[test]
-fn offsets_that_no_segment_can_span_get_two() {
+fn relative_offset_overflow_rolls_a_new_segment() {
     let (storage, mut log) = create(LogConfig { compact: true, ..config() });
-    let far = [0, 3 << 31, (3 << 31) + 1].map(|base| {
+    let distant_batches = [0, 3 << 31, (3 << 31) + 1].map(|base| {
         let mut batch = BatchBuilder::new(Compression::None)
             .base_offset(Offset(base))
             .leader_epoch(LeaderEpoch(1));
         batch.push_pair(Timestamp(1), Some(b"k"), Some(b"v"));
         batch.build().unwrap()
     });
-    log.append_as_follower(far.concat().into(), LeaderEpoch(1), at(5)).unwrap();
+    log.append_as_follower(distant_batches.concat().into(), LeaderEpoch(1), at(5)).unwrap();
     assert_eq!(log.segment_count(), 2);
     assert_eq!(offsets(&mut log), [0, 3 << 31, (3 << 31) + 1]);
     log.flush().unwrap();

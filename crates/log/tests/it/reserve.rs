@@ -68,7 +68,7 @@ fn lower_priorities_leave_space_for_the_metadata() {
 }
 
 #[test]
-fn a_nearly_full_disk_without_a_reserve_keeps_half_of_its_space() {
+fn reserve_takes_at_most_half_of_a_nearly_full_disk() {
     let (storage, directory) = directory();
     storage.create(Path::new("ballast")).unwrap().allocate(CAPACITY as u64 - 20_480).unwrap();
     directory.reserve().establish().unwrap();

@@ -10,14 +10,17 @@ use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
 use ottla_log::{LogConfig, Shortage, Storage};
 use ottla_types::{LeaderEpoch, Offset};
 
-use crate::common::{DIR, Log, at, client, config, create, reopen, values};
+use crate::common::{DIR, Log, at, client_batch, config, create, reopen, values};
 
 fn append(log: &mut Log, value: &str, epoch: u32) {
-    log.append(&client(log, &[value]), LeaderEpoch(epoch), at(1)).unwrap();
+    log.append(&client_batch(log, &[value]), LeaderEpoch(epoch), at(1)).unwrap();
 }
 
 /// Runs a step, and retries it once if it fails with a resource shortage. Returns whether it was retried.
-fn twice<T, E: Error + 'static>(log: &mut Log, step: impl Fn(&mut Log) -> Result<T, E>) -> bool {
+fn retry_on_shortage<T, E: Error + 'static>(
+    log: &mut Log,
+    step: impl Fn(&mut Log) -> Result<T, E>,
+) -> bool {
     let Err(error) = step(log) else { return false };
     assert!(Shortage::of(&error).is_some() && !log.is_failed(), "{error:?}");
     step(log).unwrap();
@@ -25,29 +28,35 @@ fn twice<T, E: Error + 'static>(log: &mut Log, step: impl Fn(&mut Log) -> Result
 }
 
 #[test]
-fn appends_flushes_and_closes_can_be_repeated_after_any_shortage() {
+fn append_flush_and_close_can_be_retried_after_any_shortage() {
     let faults =
         [Operation::Write, Operation::Create, Operation::Rename].map(|it| Fault::on(it).full());
     for fault in faults.into_iter().chain([Fault::any().out_of_descriptors()]) {
-        let mut repeated = 0;
+        let mut retries = 0;
         for call in 1..80 {
             let (storage, mut log) = create(LogConfig { segment_bytes: 160, ..config() });
             storage.inject(fault.clone().nth(call).after_bytes(20));
             let all = ["a", "b", "c", "d", "e"];
             for (epoch, value) in (0..).zip(all) {
-                let append =
-                    |log: &mut Log| log.append(&client(log, &[value]), LeaderEpoch(epoch), at(1));
-                repeated += u32::from(twice(&mut log, append));
-                repeated += u32::from(twice(&mut log, Log::flush));
-                repeated += u32::from(twice(&mut log, Log::release));
+                let append = |log: &mut Log| {
+                    log.append(&client_batch(log, &[value]), LeaderEpoch(epoch), at(1))
+                };
+                retries += u32::from(retry_on_shortage(&mut log, append));
+                retries += u32::from(retry_on_shortage(&mut log, Log::flush));
+                retries += u32::from(retry_on_shortage(&mut log, Log::release));
             }
-            repeated += u32::from(twice(&mut log, Log::close));
-            let (mut found, _) = reopen(&storage.crash(CrashMode::Nothing), log.config(), true, 5);
-            assert_eq!(values(&mut found), all, "{fault:?}, call {call}");
-            assert_eq!(found.epoch_at(Offset(4)), Some(LeaderEpoch(4)), "{fault:?}, call {call}");
+            retries += u32::from(retry_on_shortage(&mut log, Log::close));
+            let (mut recovered, _) =
+                reopen(&storage.crash(CrashMode::Nothing), log.config(), true, 5);
+            assert_eq!(values(&mut recovered), all, "{fault:?}, call {call}");
+            assert_eq!(
+                recovered.epoch_at(Offset(4)),
+                Some(LeaderEpoch(4)),
+                "{fault:?}, call {call}"
+            );
         }
         assert!(
-            0 < repeated || format!("{fault:?}").contains("Rename"),
+            0 < retries || format!("{fault:?}").contains("Rename"),
             "{fault:?} was never triggered"
         );
     }
@@ -61,8 +70,8 @@ fn records_become_durable_without_space_for_the_leader_epochs() {
     append(&mut log, "b", 2);
     storage.inject(Fault::on(Operation::Write).from_then_on().full());
     assert_eq!((log.flush().unwrap(), log.recovery_point()), (Offset(2), Offset(1)));
-    let (found, _) = reopen(&storage.crash(CrashMode::Nothing), log.config(), false, 1);
-    assert_eq!(found.epoch_at(Offset(1)), Some(LeaderEpoch(2)));
+    let (recovered, _) = reopen(&storage.crash(CrashMode::Nothing), log.config(), false, 1);
+    assert_eq!(recovered.epoch_at(Offset(1)), Some(LeaderEpoch(2)));
     storage.clear_faults();
     log.flush().unwrap();
     assert_eq!(log.recovery_point(), Offset(2));
@@ -77,7 +86,7 @@ fn a_failed_sync_is_never_a_shortage() {
     assert!(log.is_failed());
 }
 
-fn expiring() -> (Arc<SimStorage>, Log) {
+fn log_with_expired_segments() -> (Arc<SimStorage>, Log) {
     let retention = Some(Duration::from_millis(10));
     let (storage, mut log) = create(LogConfig { segment_bytes: 100, retention, ..config() });
     ["a", "b", "c"].iter().for_each(|value| append(&mut log, value, 1));
@@ -86,8 +95,8 @@ fn expiring() -> (Arc<SimStorage>, Log) {
 }
 
 #[test]
-fn purging_expired_segments_writes_no_byte() {
-    let (storage, mut log) = expiring();
+fn purging_expired_segments_needs_no_disk_space() {
+    let (storage, mut log) = log_with_expired_segments();
     storage.set_block_size(4096);
     storage.set_capacity(Some(1));
     assert_eq!(log.purge_expired(at(100), Offset(3), 10).unwrap().len(), 3);
@@ -100,15 +109,19 @@ fn purging_expired_segments_writes_no_byte() {
 #[test]
 fn a_power_cut_during_a_purge_leaves_a_suffix_of_the_log() {
     for step in 1..40 {
-        let (storage, mut log) = expiring();
+        let (storage, mut log) = log_with_expired_segments();
         storage.lose_power_at_step(storage.steps() + step);
         drop(log.purge_expired(at(100), Offset(3), 10));
         for seed in 0..20 {
             let after = storage.crash(CrashMode::Blocks { seed, size: 512 });
-            let (mut found, _) = reopen(&after, log.config(), false, 3);
-            let left = values(&mut found);
-            assert_eq!(left, ["a", "b", "c"][3 - left.len()..], "step {step}, seed {seed}");
-            assert_eq!(found.end_offset(), Offset(3), "step {step}, seed {seed}");
+            let (mut recovered, _) = reopen(&after, log.config(), false, 3);
+            let remaining = values(&mut recovered);
+            assert_eq!(
+                remaining,
+                ["a", "b", "c"][3 - remaining.len()..],
+                "step {step}, seed {seed}"
+            );
+            assert_eq!(recovered.end_offset(), Offset(3), "step {step}, seed {seed}");
         }
     }
 }

@@ -12,12 +12,12 @@ fn name(index: u32) -> TopicPartition {
     TopicPartition::parse(&format!("t-{index}")).unwrap()
 }
 
-fn mark(directory: &LogDirectory<SimStorage>, epoch: u64) {
+fn write_marker(directory: &LogDirectory<SimStorage>, epoch: u64) {
     directory.write_clean_mark(CleanShutdown { broker_epoch: Some(BrokerEpoch(epoch)) }).unwrap();
 }
 
 /// A directory with two logs after a clean shutdown in broker epoch 7.
-fn stopped() -> LogDirectory<SimStorage> {
+fn cleanly_shut_down_dir() -> LogDirectory<SimStorage> {
     let directory = LogDirectory::open(Arc::new(SimStorage::new()), Path::new("/data")).unwrap();
     let size = |partition: TopicPartition| {
         let (storage, now) = (directory.storage().clone(), WallTime::default());
@@ -33,52 +33,52 @@ fn stopped() -> LogDirectory<SimStorage> {
         (partition, LogSize::of(&log.unwrap()))
     };
     directory.write_sizes(Some(BrokerEpoch(7)), [name(0), name(1)].map(size).into()).unwrap();
-    mark(&directory, 7);
+    write_marker(&directory, 7);
     directory
 }
 
-fn stored(directory: &LogDirectory<SimStorage>) -> Vec<TopicPartition> {
+fn stored_partitions(directory: &LogDirectory<SimStorage>) -> Vec<TopicPartition> {
     directory.read_sizes().unwrap().into_keys().collect()
 }
 
 #[test]
-fn a_size_outlasts_the_marker_until_it_is_removed() {
-    let directory = stopped();
+fn sizes_outlive_the_clean_shutdown_marker_until_removed() {
+    let directory = cleanly_shut_down_dir();
     directory.take_clean_mark().unwrap();
-    assert_eq!(stored(&directory), [name(0), name(1)]);
+    assert_eq!(stored_partitions(&directory), [name(0), name(1)]);
     directory.retain_sizes(|partition| *partition == name(1)).unwrap();
-    assert_eq!(stored(&directory), [name(1)]);
+    assert_eq!(stored_partitions(&directory), [name(1)]);
     directory.storage().inject(Fault::any().out_of_descriptors());
     directory.retain_sizes(|_| false).unwrap();
-    assert_eq!(stored(&directory), []);
+    assert_eq!(stored_partitions(&directory), []);
 }
 
 #[test]
 fn another_clean_shutdown_discards_all_sizes() {
-    let directory = stopped();
-    mark(&directory, 8);
+    let directory = cleanly_shut_down_dir();
+    write_marker(&directory, 8);
     directory.take_clean_mark().unwrap();
-    assert_eq!(stored(&directory), []);
+    assert_eq!(stored_partitions(&directory), []);
 }
 
 #[test]
-fn a_changed_checkpoint_discards_the_size_of_its_partition_for_good() {
-    for which in [Checkpoint::RecoveryPoints, Checkpoint::CleanerOffsets] {
-        let directory = stopped();
+fn changed_checkpoint_permanently_discards_the_partition_size() {
+    for checkpoint in [Checkpoint::RecoveryPoints, Checkpoint::CleanerOffsets] {
+        let directory = cleanly_shut_down_dir();
         directory.take_clean_mark().unwrap();
         for offsets in [Offsets::from([(name(0), Offset(5))]), Offsets::new()] {
-            directory.write_checkpoint(which, &offsets).unwrap();
-            assert_eq!(stored(&directory), [name(1)], "{which:?}");
+            directory.write_checkpoint(checkpoint, &offsets).unwrap();
+            assert_eq!(stored_partitions(&directory), [name(1)], "{checkpoint:?}");
         }
     }
 }
 
 #[test]
-fn a_corrupt_file_or_one_of_another_version_is_discarded() {
+fn corrupt_or_unknown_version_file_is_discarded() {
     for text in ["2 7\nt-0 0 0 0 0\n", "1 7\nt-0 0 0\n", "\0\0"] {
-        let (directory, path) = (stopped(), Path::new("/data/ottla-log-sizes"));
+        let (directory, path) = (cleanly_shut_down_dir(), Path::new("/data/ottla-log-sizes"));
         directory.storage().replace_small(path, text.as_bytes()).unwrap();
-        assert_eq!(stored(&directory), []);
+        assert_eq!(stored_partitions(&directory), []);
         assert_eq!(directory.storage().read_small(path).unwrap(), None);
     }
 }

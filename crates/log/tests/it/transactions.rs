@@ -16,20 +16,20 @@ use ottla_log::{AbortedTransaction, LogConfig, PartitionLog, Storage, StorageFil
 use ottla_record::{Batch, Batches, ControlType, DecompressLimits};
 use ottla_types::{Offset, ProducerId};
 
-const FILES: &str =
+const GOLDEN_DIR: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/kafka-4.3.1-transactions/t-0");
-const END: u64 = 35;
+const END_OFFSET: u64 = 35;
 
 /// Corrupts the content of the file with the given name.
-type Damage = fn(&str, &mut Vec<u8>);
+type Corruption = fn(&str, &mut Vec<u8>);
 
 fn config() -> Arc<LogConfig> {
     let config = crate::common::config();
     Arc::new(LogConfig { segment_bytes: 1000, index_interval_bytes: 100, ..config })
 }
 
-fn kafkas_files() -> BTreeMap<String, Vec<u8>> {
-    let entries = std::fs::read_dir(FILES).expect("golden files").map(|entry| {
+fn golden_files() -> BTreeMap<String, Vec<u8>> {
+    let entries = std::fs::read_dir(GOLDEN_DIR).expect("golden files").map(|entry| {
         let entry = entry.expect("directory entry");
         let content = std::fs::read(entry.path()).expect("reads");
         (entry.file_name().to_string_lossy().into_owned(), content)
@@ -70,7 +70,7 @@ fn batches(log: &mut Log) -> Vec<Batch> {
 }
 
 /// Derives the aborted transactions from the batches, without the index.
-fn aborted_by_hand(batches: &[Batch]) -> Vec<AbortedTransaction> {
+fn derive_aborted(batches: &[Batch]) -> Vec<AbortedTransaction> {
     let mut open: HashMap<ProducerId, Offset> = HashMap::new();
     let mut aborted = Vec::new();
     for batch in batches {
@@ -90,38 +90,38 @@ fn aborted_by_hand(batches: &[Batch]) -> Vec<AbortedTransaction> {
             let last_offset = header.last_offset();
             let last_stable_offset =
                 open.values().copied().min().unwrap_or_else(|| last_offset.next());
-            let one =
+            let txn =
                 AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
-            aborted.push(one);
+            aborted.push(txn);
         }
     }
     aborted
 }
 
 #[test]
-fn the_index_says_what_the_batches_say() {
-    let (mut log, _) = reopen(&disk_with(&kafkas_files()), &config(), true, 0);
-    assert_eq!(log.end_offset(), Offset(END));
-    let expected = aborted_by_hand(&batches(&mut log));
+fn transaction_index_matches_the_batches() {
+    let (mut log, _) = reopen(&disk_with(&golden_files()), &config(), true, 0);
+    assert_eq!(log.end_offset(), Offset(END_OFFSET));
+    let expected = derive_aborted(&batches(&mut log));
     assert_eq!(expected.len(), 6);
     let stable = log.first_unstable_offset(log.end_offset()).expect("one transaction is open");
     for (from, end) in
         (0..stable.0).flat_map(|from| (from + 1..=stable.0).map(move |end| (from, end)))
     {
         let got = log.aborted_between(Offset(from), Offset(end)).expect("reads");
-        let touched =
-            |one: &&AbortedTransaction| from <= one.last_offset.0 && one.first_offset.0 < end;
-        let expected: Vec<_> = expected.iter().filter(touched).copied().collect();
+        let overlaps =
+            |txn: &&AbortedTransaction| from <= txn.last_offset.0 && txn.first_offset.0 < end;
+        let expected: Vec<_> = expected.iter().filter(overlaps).copied().collect();
         assert_eq!(got, expected, "{from} to {end}");
     }
 }
 
 #[test]
-fn recovery_makes_the_index_anew() {
-    let kafkas = kafkas_files();
+fn recovery_rebuilds_the_transaction_index() {
+    let golden = golden_files();
     let is_txn = |name: &&String| name.ends_with(".txnindex");
-    assert_eq!(kafkas.keys().filter(is_txn).count(), 3);
-    let damages: [(&str, bool, Damage); 4] = [
+    assert_eq!(golden.keys().filter(is_txn).count(), 3);
+    let corruptions: [(&str, bool, Corruption); 4] = [
         ("lost", false, |_, content| content.clear()),
         ("stale", false, |_, content| content.iter_mut().for_each(|byte| *byte ^= 1)),
         ("longer", false, |_, content| content.extend_from_within(34..68)),
@@ -131,78 +131,78 @@ fn recovery_makes_the_index_anew() {
             }
         }),
     ];
-    for (what, clean, damage) in damages {
-        let mut found = kafkas.clone();
+    for (label, clean, corrupt) in corruptions {
+        let mut found = golden.clone();
         for (name, content) in found.iter_mut().filter(|(name, _)| is_txn(name)) {
-            damage(name, content);
+            corrupt(name, content);
         }
         let storage = disk_with(&found);
         let (mut log, _) = reopen(&storage, &config(), clean, 0);
         log.close().expect("closes");
         let after = files_on(&storage);
-        for (name, content) in kafkas.iter().filter(|(name, _)| is_txn(name)) {
-            assert_eq!(after.get(name), Some(content), "{what}: {name}");
+        for (name, content) in golden.iter().filter(|(name, _)| is_txn(name)) {
+            assert_eq!(after.get(name), Some(content), "{label}: {name}");
         }
     }
 }
 
 #[test]
-fn the_same_batches_make_the_same_files() {
-    let kafkas = kafkas_files();
-    let (mut theirs, _) = reopen(&disk_with(&kafkas), &config(), true, 0);
+fn same_batches_produce_the_same_files_as_kafka() {
+    let golden = golden_files();
+    let (mut kafka_log, _) = reopen(&disk_with(&golden), &config(), true, 0);
     let storage = Arc::new(SimStorage::new());
-    let mut ours = PartitionLog::create(
+    let mut our_log = PartitionLog::create(
         Arc::clone(&storage),
         Path::new(PARENT),
         partition(),
-        theirs.topic_id(),
+        kafka_log.topic_id(),
         Offset(0),
         config(),
         at(0),
     )
     .expect("created");
-    for batch in batches(&mut theirs) {
-        ours.append_given(batch.bytes().clone(), at(0)).expect("fits");
+    for batch in batches(&mut kafka_log) {
+        our_log.append_given(batch.bytes().clone(), at(0)).expect("fits");
     }
-    ours.close().expect("closes");
+    our_log.close().expect("closes");
     let written = files_on(&storage);
-    assert_eq!(written.keys().collect::<Vec<_>>(), kafkas.keys().collect::<Vec<_>>());
-    for (name, content) in &kafkas {
+    assert_eq!(written.keys().collect::<Vec<_>>(), golden.keys().collect::<Vec<_>>());
+    for (name, content) in &golden {
         assert_eq!(written.get(name), Some(content), "{name}");
     }
 }
 
 #[test]
-fn a_truncation_takes_the_index_along() {
-    let (mut whole, _) = reopen(&disk_with(&kafkas_files()), &config(), true, 0);
-    let all = batches(&mut whole);
-    for cut in 0..=END {
-        let storage = disk_with(&kafkas_files());
+fn truncation_also_truncates_the_transaction_index() {
+    let (mut full_log, _) = reopen(&disk_with(&golden_files()), &config(), true, 0);
+    let all = batches(&mut full_log);
+    for truncate_at in 0..=END_OFFSET {
+        let storage = disk_with(&golden_files());
         let (mut log, _) = reopen(&storage, &config(), true, 0);
-        let end = log.truncate_to(Offset(cut)).expect("cuts");
-        let left: Vec<_> =
+        let end = log.truncate_to(Offset(truncate_at)).expect("cuts");
+        let remaining: Vec<_> =
             all.iter().filter(|batch| batch.header().next_offset() <= end).cloned().collect();
-        let expected = aborted_by_hand(&left);
+        let expected = derive_aborted(&remaining);
         assert_eq!(
             log.aborted_between(Offset(0), end).expect("reads"),
             expected,
-            "truncated at {cut}"
+            "truncated at {truncate_at}"
         );
         // Appending the remaining batches restores the full index.
-        for batch in all.iter().skip(left.len()) {
+        for batch in all.iter().skip(remaining.len()) {
             log.append_given(batch.bytes().clone(), at(0)).expect("fits");
         }
         log.close().expect("closes");
-        let (mut again, _) = reopen(&storage, &config(), true, 0);
-        let got = again.aborted_between(Offset(0), Offset(END)).expect("reads");
-        assert_eq!(got, aborted_by_hand(&all), "truncated at {cut}");
+        let (mut reopened, _) = reopen(&storage, &config(), true, 0);
+        let got = reopened.aborted_between(Offset(0), Offset(END_OFFSET)).expect("reads");
+        assert_eq!(got, derive_aborted(&all), "truncated at {truncate_at}");
     }
 }
 
 #[test]
-fn a_marker_behind_the_high_watermark_decides_nothing_yet() {
-    let (mut whole, _) = reopen(&disk_with(&kafkas_files()), &config(), true, 0);
-    let all = batches(&mut whole);
+fn transaction_is_unstable_until_the_high_watermark_passes_its_marker() {
+    let (mut full_log, _) = reopen(&disk_with(&golden_files()), &config(), true, 0);
+    let all = batches(&mut full_log);
     let (_, mut log) = crate::common::create(*config());
     let transactional: Vec<_> = all
         .iter()

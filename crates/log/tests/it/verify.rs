@@ -5,24 +5,24 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{DIR, Log, at, config, create, retain, stamped};
+use crate::common::{DIR, Log, apply_retention, at, config, create, timestamped_batch};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{FsStorage, LogConfig, Problem, Remedy, Storage, StorageFile, Verified, verify};
 use ottla_types::{LeaderEpoch, Offset};
 use proptest::prelude::*;
 
-fn look(storage: &SimStorage) -> Verified {
-    let mut pace = |_| ControlFlow::Continue(());
-    verify(storage, Path::new(DIR), &mut pace).expect("reads")
+fn verify_log(storage: &SimStorage) -> Verified {
+    let mut throttle = |_| ControlFlow::Continue(());
+    verify(storage, Path::new(DIR), &mut throttle).expect("reads")
 }
 
 /// A closed log with several segments, epochs and timestamps.
-fn closed() -> (Arc<SimStorage>, Log) {
+fn closed_log() -> (Arc<SimStorage>, Log) {
     let (storage, mut log) =
         create(LogConfig { segment_bytes: 400, index_interval_bytes: 100, ..config() });
     for round in 0..24 {
         let epoch = LeaderEpoch(u32::try_from(round / 9).expect("small"));
-        log.append(&stamped(&log, 10 + 3 * (round % 7)), epoch, at(50)).expect("appends");
+        log.append(&timestamped_batch(&log, 10 + 3 * (round % 7)), epoch, at(50)).expect("appends");
     }
     log.close().expect("closes");
     assert!(log.segment_count() > 3);
@@ -38,36 +38,36 @@ fn files(storage: &SimStorage, suffix: &str) -> Vec<PathBuf> {
 }
 
 /// A copy of the disk in which one byte of a file is XORed with `mask`.
-fn with_byte(storage: &SimStorage, path: &Path, place: u64, mask: u8) -> SimStorage {
+fn with_corrupt_byte(storage: &SimStorage, path: &Path, position: u64, mask: u8) -> SimStorage {
     let storage = storage.crash(CrashMode::Everything);
     let file = storage.open(path).expect("opens");
     let mut byte = [0];
-    file.read_at(&mut byte, place).expect("reads");
-    file.write_at(&[&[byte[0] ^ mask]], place).expect("writes");
+    file.read_at(&mut byte, position).expect("reads");
+    file.write_at(&[&[byte[0] ^ mask]], position).expect("writes");
     storage
 }
 
 #[test]
-fn a_log_that_was_closed_is_whole() {
-    let (storage, log) = closed();
-    let seen = look(&storage);
-    assert_eq!(seen.findings, []);
-    assert_eq!((seen.batches, seen.bytes), (24, log.size_bytes() as u64));
-    assert_eq!(seen.segments, log.segment_count() as u64);
+fn closed_log_has_no_findings() {
+    let (storage, log) = closed_log();
+    let verified = verify_log(&storage);
+    assert_eq!(verified.findings, []);
+    assert_eq!((verified.batches, verified.bytes), (24, log.size_bytes() as u64));
+    assert_eq!(verified.segments, log.segment_count() as u64);
 }
 
 #[test]
-fn kafkas_own_directories_are_whole() {
+fn directories_written_by_kafka_have_no_findings() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let mut partitions = 0;
     for release in ["kafka-4.3.1", "kafka-4.3.1-transactions"] {
         for entry in std::fs::read_dir(golden.join(release)).expect("golden files") {
             let dir = entry.expect("directory entry").path();
             if dir.is_dir() {
-                let mut pace = |_| ControlFlow::Continue(());
-                let seen = verify(&FsStorage::default(), &dir, &mut pace).expect("reads");
-                assert_eq!(seen.findings, [], "{}", dir.display());
-                assert!(seen.batches > 0);
+                let mut throttle = |_| ControlFlow::Continue(());
+                let verified = verify(&FsStorage::default(), &dir, &mut throttle).expect("reads");
+                assert_eq!(verified.findings, [], "{}", dir.display());
+                assert!(verified.batches > 0);
                 partitions += 1;
             }
         }
@@ -76,97 +76,105 @@ fn kafkas_own_directories_are_whole() {
 }
 
 #[test]
-fn any_byte_of_a_batch_that_is_wrong_is_found() {
+fn any_corrupt_batch_byte_is_detected() {
     /// Base offset and leader epoch are not covered by the checksum, so wrong values may be
     /// undetectable.
     const UNCHECKED: [std::ops::Range<u64>; 2] = [0..8, 12..16];
-    let (storage, log) = closed();
+    let (storage, log) = closed_log();
     // All batches have the same size.
-    let batch = log.size_bytes() as u64 / log.end_offset().0;
+    let batch_len = log.size_bytes() as u64 / log.end_offset().0;
     for path in files(&storage, ".log") {
         let len = storage.open(&path).expect("opens").len().expect("file length");
-        for place in 0..len {
-            let spoilt = with_byte(&storage, &path, place, 0x41);
-            let found = !look(&spoilt).findings.is_empty();
-            let unchecked = UNCHECKED.iter().any(|range| range.contains(&(place % batch)));
-            assert!(found || unchecked, "{} byte {place}", path.display());
+        for position in 0..len {
+            let corrupted = with_corrupt_byte(&storage, &path, position, 0x41);
+            let found = !verify_log(&corrupted).findings.is_empty();
+            let unchecked = UNCHECKED.iter().any(|range| range.contains(&(position % batch_len)));
+            assert!(found || unchecked, "{} byte {position}", path.display());
         }
     }
 }
 
 #[test]
-fn a_torn_tail_is_told_from_damage() {
-    let (storage, log) = closed();
+fn torn_tail_is_distinguished_from_corruption() {
+    let (storage, log) = closed_log();
     let last = files(&storage, ".log").pop().expect("segment exists");
     let len = storage.open(&last).expect("opens").len().expect("file length");
     let torn = storage.crash(CrashMode::Everything);
     torn.open(&last).expect("opens").set_len(len - 1).expect("cuts");
     let problems = |disk: &SimStorage| -> Vec<Problem> {
-        look(disk).findings.into_iter().map(|finding| finding.problem).collect()
+        verify_log(disk).findings.into_iter().map(|finding| finding.problem).collect()
     };
     let found = problems(&torn);
     let Some(Problem::TornTail { bytes, end }) = found.first() else { panic!("{found:?}") };
     assert_eq!((*end, *bytes > 0), (Offset(log.end_offset().0 - 1), true));
     assert_eq!(found[0].remedy(), Remedy::CutOff);
 
-    let damaged = with_byte(&storage, &files(&storage, ".log")[0], 30, 1);
-    let found = problems(&damaged);
+    let corrupt = with_corrupt_byte(&storage, &files(&storage, ".log")[0], 30, 1);
+    let found = problems(&corrupt);
     assert!(matches!(found.first(), Some(Problem::Batch(_))), "{found:?}");
     assert_eq!(found[0].remedy(), Remedy::Replica);
 }
 
 #[test]
-fn an_offset_that_is_wrong_is_damage_where_it_stands() {
-    let (storage, log) = closed();
-    let batch = log.size_bytes() as u64 / log.end_offset().0;
+fn wrong_base_offset_is_reported_at_its_own_batch() {
+    let (storage, log) = closed_log();
+    let batch_len = log.size_bytes() as u64 / log.end_offset().0;
     // Add 65,536 to the base offset of the second batch in the first segment. The batches after it are intact.
     let first = files(&storage, ".log").swap_remove(0);
-    let seen = look(&with_byte(&storage, &first, batch + 5, 1));
-    assert_eq!((seen.lost_from(), seen.findings.len()), (Some(Offset(0)), 1), "{seen:?}");
-    assert_eq!(seen.findings[0].position, batch);
+    let verified = verify_log(&with_corrupt_byte(&storage, &first, batch_len + 5, 1));
+    assert_eq!(
+        (verified.lost_from(), verified.findings.len()),
+        (Some(Offset(0)), 1),
+        "{verified:?}"
+    );
+    assert_eq!(verified.findings[0].position, batch_len);
 }
 
 #[test]
-fn what_was_derived_is_compared_with_the_batches() {
-    let (storage, _) = closed();
+fn derived_files_are_checked_against_the_batches() {
+    let (storage, _) = closed_log();
     let first = |suffix: &str| files(&storage, suffix).swap_remove(0);
     // Changed bytes: a position, a timestamp, the checksum of a snapshot, and the first epoch's
     // offset.
     let epochs = PathBuf::from(DIR).join("leader-epoch-checkpoint");
     let text = storage.read_small(&epochs).expect("reads").expect("file exists");
-    let spoils = [
+    let corruptions = [
         (first(".index"), 7, 1),
         (first(".timeindex"), 7, 0x1f),
         (first(".snapshot"), 3, 1),
         (epochs, text.len() as u64 - 2, 1),
     ];
-    for (path, place, mask) in spoils {
-        let found = look(&with_byte(&storage, &path, place, mask)).findings;
-        let derived = |f: &ottla_log::Finding| matches!(f.problem, Problem::Derived(_));
-        assert!(!found.is_empty() && found.iter().all(derived), "{}: {found:?}", path.display());
+    for (path, position, mask) in corruptions {
+        let found = verify_log(&with_corrupt_byte(&storage, &path, position, mask)).findings;
+        let is_derived = |f: &ottla_log::Finding| matches!(f.problem, Problem::Derived(_));
+        assert!(!found.is_empty() && found.iter().all(is_derived), "{}: {found:?}", path.display());
         assert!(found.iter().all(|f| f.problem.remedy() == Remedy::Rebuild));
     }
     storage.remove_file(&first(".index")).expect("removes");
     assert_eq!(
-        look(&storage).findings.len(),
+        verify_log(&storage).findings.len(),
         1,
         "the missing index of an inactive segment is reported"
     );
 }
 
 #[test]
-fn what_was_derived_is_made_anew() {
-    let (storage, mut log) = closed();
-    for (suffix, place, mask) in [(".index", 7, 1), (".timeindex", 7, 0x1f)] {
+fn indexes_and_leader_epochs_are_rebuilt() {
+    let (storage, mut log) = closed_log();
+    for (suffix, position, mask) in [(".index", 7, 1), (".timeindex", 7, 0x1f)] {
         let file = storage.open(&files(&storage, suffix)[0]).expect("opens");
         let mut byte = [0];
-        file.read_at(&mut byte, place).expect("reads");
-        file.write_at(&[&[byte[0] ^ mask]], place).expect("writes");
+        file.read_at(&mut byte, position).expect("reads");
+        file.write_at(&[&[byte[0] ^ mask]], position).expect("writes");
     }
-    let seen = look(&storage);
-    assert!(!seen.findings.is_empty() && seen.lost_from().is_none(), "{seen:?}");
-    assert_eq!(log.mend_indexes(&seen).expect("mends"), 1, "both indexes belong to one segment");
-    assert_eq!(look(&storage).findings, []);
+    let verified = verify_log(&storage);
+    assert!(!verified.findings.is_empty() && verified.lost_from().is_none(), "{verified:?}");
+    assert_eq!(
+        log.mend_indexes(&verified).expect("mends"),
+        1,
+        "both indexes belong to one segment"
+    );
+    assert_eq!(verify_log(&storage).findings, []);
 
     let ends = |log: &Log| [0, 1, 2].map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch)));
     let before = ends(&log);
@@ -175,24 +183,24 @@ fn what_was_derived_is_made_anew() {
 }
 
 #[test]
-fn it_ends_when_it_is_told_to() {
-    let (storage, _) = closed();
+fn verification_stops_when_cancelled() {
+    let (storage, _) = closed_log();
     let mut read = 0;
-    let mut pace = |bytes| {
+    let mut throttle = |bytes| {
         read += bytes;
         if read > 500 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    let seen = verify(&*storage, Path::new(DIR), &mut pace).expect("reads");
-    assert!(seen.stopped && seen.batches < 24, "{seen:?}");
+    let verified = verify(&*storage, Path::new(DIR), &mut throttle).expect("reads");
+    assert!(verified.stopped && verified.batches < 24, "{verified:?}");
 }
 
 #[test]
-fn a_scrub_reads_what_is_closed_and_forgets_what_has_gone() {
-    let settings = LogConfig { segment_bytes: 400, ..config() };
-    let (storage, mut log) = create(settings);
+fn scrub_reads_inactive_segments_and_ignores_deleted_ones() {
+    let log_config = LogConfig { segment_bytes: 400, ..config() };
+    let (storage, mut log) = create(log_config);
     let fill = |log: &mut Log, count: usize| {
         for _ in 0..count {
-            log.append(&stamped(log, 10), LeaderEpoch(0), at(50)).expect("appends");
+            log.append(&timestamped_batch(log, 10), LeaderEpoch(0), at(50)).expect("appends");
         }
     };
     fill(&mut log, 3);
@@ -201,29 +209,29 @@ fn a_scrub_reads_what_is_closed_and_forgets_what_has_gone() {
     fill(&mut log, 20);
     assert!(log.prepare_scrub().is_none(), "unflushed segments are not scrubbed");
     log.flush().expect("flushes");
-    let closed = log.segment_count() as u64 - 1;
+    let inactive_count = log.segment_count() as u64 - 1;
 
     // Corrupt the second inactive segment.
     let path = files(&storage, ".log").swap_remove(1);
     let file = storage.open(&path).expect("opens");
     file.write_at(&[b"?"], 66).expect("writes");
-    let mut pace = |_| ControlFlow::Continue(());
+    let mut throttle = |_| ControlFlow::Continue(());
     let job = log.prepare_scrub().expect("inactive segments exist");
-    let seen = job.run(&mut pace).expect("reads");
-    let seen = log.complete_scrub(job, seen);
-    assert_eq!((seen.findings.len(), seen.segments), (1, closed));
-    assert_eq!((&seen.findings[0].path, seen.findings[0].position), (&path, 0));
+    let verified = job.run(&mut throttle).expect("reads");
+    let verified = log.complete_scrub(job, verified);
+    assert_eq!((verified.findings.len(), verified.segments), (1, inactive_count));
+    assert_eq!((&verified.findings[0].path, verified.findings[0].position), (&path, 0));
 
     // Deleted segments are not reported as corrupt, whether they are deleted before or after they are read.
     let (before, after) =
         (log.prepare_scrub().expect("scrub job"), log.prepare_scrub().expect("scrub job"));
-    let read = before.run(&mut pace).expect("reads");
+    let read = before.run(&mut throttle).expect("reads");
     let end = log.end_offset();
     log.delete_records(Offset(15), end).expect("deletes");
-    retain(&mut log, 60, end).expect("segments").remove().expect("removes");
+    apply_retention(&mut log, 60, end).expect("segments").remove().expect("removes");
     assert_eq!(log.complete_scrub(before, read).findings, []);
-    let read = after.run(&mut pace).expect("reads");
-    assert!(read.segments < closed);
+    let read = after.run(&mut throttle).expect("reads");
+    assert!(read.segments < inactive_count);
     assert_eq!(log.complete_scrub(after, read).findings, []);
 }
 
@@ -252,15 +260,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn whatever_was_done_to_a_log_it_is_whole(steps in prop::collection::vec(step(), 1..60)) {
-        let shared = LogConfig { segment_bytes: 500, index_interval_bytes: 150, ..config() };
-        let (storage, mut log) = create(shared);
-        let shared = Arc::new(shared);
+    fn log_has_no_findings_after_random_operations(steps in prop::collection::vec(step(), 1..60)) {
+        let log_config = LogConfig { segment_bytes: 500, index_interval_bytes: 150, ..config() };
+        let (storage, mut log) = create(log_config);
+        let log_config = Arc::new(log_config);
         let mut epoch = 0;
         for step in steps {
             match step {
                 Step::Append(millis) => {
-                    log.append(&stamped(&log, millis), LeaderEpoch(epoch), at(millis)).expect("appends");
+                    log.append(&timestamped_batch(&log, millis), LeaderEpoch(epoch), at(millis)).expect("appends");
                 }
                 Step::Truncate(back) => {
                     let end = Offset(log.end_offset().0.saturating_sub(back));
@@ -273,13 +281,13 @@ proptest! {
                     log.close().expect("closes");
                     let end = log.end_offset().0;
                     drop(log);
-                    log = crate::common::reopen(&storage, &shared, clean, end).0;
+                    log = crate::common::reopen(&storage, &log_config, clean, end).0;
                 }
             }
         }
         log.close().expect("closes");
-        let seen = look(&storage);
-        prop_assert_eq!(&seen.findings, &[]);
-        prop_assert_eq!(seen.bytes, log.size_bytes() as u64);
+        let verified = verify_log(&storage);
+        prop_assert_eq!(&verified.findings, &[]);
+        prop_assert_eq!(verified.bytes, log.size_bytes() as u64);
     }
 }

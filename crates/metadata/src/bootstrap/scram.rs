@@ -91,7 +91,7 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
     let (mechanism, config) = argument.trim().split_once('=').ok_or(E::NoEqualsSign)?;
     let mechanism = ScramMechanism::from_name(mechanism).ok_or(E::Mechanism)?;
     let config = config.strip_prefix('[').ok_or(E::Start)?;
-    let mut parts = components(config.strip_suffix(']').ok_or(E::End)?)?;
+    let mut parts = parse_components(config.strip_suffix(']').ok_or(E::End)?)?;
     let name = parts.remove("name").ok_or(E::Missing("'name'"))?;
     let given_salt = parts.remove("salt").map(|text| BASE64.decode(text).map_err(|_| E::Salt));
     let given_salt = given_salt.transpose()?;
@@ -135,13 +135,13 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
 }
 
 /// Parses the components of a configuration by name; the last duplicate wins.
-fn components(config: &str) -> Result<BTreeMap<&str, &str>, ScramArgumentError> {
+fn parse_components(config: &str) -> Result<BTreeMap<&str, &str>, ScramArgumentError> {
     // As in Java, trailing empty components are ignored.
     let parts = config.trim_end_matches(',').split(',');
     let pairs = parts.map(|part| {
         let (name, value) = part.split_once('=').ok_or(ScramArgumentError::Component)?;
-        let bare = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
-        Ok((name, bare.unwrap_or(value)))
+        let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
+        Ok((name, unquoted.unwrap_or(value)))
     });
     pairs.collect()
 }
@@ -155,7 +155,7 @@ mod tests {
 
     const SALT: [u8; 16] = [7; 16];
 
-    fn added(argument: &str) -> Result<UserScramCredentialRecord, ScramArgumentError> {
+    fn add_scram_record(argument: &str) -> Result<UserScramCredentialRecord, ScramArgumentError> {
         let mut bootstrap = Bootstrap::new(None, &BTreeMap::new(), false).unwrap();
         bootstrap.add_scram(argument, SALT)?;
         let last = bootstrap.records().pop().unwrap();
@@ -167,34 +167,39 @@ mod tests {
 
     /// The expected keys were written by Kafka 4.3.1.
     #[test]
-    fn a_salted_password_is_taken() {
+    fn accepts_salted_password() {
         let argument =
             r#"SCRAM-SHA-512=[name=alice,iterations=8192,salt="N3E=",saltedpassword="YCE="]"#;
-        let record = added(argument).unwrap();
+        let record = add_scram_record(argument).unwrap();
         assert_eq!((record.name.as_str(), record.mechanism, record.iterations), ("alice", 2, 8192));
         assert_eq!(&record.salt[..], b"7q");
         assert_eq!(&record.stored_key[..4], [113, 118, 0xa3, 73]);
         assert_eq!(&record.server_key[..4], [76, 97, 124, 14]);
-        assert_eq!(added(&argument.replace('"', "").replace("N3E=", "N3E")).unwrap(), record);
+        assert_eq!(
+            add_scram_record(&argument.replace('"', "").replace("N3E=", "N3E")).unwrap(),
+            record
+        );
     }
 
     #[test]
-    fn a_password_is_salted() {
-        let record = added(" SCRAM-SHA-256=[name=alice,password=alice-secret] ").unwrap();
+    fn salts_plain_password() {
+        let record =
+            add_scram_record(" SCRAM-SHA-256=[name=alice,password=alice-secret] ").unwrap();
         assert_eq!((record.mechanism, record.iterations), (1, 4096));
         assert_eq!(&record.salt[..], SALT);
         // A salt that Kafka 4.3.1 generated, and the first bytes of the keys that it wrote.
         let salt = "MTd3YjA4MjJwb3ZtNGE1aGlwemhleWJpbnI=";
-        let record =
-            added(&format!("SCRAM-SHA-256=[name=alice,salt={salt},password=alice-secret,]"));
+        let record = add_scram_record(&format!(
+            "SCRAM-SHA-256=[name=alice,salt={salt},password=alice-secret,]"
+        ));
         let record = record.unwrap();
         assert_eq!(&record.stored_key[..4], [115, 0xfd, 0xb5, 127]);
         assert_eq!(&record.server_key[..4], [0xcf, 0xd4, 104, 0xae]);
     }
 
     #[test]
-    fn refusals_say_why_and_hide_the_password() {
-        for (argument, why) in [
+    fn errors_give_the_reason_and_hide_the_password() {
+        for (argument, expected) in [
             ("hunter2", "Failed to find equals sign"),
             ("SCRAM-MD5=[name=a,password=hunter2]", "mechanism is not supported"),
             ("SCRAM-SHA-256=name=a,password=hunter2]", "to start with ["),
@@ -212,8 +217,8 @@ mod tests {
             ("SCRAM-SHA-512=[name=a,iterations=16385,password=hunter2]", "must be <= 16384"),
             ("SCRAM-SHA-512=[name=a,password=]", "is empty"),
         ] {
-            let text = added(argument).unwrap_err().to_string();
-            assert!(text.contains(why) && !text.contains("hunter2"), "{argument}: {text}");
+            let text = add_scram_record(argument).unwrap_err().to_string();
+            assert!(text.contains(expected) && !text.contains("hunter2"), "{argument}: {text}");
         }
         let old = MetadataVersion::parse("3.4");
         let mut bootstrap = Bootstrap::new(old, &BTreeMap::new(), false).unwrap();

@@ -40,7 +40,7 @@ impl Op<'_> {
 
     /// DeleteAcls. An ACL that matches several filters is deleted once, and appears in the result of each.
     pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Result<Response, ApiError> {
-        let mut chosen = BTreeSet::new();
+        let mut matched_ids = BTreeSet::new();
         let mut results = Vec::with_capacity(filters.len());
         for filter in filters {
             if let Err(error) = check_filter(filter) {
@@ -49,18 +49,18 @@ impl Op<'_> {
             }
             let mut deleted = Vec::new();
             for (id, acl) in self.image.acls().iter().filter(|(_, acl)| filter.matches(acl)) {
-                if chosen.len() >= RECORDS_MAX {
+                if matched_ids.len() >= RECORDS_MAX {
                     let text = format!(
                         "Cannot remove more than {RECORDS_MAX} acls in a single delete operation."
                     );
                     return Err(invalid(text));
                 }
-                chosen.insert(*id);
+                matched_ids.insert(*id);
                 deleted.push(Arc::clone(acl));
             }
             results.push(Ok(deleted));
         }
-        for id in chosen {
+        for id in matched_ids {
             self.add(RemoveAccessControlEntryRecord { id });
         }
         Ok(Response::AclsDeleted(results))
@@ -102,14 +102,14 @@ fn check_acl(acl: &Acl) -> Outcome {
 }
 
 fn check_filter(filter: &AclFilter) -> Outcome {
-    let knows = |codes: std::ops::RangeInclusive<i8>, code| code == ANY || codes.contains(&code);
-    if !knows(codes::RESOURCE_TYPES, filter.resource_type)
-        || !knows(codes::MATCH..=codes::PREFIXED, filter.pattern_type)
+    let is_known = |codes: std::ops::RangeInclusive<i8>, code| code == ANY || codes.contains(&code);
+    if !is_known(codes::RESOURCE_TYPES, filter.resource_type)
+        || !is_known(codes::MATCH..=codes::PREFIXED, filter.pattern_type)
     {
         return Err(invalid("Unknown patternFilter."));
     }
-    if !knows(codes::OPERATIONS, filter.operation)
-        || !knows(codes::PERMISSION_TYPES, filter.permission_type)
+    if !is_known(codes::OPERATIONS, filter.operation)
+        || !is_known(codes::PERMISSION_TYPES, filter.permission_type)
     {
         return Err(invalid("Unknown entryFilter."));
     }

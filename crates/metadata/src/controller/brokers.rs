@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 
-use super::change::{Acceptable, Change, Election};
+use super::change::{Election, LeaderFilter, PartitionChangeBuilder};
 use super::op::Op;
 use super::request::{
     ApiError, Heartbeat, HeartbeatReply, RegisterBroker, RegisterController, Response,
@@ -19,13 +19,13 @@ use crate::record::Record;
 
 /// The broker event that triggers leader and ISR changes.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Cause {
+pub(super) enum BrokerEvent {
     /// The broker leaves the ISR: it was fenced, is shutting down, or lost a log directory.
-    Leaves(NodeId),
+    LeftIsr(NodeId),
     /// The broker shut down uncleanly and may have lost unflushed records (KIP-966).
-    StoppedUncleanly(NodeId),
+    UncleanShutdown(NodeId),
     /// The broker was unfenced and can lead again.
-    Returns(NodeId),
+    Unfenced(NodeId),
 }
 
 impl Op<'_> {
@@ -43,9 +43,10 @@ impl Op<'_> {
             return Err(ApiError::new(ErrorCode::InconsistentClusterId, text));
         }
         let existing = self.image.broker(node).cloned();
-        let same = existing.as_ref().is_some_and(|old| old.incarnation == request.incarnation);
+        let same_incarnation =
+            existing.as_ref().is_some_and(|old| old.incarnation == request.incarnation);
         if let Some(old) = &existing
-            && !same
+            && !same_incarnation
             && self.sessions.is_valid(node, old.epoch, self.now)
         {
             let text = "Another broker is registered with that broker id. If the broker was \
@@ -61,16 +62,16 @@ impl Op<'_> {
             self.check_directories(node, &request.log_dirs)?;
         }
         self.check_registered_features(&request)?;
-        if !same {
+        if !same_incarnation {
             let previous = existing.as_ref().map(|old| old.epoch);
             let clean = request.knows_clean_shutdown
                 && previous.is_some()
                 && previous == request.previous_epoch;
-            self.clean_up_after(node, clean);
+            self.handle_previous_shutdown(node, clean);
         }
         let epoch = match &existing {
-            Some(old) if same => old.epoch,
-            _ => BrokerEpoch(self.base.0),
+            Some(old) if same_incarnation => old.epoch,
+            _ => BrokerEpoch(self.base_offset.0),
         };
         let mut directories = request.log_dirs;
         if !self.version.directories() {
@@ -83,15 +84,15 @@ impl Op<'_> {
             listeners: request.listeners,
             features: request.features,
             rack: request.rack,
-            fenced: existing.as_ref().filter(|_| same).is_none_or(|old| old.fenced),
+            fenced: existing.as_ref().filter(|_| same_incarnation).is_none_or(|old| old.fenced),
             in_controlled_shutdown: existing
-                .filter(|_| same)
+                .filter(|_| same_incarnation)
                 .is_some_and(|old| old.in_controlled_shutdown),
             migrating_zk: false,
             directories,
             cordoned: None,
         };
-        if !same {
+        if !same_incarnation {
             self.sessions.restart(node, registration.fenced);
         }
         self.push(registration.to_record(self.version));
@@ -129,7 +130,8 @@ impl Op<'_> {
         let finalized: Vec<(String, i16)> =
             self.image.features().iter().map(|(n, l)| (n.clone(), *l)).chain([kraft]).collect();
         let check = |name: &str, range: VersionRange| {
-            let level = finalized.iter().find(|(known, _)| known == name).map_or(0, |(_, l)| *l);
+            let level =
+                finalized.iter().find(|(feature, _)| feature == name).map_or(0, |(_, l)| *l);
             if range.contains(level) {
                 return Ok(());
             }
@@ -156,15 +158,15 @@ impl Op<'_> {
     }
 
     /// Removes a broker from its leaderships and ISRs, because a new incarnation has registered with its id.
-    fn clean_up_after(&mut self, node: NodeId, clean: bool) {
+    fn handle_previous_shutdown(&mut self, node: NodeId, clean: bool) {
         let in_isr = self.image.indexes().in_isr(node);
         if clean || !self.image.elr_enabled() {
-            self.update_leaders_and_isrs(Cause::Leaves(node), in_isr);
+            self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
             return;
         }
         let in_elr = self.image.indexes().in_elr(node);
-        self.update_leaders_and_isrs(Cause::StoppedUncleanly(node), in_isr);
-        self.update_leaders_and_isrs(Cause::StoppedUncleanly(node), in_elr);
+        self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_isr);
+        self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_elr);
     }
 
     /// ControllerRegistration.
@@ -196,29 +198,31 @@ impl Op<'_> {
             return Err(ApiError::new(ErrorCode::StaleBrokerEpoch, text));
         };
         self.check_broker_epoch(node, request.epoch)?;
-        let leads = self.image.indexes().leads(node);
+        let has_leaderships = self.image.indexes().has_leaderships(node);
         let state = self.sessions.state(node);
-        let next = self.sessions.next_state(request, registered_at, leads);
+        let next = self.sessions.next_state(request, registered_at, has_leaderships);
         if next != state {
             match next {
                 BrokerState::Fenced | BrokerState::ShutdownNow => self.fence(node),
                 BrokerState::Unfenced => self.unfence(node, request.epoch),
-                BrokerState::ControlledShutdown => self.begin_shutdown(node, request.epoch),
+                BrokerState::ControlledShutdown => {
+                    self.begin_controlled_shutdown(node, request.epoch)
+                }
             }
         }
         self.sessions.touch(node, next.is_fenced(), request.metadata_offset);
         if self.version.directories() {
-            self.directories_failed(node, request.epoch, &request.offline_dirs);
+            self.handle_failed_directories(node, request.epoch, &request.offline_dirs);
         }
         if self.version.cordoned_directories()
             && let Some(cordoned) = &request.cordoned_dirs
         {
-            self.directories_cordoned(node, request.epoch, cordoned);
+            self.handle_cordoned_directories(node, request.epoch, cordoned);
         }
         self.recover_reported();
         let in_controlled_shutdown = next == BrokerState::ControlledShutdown;
         if in_controlled_shutdown {
-            let end = self.base.plus(self.records.len() as u64);
+            let end = self.base_offset.plus(self.records.len() as u64);
             self.sessions.enter_controlled_shutdown(node, Offset(end.0.saturating_sub(1)));
         }
         if next == BrokerState::ShutdownNow {
@@ -239,9 +243,9 @@ impl Op<'_> {
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, text));
         };
         let in_isr = self.image.indexes().in_isr(node);
-        self.update_leaders_and_isrs(Cause::Leaves(node), in_isr);
+        self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
         let in_elr = self.image.indexes().in_elr(node);
-        self.update_leaders_and_isrs(Cause::Leaves(node), in_elr);
+        self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_elr);
         self.add(UnregisterBrokerRecord {
             broker_id: node.to_wire(),
             broker_epoch: broker.epoch.to_wire(),
@@ -253,52 +257,65 @@ impl Op<'_> {
     pub(super) fn fence(&mut self, node: NodeId) {
         let Some(epoch) = self.image.broker(node).map(|broker| broker.epoch) else { return };
         let in_isr = self.image.indexes().in_isr(node);
-        self.update_leaders_and_isrs(Cause::Leaves(node), in_isr);
+        self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
         self.change_registration(node, epoch, 0, |record| record.fenced = 1);
-        assert!(!self.image.indexes().leads(node), "a fenced broker must not lead any partition");
+        assert!(
+            !self.image.indexes().has_leaderships(node),
+            "a fenced broker must not lead any partition"
+        );
     }
 
     fn unfence(&mut self, node: NodeId, epoch: BrokerEpoch) {
         self.change_registration(node, epoch, 0, |record| record.fenced = -1);
         let leaderless = self.image.indexes().leaderless().iter().copied().collect();
-        self.update_leaders_and_isrs(Cause::Returns(node), leaderless);
+        self.update_leaders_and_isrs(BrokerEvent::Unfenced(node), leaderless);
     }
 
-    fn begin_shutdown(&mut self, node: NodeId, epoch: BrokerEpoch) {
+    fn begin_controlled_shutdown(&mut self, node: NodeId, epoch: BrokerEpoch) {
         if !self.image.broker(node).is_some_and(|broker| broker.in_controlled_shutdown) {
             self.change_registration(node, epoch, 1, |record| record.in_controlled_shutdown = 1);
         }
         let in_isr = self.image.indexes().in_isr(node);
-        self.update_leaders_and_isrs(Cause::Leaves(node), in_isr);
+        self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
     }
 
-    fn directories_failed(&mut self, node: NodeId, epoch: BrokerEpoch, offline: &[DirectoryId]) {
+    fn handle_failed_directories(
+        &mut self,
+        node: NodeId,
+        epoch: BrokerEpoch,
+        offline: &[DirectoryId],
+    ) {
         let Some(broker) = self.image.broker(node).cloned() else { return };
         let failed: Vec<DirectoryId> =
             broker.directories.iter().filter(|dir| offline.contains(dir)).copied().collect();
         if failed.is_empty() {
             return;
         }
-        let mut touched = self.image.indexes().in_isr(node);
-        touched.extend(self.image.indexes().in_elr(node));
-        touched.retain(|(topic, partition)| {
+        let mut affected = self.image.indexes().in_isr(node);
+        affected.extend(self.image.indexes().in_elr(node));
+        affected.retain(|(topic, partition)| {
             let topic = self.image.topic_by_id(*topic);
             let state = topic.and_then(|topic| topic.partitions.get(partition));
             let dir = state.and_then(|state| state.directory(node));
             dir.is_some_and(|dir| failed.contains(&dir))
         });
-        self.update_leaders_and_isrs(Cause::Leaves(node), touched);
+        self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), affected);
         self.change_registration(node, epoch, 2, |record| {
             let online = broker.directories.iter().filter(|dir| !failed.contains(dir));
             record.log_dirs = online.map(|dir| dir.0).collect();
         });
     }
 
-    fn directories_cordoned(&mut self, node: NodeId, epoch: BrokerEpoch, dirs: &[DirectoryId]) {
+    fn handle_cordoned_directories(
+        &mut self,
+        node: NodeId,
+        epoch: BrokerEpoch,
+        dirs: &[DirectoryId],
+    ) {
         let Some(broker) = self.image.broker(node) else { return };
-        let same_as = |known: &Vec<DirectoryId>| {
+        let same_as = |current: &Vec<DirectoryId>| {
             let sorted = |list: &[DirectoryId]| list.iter().copied().collect::<BTreeSet<_>>();
-            sorted(known) == sorted(dirs)
+            sorted(current) == sorted(dirs)
         };
         if !broker.cordoned.as_ref().is_some_and(same_as) {
             self.change_registration(node, epoch, 3, |record| {
@@ -326,30 +343,30 @@ impl Op<'_> {
     /// Updates the leaders and ISRs of `partitions` after a broker event.
     pub(super) fn update_leaders_and_isrs(
         &mut self,
-        cause: Cause,
+        event: BrokerEvent,
         partitions: Vec<(TopicId, PartitionIndex)>,
     ) {
         for (topic, partition) in partitions {
             let Some(image) = self.image.topic_by_id(topic).cloned() else { continue };
             let Some(state) = image.partitions.get(&partition).cloned() else { continue };
-            let mut change = Change::new(&state, topic, partition);
-            let mut acceptable = Acceptable::default();
-            match cause {
-                Cause::Leaves(node) => {
+            let mut change = PartitionChangeBuilder::new(&state, topic, partition);
+            let mut filter = LeaderFilter::default();
+            match event {
+                BrokerEvent::LeftIsr(node) => {
                     change.isr.retain(|member| *member != node);
-                    acceptable.not = Some(node);
+                    filter.excluded = Some(node);
                 }
-                Cause::StoppedUncleanly(node) => {
+                BrokerEvent::UncleanShutdown(node) => {
                     change.isr.retain(|member| *member != node);
-                    change.unclean = Some(node);
-                    acceptable.nor = Some(node);
+                    change.unclean_shutdown = Some(node);
+                    filter.excluded_unclean = Some(node);
                 }
-                Cause::Returns(node) => acceptable.also = Some(node),
+                BrokerEvent::Unfenced(node) => filter.included = Some(node),
             }
             if self.unclean_election_enabled(&image.name) {
                 change.election = Election::Unclean;
             }
-            if let Some(record) = change.build(self, acceptable) {
+            if let Some(record) = change.build(self, filter) {
                 self.push(record);
             }
         }

@@ -11,7 +11,7 @@ use ottla_types::{DirectoryId, NodeId, PartitionIndex, TopicId};
 
 use super::op::Op;
 use crate::generated::PartitionChangeRecord;
-use crate::image::topic::{NO_LEADER, NO_LEADER_CHANGE, raw_nodes};
+use crate::image::topic::{NO_LEADER, NO_LEADER_CHANGE, nodes_to_wire};
 use crate::image::{LeaderRecovery, PartitionState};
 use crate::record::Record;
 
@@ -28,7 +28,7 @@ pub(super) enum Election {
 }
 
 /// Builds the record for a requested change to one partition.
-pub(super) struct Change<'a> {
+pub(super) struct PartitionChangeBuilder<'a> {
     state: &'a PartitionState,
     topic: TopicId,
     partition: PartitionIndex,
@@ -36,7 +36,7 @@ pub(super) struct Change<'a> {
     pub(super) isr: Vec<NodeId>,
     pub(super) recovery: LeaderRecovery,
     /// A broker that shut down uncleanly and may have lost unflushed records.
-    pub(super) unclean: Option<NodeId>,
+    pub(super) unclean_shutdown: Option<NodeId>,
     /// A replica and the directory that it is being assigned to.
     pub(super) directory: Option<(NodeId, DirectoryId)>,
     pub(super) replicas: Vec<NodeId>,
@@ -44,21 +44,21 @@ pub(super) struct Change<'a> {
     pub(super) adding: Vec<NodeId>,
     elr: Vec<NodeId>,
     /// Whether unclean recovery made the log of the only member of `isr` authoritative, which clears the ELR.
-    restarts: bool,
+    resets_isr: bool,
 }
 
 /// Overrides which brokers are acceptable leaders, for one change.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Acceptable {
+pub(super) struct LeaderFilter {
     /// Excludes a broker that is being fenced or shut down.
-    pub(super) not: Option<NodeId>,
+    pub(super) excluded: Option<NodeId>,
     /// Excludes a broker that may have lost unflushed records.
-    pub(super) nor: Option<NodeId>,
+    pub(super) excluded_unclean: Option<NodeId>,
     /// Includes a broker that is being unfenced, although the image still shows it as fenced.
-    pub(super) also: Option<NodeId>,
+    pub(super) included: Option<NodeId>,
 }
 
-impl<'a> Change<'a> {
+impl<'a> PartitionChangeBuilder<'a> {
     /// Creates a builder with no changes.
     pub(super) fn new(
         state: &'a PartitionState,
@@ -72,23 +72,23 @@ impl<'a> Change<'a> {
             election: Election::Online,
             isr: state.isr.clone(),
             recovery: state.recovery,
-            unclean: None,
+            unclean_shutdown: None,
             directory: None,
             replicas: state.replicas.clone(),
             removing: state.removing.clone(),
             adding: state.adding.clone(),
             elr: state.elr.clone(),
-            restarts: false,
+            resets_isr: false,
         }
     }
 
     /// Makes `node` the only ISR member of a leaderless partition, and clears the ELR.
-    pub(super) fn restart_with(&mut self, node: NodeId, recovery: LeaderRecovery) {
-        (self.isr, self.recovery, self.restarts) = (vec![node], recovery, true);
+    pub(super) fn reset_isr_to(&mut self, node: NodeId, recovery: LeaderRecovery) {
+        (self.isr, self.recovery, self.resets_isr) = (vec![node], recovery, true);
     }
 
     /// Builds the change record; `None` if nothing changes.
-    pub(super) fn build(mut self, op: &Op<'_>, acceptable: Acceptable) -> Option<Record> {
+    pub(super) fn build(mut self, op: &Op<'_>, filter: LeaderFilter) -> Option<Record> {
         let elr_enabled = op.image.elr_enabled();
         let mut record = PartitionChangeRecord {
             topic_id: self.topic.0,
@@ -96,33 +96,33 @@ impl<'a> Change<'a> {
             ..Default::default()
         };
         self.complete_reassignment();
-        if self.restarts {
+        if self.resets_isr {
             self.elr.clear();
         } else if elr_enabled {
-            self.fill_elr(op.min_isr(self.topic));
+            self.update_elr(op.min_isr(self.topic));
         }
         let may_lead = |node: NodeId| {
-            Some(node) != acceptable.not
-                && Some(node) != acceptable.nor
-                && (Some(node) == acceptable.also || op.image.is_active(node))
+            Some(node) != filter.excluded
+                && Some(node) != filter.excluded_unclean
+                && (Some(node) == filter.included || op.image.is_active(node))
                 && op.image.broker(node).is_some_and(|broker| {
                     let dir = self.state.directory(node).unwrap_or(DirectoryId::UNASSIGNED);
                     // The replica's directory may be lost, but this change assigns it to an online one.
-                    let found = self
-                        .directory
-                        .is_some_and(|(put, dir)| put == node && broker.has_online_dir(dir));
-                    found || broker.has_online_dir(dir)
+                    let assigned_online = self.directory.is_some_and(|(assignee, dir)| {
+                        assignee == node && broker.has_online_dir(dir)
+                    });
+                    assigned_online || broker.has_online_dir(dir)
                 })
         };
         let is_reported = |node: &NodeId| {
             let partition = ((self.topic, self.partition), self.state);
-            op.recoveries.log_of(&op.image, partition, *node).is_some()
+            op.recoveries.reported_log(&op.image, partition, *node).is_some()
         };
-        let last_known = elr_enabled && !self.state.last_known_elr.iter().any(is_reported);
-        let elected = self.elect(last_known, &may_lead);
+        let use_last_known = elr_enabled && !self.state.last_known_elr.iter().any(is_reported);
+        let elected = self.elect(use_last_known, &may_lead);
         self.record_election(&mut record, elected);
-        let lost_replica = self.state.replicas.iter().any(|node| !self.replicas.contains(node));
-        if record.leader == NO_LEADER_CHANGE && lost_replica {
+        let removes_replica = self.state.replicas.iter().any(|node| !self.replicas.contains(node));
+        if record.leader == NO_LEADER_CHANGE && removes_replica {
             record.leader = NodeId::option_to_wire(self.state.leader);
         }
         self.record_isr(op, &mut record, elr_enabled);
@@ -130,12 +130,12 @@ impl<'a> Change<'a> {
         if self.recovery != self.state.recovery {
             record.leader_recovery_state = self.recovery.code();
         }
-        let nothing = PartitionChangeRecord {
+        let no_op = PartitionChangeRecord {
             topic_id: record.topic_id,
             partition_id: record.partition_id,
             ..Default::default()
         };
-        (record != nothing).then(|| Record::versioned(record, op.version.partition_record()))
+        (record != no_op).then(|| Record::versioned(record, op.version.partition_record()))
     }
 
     /// Completes a reassignment if its new replicas are in sync.
@@ -143,9 +143,9 @@ impl<'a> Change<'a> {
         if self.removing.is_empty() && self.adding.is_empty() {
             return;
         }
-        let stays = |node: &&NodeId| !self.removing.contains(node);
-        let isr: Vec<NodeId> = self.isr.iter().filter(stays).copied().collect();
-        let replicas: Vec<NodeId> = self.replicas.iter().filter(stays).copied().collect();
+        let is_retained = |node: &&NodeId| !self.removing.contains(node);
+        let isr: Vec<NodeId> = self.isr.iter().filter(is_retained).copied().collect();
+        let replicas: Vec<NodeId> = self.replicas.iter().filter(is_retained).copied().collect();
         if isr.is_empty() || replicas.is_empty() {
             return;
         }
@@ -164,7 +164,7 @@ impl<'a> Change<'a> {
 
     /// Updates the eligible leader replicas. While fewer than `min_isr` replicas are in sync, no
     /// record is committed, so a replica that leaves the ISR still has all committed records.
-    fn fill_elr(&mut self, min_isr: usize) {
+    fn update_elr(&mut self, min_isr: usize) {
         if self.isr.len() >= min_isr {
             self.elr.clear();
             return;
@@ -173,18 +173,22 @@ impl<'a> Change<'a> {
             self.elr.iter().chain(&self.state.isr).copied().collect();
         self.elr = candidates
             .into_iter()
-            .filter(|node| !self.isr.contains(node) && Some(*node) != self.unclean)
+            .filter(|node| !self.isr.contains(node) && Some(*node) != self.unclean_shutdown)
             // A replica that a reassignment removed is about to be deleted.
             .filter(|node| self.replicas.contains(node))
             .collect();
     }
 
-    /// Elects a leader, falling back to the last known leader if `last_known` is set. The second value is true if the
+    /// Elects a leader, falling back to the last known leader if `use_last_known` is set. The second value is true if the
     /// election is unclean, so that the leader may lack committed records.
-    fn elect(&self, last_known: bool, may_lead: &dyn Fn(NodeId) -> bool) -> (Option<NodeId>, bool) {
+    fn elect(
+        &self,
+        use_last_known: bool,
+        may_lead: &dyn Fn(NodeId) -> bool,
+    ) -> (Option<NodeId>, bool) {
         let in_sync = |node: &NodeId| {
-            let known = self.isr.contains(node);
-            (known || (self.isr.is_empty() && self.elr.contains(node))) && may_lead(*node)
+            let in_isr = self.isr.contains(node);
+            (in_isr || (self.isr.is_empty() && self.elr.contains(node))) && may_lead(*node)
         };
         let current = self.state.leader.filter(in_sync);
         let first = self.replicas.iter().copied().find(in_sync);
@@ -196,7 +200,7 @@ impl<'a> Change<'a> {
         if clean.is_some() {
             return (clean, false);
         }
-        if last_known
+        if use_last_known
             && self.elr.is_empty()
             && self.isr.is_empty()
             && let [last] = self.state.last_known_elr.as_slice()
@@ -241,11 +245,11 @@ impl<'a> Change<'a> {
             self.elr.clear();
         }
         if self.elr != self.state.elr {
-            record.eligible_leader_replicas = Some(raw_nodes(&self.elr));
+            record.eligible_leader_replicas = Some(nodes_to_wire(&self.elr));
         }
         let may_be_empty = elr_enabled;
         if !unclean && (may_be_empty || !self.isr.is_empty()) && self.isr != self.state.isr {
-            record.isr = Some(raw_nodes(&self.isr));
+            record.isr = Some(nodes_to_wire(&self.isr));
         }
         if let Some(isr) = &record.isr {
             let shrinks = self.state.isr.iter().any(|node| !isr.contains(&node.to_wire()));
@@ -274,7 +278,7 @@ impl<'a> Change<'a> {
                 op.image.broker(node).map_or(DirectoryId::UNASSIGNED, |b| b.default_dir())
             };
             let directory = |node: NodeId| match self.directory {
-                Some((put, dir)) if put == node => dir,
+                Some((assignee, dir)) if assignee == node => dir,
                 _ => self.state.directory(node).unwrap_or_else(|| default_dir(node)),
             };
             let directories: Vec<DirectoryId> =
@@ -290,7 +294,7 @@ impl<'a> Change<'a> {
         ];
         for (new, old, field) in lists {
             if new != old {
-                *field = Some(raw_nodes(new));
+                *field = Some(nodes_to_wire(new));
             }
         }
     }

@@ -21,15 +21,15 @@ impl Op<'_> {
     /// IncrementalAlterConfigs.
     pub(super) fn alter_configs(&mut self, request: &AlterConfigs) -> Result<Response, ApiError> {
         let names = request.resources.iter().map(|(resource, _)| resource);
-        let duplicates = repeated(names);
+        let duplicates = find_duplicates(names);
         let mut results: Vec<(ConfigResource, Outcome)> = Vec::new();
         let mut all = Vec::new();
         for (resource, ops) in &request.resources {
             if duplicates.contains(resource) {
-                duplicate(resource, &mut results);
+                add_duplicate_error(resource, &mut results);
                 continue;
             }
-            let records = self.altered_config(resource, ops, false, request.forwarded);
+            let records = self.incremental_alter_records(resource, ops, false, request.forwarded);
             let records = records.map(|records| all.extend(records));
             results.push((resource.clone(), records));
         }
@@ -43,16 +43,16 @@ impl Op<'_> {
         request: &ReplaceConfigs,
     ) -> Result<Response, ApiError> {
         let names = request.resources.iter().map(|(resource, _)| resource);
-        let duplicates = repeated(names);
+        let duplicates = find_duplicates(names);
         let mut results: Vec<(ConfigResource, Outcome)> = Vec::new();
         let mut all = Vec::new();
         for (resource, configs) in &request.resources {
             if duplicates.contains(resource) {
-                duplicate(resource, &mut results);
+                add_duplicate_error(resource, &mut results);
                 continue;
             }
             let current = self.image.config(resource).cloned().unwrap_or_default();
-            let kept: BTreeSet<&String> = configs.iter().map(|(name, _)| name).collect();
+            let requested: BTreeSet<&String> = configs.iter().map(|(name, _)| name).collect();
             let mut changes: Vec<(String, Option<String>)> = configs
                 .iter()
                 .filter(|(name, value)| {
@@ -60,7 +60,7 @@ impl Op<'_> {
                 })
                 .cloned()
                 .collect();
-            let removed = current.keys().filter(|name| !kept.contains(name));
+            let removed = current.keys().filter(|name| !requested.contains(name));
             changes.extend(removed.map(|name| (name.clone(), None)));
             let checked = self.check_config(resource, &changes, false, request.forwarded);
             let checked = checked.map(|()| all.extend(config_records(resource, &changes)));
@@ -74,14 +74,14 @@ impl Op<'_> {
         if validate_only {
             return;
         }
-        let cleared = self.cleared_elrs(&records);
+        let cleared = self.clear_elr_records(&records);
         for record in records.into_iter().chain(cleared) {
             self.push(record);
         }
     }
 
     /// Clears the eligible leader replicas that depend on a changed min.insync.replicas (KIP-966).
-    fn cleared_elrs(&self, records: &[Record]) -> Vec<Record> {
+    fn clear_elr_records(&self, records: &[Record]) -> Vec<Record> {
         if !self.image.elr_enabled() {
             return Vec::new();
         }
@@ -91,20 +91,20 @@ impl Op<'_> {
         });
         changes
             .map(|config| {
-                let of_topic = config.resource_type == ConfigKind::Topic.code();
+                let is_topic = config.resource_type == ConfigKind::Topic.code();
                 let topic_name =
-                    if of_topic { config.resource_name.clone() } else { Default::default() };
+                    if is_topic { config.resource_name.clone() } else { Default::default() };
                 Record::new(ClearElrRecord { topic_name })
             })
             .collect()
     }
 
-    /// Builds the records that alter the configs of one resource. `created` is true if the resource is being created.
-    pub(super) fn altered_config(
+    /// Builds the records that alter the configs of one resource. `newly_created` is true if the resource is being created.
+    pub(super) fn incremental_alter_records(
         &self,
         resource: &ConfigResource,
         ops: &[(String, ConfigOp)],
-        created: bool,
+        newly_created: bool,
         forwarded: bool,
     ) -> Result<Vec<Record>, ApiError> {
         let current = self.image.config(resource).cloned().unwrap_or_default();
@@ -120,22 +120,22 @@ impl Op<'_> {
                 ConfigOp::Append(value) | ConfigOp::Subtract(value) => {
                     let appends = matches!(op, ConfigOp::Append(_));
                     let value = value.as_deref().unwrap_or_default();
-                    Some(self.changed_list(resource, name, old.as_deref(), value, appends)?)
+                    Some(self.alter_list(resource, name, old.as_deref(), value, appends)?)
                 }
             };
             if old != new || resource.kind == ConfigKind::Broker {
                 changes.push((name.clone(), new));
             }
         }
-        self.check_config(resource, &changes, created, forwarded)?;
+        self.check_config(resource, &changes, newly_created, forwarded)?;
         let mut records = config_records(resource, &changes);
-        if created {
-            records.extend(self.cleared_elrs(&records));
+        if newly_created {
+            records.extend(self.clear_elr_records(&records));
         }
         Ok(records)
     }
 
-    fn changed_list(
+    fn alter_list(
         &self,
         resource: &ConfigResource,
         name: &str,
@@ -153,7 +153,7 @@ impl Op<'_> {
         let old = old.unwrap_or_default();
         let mut parts: Vec<&str> = old.split(',').filter(|part| !part.is_empty()).collect();
         for part in value.split(',') {
-            let at = parts.iter().position(|known| *known == part);
+            let at = parts.iter().position(|item| *item == part);
             match (at, appends) {
                 (None, true) => parts.push(part),
                 (Some(at), false) => {
@@ -169,24 +169,26 @@ impl Op<'_> {
         &self,
         resource: &ConfigResource,
         changes: &[(String, Option<String>)],
-        created: bool,
+        newly_created: bool,
         forwarded: bool,
     ) -> Outcome {
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidConfig, text);
         // In Kafka the broker validates its own configs, and returns a different error code (KAFKA-13609).
-        let unusable = |error: ApiError| match resource.kind {
+        let map_error = |error: ApiError| match resource.kind {
             ConfigKind::Broker => ApiError { code: ErrorCode::InvalidRequest, ..error },
             _ => error,
         };
         let old = self.image.config(resource).cloned().unwrap_or_default();
-        let mut all: BTreeMap<String, String> = (*old).clone();
+        let mut merged: BTreeMap<String, String> = (*old).clone();
         for (name, value) in changes {
-            if let Some(text) = self.forbidden(resource, name, value.as_deref(), &old, forwarded) {
+            if let Some(text) =
+                self.disallowed_reason(resource, name, value.as_deref(), &old, forwarded)
+            {
                 return Err(invalid(text));
             }
             match value {
                 None => {
-                    all.remove(name);
+                    merged.remove(name);
                 }
                 Some(value) if value.encode_utf16().count() > VALUE_LEN_MAX => {
                     return Err(invalid(format!(
@@ -195,17 +197,17 @@ impl Op<'_> {
                     )));
                 }
                 Some(value) => {
-                    all.insert(name.clone(), value.clone());
+                    merged.insert(name.clone(), value.clone());
                 }
             }
         }
         check_name(resource)?;
-        self.rules.validate(resource, &all, &old).map_err(unusable)?;
-        if created { Ok(()) } else { self.check_exists(resource) }
+        self.rules.validate(resource, &merged, &old).map_err(map_error)?;
+        if newly_created { Ok(()) } else { self.check_exists(resource) }
     }
 
     /// Returns an error message if a change to a config that ELR or cordoned directories depend on is not allowed.
-    fn forbidden(
+    fn disallowed_reason(
         &self,
         resource: &ConfigResource,
         name: &str,
@@ -233,10 +235,10 @@ impl Op<'_> {
                  metadata.version >= 4.3-IV0"
             ));
         }
-        let wanted = value.map(str::trim).filter(|value| !value.is_empty() && !forwarded)?;
+        let requested = value.map(str::trim).filter(|value| !value.is_empty() && !forwarded)?;
         let current = old.get(CORDONED).map_or("", String::as_str).trim();
         let current: Vec<&str> = current.split(',').map(str::trim).collect();
-        let subset = wanted.split(',').all(|dir| current.contains(&dir.trim()));
+        let subset = requested.split(',').all(|dir| current.contains(&dir.trim()));
         (!subset).then(|| {
             format!(
                 "When updating {CORDONED} via controllers,  the new value must be a subset of the \
@@ -253,10 +255,10 @@ impl Op<'_> {
             }
             ConfigKind::Broker if !resource.name.is_empty() => {
                 let id = resource.name.parse().ok().and_then(NodeId::from_wire);
-                let known = id.is_some_and(|id| {
+                let registered = id.is_some_and(|id| {
                     self.image.broker(id).is_some() || self.image.controllers().contains_key(&id)
                 });
-                if known || id == Some(self.config.node_id) {
+                if registered || id == Some(self.config.node_id) {
                     return Ok(());
                 }
                 let text = format!("No node with id {} found.", resource.name);
@@ -277,11 +279,11 @@ impl Op<'_> {
                 value: value.map(Into::into),
             })
         };
-        let every = self.image.config(&ConfigResource::every_broker());
-        if !every.is_some_and(|configs| configs.contains_key(MIN_ISR)) {
+        let cluster_defaults = self.image.config(&ConfigResource::every_broker());
+        if !cluster_defaults.is_some_and(|configs| configs.contains_key(MIN_ISR)) {
             self.push(set("", Some(self.static_min_isr())));
         }
-        let with_own: Vec<String> = self
+        let overriding_brokers: Vec<String> = self
             .image
             .configs()
             .iter()
@@ -292,15 +294,15 @@ impl Op<'_> {
             })
             .map(|(resource, _)| resource.name.clone())
             .collect();
-        for name in with_own {
+        for name in overriding_brokers {
             self.push(set(&name, None));
         }
     }
 
     /// `min.insync.replicas` in this node's properties file, or the default.
     pub(super) fn static_min_isr(&self) -> String {
-        let none = BTreeMap::new();
-        let layers = super::TopicLayers { topic: &none, broker: &none, every_broker: &none };
+        let empty = BTreeMap::new();
+        let layers = super::TopicLayers { topic: &empty, broker: &empty, every_broker: &empty };
         self.rules.topic_config(MIN_ISR, layers).unwrap_or_else(|| "1".to_owned())
     }
 }
@@ -311,8 +313,8 @@ fn check_name(resource: &ConfigResource) -> Outcome {
         ConfigKind::Topic if resource.name.is_empty() => {
             invalid("Default topic resources are not allowed.")
         }
-        ConfigKind::Topic => TopicName::parse(&resource.name).map(drop).map_err(|why| {
-            ApiError::new(ErrorCode::InvalidTopicException, why.message(&resource.name))
+        ConfigKind::Topic => TopicName::parse(&resource.name).map(drop).map_err(|error| {
+            ApiError::new(ErrorCode::InvalidTopicException, error.message(&resource.name))
         }),
         ConfigKind::Broker if resource.name.is_empty() => Ok(()),
         ConfigKind::Broker => match resource.name.parse::<i32>() {
@@ -344,14 +346,16 @@ fn config_records(resource: &ConfigResource, changes: &[(String, Option<String>)
 }
 
 /// Resources that occur more than once.
-fn repeated<'a>(items: impl Iterator<Item = &'a ConfigResource>) -> BTreeSet<&'a ConfigResource> {
+fn find_duplicates<'a>(
+    items: impl Iterator<Item = &'a ConfigResource>,
+) -> BTreeSet<&'a ConfigResource> {
     let mut seen = BTreeSet::new();
     items.filter(|item| !seen.insert(*item)).collect()
 }
 
 /// Adds one error for a resource that occurs more than once.
-fn duplicate(resource: &ConfigResource, results: &mut Vec<(ConfigResource, Outcome)>) {
-    if results.iter().all(|(answered, _)| answered != resource) {
+fn add_duplicate_error(resource: &ConfigResource, results: &mut Vec<(ConfigResource, Outcome)>) {
+    if results.iter().all(|(reported, _)| reported != resource) {
         let error = ApiError::new(ErrorCode::InvalidRequest, "Duplicate resource.");
         results.push((resource.clone(), Err(error)));
     }

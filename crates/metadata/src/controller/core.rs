@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
 
 use super::ControllerConfig;
-use super::dispatch::{Split, splits};
+use super::dispatch::{SplitPolicy, split_policy};
 use super::op::{Op, RECORDS_MAX};
 use super::quotas::Allowance;
 use super::recovery::{Recoveries, ReplicaLog};
@@ -87,7 +87,7 @@ pub struct Stats {
     pub expired_sessions: u64,
 }
 
-struct Waiting {
+struct PendingResponse {
     /// The response is released when everything below this offset is committed.
     end: Offset,
     token: Token,
@@ -101,22 +101,22 @@ struct Batch {
     bytes: usize,
 }
 
-struct Active {
+struct ActiveState {
     epoch: LeaderEpoch,
     /// All changes so far, committed or not.
     image: ClusterImage,
-    next: Offset,
+    next_offset: Offset,
     committed: Offset,
     /// Full batches, in order; they are proposed before `batch`.
-    full: VecDeque<Proposal>,
+    full_batches: VecDeque<Proposal>,
     batch: Batch,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<PendingResponse>,
     sessions: Sessions,
     recoveries: Recoveries,
     kraft_version: i16,
     next_idle_record: Option<MonoTime>,
     next_balance: Option<MonoTime>,
-    next_unclean: MonoTime,
+    next_unclean_election: MonoTime,
     next_token_check: Option<MonoTime>,
 }
 
@@ -128,9 +128,9 @@ pub struct Controller {
     /// Voters of a static quorum; all must be registered before a feature level can change.
     static_voters: Vec<NodeId>,
     /// Wall-clock time, for delegation token lifetimes.
-    wall: WallTime,
+    wall_time: WallTime,
     idle_records_paused: bool,
-    active: Option<Active>,
+    active: Option<ActiveState>,
     outputs: VecDeque<Output>,
     last_token: u64,
     expired_sessions: u64,
@@ -146,7 +146,7 @@ impl Controller {
             rng,
             static_voters: Vec::new(),
             idle_records_paused: false,
-            wall: WallTime::default(),
+            wall_time: WallTime::default(),
             active: None,
             outputs: VecDeque::new(),
             last_token: 0,
@@ -166,7 +166,7 @@ impl Controller {
 
     /// Offset of the next record; `None` if not active.
     pub fn next_offset(&self) -> Option<Offset> {
-        self.active.as_ref().map(|active| active.next)
+        self.active.as_ref().map(|active| active.next_offset)
     }
 
     /// Replaces the config rules after this node's own configs have changed.
@@ -182,21 +182,21 @@ impl Controller {
 
     /// Sets the wall-clock time; call it before handling a request or a timeout. Only delegation tokens need it.
     pub fn set_wall_time(&mut self, now: WallTime) {
-        self.wall = now;
+        self.wall_time = now;
     }
 
     /// Skips the offsets of control records that the quorum appended after all proposed batches; the next record gets
-    /// offset `next`.
+    /// offset `next_offset`.
     pub fn skip_to(&mut self, next: Offset) {
         let Some(active) = &mut self.active else { return };
-        let proposed = active.full.is_empty() && active.batch.values.is_empty();
+        let proposed = active.full_batches.is_empty() && active.batch.values.is_empty();
         assert!(proposed, "earlier records have not been proposed yet");
-        assert!(active.next <= next, "the next offset must not move backwards");
+        assert!(active.next_offset <= next, "the next offset must not move backwards");
         // The control records may already be committed, and no response depends on them.
-        if active.committed == active.next {
+        if active.committed == active.next_offset {
             active.committed = next;
         }
-        active.next = next;
+        active.next_offset = next;
     }
 
     /// Sets the finalized level of `kraft.version`.
@@ -216,15 +216,15 @@ impl Controller {
         for broker in image.brokers().values() {
             sessions.register(broker.id, broker.fenced);
             if !broker.fenced {
-                sessions.assume(broker.id, broker.epoch, now, !dead.contains(&broker.id));
+                sessions.assume_session(broker.id, broker.epoch, now, !dead.contains(&broker.id));
             }
         }
-        self.active = Some(Active {
+        self.active = Some(ActiveState {
             epoch,
             image,
-            next: next_offset,
+            next_offset,
             committed: next_offset,
-            full: VecDeque::new(),
+            full_batches: VecDeque::new(),
             batch: Batch::default(),
             waiting: VecDeque::new(),
             sessions,
@@ -232,12 +232,12 @@ impl Controller {
             kraft_version,
             next_idle_record: self.config.idle_interval.map(|wait| now.after(wait)),
             next_balance: self.config.balance_interval.map(|wait| now.after(wait)),
-            next_unclean: now.after(self.config.unclean_interval),
+            next_unclean_election: now.after(self.config.unclean_interval),
             next_token_check: self.config.token_check_interval().map(|wait| now.after(wait)),
         });
         let version = bootstrap.metadata_version();
-        let done = self.run(now, version, Split::Never, |op| {
-            op.first_records(&bootstrap);
+        let done = self.run(now, version, SplitPolicy::Never, |op| {
+            op.write_activation_records(&bootstrap);
             Ok(Response::Done)
         });
         assert!(done.is_ok(), "the bootstrap records were rejected");
@@ -274,12 +274,12 @@ impl Controller {
             return token;
         };
         if let Request::Heartbeat(heartbeat) = &request {
-            active.sessions.heard_of(heartbeat.node, heartbeat.epoch, now);
+            active.sessions.renew(heartbeat.node, heartbeat.epoch, now);
         }
-        let split = splits(&request);
+        let split = split_policy(&request);
         let response = self.run(now, MetadataVersion::LATEST, split, |op| {
             op.allowance = *allowance;
-            let response = op.decide(request);
+            let response = op.dispatch(request);
             *allowance = op.allowance;
             response
         });
@@ -287,10 +287,10 @@ impl Controller {
             self.active.as_mut().expect("the controller stays active while it handles a request");
         // Even a response without records waits for all earlier changes to commit. A rejection, even one sent to this
         // node, may be based on uncommitted changes that could still be lost.
-        let end = active.next;
+        let end = active.next_offset;
         let response = response.unwrap_or_else(Response::Refused);
-        active.waiting.push_back(Waiting { end, token, response });
-        self.release();
+        active.waiting.push_back(PendingResponse { end, token, response });
+        self.release_responses();
         token
     }
 
@@ -303,16 +303,16 @@ impl Controller {
         logs: Vec<ReplicaLog>,
     ) {
         if let Some(active) = &mut self.active {
-            active.recoveries.note(&active.image, now, broker, logs);
+            active.recoveries.add_reports(&active.image, now, broker, logs);
         }
     }
 
     /// Marks everything below `end` as committed.
     pub fn committed(&mut self, end: Offset) {
         let Some(active) = &mut self.active else { return };
-        assert!(end <= active.next, "the committed offset is beyond the next offset");
+        assert!(end <= active.next_offset, "the committed offset is beyond the next offset");
         active.committed = active.committed.max(end);
-        self.release();
+        self.release_responses();
     }
 
     /// When [`Self::handle_timeout`] must be called next, if ever.
@@ -324,7 +324,7 @@ impl Controller {
             active.next_token_check,
             active.sessions.next_expiry(),
         ];
-        others.into_iter().flatten().chain([active.next_unclean]).min()
+        others.into_iter().flatten().chain([active.next_unclean_election]).min()
     }
 
     /// Runs expired timers: fences brokers whose session expired, elects preferred leaders, removes expired tokens and
@@ -335,21 +335,21 @@ impl Controller {
             let registered = active.image.broker(node);
             if registered.is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
                 self.expired_sessions += 1;
-                self.run_own(now, |op| op.fence(node));
+                self.run_internal(now, |op| op.fence(node));
             }
         }
         let Some(active) = &mut self.active else { return };
-        if active.next_unclean <= now {
+        if active.next_unclean_election <= now {
             active.recoveries.prune(&active.image);
-            let more = self.run_own(now, |op| op.elect_unclean_leaders());
+            let more = self.run_internal(now, |op| op.elect_unclean_leaders());
             let wait = if more { MORE_WORK_DELAY } else { self.config.unclean_interval };
             if let Some(active) = &mut self.active {
-                active.next_unclean = now.after(wait);
+                active.next_unclean_election = now.after(wait);
             }
         }
         let Some(active) = &mut self.active else { return };
         if active.next_balance.is_some_and(|at| at <= now) {
-            let more = self.run_own(now, |op| op.balance_leaders());
+            let more = self.run_internal(now, |op| op.balance_leaders());
             let wait = if more { Some(MORE_WORK_DELAY) } else { self.config.balance_interval };
             if let Some(active) = &mut self.active {
                 active.next_balance = wait.map(|wait| now.after(wait));
@@ -357,7 +357,7 @@ impl Controller {
         }
         let Some(active) = &mut self.active else { return };
         if active.next_token_check.is_some_and(|at| at <= now) {
-            let more = self.run_own(now, |op| op.remove_expired_tokens());
+            let more = self.run_internal(now, |op| op.remove_expired_tokens());
             let wait =
                 if more { Some(MORE_WORK_DELAY) } else { self.config.token_check_interval() };
             if let Some(active) = &mut self.active {
@@ -369,7 +369,7 @@ impl Controller {
             true if self.idle_records_paused => {
                 active.next_idle_record = self.config.idle_interval.map(|wait| now.after(wait));
             }
-            true => self.run_own(now, |op| op.add(NoOpRecord {})),
+            true => self.run_internal(now, |op| op.add(NoOpRecord {})),
             false => {}
         }
     }
@@ -382,7 +382,7 @@ impl Controller {
     /// The next output. All changes since the last call are in one batch, if they fit.
     pub fn poll_output(&mut self) -> Option<Output> {
         if let Some(active) = &mut self.active {
-            let full = active.full.pop_front();
+            let full = active.full_batches.pop_front();
             if let Some(proposal) = full.or_else(|| active.take_batch(0)) {
                 return Some(Output::Propose(proposal));
             }
@@ -401,10 +401,14 @@ impl Controller {
     }
 
     /// Runs an internal operation, which may be split across batches and cannot fail.
-    fn run_own<T: Default>(&mut self, now: MonoTime, decide: impl FnOnce(&mut Op<'_>) -> T) -> T {
+    fn run_internal<T: Default>(
+        &mut self,
+        now: MonoTime,
+        operation: impl FnOnce(&mut Op<'_>) -> T,
+    ) -> T {
         let mut result = T::default();
-        let done = self.run(now, MetadataVersion::LATEST, Split::Allowed, |op| {
-            result = decide(op);
+        let done = self.run(now, MetadataVersion::LATEST, SplitPolicy::Allowed, |op| {
+            result = operation(op);
             Ok(Response::Done)
         });
         assert!(done.is_ok(), "an internal controller operation was rejected");
@@ -415,18 +419,18 @@ impl Controller {
     fn run(
         &mut self,
         now: MonoTime,
-        first_version: MetadataVersion,
-        split: Split,
-        decide: impl FnOnce(&mut Op<'_>) -> Result<Response, ApiError>,
+        fallback_version: MetadataVersion,
+        split: SplitPolicy,
+        operation: impl FnOnce(&mut Op<'_>) -> Result<Response, ApiError>,
     ) -> Result<Response, ApiError> {
         let active = self.active.as_mut().expect("only the active controller runs operations");
         let mut op = Op {
             image: active.image.clone(),
             records: Vec::new(),
-            base: active.next,
-            version: active.image.metadata_version().unwrap_or(first_version),
+            base_offset: active.next_offset,
+            version: active.image.metadata_version().unwrap_or(fallback_version),
             now,
-            wall: self.wall,
+            wall_time: self.wall_time,
             config: &self.config,
             rules: self.rules.as_ref(),
             sessions: &mut active.sessions,
@@ -435,9 +439,9 @@ impl Controller {
             kraft_version: active.kraft_version,
             static_voters: &self.static_voters,
             allowance: Allowance::default(),
-            inherited: RefCell::default(),
+            inherited_configs: RefCell::default(),
         };
-        let response = decide(&mut op)?;
+        let response = operation(&mut op)?;
         let Op { image, records, version, .. } = op;
         if records.is_empty() {
             return Ok(response);
@@ -447,8 +451,9 @@ impl Controller {
             values.push(encode(record)?);
         }
         let bytes: usize = values.iter().map(Bytes::len).sum();
-        if split != Split::Allowed && (values.len() > RECORDS_MAX || bytes > BATCH_BYTES_MAX) {
-            if split == Split::Never || !version.transactions() {
+        if split != SplitPolicy::Allowed && (values.len() > RECORDS_MAX || bytes > BATCH_BYTES_MAX)
+        {
+            if split == SplitPolicy::Never || !version.transactions() {
                 let text = "Unable to perform excessively large batch operation.";
                 return Err(ApiError::new(ErrorCode::PolicyViolation, text));
             }
@@ -459,62 +464,64 @@ impl Controller {
             values.push(encode(&Record::new(EndTransactionRecord {}))?);
         }
         active.image = image;
-        active.next = active.next.plus(values.len() as u64);
+        active.next_offset = active.next_offset.plus(values.len() as u64);
         active.next_idle_record = self.config.idle_interval.map(|wait| now.after(wait));
         active.append(values);
         Ok(response)
     }
 
-    fn release(&mut self) {
+    fn release_responses(&mut self) {
         let Some(active) = &mut self.active else { return };
         while active.waiting.front().is_some_and(|waiting| waiting.end <= active.committed) {
-            let Some(Waiting { token, response, .. }) = active.waiting.pop_front() else { return };
+            let Some(PendingResponse { token, response, .. }) = active.waiting.pop_front() else {
+                return;
+            };
             self.outputs.push_back(Output::Respond { token, response });
         }
     }
 }
 
-impl Active {
+impl ActiveState {
     /// Adds an operation's records to the batch; they are split only if they do not fit in a single batch.
     fn append(&mut self, values: Vec<Bytes>) {
         let bytes: usize = values.iter().map(Bytes::len).sum();
-        let mut left = values.len();
-        if !self.batch.has_room_for(left, bytes) {
-            let batch = self.take_batch(left);
-            self.full.extend(batch);
+        let mut remaining = values.len();
+        if !self.batch.can_fit(remaining, bytes) {
+            let batch = self.take_batch(remaining);
+            self.full_batches.extend(batch);
         }
         for value in values {
-            if !self.batch.has_room_for(1, value.len()) {
-                let batch = self.take_batch(left);
-                self.full.extend(batch);
+            if !self.batch.can_fit(1, value.len()) {
+                let batch = self.take_batch(remaining);
+                self.full_batches.extend(batch);
             }
             self.batch.bytes += value.len();
             self.batch.values.push(value);
-            left -= 1;
+            remaining -= 1;
         }
     }
 
-    /// Takes the current batch; `left` records of the running operation have not been added yet.
-    fn take_batch(&mut self, left: usize) -> Option<Proposal> {
+    /// Takes the current batch; `remaining` records of the running operation have not been added yet.
+    fn take_batch(&mut self, remaining: usize) -> Option<Proposal> {
         if self.batch.values.is_empty() {
             return None;
         }
         let values = std::mem::take(&mut self.batch).values;
-        let behind = (values.len() + left) as u64;
-        let base_offset = Offset(self.next.0 - behind);
+        let distance_to_next = (values.len() + remaining) as u64;
+        let base_offset = Offset(self.next_offset.0 - distance_to_next);
         Some(Proposal { epoch: self.epoch, base_offset, values })
     }
 }
 
 impl Batch {
-    fn has_room_for(&self, records: usize, bytes: usize) -> bool {
+    fn can_fit(&self, records: usize, bytes: usize) -> bool {
         self.values.len() + records <= RECORDS_MAX && self.bytes + bytes <= BATCH_BYTES_MAX
     }
 }
 
 impl Op<'_> {
     /// Writes the activation records of a newly active controller.
-    fn first_records(&mut self, bootstrap: &Bootstrap) {
+    fn write_activation_records(&mut self, bootstrap: &Bootstrap) {
         if self.image.in_transaction() {
             self.add(AbortTransactionRecord { reason: Some("Controller failover".into()) });
         }

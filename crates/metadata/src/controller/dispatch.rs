@@ -5,7 +5,7 @@ use super::request::{ApiError, Request, Response};
 
 /// Whether an operation's records may be split across batches.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Split {
+pub(super) enum SplitPolicy {
     /// Atomic: the records must fit in one batch.
     Never,
     /// Atomic: the records are wrapped in a metadata transaction if they do not fit in one batch.
@@ -16,7 +16,7 @@ pub(super) enum Split {
 
 impl Op<'_> {
     /// Handles a request.
-    pub(super) fn decide(&mut self, request: Request) -> Result<Response, ApiError> {
+    pub(super) fn dispatch(&mut self, request: Request) -> Result<Response, ApiError> {
         match request {
             Request::RegisterBroker(request) => self.register_broker(request),
             Request::Heartbeat(request) => self.heartbeat(&request),
@@ -28,7 +28,9 @@ impl Op<'_> {
             Request::AlterPartition(request) => self.alter_partition(&request),
             Request::ElectLeaders(request) => self.elect_leaders(request),
             Request::AlterReassignments(request) => self.alter_reassignments(&request),
-            Request::ListReassignments(asked) => Ok(self.list_reassignments(asked.as_deref())),
+            Request::ListReassignments(requested) => {
+                Ok(self.list_reassignments(requested.as_deref()))
+            }
             Request::AssignReplicasToDirs(request) => self.assign_replicas(&request),
             Request::AlterConfigs(request) => self.alter_configs(&request),
             Request::ReplaceConfigs(request) => self.replace_configs(&request),
@@ -49,16 +51,16 @@ impl Op<'_> {
 
 /// Whether a request's records may be split. The partitions in a broker's report are independent; a client's request is
 /// atomic.
-pub(super) fn splits(request: &Request) -> Split {
+pub(super) fn split_policy(request: &Request) -> SplitPolicy {
     match request {
         Request::RegisterBroker(_)
         | Request::Heartbeat(_)
         | Request::UnregisterBroker(_)
         | Request::AlterPartition(_)
         | Request::AssignReplicasToDirs(_)
-        | Request::ElectLeaders(_) => Split::Allowed,
+        | Request::ElectLeaders(_) => SplitPolicy::Allowed,
         // There are at most 10,000 partitions, but each topic and config has a record too.
-        Request::CreateTopics(_) => Split::Transaction,
+        Request::CreateTopics(_) => SplitPolicy::Transaction,
         Request::RegisterController(_)
         | Request::DeleteTopics(_)
         | Request::CreatePartitions(_)
@@ -74,6 +76,6 @@ pub(super) fn splits(request: &Request) -> Split {
         | Request::AlterScram(_)
         | Request::CreateToken(_)
         | Request::RenewToken(_)
-        | Request::ExpireToken(_) => Split::Never,
+        | Request::ExpireToken(_) => SplitPolicy::Never,
     }
 }

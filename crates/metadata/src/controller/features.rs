@@ -27,17 +27,17 @@ impl Op<'_> {
         let updates: BTreeMap<&str, (i16, i8)> = request
             .updates
             .iter()
-            .map(|(name, level, kind)| (name.as_str(), (*level, *kind)))
+            .map(|(name, level, upgrade_type)| (name.as_str(), (*level, *upgrade_type)))
             .collect();
         let mut proposed: BTreeMap<String, i16> =
             self.image.features().iter().map(|(name, level)| (name.clone(), *level)).collect();
         proposed.extend(updates.iter().map(|(name, (level, _))| ((*name).to_owned(), *level)));
-        for (name, (level, kind)) in &updates {
-            if let Err(mut error) = self.check_update(name, *level, *kind, &proposed) {
-                let why = error.message.unwrap_or_default();
+        for (name, (level, upgrade_type)) in &updates {
+            if let Err(mut error) = self.check_update(name, *level, *upgrade_type, &proposed) {
+                let reason = error.message.unwrap_or_default();
                 error.message = Some(format!(
                     "The update failed for all features since the following feature had an \
-                     error: {why}"
+                     error: {reason}"
                 ));
                 return Ok(Response::FeaturesUpdated(Err(error)));
             }
@@ -60,14 +60,14 @@ impl Op<'_> {
         &self,
         name: &str,
         level: i16,
-        kind: i8,
+        upgrade_type: i8,
         proposed: &BTreeMap<String, i16>,
     ) -> Outcome {
-        let invalid = |why: &str| {
-            let text = format!("Invalid update version {level} for feature {name}. {why}");
+        let invalid = |reason: &str| {
+            let text = format!("Invalid update version {level} for feature {name}. {reason}");
             Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text))
         };
-        if ![UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE].contains(&kind) {
+        if ![UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE].contains(&upgrade_type) {
             return invalid("The controller does not support the given upgrade type.");
         }
         let is_kraft = name == Feature::Kraft.name();
@@ -75,20 +75,20 @@ impl Op<'_> {
         if level < 0 {
             return invalid("A feature version cannot be less than 0.");
         }
-        if let Some(why) = self.not_supported(name, level) {
-            return invalid(&why);
+        if let Some(reason) = self.unsupported_reason(name, level) {
+            return invalid(&reason);
         }
-        if level < current && kind == UPGRADE {
+        if level < current && upgrade_type == UPGRADE {
             return invalid(
                 "Can't downgrade the version of this feature without setting the upgrade type to \
                  either safe or unsafe downgrade.",
             );
         }
-        if level > current && kind != UPGRADE {
+        if level > current && upgrade_type != UPGRADE {
             return invalid("Can't downgrade to a newer version.");
         }
         if name == METADATA_VERSION {
-            return self.check_metadata_version(level, kind);
+            return self.check_metadata_version(level, upgrade_type);
         }
         if is_kraft {
             return match level {
@@ -100,29 +100,29 @@ impl Op<'_> {
         }
         match Feature::from_name(name).map(|feature| feature.check(level, proposed)) {
             None => invalid(&format!("Feature {name} not found.")),
-            Some(Err(why)) => invalid(&why.to_string()),
+            Some(Err(reason)) => invalid(&reason.to_string()),
             Some(Ok(())) => Ok(()),
         }
     }
 
-    fn check_metadata_version(&self, level: i16, kind: i8) -> Outcome {
-        let refuse = |text| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
-        let Some(wanted) = MetadataVersion::from_level(level) else {
-            return refuse(format!(
+    fn check_metadata_version(&self, level: i16, upgrade_type: i8) -> Outcome {
+        let reject = |text| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
+        let Some(target) = MetadataVersion::from_level(level) else {
+            return reject(format!(
                 "Invalid metadata.version {level}. Valid versions are from {} to {}.",
                 MetadataVersion::MINIMUM.level(),
                 MetadataVersion::LATEST.level()
             ));
         };
-        if wanted < self.version && self.version.formats_differ(wanted) {
-            let why = if kind == UNSAFE_DOWNGRADE {
+        if target < self.version && self.version.formats_differ(target) {
+            let reason = if upgrade_type == UNSAFE_DOWNGRADE {
                 "Unsafe metadata downgrade is not supported in this version."
             } else {
                 "Refusing to perform the requested downgrade because it might delete metadata \
                  information."
             };
-            return refuse(format!(
-                "Unsupported metadata.version downgrade from {} to {level}. {why}",
+            return reject(format!(
+                "Unsupported metadata.version downgrade from {} to {level}. {reason}",
                 self.version.level()
             ));
         }
@@ -130,27 +130,29 @@ impl Op<'_> {
     }
 
     /// The reason why some node does not support this level; `None` if all nodes do.
-    fn not_supported(&self, name: &str, level: i16) -> Option<String> {
-        let check = |who: String, features: &BTreeMap<String, VersionRange>| {
+    fn unsupported_reason(&self, name: &str, level: i16) -> Option<String> {
+        let check = |node_name: String, features: &BTreeMap<String, VersionRange>| {
             let range = features.get(name).copied().unwrap_or(VersionRange::DISABLED);
             match (range.contains(level), range.max) {
                 (true, _) => None,
-                (false, 0) => Some(format!("{who} does not support this feature.")),
-                (false, _) => Some(format!("{who} only supports versions {range}")),
+                (false, 0) => Some(format!("{node_name} does not support this feature.")),
+                (false, _) => Some(format!("{node_name} only supports versions {range}")),
             }
         };
-        let own = self.config.node_id;
-        let local = check(format!("Local controller {own}"), &self.config.features);
+        let local_id = self.config.node_id;
+        let local = check(format!("Local controller {local_id}"), &self.config.features);
         let brokers = self.image.brokers().values();
-        let controllers = self.image.controllers().values().filter(|c| c.id != own);
+        let controllers = self.image.controllers().values().filter(|c| c.id != local_id);
         local
             .or_else(|| {
-                brokers.map(|b| check(format!("Broker {}", b.id), &b.features)).find_map(|why| why)
+                brokers
+                    .map(|b| check(format!("Broker {}", b.id), &b.features))
+                    .find_map(|reason| reason)
             })
             .or_else(|| {
                 controllers
                     .map(|c| check(format!("Controller {}", c.id), &c.features))
-                    .find_map(|why| why)
+                    .find_map(|reason| reason)
             })
             .or_else(|| self.unregistered_voter())
     }
@@ -161,9 +163,9 @@ impl Op<'_> {
         if !self.version.controller_registration() || self.kraft_version > 0 {
             return None;
         }
-        let known =
+        let is_registered =
             |id: &NodeId| *id == self.config.node_id || self.image.controllers().contains_key(id);
-        let unknown = self.static_voters.iter().find(|id| !known(id))?;
+        let unknown = self.static_voters.iter().find(|id| !is_registered(id))?;
         Some(format!("controller {unknown} has not registered, and may not support this feature"))
     }
 }

@@ -30,10 +30,10 @@ pub(super) struct Op<'a> {
     pub(super) image: ClusterImage,
     pub(super) records: Vec<Record>,
     /// Offset of the operation's first record.
-    pub(super) base: Offset,
+    pub(super) base_offset: Offset,
     pub(super) version: MetadataVersion,
     pub(super) now: MonoTime,
-    pub(super) wall: WallTime,
+    pub(super) wall_time: WallTime,
     pub(super) config: &'a ControllerConfig,
     pub(super) rules: &'a dyn ConfigRules,
     pub(super) sessions: &'a mut Sessions,
@@ -47,13 +47,13 @@ pub(super) struct Op<'a> {
     pub(super) allowance: Allowance,
     /// Cache of the effective values of topic configs that a topic does not override, by config name. A lookup per
     /// partition would be slow.
-    pub(super) inherited: RefCell<BTreeMap<&'static str, Option<String>>>,
+    pub(super) inherited_configs: RefCell<BTreeMap<&'static str, Option<String>>>,
 }
 
 impl Op<'_> {
     /// Adds a record and applies it to the operation's image.
     pub(super) fn push(&mut self, record: Record) {
-        let offset = self.base.plus(self.records.len() as u64);
+        let offset = self.base_offset.plus(self.records.len() as u64);
         let before = self.changed_partition(&record);
         let applied = self.image.apply(record.message(), offset);
         if let Err(error) = applied {
@@ -63,15 +63,17 @@ impl Op<'_> {
             );
         }
         if let Some((old, new)) = before.zip(self.changed_partition(&record)) {
-            new.check_follows(&old);
+            new.assert_valid_transition(&old);
         }
         match record.message() {
-            MetadataRecord::RegisterBroker(record) => self.track(record.broker_id),
-            MetadataRecord::BrokerRegistrationChange(record) => self.track(record.broker_id),
+            MetadataRecord::RegisterBroker(record) => self.track_session(record.broker_id),
+            MetadataRecord::BrokerRegistrationChange(record) => {
+                self.track_session(record.broker_id)
+            }
             MetadataRecord::UnregisterBroker(record) => {
                 self.sessions.remove(NodeId::from_wire(record.broker_id).unwrap_or_default());
             }
-            MetadataRecord::Config(_) => self.inherited.get_mut().clear(),
+            MetadataRecord::Config(_) => self.inherited_configs.get_mut().clear(),
             _ => {}
         }
         self.records.push(record);
@@ -83,7 +85,7 @@ impl Op<'_> {
         topic.partitions.get(&PartitionIndex::from_wire(change.partition_id)?).cloned()
     }
 
-    fn track(&mut self, broker: i32) {
+    fn track_session(&mut self, broker: i32) {
         let id = NodeId::from_wire(broker).unwrap_or_default();
         if let Some(broker) = self.image.broker(id) {
             self.sessions.register(id, broker.fenced);
@@ -114,26 +116,26 @@ impl Op<'_> {
 
     /// The effective value of a topic config on this node.
     pub(super) fn topic_config(&self, topic: &str, name: &'static str) -> Option<String> {
-        let own = self.image.config(&ConfigResource::topic(topic));
-        if let Some(value) = own.and_then(|configs| configs.get(name)) {
+        let overrides = self.image.config(&ConfigResource::topic(topic));
+        if let Some(value) = overrides.and_then(|configs| configs.get(name)) {
             return Some(value.clone());
         }
-        let mut inherited = self.inherited.borrow_mut();
-        let ask = || {
-            let none = BTreeMap::new();
-            self.with_layers(&none, |layers| self.rules.topic_config(name, layers))
+        let mut inherited_configs = self.inherited_configs.borrow_mut();
+        let lookup = || {
+            let empty = BTreeMap::new();
+            self.with_layers(&empty, |layers| self.rules.topic_config(name, layers))
         };
-        inherited.entry(name).or_insert_with(ask).clone()
+        inherited_configs.entry(name).or_insert_with(lookup).clone()
     }
 
-    /// Calls `ask` with the config layers of a topic that has these overrides.
+    /// Calls `read` with the config layers of a topic that has these overrides.
     pub(super) fn with_layers<T>(
         &self,
         topic: &BTreeMap<String, String>,
-        ask: impl FnOnce(TopicLayers<'_>) -> T,
+        read: impl FnOnce(TopicLayers<'_>) -> T,
     ) -> T {
         let [broker, every_broker] = self.image.broker_config_layers(self.config.node_id);
-        ask(TopicLayers { topic, broker: &broker, every_broker: &every_broker })
+        read(TopicLayers { topic, broker: &broker, every_broker: &every_broker })
     }
 
     /// A topic's `min.insync.replicas`, capped at its replication factor.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use ottla_types::{DirectoryId, ErrorCode, NodeId, PartitionIndex, TopicId};
 
-use super::brokers::Cause;
-use super::change::{Acceptable, Change, Election};
+use super::brokers::BrokerEvent;
+use super::change::{Election, LeaderFilter, PartitionChangeBuilder};
 use super::op::Op;
 use super::request::{
     AlterPartition, AlteredPartition, ApiError, AssignReplicasToDirs, ElectLeaders, IsrChange,
@@ -43,20 +43,20 @@ impl Op<'_> {
         &mut self,
         leader: NodeId,
         topic: &Arc<TopicImage>,
-        wanted: &IsrChange,
+        requested: &IsrChange,
     ) -> Result<AlteredPartition, ErrorCode> {
-        let partition = PartitionIndex::from_wire(wanted.partition);
+        let partition = PartitionIndex::from_wire(requested.partition);
         let found = partition.and_then(|index| Some((index, topic.partitions.get(&index)?)));
         let (partition, state) = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let isr = self.check_isr(leader, state, wanted)?;
-        let mut change = Change::new(state, topic.id, partition);
+        let isr = self.check_isr(leader, state, requested)?;
+        let mut change = PartitionChangeBuilder::new(state, topic.id, partition);
         change.isr = isr;
-        change.recovery = wanted.recovery;
+        change.recovery = requested.recovery;
         if self.unclean_election_enabled(&topic.name) {
             change.election = Election::Unclean;
         }
-        let Some(record) = change.build(self, Acceptable::default()) else {
-            return Ok(altered(state));
+        let Some(record) = change.build(self, LeaderFilter::default()) else {
+            return Ok(to_altered_partition(state));
         };
         let old_leader = state.leader;
         self.push(record);
@@ -66,8 +66,12 @@ impl Op<'_> {
             .partitions
             .get(&partition)
             .expect("a partition change does not remove the partition");
-        let led_on = state.leader == Some(leader) || state.leader == old_leader;
-        if led_on { Ok(altered(state)) } else { Err(ErrorCode::NewLeaderElected) }
+        let leader_unchanged = state.leader == Some(leader) || state.leader == old_leader;
+        if leader_unchanged {
+            Ok(to_altered_partition(state))
+        } else {
+            Err(ErrorCode::NewLeaderElected)
+        }
     }
 
     /// Checks the ISR that the leader requests, and returns it.
@@ -75,24 +79,24 @@ impl Op<'_> {
         &self,
         leader: NodeId,
         state: &PartitionState,
-        wanted: &IsrChange,
+        requested: &IsrChange,
     ) -> Result<Vec<NodeId>, ErrorCode> {
         let (leader_epoch, epoch) = (state.leader_epoch.to_wire(), state.partition_epoch.to_wire());
-        if wanted.leader_epoch > leader_epoch || wanted.partition_epoch > epoch {
+        if requested.leader_epoch > leader_epoch || requested.partition_epoch > epoch {
             // The leader has seen a newer state, so this controller has been replaced.
             return Err(ErrorCode::NotController);
         }
-        if wanted.leader_epoch < leader_epoch {
+        if requested.leader_epoch < leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         if state.leader != Some(leader) {
             return Err(ErrorCode::InvalidRequest);
         }
-        if wanted.partition_epoch < epoch {
+        if requested.partition_epoch < epoch {
             return Err(ErrorCode::InvalidUpdateVersion);
         }
         let isr: Option<Vec<NodeId>> =
-            wanted.isr.iter().map(|(id, _)| NodeId::from_wire(*id)).collect();
+            requested.isr.iter().map(|(id, _)| NodeId::from_wire(*id)).collect();
         let isr = isr.ok_or(ErrorCode::InvalidRequest)?;
         let distinct = isr.iter().collect::<BTreeSet<_>>().len() == isr.len();
         if isr.is_empty() || !distinct || !isr.iter().all(|id| state.replicas.contains(id)) {
@@ -101,12 +105,12 @@ impl Op<'_> {
         if !isr.contains(&leader) {
             return Err(ErrorCode::InvalidRequest);
         }
-        if wanted.recovery == LeaderRecovery::Recovering
+        if requested.recovery == LeaderRecovery::Recovering
             && (isr.len() > 1 || state.recovery == LeaderRecovery::Recovered)
         {
             return Err(ErrorCode::InvalidRequest);
         }
-        for (id, (_, epoch)) in isr.iter().zip(&wanted.isr) {
+        for (id, (_, epoch)) in isr.iter().zip(&requested.isr) {
             let eligible = self.image.broker(*id).is_some_and(|broker| {
                 broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
             });
@@ -127,7 +131,7 @@ impl Op<'_> {
                 return Err(ApiError::new(ErrorCode::InvalidRequest, text));
             }
         };
-        let every = request.partitions.is_none();
+        let all_partitions = request.partitions.is_none();
         let topics = request.partitions.unwrap_or_else(|| {
             let names = self.image.topic_ids().keys();
             names
@@ -142,11 +146,11 @@ impl Op<'_> {
             let mut outcomes = Vec::with_capacity(partitions.len());
             for partition in partitions {
                 let outcome = self.elect_leader(&name, partition, election);
-                let needless = matches!(
+                let not_needed = matches!(
                     &outcome,
                     Err(error) if error.code == ErrorCode::ElectionNotNeeded
                 );
-                if !(every && needless) {
+                if !(all_partitions && not_needed) {
                     let index = PartitionIndex::from_wire(partition).unwrap_or_default();
                     outcomes.push((index, outcome));
                 }
@@ -166,11 +170,11 @@ impl Op<'_> {
         let Some((index, state)) = found else {
             return Err(unknown(format!("No such partition as {name}-{partition}")));
         };
-        let needless = match election {
+        let not_needed = match election {
             Election::Preferred => state.has_preferred_leader(),
             Election::Online | Election::Unclean => state.leader.is_some(),
         };
-        if needless {
+        if not_needed {
             let text = "Leader election not needed for topic partition.";
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, text));
         }
@@ -180,9 +184,9 @@ impl Op<'_> {
         {
             return Ok(());
         }
-        let mut change = Change::new(state, topic.id, index);
+        let mut change = PartitionChangeBuilder::new(state, topic.id, index);
         change.election = election;
-        match (change.build(self, Acceptable::default()), election) {
+        match (change.build(self, LeaderFilter::default()), election) {
             (Some(record), _) => {
                 self.push(record);
                 Ok(())
@@ -209,9 +213,9 @@ impl Op<'_> {
             }
             let Some(topic) = self.image.topic_by_id(id).cloned() else { continue };
             let Some(state) = topic.partitions.get(&partition) else { continue };
-            let mut change = Change::new(state, id, partition);
+            let mut change = PartitionChangeBuilder::new(state, id, partition);
             change.election = Election::Preferred;
-            if let Some(record) = change.build(self, Acceptable::default()) {
+            if let Some(record) = change.build(self, LeaderFilter::default()) {
                 self.push(record);
             }
         }
@@ -256,9 +260,9 @@ impl Op<'_> {
                 }
                 Some(Some(state)) => {
                     let state = Arc::clone(state);
-                    let mut change = Change::new(&state, id, partition);
+                    let mut change = PartitionChangeBuilder::new(&state, id, partition);
                     change.directory = Some((request.broker, dir));
-                    if let Some(record) = change.build(self, Acceptable::default()) {
+                    if let Some(record) = change.build(self, LeaderFilter::default()) {
                         self.push(record);
                     }
                     if dir == DirectoryId::LOST {
@@ -271,14 +275,14 @@ impl Op<'_> {
             };
             results.push((dir, id, partition, code));
         }
-        self.update_leaders_and_isrs(Cause::Leaves(request.broker), offline);
+        self.update_leaders_and_isrs(BrokerEvent::LeftIsr(request.broker), offline);
         // A replica in a lost directory no longer has all committed records.
-        self.update_leaders_and_isrs(Cause::StoppedUncleanly(request.broker), lost);
+        self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(request.broker), lost);
         Ok(Response::ReplicasAssigned(results))
     }
 }
 
-fn altered(state: &PartitionState) -> AlteredPartition {
+fn to_altered_partition(state: &PartitionState) -> AlteredPartition {
     AlteredPartition {
         leader: state.leader,
         leader_epoch: state.leader_epoch,

@@ -21,15 +21,15 @@ pub(super) struct UsableBroker {
 
 /// The fenced or the unfenced brokers of one rack, used round-robin from a rotating start.
 #[derive(Default)]
-struct Ring {
+struct BrokerRing {
     brokers: Vec<NodeId>,
     index: usize,
     offset: usize,
     round: usize,
 }
 
-impl Ring {
-    fn begin(&mut self, rng: &mut Rng) {
+impl BrokerRing {
+    fn initialize(&mut self, rng: &mut Rng) {
         if !self.brokers.is_empty() {
             self.brokers.sort_unstable();
             self.offset = rng.below(self.brokers.len());
@@ -56,8 +56,8 @@ impl Ring {
 
 #[derive(Default)]
 struct Rack {
-    fenced: Ring,
-    unfenced: Ring,
+    fenced: BrokerRing,
+    unfenced: BrokerRing,
 }
 
 impl Rack {
@@ -89,8 +89,8 @@ impl<'a> Racks<'a> {
         }
         let mut racks: Vec<Rack> = by_name.into_values().collect();
         for rack in &mut racks {
-            rack.fenced.begin(rng);
-            rack.unfenced.begin(rng);
+            rack.fenced.initialize(rng);
+            rack.unfenced.initialize(rng);
         }
         let offset = rng.below(racks.len());
         Self { rng, racks, unfenced, round: 0, offset }
@@ -149,7 +149,9 @@ pub(super) fn place(
     replicas: i16,
     rng: &mut Rng,
 ) -> Result<Vec<Vec<NodeId>>, String> {
-    let Some(wanted) = usize::try_from(replicas).ok().filter(|wanted| *wanted > 0) else {
+    let Some(replica_count) =
+        usize::try_from(replicas).ok().filter(|replica_count| *replica_count > 0)
+    else {
         return Err(format!(
             "Invalid replication factor {replicas}: the replication factor must be positive."
         ));
@@ -160,7 +162,7 @@ pub(super) fn place(
                 .to_owned(),
         );
     }
-    if wanted > brokers.len() {
+    if replica_count > brokers.len() {
         return Err(format!(
             "The target replication factor of {replicas} cannot be reached because only {} \
              broker(s) are registered or some brokers have all their log directories cordoned.",
@@ -168,7 +170,7 @@ pub(super) fn place(
         ));
     }
     let mut racks = Racks::new(brokers, rng);
-    Ok((0..partitions).map(|_| racks.place(wanted)).collect())
+    Ok((0..partitions).map(|_| racks.place(replica_count)).collect())
 }
 
 /// Returns the replicas of each partition of a topic, as a controller would place them on these brokers and racks.
@@ -198,21 +200,21 @@ mod tests {
 
     fn brokers(text: &str) -> Vec<UsableBroker> {
         text.split_whitespace()
-            .map(|word| {
-                let (id, rack) = word.trim_end_matches('!').split_once('@').unwrap_or((word, ""));
+            .map(|spec| {
+                let (id, rack) = spec.trim_end_matches('!').split_once('@').unwrap_or((spec, ""));
                 let id = id.trim_end_matches('!').parse().unwrap();
                 let rack = (!rack.is_empty()).then(|| rack.to_owned());
-                UsableBroker { id: NodeId(id), rack, fenced: word.ends_with('!') }
+                UsableBroker { id: NodeId(id), rack, fenced: spec.ends_with('!') }
             })
             .collect()
     }
 
     #[test]
-    fn refusals_name_the_reason() {
+    fn placement_errors_give_the_reason() {
         let mut rng = Rng::new([7; 4]);
         let error = |text: &str, replicas, rng: &mut Rng| place(&brokers(text), 1, replicas, rng);
-        let only = error("0 1", 3, &mut rng).unwrap_err();
-        assert!(only.contains("only 2 broker(s) are registered"), "{only}");
+        let too_few = error("0 1", 3, &mut rng).unwrap_err();
+        assert!(too_few.contains("only 2 broker(s) are registered"), "{too_few}");
         let fenced = error("0! 1!", 1, &mut rng).unwrap_err();
         assert!(fenced.starts_with("All brokers are currently fenced"), "{fenced}");
         assert!(error("0", 0, &mut rng).is_err());
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn every_rack_gets_a_replica_and_leaders_spread() {
+    fn spreads_replicas_across_racks_and_leaders_across_brokers() {
         for seed in 1..200 {
             let mut rng = Rng::new([seed, 2, 3, 4]);
             let usable = brokers("0@a 1@a 2@b 3@b 4@c 5@c!");
@@ -233,7 +235,7 @@ mod tests {
                 leaders[replicas[0].0 as usize] += 1;
             }
             assert_eq!(leaders[5], 0, "seed {seed}: a fenced broker is a leader");
-            assert!(leaders[..5].iter().all(|led| *led >= 1), "seed {seed}: {leaders:?}");
+            assert!(leaders[..5].iter().all(|count| *count >= 1), "seed {seed}: {leaders:?}");
         }
     }
 

@@ -38,7 +38,7 @@ impl Default for Allowance {
 }
 
 impl Allowance {
-    pub(super) fn take(&mut self, partitions: usize) -> Outcome {
+    pub(super) fn charge(&mut self, partitions: usize) -> Outcome {
         if self.strict && self.left < self.taken as f64 {
             self.refused = true;
             return Err(ErrorCode::ThrottlingQuotaExceeded.into());
@@ -66,9 +66,9 @@ impl Op<'_> {
             let entity = QuotaEntity(change.entity.iter().cloned().collect());
             let mut keys: Vec<&String> = change.ops.iter().map(|(key, _)| key).collect();
             keys.sort_unstable();
-            let twice = keys.windows(2).any(|pair| pair[0] == pair[1]);
+            let has_duplicate_key = keys.windows(2).any(|pair| pair[0] == pair[1]);
             // Kafka has specific messages for a duplicate key, but overwrites them with this one.
-            let outcome = if results.contains_key(&entity) || twice {
+            let outcome = if results.contains_key(&entity) || has_duplicate_key {
                 invalid(format!("Ignoring duplicate entity {entity}"))
             } else {
                 self.quota_records(&entity, &change.ops).map(|new| records.extend(new))
@@ -90,7 +90,7 @@ impl Op<'_> {
     ) -> Result<Vec<Record>, ApiError> {
         check_entity(entity)?;
         let current = self.image.quotas().get(entity).cloned().unwrap_or_default();
-        let of_ip = entity.0.contains_key("ip");
+        let is_ip = entity.0.contains_key("ip");
         let mut records = Vec::new();
         for (key, value) in ops {
             let record = |value: f64, remove| {
@@ -105,7 +105,7 @@ impl Op<'_> {
                 None if current.contains_key(key) => records.push(record(0.0, true)),
                 None => {}
                 Some(value) => {
-                    check_quota(of_ip, key, *value)?;
+                    check_quota(is_ip, key, *value)?;
                     if current.get(key) != Some(value) {
                         records.push(record(*value, false));
                     }
@@ -166,9 +166,9 @@ fn check_entity(entity: &QuotaEntity) -> Outcome {
     Ok(())
 }
 
-fn check_quota(of_ip: bool, key: &str, value: f64) -> Outcome {
+fn check_quota(is_ip: bool, key: &str, value: f64) -> Outcome {
     let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidRequest, text));
-    let kind = match (of_ip, key) {
+    let kind = match (is_ip, key) {
         (false, "producer_byte_rate" | "consumer_byte_rate") => QuotaType::Long,
         (false, "request_percentage" | "controller_mutation_rate") => QuotaType::Double,
         (true, "connection_creation_rate") => QuotaType::Int,

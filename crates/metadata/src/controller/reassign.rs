@@ -1,7 +1,7 @@
 //! Starts, replaces, cancels and lists partition reassignments.
 //!
 //! Source: `alterPartitionReassignments` in Kafka's `ReplicationControlManager`, and `PartitionReassignmentReplicas`. A
-//! reassignment first adds the new replicas to the old ones; [`Change`] completes it when the last new replica joins
+//! reassignment first adds the new replicas to the old ones; [`PartitionChangeBuilder`] completes it when the last new replica joins
 //! the ISR.
 
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ottla_types::{ErrorCode, NodeId, PartitionIndex};
 
-use super::change::{Acceptable, Change, Election};
+use super::change::{Election, LeaderFilter, PartitionChangeBuilder};
 use super::op::Op;
 use super::request::{AlterReassignments, ApiError, Outcome, Reassignment, Response};
 use crate::image::{PartitionState, TopicImage};
@@ -24,9 +24,13 @@ impl Op<'_> {
         for (name, partitions) in &request.topics {
             let mut outcomes = Vec::with_capacity(partitions.len());
             for (partition, target) in partitions {
-                let factor_may_change = request.factor_may_change;
-                let outcome =
-                    self.alter_reassignment(name, *partition, target.as_deref(), factor_may_change);
+                let allow_factor_change = request.factor_may_change;
+                let outcome = self.alter_reassignment(
+                    name,
+                    *partition,
+                    target.as_deref(),
+                    allow_factor_change,
+                );
                 outcomes.push((*partition, outcome));
             }
             results.push((name.clone(), outcomes));
@@ -39,7 +43,7 @@ impl Op<'_> {
         name: &str,
         partition: i32,
         target: Option<&[i32]>,
-        factor_may_change: bool,
+        allow_factor_change: bool,
     ) -> Outcome {
         let unknown = |text: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, text);
         let Some(topic) = self.image.topic(name).cloned() else {
@@ -53,32 +57,32 @@ impl Op<'_> {
         let change = match target {
             Some(target) => {
                 let target = self.check_assignment(target, None)?;
-                if !factor_may_change {
-                    check_factor(state, &target)?;
+                if !allow_factor_change {
+                    check_replication_factor(state, &target)?;
                 }
-                moved(Change::new(state, topic.id, index), state, target)
+                reassign_to(PartitionChangeBuilder::new(state, topic.id, index), state, target)
             }
-            None => self.reverted(&topic, index, state)?,
+            None => self.revert_reassignment(&topic, index, state)?,
         };
-        if let Some(record) = change.build(self, Acceptable::default()) {
+        if let Some(record) = change.build(self, LeaderFilter::default()) {
             self.push(record);
         }
         Ok(())
     }
 
     /// Builds the change that restores the replicas from before the reassignment.
-    fn reverted<'s>(
+    fn revert_reassignment<'s>(
         &self,
         topic: &TopicImage,
         partition: PartitionIndex,
         state: &'s PartitionState,
-    ) -> Result<Change<'s>, ApiError> {
+    ) -> Result<PartitionChangeBuilder<'s>, ApiError> {
         if !state.is_reassigning() {
             let text = "No partition reassignment is in progress.";
             return Err(ApiError::new(ErrorCode::NoReassignmentInProgress, text));
         }
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, text);
-        let replicas = settled(state);
+        let replicas = original_replicas(state);
         let mut isr = state.isr.clone();
         isr.retain(|node| !state.adding.contains(node));
         let unclean = self.unclean_election_enabled(&topic.name);
@@ -97,7 +101,7 @@ impl Op<'_> {
             }
             isr.push(*first);
         }
-        let mut change = Change::new(state, topic.id, partition);
+        let mut change = PartitionChangeBuilder::new(state, topic.id, partition);
         if unclean {
             change.election = Election::Unclean;
         }
@@ -108,9 +112,9 @@ impl Op<'_> {
     }
 
     /// ListPartitionReassignments, for the requested partitions or for all.
-    pub(super) fn list_reassignments(&self, asked: Option<&[(String, Vec<i32>)]>) -> Response {
+    pub(super) fn list_reassignments(&self, requested: Option<&[(String, Vec<i32>)]>) -> Response {
         let mut topics: Vec<(String, Vec<Reassignment>)> = Vec::new();
-        let Some(asked) = asked else {
+        let Some(requested) = requested else {
             for (id, partition) in self.image.indexes().reassigning() {
                 let Some(topic) = self.image.topic_by_id(*id) else { continue };
                 let Some(found) = reassignment(topic, *partition) else { continue };
@@ -121,7 +125,7 @@ impl Op<'_> {
             }
             return Response::Reassignments(topics);
         };
-        for (name, partitions) in asked {
+        for (name, partitions) in requested {
             let Some(topic) = self.image.topic(name) else { continue };
             let indexes = partitions.iter().copied().filter_map(PartitionIndex::from_wire);
             let found: Vec<_> = indexes.filter_map(|index| reassignment(topic, index)).collect();
@@ -144,7 +148,7 @@ fn reassignment(topic: &Arc<TopicImage>, partition: PartitionIndex) -> Option<Re
 }
 
 /// The replicas, excluding those that a reassignment is adding.
-fn settled(state: &PartitionState) -> Vec<NodeId> {
+fn original_replicas(state: &PartitionState) -> Vec<NodeId> {
     let mut replicas = state.replicas.clone();
     replicas.retain(|node| !state.adding.contains(node));
     replicas
@@ -154,24 +158,28 @@ fn settled(state: &PartitionState) -> Vec<NodeId> {
 ///
 /// A replica that an earlier reassignment is still adding is treated as new. Kafka treats it as old, so there a
 /// reassignment back to the original replicas never completes and has to be cancelled.
-fn moved<'s>(mut change: Change<'s>, state: &PartitionState, target: Vec<NodeId>) -> Change<'s> {
-    let settled: BTreeSet<NodeId> = settled(state).into_iter().collect();
-    let wanted: BTreeSet<NodeId> = target.iter().copied().collect();
-    let now: BTreeSet<NodeId> = state.replicas.iter().copied().collect();
-    change.removing = now.difference(&wanted).copied().collect();
-    change.adding = wanted.difference(&settled).copied().collect();
+fn reassign_to<'s>(
+    mut change: PartitionChangeBuilder<'s>,
+    state: &PartitionState,
+    target: Vec<NodeId>,
+) -> PartitionChangeBuilder<'s> {
+    let original: BTreeSet<NodeId> = original_replicas(state).into_iter().collect();
+    let target_set: BTreeSet<NodeId> = target.iter().copied().collect();
+    let current: BTreeSet<NodeId> = state.replicas.iter().copied().collect();
+    change.removing = current.difference(&target_set).copied().collect();
+    change.adding = target_set.difference(&original).copied().collect();
     change.replicas = target;
     change.replicas.extend(&change.removing);
     change
 }
 
 /// Checks that the replication factor does not change (KIP-860).
-fn check_factor(state: &PartitionState, target: &[NodeId]) -> Outcome {
-    let kept = state.replicas.iter().filter(|node| !state.removing.contains(node));
-    let now = kept.count();
-    if now == target.len() {
+fn check_replication_factor(state: &PartitionState, target: &[NodeId]) -> Outcome {
+    let retained = state.replicas.iter().filter(|node| !state.removing.contains(node));
+    let current = retained.count();
+    if current == target.len() {
         return Ok(());
     }
-    let text = format!("The replication factor is changed from {now} to {}", target.len());
+    let text = format!("The replication factor is changed from {current} to {}", target.len());
     Err(ApiError::new(ErrorCode::InvalidReplicationFactor, text))
 }

@@ -11,7 +11,7 @@ use ottla_types::{
     BrokerEpoch, DirectoryId, LeaderEpoch, MonoTime, NodeId, Offset, PartitionIndex, TopicId,
 };
 
-use super::change::{Acceptable, Change};
+use super::change::{LeaderFilter, PartitionChangeBuilder};
 use super::op::Op;
 use crate::image::{ClusterImage, LeaderRecovery, PartitionState};
 
@@ -60,7 +60,7 @@ impl ReplicaLog {
     }
 
     /// The key by which KIP-966 orders logs: last epoch, then log end offset.
-    fn length(&self) -> (Option<LeaderEpoch>, Offset) {
+    fn sort_key(&self) -> (Option<LeaderEpoch>, Offset) {
         (self.epochs.first().map(|(epoch, _)| *epoch), self.end)
     }
 
@@ -68,28 +68,30 @@ impl ReplicaLog {
     /// leader commits records of earlier epochs without writing one of its own.
     fn contains(&self, other: &Self) -> bool {
         match other.epochs.first() {
-            Some((last, end)) => self.epochs.iter().any(|own| own.0 == *last && *end <= own.1),
+            Some((last, end)) => {
+                self.epochs.iter().any(|entry| entry.0 == *last && *end <= entry.1)
+            }
             None => other.end == Offset::ZERO,
         }
     }
 }
 
-type Key = (TopicId, PartitionIndex);
+type PartitionKey = (TopicId, PartitionIndex);
 
 /// The reports for all partitions that are being recovered.
 #[derive(Debug, Default)]
 pub(super) struct Recoveries {
-    partitions: BTreeMap<Key, Reports>,
+    partitions: BTreeMap<PartitionKey, PartitionReports>,
     /// Partitions with a new report, to be evaluated when the next heartbeat is handled.
-    pending: Vec<Key>,
+    pending: Vec<PartitionKey>,
 }
 
 #[derive(Debug)]
-struct Reports {
+struct PartitionReports {
     leader_epoch: LeaderEpoch,
     /// When the wait for the other reports began: at the first report, or at the last one received while a replica was
     /// eligible.
-    since: MonoTime,
+    waiting_since: MonoTime,
     logs: BTreeMap<NodeId, (BrokerEpoch, ReplicaLog)>,
 }
 
@@ -97,11 +99,11 @@ struct Reports {
 /// records; the others may add records that were acknowledged with `acks=1`.
 const LIVE_REPLICAS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many session timeouts to wait for offline replicas after a power loss.
-const SESSIONS_AWAITED: u32 = 3;
+const POWER_LOSS_WAIT_SESSIONS: u32 = 3;
 
 impl Recoveries {
     /// Stores the reports that match the current state of their partitions.
-    pub(super) fn note(
+    pub(super) fn add_reports(
         &mut self,
         image: &ClusterImage,
         now: MonoTime,
@@ -114,15 +116,16 @@ impl Recoveries {
         for log in logs {
             let (key, leader_epoch) = ((log.topic, log.partition), log.leader_epoch);
             let state =
-                leaderless(image, key, leader_epoch).filter(|it| it.replicas.contains(&node));
+                leaderless_state(image, key, leader_epoch).filter(|it| it.replicas.contains(&node));
             let Some(state) = state else { continue };
-            let new = || Reports { leader_epoch, since: now, logs: BTreeMap::new() };
+            let new =
+                || PartitionReports { leader_epoch, waiting_since: now, logs: BTreeMap::new() };
             let reports = self.partitions.entry(key).or_insert_with(new);
             if reports.leader_epoch != leader_epoch {
                 *reports = new();
             }
             if state.has_eligible_replica() {
-                reports.since = now;
+                reports.waiting_since = now;
             }
             reports.logs.insert(node, (epoch, log));
             self.pending.push(key);
@@ -131,14 +134,14 @@ impl Recoveries {
 
     /// Drops the reports of partitions that now have a leader or were deleted.
     pub(super) fn prune(&mut self, image: &ClusterImage) {
-        self.partitions.retain(|key, it| leaderless(image, *key, it.leader_epoch).is_some());
+        self.partitions.retain(|key, it| leaderless_state(image, *key, it.leader_epoch).is_some());
     }
 
     /// A replica's report, unless its broker has restarted since sending it.
-    pub(super) fn log_of(
+    pub(super) fn reported_log(
         &self,
         image: &ClusterImage,
-        (key, state): (Key, &PartitionState),
+        (key, state): (PartitionKey, &PartitionState),
         node: NodeId,
     ) -> Option<&ReplicaLog> {
         let reports = self.partitions.get(&key).filter(|it| it.leader_epoch == state.leader_epoch);
@@ -147,13 +150,17 @@ impl Recoveries {
     }
 }
 
-fn leaderless(image: &ClusterImage, key: Key, epoch: LeaderEpoch) -> Option<&PartitionState> {
+fn leaderless_state(
+    image: &ClusterImage,
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+) -> Option<&PartitionState> {
     let state = image.topic_by_id(key.0)?.partitions.get(&key.1)?;
     (state.leader.is_none() && state.leader_epoch == epoch).then_some(state)
 }
 
 /// The replica to elect.
-struct Choice {
+struct RecoveryCandidate {
     node: NodeId,
     directory: DirectoryId,
     recovery: LeaderRecovery,
@@ -163,25 +170,25 @@ impl Op<'_> {
     /// Elects leaders for newly reported partitions that have enough reports.
     pub(super) fn recover_reported(&mut self) {
         for key in std::mem::take(&mut self.recoveries.pending) {
-            if let Some(choice) = self.choose(key) {
-                self.elect_reported(key, &choice);
+            if let Some(candidate) = self.choose_leader(key) {
+                self.elect_reported(key, &candidate);
             }
         }
     }
 
     /// Elects the live replica with the longest reported log, without waiting for other reports; returns whether one
     /// was elected.
-    pub(super) fn elect_longest(&mut self, key: Key) -> bool {
+    pub(super) fn elect_longest(&mut self, key: PartitionKey) -> bool {
         let state = self.image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
-        let choice = state.and_then(|state| self.longest(key, state, |_| true));
-        choice.is_some_and(|choice| self.elect_reported(key, &choice))
+        let candidate = state.and_then(|state| self.longest_log(key, state, |_| true));
+        candidate.is_some_and(|candidate| self.elect_reported(key, &candidate))
     }
 
-    fn choose(&self, key: Key) -> Option<Choice> {
+    fn choose_leader(&self, key: PartitionKey) -> Option<RecoveryCandidate> {
         let reports = self.recoveries.partitions.get(&key)?;
-        let state = leaderless(&self.image, key, reports.leader_epoch)?;
-        let waited = self.now.since(reports.since);
-        let log = |node: &NodeId| self.recoveries.log_of(&self.image, (key, state), *node);
+        let state = leaderless_state(&self.image, key, reports.leader_epoch)?;
+        let waited = self.now.since(reports.waiting_since);
+        let log = |node: &NodeId| self.recoveries.reported_log(&self.image, (key, state), *node);
         let is_ready = |node: &NodeId| log(node).is_some() && self.image.is_active(*node);
         let is_live = |node: &NodeId| {
             let broker = self.image.broker(*node);
@@ -200,47 +207,51 @@ impl Op<'_> {
                     other.condition != LogCondition::Incomplete
                         && (std::ptr::eq(other, intact) || other.contains(intact))
                 };
-                let choice = self.longest(key, state, complete).filter(|_| live_are_ready)?;
-                return Some(Choice { recovery: LeaderRecovery::Recovered, ..choice });
+                let candidate =
+                    self.longest_log(key, state, complete).filter(|_| live_are_ready)?;
+                return Some(RecoveryCandidate {
+                    recovery: LeaderRecovery::Recovered,
+                    ..candidate
+                });
             }
             Some(log) if log.condition == LogCondition::Uncertain => {
-                self.config.session_timeout * SESSIONS_AWAITED <= waited
+                self.config.session_timeout * POWER_LOSS_WAIT_SESSIONS <= waited
             }
             _ => false,
         };
         let may_elect =
             may_elect || state.replicas.iter().all(is_ready) || unclean && live_are_ready;
-        self.longest(key, state, |_| true).filter(|_| may_elect)
+        self.longest_log(key, state, |_| true).filter(|_| may_elect)
     }
 
     /// The active replica with the longest acceptable log. Ties go to an intact log, then to the first replica in the
     /// assignment.
-    fn longest(
+    fn longest_log(
         &self,
-        key: Key,
+        key: PartitionKey,
         state: &PartitionState,
         accept: impl Fn(&ReplicaLog) -> bool,
-    ) -> Option<Choice> {
+    ) -> Option<RecoveryCandidate> {
         let reported = state.replicas.iter().rev().filter_map(|node| {
-            let log = self.recoveries.log_of(&self.image, (key, state), *node)?;
+            let log = self.recoveries.reported_log(&self.image, (key, state), *node)?;
             let broker = self.image.broker(*node)?;
             (broker.is_active() && broker.has_online_dir(log.directory)).then_some((*node, log))
         });
         // Kafka brokers do not report. Electing one of them uncleanly is better than electing a log that is known to be
         // incomplete.
-        let is_silent = |node: &NodeId| {
+        let is_unreported = |node: &NodeId| {
             let dir = state.directory(*node).unwrap_or(DirectoryId::UNASSIGNED);
-            self.recoveries.log_of(&self.image, (key, state), *node).is_none()
+            self.recoveries.reported_log(&self.image, (key, state), *node).is_none()
                 && self
                     .image
                     .broker(*node)
                     .is_some_and(|it| it.is_active() && it.has_online_dir(dir))
         };
-        let has_silent = state.replicas.iter().any(is_silent);
+        let has_unreported = state.replicas.iter().any(is_unreported);
         let accept = |log: &ReplicaLog| {
-            accept(log) && !(has_silent && log.condition == LogCondition::Incomplete)
+            accept(log) && !(has_unreported && log.condition == LogCondition::Incomplete)
         };
-        let rank = |log: &ReplicaLog| (log.length(), log.condition == LogCondition::Intact);
+        let rank = |log: &ReplicaLog| (log.sort_key(), log.condition == LogCondition::Intact);
         let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log)));
         // A log whose records were all deleted has no epochs, but everything below its end offset was committed.
         let emptied = accepted.iter().filter(|(_, log)| log.epochs.is_empty());
@@ -248,21 +259,25 @@ impl Op<'_> {
         let is_current = |log: &ReplicaLog| log.epochs.is_empty() || deleted_to < log.end;
         let current = accepted.into_iter().filter(|(_, log)| is_current(log));
         let (node, log) = current.max_by_key(|(_, log)| rank(log))?;
-        Some(Choice { node, directory: log.directory, recovery: LeaderRecovery::Recovering })
+        Some(RecoveryCandidate {
+            node,
+            directory: log.directory,
+            recovery: LeaderRecovery::Recovering,
+        })
     }
 
-    fn elect_reported(&mut self, key: Key, choice: &Choice) -> bool {
+    fn elect_reported(&mut self, key: PartitionKey, candidate: &RecoveryCandidate) -> bool {
         let Some(topic) = self.image.topic_by_id(key.0).cloned() else { return false };
         let Some(state) = topic.partitions.get(&key.1) else { return false };
-        let mut change = Change::new(state, key.0, key.1);
-        change.restart_with(choice.node, choice.recovery);
+        let mut change = PartitionChangeBuilder::new(state, key.0, key.1);
+        change.reset_isr_to(candidate.node, candidate.recovery);
         // An online directory may have been assigned since the report, for a move between log directories that the
         // broker now completes.
-        let assigned = self.image.broker(choice.node).zip(state.directory(choice.node));
+        let assigned = self.image.broker(candidate.node).zip(state.directory(candidate.node));
         if !assigned.is_some_and(|(broker, id)| id.is_real() && broker.has_online_dir(id)) {
-            change.directory = Some((choice.node, choice.directory));
+            change.directory = Some((candidate.node, candidate.directory));
         }
-        let Some(record) = change.build(self, Acceptable::default()) else { return false };
+        let Some(record) = change.build(self, LeaderFilter::default()) else { return false };
         self.push(record);
         self.recoveries.partitions.remove(&key);
         true

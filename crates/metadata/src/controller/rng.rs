@@ -16,7 +16,7 @@ impl Rng {
 
     fn next(&mut self) -> u64 {
         let [a, b, c, d] = &mut self.0;
-        let drawn = a.wrapping_add(*d).rotate_left(23).wrapping_add(*a);
+        let result = a.wrapping_add(*d).rotate_left(23).wrapping_add(*a);
         let shifted = *b << 17;
         *c ^= *a;
         *d ^= *b;
@@ -24,7 +24,7 @@ impl Rng {
         *a ^= *d;
         *c ^= shifted;
         *d = d.rotate_left(45);
-        drawn
+        result
     }
 
     /// A random number below `bound`, which must be positive.

@@ -51,17 +51,17 @@ impl fmt::Debug for ScramUpsertion {
 }
 
 /// The record that changes a user's credential, or the error.
-type Change = Result<Record, ApiError>;
+type CredentialChange = Result<Record, ApiError>;
 
 impl Op<'_> {
     /// AlterUserScramCredentials: applies each valid change.
     pub(super) fn alter_scram(&mut self, request: &AlterScram) -> Response {
-        let mut changes: BTreeMap<&str, Change> = BTreeMap::new();
+        let mut changes: BTreeMap<&str, CredentialChange> = BTreeMap::new();
         for (user, mechanism) in &request.deletions {
-            note(&mut changes, user, || self.delete_scram(user, *mechanism));
+            add_change(&mut changes, user, || self.delete_scram(user, *mechanism));
         }
         for upsertion in &request.upsertions {
-            note(&mut changes, &upsertion.user, || self.upsert_scram(upsertion));
+            add_change(&mut changes, &upsertion.user, || self.upsert_scram(upsertion));
         }
         let results = changes
             .into_iter()
@@ -75,14 +75,14 @@ impl Op<'_> {
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
         }
         if user.is_empty() {
-            return Err(unacceptable("Username must not be empty"));
+            return Err(unacceptable_credential("Username must not be empty"));
         }
         let unknown =
             || ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
         ScramMechanism::from_code(mechanism).ok_or_else(unknown)
     }
 
-    fn delete_scram(&self, user: &str, mechanism: i8) -> Change {
+    fn delete_scram(&self, user: &str, mechanism: i8) -> CredentialChange {
         let key = (self.check_user(user, mechanism)?, user.to_owned());
         if !self.image.scram_credentials().contains_key(&key) {
             let text = "Attempt to delete a user credential that does not exist";
@@ -91,14 +91,14 @@ impl Op<'_> {
         Ok(Record::new(RemoveUserScramCredentialRecord { name: user.into(), mechanism }))
     }
 
-    fn upsert_scram(&self, upsertion: &ScramUpsertion) -> Change {
+    fn upsert_scram(&self, upsertion: &ScramUpsertion) -> CredentialChange {
         let ScramUpsertion { user, iterations, salt, salted_password, .. } = upsertion;
         let mechanism = self.check_user(user, upsertion.mechanism)?;
         if *iterations < ScramMechanism::MIN_ITERATIONS {
-            return Err(unacceptable("Too few iterations"));
+            return Err(unacceptable_credential("Too few iterations"));
         }
         if *iterations > ScramMechanism::MAX_ITERATIONS {
-            return Err(unacceptable("Too many iterations"));
+            return Err(unacceptable_credential("Too many iterations"));
         }
         if salted_password.is_empty() {
             // Java's HMAC rejects an empty key, so Kafka returns this error.
@@ -111,14 +111,14 @@ impl Op<'_> {
 }
 
 /// Adds a user's change; a second change for the same user invalidates both.
-fn note<'a>(
-    changes: &mut BTreeMap<&'a str, Change>,
+fn add_change<'a>(
+    changes: &mut BTreeMap<&'a str, CredentialChange>,
     user: &'a str,
-    decide: impl FnOnce() -> Change,
+    build_change: impl FnOnce() -> CredentialChange,
 ) {
     match changes.entry(user) {
         Entry::Vacant(entry) => {
-            entry.insert(decide());
+            entry.insert(build_change());
         }
         Entry::Occupied(mut entry) => {
             if entry.get().is_ok() {
@@ -129,6 +129,6 @@ fn note<'a>(
     }
 }
 
-fn unacceptable(text: &str) -> ApiError {
+fn unacceptable_credential(text: &str) -> ApiError {
     ApiError::new(ErrorCode::UnacceptableCredential, text)
 }

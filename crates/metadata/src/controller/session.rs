@@ -38,7 +38,7 @@ impl BrokerState {
 }
 
 #[derive(Clone, Debug)]
-struct Tracked {
+struct HeartbeatState {
     fenced: bool,
     /// The last offset that the broker reported as applied.
     metadata_offset: Option<Offset>,
@@ -47,7 +47,7 @@ struct Tracked {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Contact {
+struct LastContact {
     last: MonoTime,
     /// False for a process that is known to be dead.
     live: bool,
@@ -57,8 +57,8 @@ struct Contact {
 #[derive(Clone, Debug)]
 pub(super) struct Sessions {
     timeout: Duration,
-    brokers: BTreeMap<NodeId, Tracked>,
-    contacts: BTreeMap<(NodeId, BrokerEpoch), Contact>,
+    brokers: BTreeMap<NodeId, HeartbeatState>,
+    contacts: BTreeMap<(NodeId, BrokerEpoch), LastContact>,
 }
 
 impl Sessions {
@@ -67,13 +67,19 @@ impl Sessions {
     }
 
     /// Starts the session of a broker that was unfenced when this controller became active.
-    pub(super) fn assume(&mut self, id: NodeId, epoch: BrokerEpoch, now: MonoTime, live: bool) {
-        self.contacts.insert((id, epoch), Contact { last: now, live });
+    pub(super) fn assume_session(
+        &mut self,
+        id: NodeId,
+        epoch: BrokerEpoch,
+        now: MonoTime,
+        live: bool,
+    ) {
+        self.contacts.insert((id, epoch), LastContact { last: now, live });
     }
 
     /// Renews the session after a heartbeat.
-    pub(super) fn heard_of(&mut self, id: NodeId, epoch: BrokerEpoch, now: MonoTime) {
-        self.contacts.insert((id, epoch), Contact { last: now, live: true });
+    pub(super) fn renew(&mut self, id: NodeId, epoch: BrokerEpoch, now: MonoTime) {
+        self.contacts.insert((id, epoch), LastContact { last: now, live: true });
     }
 
     /// Ends the session of a process that was allowed to shut down, so that the next incarnation need not wait for the
@@ -88,7 +94,7 @@ impl Sessions {
         contact.is_some_and(|contact| contact.live && !self.is_expired(*contact, now))
     }
 
-    fn is_expired(&self, contact: Contact, now: MonoTime) -> bool {
+    fn is_expired(&self, contact: LastContact, now: MonoTime) -> bool {
         contact.last.after(self.timeout) < now
     }
 
@@ -108,7 +114,7 @@ impl Sessions {
 
     /// Tracks a new or changed registration.
     pub(super) fn register(&mut self, id: NodeId, fenced: bool) {
-        let broker = self.brokers.entry(id).or_insert(Tracked {
+        let broker = self.brokers.entry(id).or_insert(HeartbeatState {
             fenced,
             metadata_offset: None,
             shutdown_offset: None,
@@ -166,7 +172,7 @@ impl Sessions {
         &self,
         heartbeat: &Heartbeat,
         registered_at: Offset,
-        leads: bool,
+        has_leaderships: bool,
     ) -> BrokerState {
         let state = self.state(heartbeat.node);
         match state {
@@ -179,11 +185,13 @@ impl Sessions {
                 BrokerState::ShutdownNow
             }
             BrokerState::Unfenced if heartbeat.want_fence => BrokerState::Fenced,
-            BrokerState::Unfenced if heartbeat.want_shut_down && leads => {
+            BrokerState::Unfenced if heartbeat.want_shut_down && has_leaderships => {
                 BrokerState::ControlledShutdown
             }
             BrokerState::Unfenced if heartbeat.want_shut_down => BrokerState::ShutdownNow,
-            BrokerState::ControlledShutdown if !leads && self.others_have_read(heartbeat.node) => {
+            BrokerState::ControlledShutdown
+                if !has_leaderships && self.others_reached_shutdown_offset(heartbeat.node) =>
+            {
                 BrokerState::ShutdownNow
             }
             BrokerState::ShutdownNow
@@ -194,9 +202,9 @@ impl Sessions {
     }
 
     /// Whether all active brokers have applied the offset at which this broker entered controlled shutdown.
-    fn others_have_read(&self, id: NodeId) -> bool {
-        let wanted = self.brokers.get(&id).and_then(|broker| broker.shutdown_offset);
+    fn others_reached_shutdown_offset(&self, id: NodeId) -> bool {
+        let shutdown_offset = self.brokers.get(&id).and_then(|broker| broker.shutdown_offset);
         let mut active = self.brokers.values().filter(|b| !b.fenced && b.shutdown_offset.is_none());
-        active.all(|broker| broker.metadata_offset >= wanted)
+        active.all(|broker| broker.metadata_offset >= shutdown_offset)
     }
 }

@@ -32,8 +32,8 @@ impl SnapshotTrigger {
 
     /// Whether a snapshot is due; never if nothing was applied since the last one.
     pub fn is_due(&self, now: MonoTime) -> bool {
-        let old = self.age_max.is_some_and(|age| self.last.after(age) <= now);
-        self.bytes >= self.bytes_max || (old && self.bytes > 0)
+        let expired = self.age_max.is_some_and(|age| self.last.after(age) <= now);
+        self.bytes >= self.bytes_max || (expired && self.bytes > 0)
     }
 
     /// Resets the trigger after a snapshot was written, or loaded at startup.

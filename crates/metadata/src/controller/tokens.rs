@@ -15,9 +15,9 @@ use crate::generated::RemoveDelegationTokenRecord;
 use crate::image::{DelegationToken, TokenHmac, TokenKey};
 
 /// Maximum number of tokens removed in one operation.
-const EXPIRED_AT_ONCE: usize = 1_000;
+const EXPIRED_TOKENS_MAX: usize = 1_000;
 /// The principal type prefix that every renewer must have.
-const USER: &str = "User:";
+const USER_PREFIX: &str = "User:";
 
 /// Settings for delegation tokens.
 #[derive(Clone, Debug)]
@@ -90,15 +90,15 @@ impl<'a> Op<'a> {
     pub(super) fn create_token(&mut self, request: CreateToken) -> Result<Response, ApiError> {
         let rules = self.token_rules()?;
         let CreateToken { requester, owner, renewers, max_lifetime_ms } = request;
-        let max = self.wall.plus(shorter(rules.max_lifetime, max_lifetime_ms));
-        let expires = max.min(self.wall.plus(rules.renew_period));
-        if renewers.iter().any(|renewer| !renewer.starts_with(USER)) {
+        let max = self.wall_time.plus(capped_duration(rules.max_lifetime, max_lifetime_ms));
+        let expires = max.min(self.wall_time.plus(rules.renew_period));
+        if renewers.iter().any(|renewer| !renewer.starts_with(USER_PREFIX)) {
             return Err(ErrorCode::InvalidPrincipalType.into());
         }
         let id = self.rng.uuid().to_string();
         let hmac = rules.key.hmac(&id);
         let owner = owner.unwrap_or_else(|| requester.clone());
-        let issued = self.wall;
+        let issued = self.wall_time;
         let token = DelegationToken { owner, requester, renewers, issued, max, expires };
         self.add(token.to_record(&id));
         Ok(Response::TokenCreated(CreatedToken { id, hmac, token }))
@@ -116,14 +116,14 @@ impl<'a> Op<'a> {
     /// RenewDelegationToken.
     pub(super) fn renew_token(&mut self, request: &ChangeToken) -> Result<Response, ApiError> {
         let (id, token) = self.find_token(&request.hmac)?;
-        if token.is_expired(self.wall) {
+        if token.is_expired(self.wall_time) {
             return Err(ErrorCode::DelegationTokenExpired.into());
         }
         if !token.may_renew(&request.principal) {
             return Err(ErrorCode::DelegationTokenOwnerMismatch.into());
         }
-        let period = shorter(self.token_rules()?.renew_period, request.period_ms);
-        Ok(self.end_token(&id, token, period))
+        let period = capped_duration(self.token_rules()?.renew_period, request.period_ms);
+        Ok(self.set_token_expiry(&id, token, period))
     }
 
     /// ExpireDelegationToken.
@@ -134,17 +134,22 @@ impl<'a> Op<'a> {
         }
         let Ok(period) = u64::try_from(request.period_ms) else {
             self.add(RemoveDelegationTokenRecord { token_id: id.into() });
-            return Ok(Response::TokenExpires(self.wall));
+            return Ok(Response::TokenExpires(self.wall_time));
         };
-        if token.is_expired(self.wall) {
+        if token.is_expired(self.wall_time) {
             return Err(ErrorCode::DelegationTokenExpired.into());
         }
-        Ok(self.end_token(&id, token, Duration::from_millis(period)))
+        Ok(self.set_token_expiry(&id, token, Duration::from_millis(period)))
     }
 
     /// Sets a token to expire after `period`, capped at its maximum lifetime.
-    fn end_token(&mut self, id: &str, mut token: DelegationToken, period: Duration) -> Response {
-        let expires: WallTime = token.max.min(self.wall.plus(period));
+    fn set_token_expiry(
+        &mut self,
+        id: &str,
+        mut token: DelegationToken,
+        period: Duration,
+    ) -> Response {
+        let expires: WallTime = token.max.min(self.wall_time.plus(period));
         token.expires = expires;
         self.add(token.to_record(id));
         Response::TokenExpires(expires)
@@ -153,10 +158,10 @@ impl<'a> Op<'a> {
     /// Removes expired tokens; returns whether there may be more.
     pub(super) fn remove_expired_tokens(&mut self) -> bool {
         let tokens = self.image.delegation_tokens().iter();
-        let expired = tokens.filter(|(_, token)| token.is_expired(self.wall));
+        let expired = tokens.filter(|(_, token)| token.is_expired(self.wall_time));
         let expired: Vec<String> =
-            expired.map(|(id, _)| id.clone()).take(EXPIRED_AT_ONCE).collect();
-        let more = expired.len() == EXPIRED_AT_ONCE;
+            expired.map(|(id, _)| id.clone()).take(EXPIRED_TOKENS_MAX).collect();
+        let more = expired.len() == EXPIRED_TOKENS_MAX;
         for id in expired {
             self.add(RemoveDelegationTokenRecord { token_id: id.into() });
         }
@@ -165,7 +170,7 @@ impl<'a> Op<'a> {
 }
 
 /// The requested duration, capped at `limit`; 0 or less selects the limit.
-fn shorter(limit: Duration, asked_ms: i64) -> Duration {
-    let asked = u64::try_from(asked_ms).ok().filter(|asked| *asked > 0);
-    asked.map_or(limit, |asked| limit.min(Duration::from_millis(asked)))
+fn capped_duration(limit: Duration, requested_ms: i64) -> Duration {
+    let requested = u64::try_from(requested_ms).ok().filter(|requested| *requested > 0);
+    requested.map_or(limit, |requested| limit.min(Duration::from_millis(requested)))
 }

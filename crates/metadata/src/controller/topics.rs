@@ -25,16 +25,16 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 impl Op<'_> {
     /// CreateTopics.
     pub(super) fn create_topics(&mut self, request: CreateTopics) -> Result<Response, ApiError> {
-        let duplicates = repeated(request.topics.iter().map(|topic| topic.name.as_str()));
-        let mut answered = BTreeSet::new();
+        let duplicates = find_duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
+        let mut reported = BTreeSet::new();
         let mut results = Vec::with_capacity(request.topics.len());
-        let asked = request.topics.iter().filter(|t| !duplicates.contains(t.name.as_str()));
-        self.check_total(asked.filter(|topic| topic.name != METADATA_TOPIC))?;
+        let distinct = request.topics.iter().filter(|t| !duplicates.contains(t.name.as_str()));
+        self.check_total_partitions(distinct.filter(|topic| topic.name != METADATA_TOPIC))?;
         let before = self.image.clone();
         for topic in &request.topics {
             let name = topic.name.as_str();
             let result = if duplicates.contains(name) {
-                if !answered.insert(name.to_owned()) {
+                if !reported.insert(name.to_owned()) {
                     continue;
                 }
                 Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
@@ -52,7 +52,10 @@ impl Op<'_> {
         Ok(Response::TopicsCreated(results))
     }
 
-    fn check_total<'t>(&self, topics: impl Iterator<Item = &'t NewTopic>) -> Result<(), ApiError> {
+    fn check_total_partitions<'t>(
+        &self,
+        topics: impl Iterator<Item = &'t NewTopic>,
+    ) -> Result<(), ApiError> {
         let mut total: u64 = 0;
         for topic in topics {
             total += match (topic.assignments.len() as u64, topic.partitions) {
@@ -91,9 +94,9 @@ impl Op<'_> {
         let resource = ConfigResource::topic(name.as_str());
         let ops: Vec<(String, ConfigOp)> =
             configs.iter().map(|(n, v)| (n.clone(), ConfigOp::Set(Some(v.clone())))).collect();
-        let config_records = self.altered_config(&resource, &ops, true, true)?;
+        let config_records = self.incremental_alter_records(&resource, &ops, true, true)?;
         let states = self.new_partitions(topic)?;
-        self.allowance.take(states.len())?;
+        self.allowance.charge(states.len())?;
         let id = TopicId(self.rng.uuid());
         let info = NewTopicInfo {
             id,
@@ -136,19 +139,24 @@ impl Op<'_> {
             -1 => self.config.default_replication_factor,
             factor => factor,
         };
-        let cannot = |why: &str| {
-            let text = format!("Unable to replicate the partition {replicas} time(s): {why}");
+        let replication_error = |reason: &str| {
+            let text = format!("Unable to replicate the partition {replicas} time(s): {reason}");
             ApiError::new(ErrorCode::InvalidReplicationFactor, text)
         };
-        let placed = self.place(count, replicas).map_err(|why| cannot(&why))?;
+        let placed =
+            self.place_replicas(count, replicas).map_err(|reason| replication_error(&reason))?;
         let all_fenced = "All brokers are currently fenced or in controlled shutdown.";
-        let states = placed
-            .into_iter()
-            .map(|replicas| self.new_partition(replicas).ok_or_else(|| cannot(all_fenced)));
+        let states = placed.into_iter().map(|replicas| {
+            self.new_partition(replicas).ok_or_else(|| replication_error(all_fenced))
+        });
         states.collect()
     }
 
-    fn place(&mut self, partitions: u32, replicas: i16) -> Result<Vec<Vec<NodeId>>, String> {
+    fn place_replicas(
+        &mut self,
+        partitions: u32,
+        replicas: i16,
+    ) -> Result<Vec<Vec<NodeId>>, String> {
         let usable: Vec<UsableBroker> = self
             .image
             .brokers()
@@ -187,16 +195,16 @@ impl Op<'_> {
     }
 
     fn assigned_partitions(&self, topic: &NewTopic) -> Result<Vec<PartitionState>, ApiError> {
-        let form = |what: &str| {
+        let not_default_error = |clause: &str| {
             let text =
-                format!("A manual partition assignment was specified, but {what} set to -1.");
+                format!("A manual partition assignment was specified, but {clause} set to -1.");
             ApiError::new(ErrorCode::InvalidRequest, text)
         };
         if topic.replication_factor != -1 {
-            return Err(form("replication factor was not"));
+            return Err(not_default_error("replication factor was not"));
         }
         if topic.partitions != -1 {
-            return Err(form("numPartitions was not"));
+            return Err(not_default_error("numPartitions was not"));
         }
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, text);
         let mut states = BTreeMap::new();
@@ -210,7 +218,7 @@ impl Op<'_> {
             let replicas = self.check_assignment(brokers, factor)?;
             factor = Some(replicas.len());
             let state = self.new_partition(replicas);
-            states.insert(*partition, state.ok_or_else(|| all_fenced(*partition))?);
+            states.insert(*partition, state.ok_or_else(|| all_fenced_error(*partition))?);
         }
         if !(0..).zip(states.keys()).all(|(at, partition): (i32, _)| at == *partition) {
             let text = "partitions should be a consecutive 0-based integer sequence";
@@ -269,30 +277,32 @@ impl Op<'_> {
             return Err(ErrorCode::TopicDeletionDisabled.into());
         }
         let names = request.iter().filter(|topic| topic.id.0.is_zero());
-        let twice_named = repeated(names.filter_map(|topic| topic.name.as_deref()));
+        let duplicate_names = find_duplicates(names.filter_map(|topic| topic.name.as_deref()));
         let ids = request.iter().filter(|topic| topic.name.is_none()).map(|topic| topic.id);
-        let twice_by_id = repeated(ids.clone());
-        let ids: BTreeSet<TopicId> = ids.filter(|id| !twice_by_id.contains(id)).collect();
+        let duplicate_ids = find_duplicates(ids.clone());
+        let ids: BTreeSet<TopicId> = ids.filter(|id| !duplicate_ids.contains(id)).collect();
         let mut results: Vec<DeletedTopic> = Vec::with_capacity(request.len());
-        let mut answered = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         // A topic given both by name and by id gets one result, for its name.
         let by_name: BTreeSet<TopicId> = request
             .iter()
-            .filter_map(|topic| topic.name.as_deref().filter(|name| !twice_named.contains(name)))
+            .filter_map(|topic| {
+                topic.name.as_deref().filter(|name| !duplicate_names.contains(name))
+            })
             .filter_map(|name| self.image.topic(name).map(|topic| topic.id))
             .collect();
         for topic in request {
-            let twice = match topic.name.as_deref() {
-                Some(name) => topic.id.0.is_zero() && twice_named.contains(name),
-                None => !topic.id.0.is_zero() && twice_by_id.contains(&topic.id),
+            let is_duplicate = match topic.name.as_deref() {
+                Some(name) => topic.id.0.is_zero() && duplicate_names.contains(name),
+                None => !topic.id.0.is_zero() && duplicate_ids.contains(&topic.id),
             };
-            if !twice {
+            if !is_duplicate {
                 if topic.name.is_some() || !by_name.contains(&topic.id) {
                     results.push(self.delete_topic(topic, &ids));
                 }
-            } else if answered.insert((topic.name.clone(), topic.id)) {
-                let what = if topic.name.is_some() { "name" } else { "id" };
-                let text = format!("Duplicate topic {what}.");
+            } else if reported.insert((topic.name.clone(), topic.id)) {
+                let field = if topic.name.is_some() { "name" } else { "id" };
+                let text = format!("Duplicate topic {field}.");
                 let result = Err(ApiError::new(ErrorCode::InvalidRequest, text));
                 results.push(DeletedTopic { name: topic.name.clone(), id: topic.id, result });
             }
@@ -302,44 +312,51 @@ impl Op<'_> {
 
     fn delete_topic(&mut self, topic: &TopicSelector, by_id: &BTreeSet<TopicId>) -> DeletedTopic {
         let invalid = |text: &str| Err(ApiError::new(ErrorCode::InvalidRequest, text));
-        let answer = |name, id, result: Outcome| DeletedTopic { name, id, result };
+        let topic_result = |name, id, result: Outcome| DeletedTopic { name, id, result };
         let name = topic.name.clone();
         match (&topic.name, topic.id.0.is_zero()) {
             (None, true) => {
-                answer(None, topic.id, invalid("Neither topic name nor id were specified."))
+                topic_result(None, topic.id, invalid("Neither topic name nor id were specified."))
             }
             (Some(_), false) => {
                 let text = "You may not specify both topic name and topic id.";
-                answer(name, topic.id, invalid(text))
+                topic_result(name, topic.id, invalid(text))
             }
             (None, false) => match self.image.topic_by_id(topic.id).map(|t| t.name.to_string()) {
                 None => {
                     let text = "This server does not host this topic ID.";
-                    answer(None, topic.id, Err(ApiError::new(ErrorCode::UnknownTopicId, text)))
+                    topic_result(
+                        None,
+                        topic.id,
+                        Err(ApiError::new(ErrorCode::UnknownTopicId, text)),
+                    )
                 }
-                Some(known) => {
+                Some(topic_name) => {
                     let result = self.remove_topic(topic.id);
-                    answer(Some(known), topic.id, result)
+                    topic_result(Some(topic_name), topic.id, result)
                 }
             },
-            (Some(wanted), true) => match self.image.topic(wanted).map(|topic| topic.id) {
-                None => {
-                    let text = "This server does not host this topic-partition.";
-                    let error = ApiError::new(ErrorCode::UnknownTopicOrPartition, text);
-                    answer(name, topic.id, Err(error))
+            (Some(requested_name), true) => {
+                match self.image.topic(requested_name).map(|topic| topic.id) {
+                    None => {
+                        let text = "This server does not host this topic-partition.";
+                        let error = ApiError::new(ErrorCode::UnknownTopicOrPartition, text);
+                        topic_result(name, topic.id, Err(error))
+                    }
+                    Some(id) if by_id.contains(&id) => {
+                        let text =
+                            "The provided topic name maps to an ID that was already supplied.";
+                        topic_result(name, id, invalid(text))
+                    }
+                    Some(id) => topic_result(name, id, self.remove_topic(id)),
                 }
-                Some(id) if by_id.contains(&id) => {
-                    let text = "The provided topic name maps to an ID that was already supplied.";
-                    answer(name, id, invalid(text))
-                }
-                Some(id) => answer(name, id, self.remove_topic(id)),
-            },
+            }
         }
     }
 
     fn remove_topic(&mut self, id: TopicId) -> Outcome {
         let partitions = self.image.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
-        self.allowance.take(partitions)?;
+        self.allowance.charge(partitions)?;
         self.add(RemoveTopicRecord { topic_id: id.0 });
         Ok(())
     }
@@ -349,7 +366,7 @@ impl Op<'_> {
         &mut self,
         request: &CreatePartitions,
     ) -> Result<Response, ApiError> {
-        let duplicates = repeated(request.topics.iter().map(|topic| topic.name.as_str()));
+        let duplicates = find_duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
         let mut results = Vec::with_capacity(request.topics.len());
         for name in &duplicates {
             let error = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
@@ -371,47 +388,47 @@ impl Op<'_> {
         let Some(topic) = self.image.topic(&request.name).cloned() else {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
         };
-        let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        let few = |text: String| ApiError::new(ErrorCode::InvalidPartitions, text);
-        if request.count == now {
-            return Err(few(format!("Topic already has {now} partition(s).")));
+        let current = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let invalid_count = |text: String| ApiError::new(ErrorCode::InvalidPartitions, text);
+        if request.count == current {
+            return Err(invalid_count(format!("Topic already has {current} partition(s).")));
         }
-        if request.count < now {
-            return Err(few(format!(
-                "The topic {} currently has {now} partition(s); {} would not be an increase.",
+        if request.count < current {
+            return Err(invalid_count(format!(
+                "The topic {} currently has {current} partition(s); {} would not be an increase.",
                 request.name, request.count
             )));
         }
-        let more = u32::try_from(request.count - now).expect("checked to be positive");
+        let additional = u32::try_from(request.count - current).expect("checked to be positive");
         let replicas = topic.partitions.values().next().map_or(1, |state| state.replicas.len());
-        let chosen = match &request.assignments {
-            Some(chosen) if u32::try_from(chosen.len()) != Ok(more) => {
+        let assignments = match &request.assignments {
+            Some(assignments) if u32::try_from(assignments.len()) != Ok(additional) => {
                 let text = format!(
-                    "Attempted to add {more} additional partition(s), but only {} assignment(s) \
+                    "Attempted to add {additional} additional partition(s), but only {} assignment(s) \
                      were specified.",
-                    chosen.len()
+                    assignments.len()
                 );
                 return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
             }
-            None if u64::from(more) > PARTITIONS_MAX => {
+            None if u64::from(additional) > PARTITIONS_MAX => {
                 let text = "Unable to perform excessively large batch operation.";
                 return Err(ApiError::new(ErrorCode::PolicyViolation, text));
             }
-            chosen => chosen.as_ref(),
+            assignments => assignments.as_ref(),
         };
-        self.allowance.take(usize::try_from(more).expect("u32 fits in usize"))?;
+        self.allowance.charge(usize::try_from(additional).expect("u32 fits in usize"))?;
         let factor = i16::try_from(replicas).unwrap_or(i16::MAX);
-        let invalid_factor = |why| ApiError::new(ErrorCode::InvalidReplicationFactor, why);
+        let invalid_factor = |reason| ApiError::new(ErrorCode::InvalidReplicationFactor, reason);
         let mut states = Vec::new();
-        match chosen {
-            Some(chosen) => {
-                for (at, brokers) in (now..).zip(chosen) {
+        match assignments {
+            Some(assignments) => {
+                for (at, brokers) in (current..).zip(assignments) {
                     let nodes = self.check_assignment(brokers, Some(replicas))?;
-                    states.push(self.new_partition(nodes).ok_or_else(|| all_fenced(at))?);
+                    states.push(self.new_partition(nodes).ok_or_else(|| all_fenced_error(at))?);
                 }
             }
             None => {
-                for nodes in self.place(more, factor).map_err(invalid_factor)? {
+                for nodes in self.place_replicas(additional, factor).map_err(invalid_factor)? {
                     let text = format!(
                         "Unable to replicate the partition {replicas} time(s): All brokers are \
                          currently fenced or in controlled shutdown."
@@ -421,7 +438,7 @@ impl Op<'_> {
                 }
             }
         }
-        let first = u32::try_from(now).expect("a length is not negative");
+        let first = u32::try_from(current).expect("a length is not negative");
         for (at, state) in (first..).zip(&states) {
             self.push_partition(topic.id, PartitionIndex(at), state);
         }
@@ -431,19 +448,19 @@ impl Op<'_> {
 
 fn check_name(image: &crate::ClusterImage, name: &str) -> Result<TopicName, ApiError> {
     let invalid = |text: String| ApiError::new(ErrorCode::InvalidTopicException, text);
-    let parsed = TopicName::parse(name).map_err(|why| invalid(why.message(name)))?;
+    let parsed = TopicName::parse(name).map_err(|reason| invalid(reason.message(name)))?;
     if image.topic(name).is_some() {
         let text = format!("Topic '{name}' already exists.");
         return Err(ApiError::new(ErrorCode::TopicAlreadyExists, text));
     }
-    if let Some(other) = image.indexes().collision(name) {
+    if let Some(other) = image.indexes().colliding_topic(name) {
         let text = format!("Topic '{name}' collides with existing topic: {other}");
         return Err(invalid(text));
     }
     Ok(parsed)
 }
 
-fn all_fenced(partition: i32) -> ApiError {
+fn all_fenced_error(partition: i32) -> ApiError {
     let text = format!(
         "All brokers specified in the manual partition assignment for partition {partition} are \
          fenced or in controlled shutdown."
@@ -452,7 +469,7 @@ fn all_fenced(partition: i32) -> ApiError {
 }
 
 /// Items that occur more than once.
-fn repeated<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
+fn find_duplicates<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     items.filter(|item| !seen.insert(*item)).collect()
 }

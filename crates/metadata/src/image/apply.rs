@@ -129,15 +129,15 @@ impl ClusterImage {
         if name == METADATA_VERSION {
             check_supported(&name, record.feature_level)?;
         }
-        let was_kept = self.elr_enabled();
+        let elr_was_enabled = self.elr_enabled();
         match record.feature_level {
             0 => self.features.remove(&name),
             level => self.features.insert(name, level),
         };
-        if was_kept && !self.elr_enabled() {
+        if elr_was_enabled && !self.elr_enabled() {
             // Clear the ELRs: snapshots no longer contain them, and they would be stale if the feature were enabled
             // again. Partition epochs stay the same, because no record changes the partitions.
-            self.without_elrs("", |state| state.partition_epoch)?;
+            self.remove_elrs("", |state| state.partition_epoch)?;
         }
         Ok(())
     }
@@ -153,7 +153,7 @@ impl ClusterImage {
         Ok(())
     }
 
-    fn registered(
+    fn registered_broker(
         &self,
         record: &'static str,
         id: i32,
@@ -165,7 +165,8 @@ impl ClusterImage {
     }
 
     fn unregister_broker(&mut self, record: &UnregisterBrokerRecord) -> Result<(), ApplyError> {
-        let broker = self.registered("UnregisterBroker", record.broker_id, record.broker_epoch)?;
+        let broker =
+            self.registered_broker("UnregisterBroker", record.broker_id, record.broker_epoch)?;
         let id = broker.id;
         self.brokers.remove(&id);
         self.registered_at.remove(&id);
@@ -174,8 +175,8 @@ impl ClusterImage {
 
     fn change_broker(&mut self, record: &BrokerRegistrationChangeRecord) -> Result<(), ApplyError> {
         let name = "BrokerRegistrationChange";
-        let broker = self.registered(name, record.broker_id, record.broker_epoch)?;
-        let next = broker.changed(record)?;
+        let broker = self.registered_broker(name, record.broker_id, record.broker_epoch)?;
+        let next = broker.with_change(record)?;
         self.brokers.insert(next.id, Arc::new(next));
         Ok(())
     }
@@ -193,7 +194,7 @@ impl ClusterImage {
             return Err(ApplyError::TopicExists { name: name.to_string() });
         }
         let id = TopicId(record.topic_id);
-        self.indexes.name_added(&name);
+        self.indexes.add_topic_name(&name);
         self.topic_ids.insert(name.clone(), id);
         self.topics.insert(id, Arc::new(TopicImage { name, id, partitions: OrdMap::new() }));
         Ok(())
@@ -204,7 +205,7 @@ impl ClusterImage {
         let topic = self.topics.remove(&id);
         let topic = topic.ok_or(ApplyError::NoTopic { record: "RemoveTopic", id })?;
         self.topic_ids.remove(&topic.name);
-        self.indexes.name_removed(&topic.name);
+        self.indexes.remove_topic_name(&topic.name);
         self.configs.remove(&ConfigResource::topic(topic.name.as_str()));
         for (partition, state) in &topic.partitions {
             self.indexes.update(id, *partition, Some(state), None);
@@ -242,16 +243,16 @@ impl ClusterImage {
         let old = topic.partitions.get(&partition);
         let old = old.ok_or(ApplyError::NoPartition { id, partition })?;
         let new = old.merge(record)?;
-        self.elections.note(old, &new);
+        self.elections.observe(old, &new);
         self.put_partition(name, id, partition, new)
     }
 
     fn clear_elr(&mut self, record: &ClearElrRecord) -> Result<(), ApplyError> {
-        self.without_elrs(&record.topic_name, |state| state.partition_epoch.next())
+        self.remove_elrs(&record.topic_name, |state| state.partition_epoch.next())
     }
 
     /// Removes the eligible leader replicas of a topic, or of all topics if the name is empty.
-    fn without_elrs(
+    fn remove_elrs(
         &mut self,
         name: &str,
         epoch: impl Fn(&PartitionState) -> PartitionEpoch,

@@ -61,7 +61,7 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Creates an endpoint from a record; `None` if the security protocol is unknown.
-    fn read(name: &str, host: &str, port: u16, protocol: i16) -> Option<Self> {
+    fn from_parts(name: &str, host: &str, port: u16, protocol: i16) -> Option<Self> {
         let protocol = SecurityProtocol::from_code(protocol)?;
         Some(Self { name: name.to_owned(), host: host.to_owned(), port, protocol })
     }
@@ -98,9 +98,14 @@ impl BrokerRegistration {
     /// Converts from a record.
     pub fn from_record(record: &RegisterBrokerRecord) -> Result<Self, ApplyError> {
         let bad = |field| ApplyError::BadField { record: "RegisterBroker", field };
-        let listeners = record.end_points.iter().map(|point| {
-            Endpoint::read(&point.name, &point.host, point.port, point.security_protocol)
-                .ok_or_else(|| bad("SecurityProtocol"))
+        let listeners = record.end_points.iter().map(|endpoint| {
+            Endpoint::from_parts(
+                &endpoint.name,
+                &endpoint.host,
+                endpoint.port,
+                endpoint.security_protocol,
+            )
+            .ok_or_else(|| bad("SecurityProtocol"))
         });
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
         let features = record.features.iter().map(|feature| {
@@ -136,11 +141,11 @@ impl BrokerRegistration {
             end_points: self
                 .listeners
                 .iter()
-                .map(|point| register_broker_record::BrokerEndpoint {
-                    name: point.name.as_str().into(),
-                    host: point.host.as_str().into(),
-                    port: point.port,
-                    security_protocol: point.protocol.code(),
+                .map(|endpoint| register_broker_record::BrokerEndpoint {
+                    name: endpoint.name.as_str().into(),
+                    host: endpoint.host.as_str().into(),
+                    port: endpoint.port,
+                    security_protocol: endpoint.protocol.code(),
                 })
                 .collect(),
             features: self
@@ -171,7 +176,7 @@ impl BrokerRegistration {
 
     /// The endpoint for a listener name.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
-        self.listeners.iter().find(|point| point.name == listener)
+        self.listeners.iter().find(|endpoint| endpoint.name == listener)
     }
 
     /// Whether replicas in this directory are available: an unassigned directory counts as online,
@@ -204,7 +209,7 @@ impl BrokerRegistration {
         !self.fenced && !self.in_controlled_shutdown
     }
 
-    pub(super) fn changed(
+    pub(super) fn with_change(
         &self,
         record: &BrokerRegistrationChangeRecord,
     ) -> Result<Self, ApplyError> {
@@ -251,9 +256,14 @@ impl ControllerRegistration {
     /// Converts from a record.
     pub fn from_record(record: &RegisterControllerRecord) -> Result<Self, ApplyError> {
         let bad = |field| ApplyError::BadField { record: "RegisterController", field };
-        let listeners = record.end_points.iter().map(|point| {
-            Endpoint::read(&point.name, &point.host, point.port, point.security_protocol)
-                .ok_or_else(|| bad("SecurityProtocol"))
+        let listeners = record.end_points.iter().map(|endpoint| {
+            Endpoint::from_parts(
+                &endpoint.name,
+                &endpoint.host,
+                endpoint.port,
+                endpoint.security_protocol,
+            )
+            .ok_or_else(|| bad("SecurityProtocol"))
         });
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
         let features = record.features.iter().map(|feature| {
@@ -278,11 +288,11 @@ impl ControllerRegistration {
             end_points: self
                 .listeners
                 .iter()
-                .map(|point| register_controller_record::ControllerEndpoint {
-                    name: point.name.as_str().into(),
-                    host: point.host.as_str().into(),
-                    port: point.port,
-                    security_protocol: point.protocol.code(),
+                .map(|endpoint| register_controller_record::ControllerEndpoint {
+                    name: endpoint.name.as_str().into(),
+                    host: endpoint.host.as_str().into(),
+                    port: endpoint.port,
+                    security_protocol: endpoint.protocol.code(),
                 })
                 .collect(),
             features: self

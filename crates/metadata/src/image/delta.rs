@@ -86,11 +86,13 @@ impl ImageDelta {
             match item {
                 DiffItem::Add(_, topic) => {
                     delta.topics_created.push(Arc::clone(topic));
-                    delta.whole_topic(topic, |state| Changed { old: None, new: Some(state) });
+                    delta
+                        .add_all_partitions(topic, |state| Changed { old: None, new: Some(state) });
                 }
                 DiffItem::Remove(_, topic) => {
                     delta.topics_deleted.push(Arc::clone(topic));
-                    delta.whole_topic(topic, |state| Changed { old: Some(state), new: None });
+                    delta
+                        .add_all_partitions(topic, |state| Changed { old: Some(state), new: None });
                 }
                 DiffItem::Update { old: (_, before), new: (_, after) } => {
                     let partitions = changes(before.partitions.diff(&after.partitions));
@@ -108,7 +110,7 @@ impl ImageDelta {
         *self == Self::default()
     }
 
-    fn whole_topic(
+    fn add_all_partitions(
         &mut self,
         topic: &Arc<TopicImage>,
         changed: impl Fn(Arc<PartitionState>) -> Changed<Arc<PartitionState>>,

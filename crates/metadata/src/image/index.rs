@@ -9,14 +9,14 @@ use ottla_types::{NodeId, PartitionIndex, TopicId, TopicName};
 
 use super::topic::PartitionState;
 
-type Held = OrdSet<(NodeId, TopicId, PartitionIndex)>;
+type PartitionsByBroker = OrdSet<(NodeId, TopicId, PartitionIndex)>;
 
 /// Secondary indexes over all partitions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PartitionIndexes {
-    leader: Held,
-    isr: Held,
-    elr: Held,
+    leader: PartitionsByBroker,
+    isr: PartitionsByBroker,
+    elr: PartitionsByBroker,
     leaderless: OrdSet<(TopicId, PartitionIndex)>,
     imbalanced: OrdSet<(TopicId, PartitionIndex)>,
     reassigning: OrdSet<(TopicId, PartitionIndex)>,
@@ -67,39 +67,39 @@ impl PartitionIndexes {
     }
 
     /// Adds a topic name.
-    pub(super) fn name_added(&mut self, name: &TopicName) {
-        if let Some(unified) = unified(name) {
-            self.colliding.entry(unified).or_default().insert(name.clone());
+    pub(super) fn add_topic_name(&mut self, name: &TopicName) {
+        if let Some(normalized) = normalize_name(name) {
+            self.colliding.entry(normalized).or_default().insert(name.clone());
         }
     }
 
     /// Removes a topic name.
-    pub(super) fn name_removed(&mut self, name: &TopicName) {
-        let Some(unified) = unified(name) else { return };
-        let Some(names) = self.colliding.get_mut(&unified) else { return };
+    pub(super) fn remove_topic_name(&mut self, name: &TopicName) {
+        let Some(normalized) = normalize_name(name) else { return };
+        let Some(names) = self.colliding.get_mut(&normalized) else { return };
         names.remove(name);
         if names.is_empty() {
-            self.colliding.remove(&unified);
+            self.colliding.remove(&normalized);
         }
     }
 
     /// A topic whose name is the same, or differs only in periods and underscores.
-    pub(crate) fn collision(&self, name: &str) -> Option<&TopicName> {
-        self.colliding.get(&unified(name)?)?.get_min()
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&TopicName> {
+        self.colliding.get(&normalize_name(name)?)?.get_min()
     }
 
     /// Partitions with the broker in their ISR.
     pub(crate) fn in_isr(&self, broker: NodeId) -> Vec<(TopicId, PartitionIndex)> {
-        of_broker(&self.isr, broker)
+        broker_partitions(&self.isr, broker)
     }
 
     /// Partitions with the broker in their eligible leader replicas.
     pub(crate) fn in_elr(&self, broker: NodeId) -> Vec<(TopicId, PartitionIndex)> {
-        of_broker(&self.elr, broker)
+        broker_partitions(&self.elr, broker)
     }
 
     /// Whether the broker is the leader of any partition.
-    pub(crate) fn leads(&self, broker: NodeId) -> bool {
+    pub(crate) fn has_leaderships(&self, broker: NodeId) -> bool {
         range(&self.leader, broker).next().is_some()
     }
 
@@ -119,16 +119,19 @@ impl PartitionIndexes {
     }
 }
 
-fn of_broker(set: &Held, broker: NodeId) -> Vec<(TopicId, PartitionIndex)> {
+fn broker_partitions(set: &PartitionsByBroker, broker: NodeId) -> Vec<(TopicId, PartitionIndex)> {
     range(set, broker).map(|(_, topic, partition)| (*topic, *partition)).collect()
 }
 
-fn range(set: &Held, broker: NodeId) -> impl Iterator<Item = &(NodeId, TopicId, PartitionIndex)> {
+fn range(
+    set: &PartitionsByBroker,
+    broker: NodeId,
+) -> impl Iterator<Item = &(NodeId, TopicId, PartitionIndex)> {
     let first = (broker, TopicId::default(), PartitionIndex(0));
     set.range(first..).take_while(move |(node, _, _)| *node == broker)
 }
 
 /// The name with underscores in place of periods; `None` if it has neither.
-fn unified(name: &str) -> Option<String> {
+fn normalize_name(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

@@ -7,12 +7,12 @@ mod apply;
 mod broker;
 mod delta;
 mod error;
-mod figures;
 mod hash;
 pub(crate) mod index;
 mod resource;
 pub(crate) mod security;
 mod snapshot;
+mod stats;
 pub(crate) mod topic;
 mod view;
 
@@ -27,15 +27,15 @@ use ottla_types::{
 pub use broker::{BrokerRegistration, ControllerRegistration, Endpoint, SecurityProtocol};
 pub use delta::{Changed, ImageDelta, PartitionDelta};
 pub use error::ApplyError;
-pub use figures::{Elections, Figures};
 pub use hash::ImageHash;
 pub use resource::{ConfigKind, ConfigResource, QuotaEntity};
 #[allow(deprecated, reason = "kept for backward compatibility")]
-pub use security::kept::KeptKey;
+pub use security::compat::KeptKey;
 pub use security::{
     Acl, AclFilter, DelegationToken, ScramCredential, ScramKey, ScramMechanism, TokenHmac, TokenKey,
 };
 pub use snapshot::SnapshotLoader;
+pub use stats::{Elections, Figures};
 pub use topic::{LeaderRecovery, PartitionState, TopicImage};
 pub use view::{PartitionView, ReplicaProblem};
 
@@ -152,8 +152,8 @@ impl ClusterImage {
     /// Whether this incarnation of the broker is registered. Until it is, the metadata describes an earlier
     /// incarnation: a partition that the broker led may have had another leader since, and the broker may have lost
     /// records of its last epoch that other replicas have.
-    pub fn is_registered(&self, id: NodeId, process: IncarnationId) -> bool {
-        self.brokers.get(&id).is_some_and(|broker| broker.incarnation == process)
+    pub fn is_registered(&self, id: NodeId, incarnation: IncarnationId) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| broker.incarnation == incarnation)
     }
 
     /// Offset of the record that registered the broker.

@@ -80,10 +80,10 @@ impl PartitionState {
     /// Converts from a record.
     pub fn from_record(record: &PartitionRecord) -> Result<Self, ApplyError> {
         let bad = |field| ApplyError::BadField { record: "Partition", field };
-        let node_ids = |field, raw: &[i32]| nodes(raw).ok_or_else(|| bad(field));
+        let node_ids = |field, raw: &[i32]| nodes_from_wire(raw).ok_or_else(|| bad(field));
         let replicas = node_ids("Replicas", &record.replicas)?;
-        let directories =
-            directories(&record.directories, replicas.len()).ok_or_else(|| bad("Directories"))?;
+        let directories = directories_from_wire(&record.directories, replicas.len())
+            .ok_or_else(|| bad("Directories"))?;
         Ok(Self {
             directories,
             replicas,
@@ -122,13 +122,15 @@ impl PartitionState {
         ];
         for (field, new, list) in lists {
             if let Some(raw) = new {
-                *list = nodes(raw).ok_or_else(|| bad(field))?;
+                *list = nodes_from_wire(raw).ok_or_else(|| bad(field))?;
             }
         }
         let old: Vec<Uuid> = self.directories.iter().map(|dir| dir.0).collect();
-        next.directories =
-            directories(record.directories.as_deref().unwrap_or(&old), next.replicas.len())
-                .ok_or_else(|| bad("Directories"))?;
+        next.directories = directories_from_wire(
+            record.directories.as_deref().unwrap_or(&old),
+            next.replicas.len(),
+        )
+        .ok_or_else(|| bad("Directories"))?;
         if record.leader != NO_LEADER_CHANGE {
             next.leader = NodeId::from_wire(record.leader);
             next.leader_epoch = self.leader_epoch.next();
@@ -151,14 +153,14 @@ impl PartitionState {
         elr_enabled: bool,
     ) -> Record {
         let unless_empty =
-            |list: &[NodeId]| (elr_enabled && !list.is_empty()).then(|| raw_nodes(list));
+            |list: &[NodeId]| (elr_enabled && !list.is_empty()).then(|| nodes_to_wire(list));
         let record = PartitionRecord {
             partition_id: partition.to_wire(),
             topic_id: topic.0,
-            replicas: raw_nodes(&self.replicas),
-            isr: raw_nodes(&self.isr),
-            removing_replicas: raw_nodes(&self.removing),
-            adding_replicas: raw_nodes(&self.adding),
+            replicas: nodes_to_wire(&self.replicas),
+            isr: nodes_to_wire(&self.isr),
+            removing_replicas: nodes_to_wire(&self.removing),
+            adding_replicas: nodes_to_wire(&self.adding),
             leader: NodeId::option_to_wire(self.leader),
             leader_recovery_state: self.recovery.code(),
             leader_epoch: self.leader_epoch.to_wire(),
@@ -207,13 +209,16 @@ impl PartitionState {
     ///
     /// # Panics
     /// Panics if an epoch decreased, or an ISR member is not a replica.
-    pub(crate) fn check_follows(&self, old: &Self) {
+    pub(crate) fn assert_valid_transition(&self, old: &Self) {
         assert!(old.leader_epoch <= self.leader_epoch, "the leader epoch decreased");
         assert!(old.partition_epoch <= self.partition_epoch, "the partition epoch decreased");
-        let strange =
+        let is_stray_isr_member =
             |state: &Self, node| state.isr.contains(node) && !state.replicas.contains(node);
         // Tolerate existing violations, which another controller may have written.
-        let found = self.isr.iter().find(|node| strange(self, node) && !strange(old, node));
+        let found = self
+            .isr
+            .iter()
+            .find(|node| is_stray_isr_member(self, node) && !is_stray_isr_member(old, node));
         assert!(found.is_none(), "{found:?} is in the ISR but is not a replica");
     }
 
@@ -242,17 +247,17 @@ impl TopicImage {
 }
 
 /// Converts node ids from a record; `None` if any is negative.
-pub(crate) fn nodes(raw: &[i32]) -> Option<Vec<NodeId>> {
+pub(crate) fn nodes_from_wire(raw: &[i32]) -> Option<Vec<NodeId>> {
     raw.iter().map(|id| NodeId::from_wire(*id)).collect()
 }
 
 /// Converts node ids for a record.
-pub(crate) fn raw_nodes(nodes: &[NodeId]) -> Vec<i32> {
+pub(crate) fn nodes_to_wire(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|id| id.to_wire()).collect()
 }
 
 /// Converts the replicas' directory ids. An empty or all-zero list means that they are not known yet.
-fn directories(raw: &[Uuid], replicas: usize) -> Option<Vec<DirectoryId>> {
+fn directories_from_wire(raw: &[Uuid], replicas: usize) -> Option<Vec<DirectoryId>> {
     if raw.iter().all(|dir| dir.is_zero()) {
         return Some(vec![DirectoryId::MIGRATING; replicas]);
     }

@@ -19,9 +19,9 @@ mod render;
 mod security;
 
 /// A small set of config rules.
-pub(crate) struct FewConfigs;
+pub(crate) struct TestConfigRules;
 
-impl ConfigRules for FewConfigs {
+impl ConfigRules for TestConfigRules {
     fn validate(
         &self,
         _: &ConfigResource,
@@ -72,23 +72,23 @@ fn controller(balance_interval: Option<Duration>, tokens: Option<TokenRules>) ->
     if balance_interval.is_some() {
         config.session_timeout = Duration::from_secs(24 * 3_600);
     }
-    Controller::new(config, Box::new(FewConfigs))
+    Controller::new(config, Box::new(TestConfigRules))
 }
 
-pub(crate) struct World {
+pub(crate) struct ScriptRunner {
     pub(crate) controller: Controller,
     /// The image of committed records, as readers of the log see it.
     pub(crate) committed: ClusterImage,
     pub(crate) log: Vec<Record>,
     now: MonoTime,
-    hold: bool,
+    hold_commits: bool,
     /// How many partitions the client may still create and delete.
     allowance: Allowance,
     bootstrap: Bootstrap,
-    pub(crate) text: String,
+    pub(crate) transcript: String,
 }
 
-impl World {
+impl ScriptRunner {
     /// Node 1 of cluster `c`, not active yet.
     pub(crate) fn new(levels: &BTreeMap<String, i16>) -> Self {
         Self {
@@ -96,10 +96,10 @@ impl World {
             committed: ClusterImage::new(),
             log: Vec::new(),
             now: MonoTime::from_millis(1_000),
-            hold: false,
+            hold_commits: false,
             allowance: Allowance::default(),
             bootstrap: Bootstrap::new(None, levels, false).unwrap(),
-            text: String::new(),
+            transcript: String::new(),
         }
     }
 
@@ -126,12 +126,12 @@ impl World {
                 Output::Propose(proposal) => self.append(proposal),
                 Output::Respond { response, .. } => {
                     let text = render::response(&response, &self.committed);
-                    writeln!(self.text, "  -> {text}").unwrap();
+                    writeln!(self.transcript, "  -> {text}").unwrap();
                 }
             }
         }
-        if !self.hold && self.controller.is_active() {
-            assert_eq!(Some(&self.committed), self.controller.image(), "{}", self.text);
+        if !self.hold_commits && self.controller.is_active() {
+            assert_eq!(Some(&self.committed), self.controller.image(), "{}", self.transcript);
         }
     }
 
@@ -140,48 +140,49 @@ impl World {
         let records: Vec<Record> =
             proposal.values.iter().map(|value| Record::decode(value.clone()).unwrap()).collect();
         for (offset, record) in (self.log.len()..).zip(&records) {
-            writeln!(self.text, "  {offset} {}", render::record(record, &self.committed)).unwrap();
+            writeln!(self.transcript, "  {offset} {}", render::record(record, &self.committed))
+                .unwrap();
         }
         self.log.extend(records.iter().cloned());
         let before = self.committed.elections();
         self.committed.apply_batch(proposal.base_offset, proposal.epoch, &records).unwrap();
         let Elections { unclean, eligible } = self.committed.elections();
         if before != self.committed.elections() {
-            let text = &mut self.text;
+            let text = &mut self.transcript;
             writeln!(text, "  leaders so far: {unclean} unclean, {eligible} eligible").unwrap();
         }
-        if !self.hold {
+        if !self.hold_commits {
             self.controller.committed(Offset(self.log.len() as u64));
         }
     }
 
     /// The wall-clock time, which in scripts equals the monotonic time.
-    fn wall(&self) -> WallTime {
+    fn wall_time(&self) -> WallTime {
         WallTime::from_millis(self.now.as_millis().try_into().unwrap())
     }
 
     /// Passes a line to the controller: a request, or a new time.
-    pub(crate) fn ask(&mut self, line: &str) {
+    pub(crate) fn send(&mut self, line: &str) {
         if let Some(time) = line.strip_prefix("at ") {
             // Time never moves backwards, even if the script specifies an earlier time.
             self.now = self.now.max(MonoTime::from_millis(time.parse().unwrap()));
-            self.controller.set_wall_time(self.wall());
+            self.controller.set_wall_time(self.wall_time());
             self.controller.handle_timeout(self.now);
         } else {
-            let request = parse::request(line, &self.committed);
-            self.controller.set_wall_time(self.wall());
+            let request = parse::parse_request(line, &self.committed);
+            self.controller.set_wall_time(self.wall_time());
             self.controller.handle_within(self.now, request, &mut self.allowance);
             if self.allowance.left.is_finite() {
-                let Allowance { left, taken, refused, .. } = self.allowance;
+                let Allowance { left, taken, refused: rejected, .. } = self.allowance;
                 let left = left - taken as f64;
-                writeln!(self.text, "  left: {left}, refused: {refused}").unwrap();
+                writeln!(self.transcript, "  left: {left}, refused: {rejected}").unwrap();
             }
         }
     }
 
     /// Runs one line.
-    pub(crate) fn line(&mut self, line: &str) {
-        writeln!(self.text, "{line}").unwrap();
+    pub(crate) fn run_line(&mut self, line: &str) {
+        writeln!(self.transcript, "{line}").unwrap();
         let mut words = line.split_whitespace();
         match words.next().unwrap_or_default() {
             "activate" => {
@@ -204,17 +205,17 @@ impl World {
                 let (broker, log) = parse::log(line, &self.committed);
                 self.controller.report_logs(self.now, broker, vec![log]);
             }
-            "hold" => self.hold = true,
+            "hold" => self.hold_commits = true,
             "allow" => {
                 let left = words.next().unwrap().parse().unwrap();
                 let strict = words.next() == Some("strict");
                 self.allowance = Allowance { left, taken: 0, strict, refused: false };
             }
             "commit" => {
-                self.hold = false;
+                self.hold_commits = false;
                 self.controller.committed(Offset(self.log.len() as u64));
             }
-            _ => self.ask(line),
+            _ => self.send(line),
         }
         self.drain();
     }

@@ -7,11 +7,11 @@ use ottla_types::*;
 use super::{dir, features, security};
 
 /// The arguments of a line: flags and `key=value` pairs.
-pub(super) struct Words<'a>(pub(super) Vec<&'a str>);
+pub(super) struct ScriptArgs<'a>(pub(super) Vec<&'a str>);
 
-impl<'a> Words<'a> {
+impl<'a> ScriptArgs<'a> {
     pub(super) fn get(&self, key: &str) -> Option<&'a str> {
-        self.0.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
+        self.0.iter().find_map(|arg| arg.strip_prefix(key)?.strip_prefix('='))
     }
 
     pub(super) fn number<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
@@ -19,8 +19,8 @@ impl<'a> Words<'a> {
     }
 
     fn numbers<T: std::str::FromStr>(&self, key: &str) -> Option<Vec<T>> {
-        let list = self.get(key)?.split(',').filter(|word| !word.is_empty());
-        Some(list.filter_map(|word| word.parse().ok()).collect())
+        let list = self.get(key)?.split(',').filter(|arg| !arg.is_empty());
+        Some(list.filter_map(|arg| arg.parse().ok()).collect())
     }
 
     fn has(&self, flag: &str) -> bool {
@@ -29,54 +29,59 @@ impl<'a> Words<'a> {
 }
 
 /// Parses one line into a request.
-pub(super) fn request(line: &str, image: &ClusterImage) -> Request {
-    let mut plain = line.split_whitespace();
-    let (verb, name) = (plain.next().unwrap(), plain.next().unwrap_or_default());
-    let words = Words(plain.collect());
+pub(super) fn parse_request(line: &str, image: &ClusterImage) -> Request {
+    let mut tokens = line.split_whitespace();
+    let (verb, name) = (tokens.next().unwrap(), tokens.next().unwrap_or_default());
+    let args = ScriptArgs(tokens.collect());
     match verb {
         "register" | "controller" | "heartbeat" | "unregister" | "assign" | "ids" => {
-            of_broker(verb, NodeId(name.parse().unwrap()), &words, image)
+            broker_request(verb, NodeId(name.parse().unwrap()), &args, image)
         }
         "create" | "delete" | "grow" | "isr" | "elect" | "move" | "moves" => {
-            of_topics(verb, name, &words, image)
+            topic_request(verb, name, &args, image)
         }
         "acls+" | "acls-" | "scram" | "token+" | "token=" | "token-" => {
-            security::request(verb, name, &words, image)
+            security::request(verb, name, &args, image)
         }
-        _ => of_settings(verb, name, &words),
+        _ => config_request(verb, name, &args),
     }
 }
 
 /// Parses a log report such as `log t-0 by=2 epochs=3:70,1:40 uncertain`, which lists leader epochs with their end
 /// offsets. `emptied=70` is a log whose records were all deleted.
 pub(super) fn log(line: &str, image: &ClusterImage) -> ((NodeId, BrokerEpoch), ReplicaLog) {
-    let words = Words(line.split_whitespace().collect());
-    let (topic, partition) = words.0.get(1).unwrap().rsplit_once('-').unwrap();
+    let args = ScriptArgs(line.split_whitespace().collect());
+    let (topic, partition) = args.0.get(1).unwrap().rsplit_once('-').unwrap();
     let (topic, partition) =
         (image.topic(topic).unwrap(), PartitionIndex(partition.parse().unwrap()));
-    let broker = image.broker(NodeId(words.number("by").unwrap())).unwrap();
+    let broker = image.broker(NodeId(args.number("by").unwrap())).unwrap();
     let current = topic.partitions.get(&partition).unwrap().leader_epoch;
-    let epoch = words.number("in").map_or(current, LeaderEpoch);
+    let epoch = args.number("in").map_or(current, LeaderEpoch);
     let mut log = ReplicaLog::new(topic.id, partition, epoch, *broker.directories.first().unwrap());
-    for pair in words.get("epochs").into_iter().flat_map(|list| list.split(',')) {
+    for pair in args.get("epochs").into_iter().flat_map(|list| list.split(',')) {
         let (epoch, end) = pair.split_once(':').unwrap();
         log.epochs.push((LeaderEpoch(epoch.parse().unwrap()), Offset(end.parse().unwrap())));
     }
-    let emptied = Offset(words.number("emptied").unwrap_or(0));
+    let emptied = Offset(args.number("emptied").unwrap_or(0));
     log.end = log.epochs.first().map_or(emptied, |(_, end)| *end);
-    if words.has("uncertain") {
+    if args.has("uncertain") {
         log.condition = LogCondition::Uncertain;
-    } else if words.has("incomplete") {
+    } else if args.has("incomplete") {
         log.condition = LogCondition::Incomplete;
     }
     ((broker.id, broker.epoch), log)
 }
 
-fn of_broker(verb: &str, node: NodeId, words: &Words<'_>, image: &ClusterImage) -> Request {
-    let known = image.broker(node).map_or(BrokerEpoch(0), |broker| broker.epoch);
-    let epoch = words.number("epoch").map_or(known, BrokerEpoch);
+fn broker_request(
+    verb: &str,
+    node: NodeId,
+    args: &ScriptArgs<'_>,
+    image: &ClusterImage,
+) -> Request {
+    let registered_epoch = image.broker(node).map_or(BrokerEpoch(0), |broker| broker.epoch);
+    let epoch = args.number("epoch").map_or(registered_epoch, BrokerEpoch);
     match verb {
-        "register" => Request::RegisterBroker(register(node, words)),
+        "register" => Request::RegisterBroker(register(node, args)),
         "controller" => Request::RegisterController(RegisterController {
             node,
             incarnation: IncarnationId(Uuid::from_parts(9, 1)),
@@ -86,29 +91,29 @@ fn of_broker(verb: &str, node: NodeId, words: &Words<'_>, image: &ClusterImage) 
         "heartbeat" => Request::Heartbeat(Heartbeat {
             node,
             epoch,
-            metadata_offset: Some(Offset(words.number("offset").unwrap_or(1_000))),
-            want_fence: words.has("fence"),
-            want_shut_down: words.has("stop"),
-            offline_dirs: dirs(words.numbers("offline").unwrap_or_default()),
-            cordoned_dirs: words.numbers("cordoned").map(dirs),
+            metadata_offset: Some(Offset(args.number("offset").unwrap_or(1_000))),
+            want_fence: args.has("fence"),
+            want_shut_down: args.has("stop"),
+            offline_dirs: dirs(args.numbers("offline").unwrap_or_default()),
+            cordoned_dirs: args.numbers("cordoned").map(dirs),
         }),
         "unregister" => Request::UnregisterBroker(node),
         "assign" => {
-            let (topic, partition) = words.get("replica").unwrap().rsplit_once('-').unwrap();
+            let (topic, partition) = args.get("replica").unwrap().rsplit_once('-').unwrap();
             let topic = image.topic(topic).map(|topic| topic.id).unwrap_or_default();
             let partition = PartitionIndex(partition.parse().unwrap());
-            let replicas = vec![(dir(words.number("dir").unwrap()), topic, partition)];
+            let replicas = vec![(dir(args.number("dir").unwrap()), topic, partition)];
             Request::AssignReplicasToDirs(AssignReplicasToDirs { broker: node, epoch, replicas })
         }
         _ => Request::AllocateProducerIds { broker: node, epoch },
     }
 }
 
-fn of_topics(verb: &str, name: &str, words: &Words<'_>, image: &ClusterImage) -> Request {
+fn topic_request(verb: &str, name: &str, args: &ScriptArgs<'_>, image: &ClusterImage) -> Request {
     match verb {
         "create" => Request::CreateTopics(CreateTopics {
-            topics: name.split('+').map(|name| new_topic(name, words)).collect(),
-            validate_only: words.has("dry"),
+            topics: name.split('+').map(|name| new_topic(name, args)).collect(),
+            validate_only: args.has("dry"),
         }),
         "delete" => {
             Request::DeleteTopics(name.split('+').map(|name| selector(name, image)).collect())
@@ -116,18 +121,18 @@ fn of_topics(verb: &str, name: &str, words: &Words<'_>, image: &ClusterImage) ->
         "grow" => Request::CreatePartitions(CreatePartitions {
             topics: vec![MorePartitions {
                 name: name.to_owned(),
-                count: words.number("to").unwrap(),
-                assignments: words.get("assign").map(assignments),
+                count: args.number("to").unwrap(),
+                assignments: args.get("assign").map(assignments),
             }],
-            validate_only: words.has("dry"),
+            validate_only: args.has("dry"),
         }),
-        "isr" => Request::AlterPartition(isr(name, words, image)),
+        "isr" => Request::AlterPartition(isr(name, args, image)),
         "move" => {
             let (topic, partition) = name.rsplit_once('-').unwrap();
-            let partition = (partition.parse().unwrap(), words.numbers("to"));
+            let partition = (partition.parse().unwrap(), args.numbers("to"));
             Request::AlterReassignments(AlterReassignments {
                 topics: vec![(topic.to_owned(), vec![partition])],
-                factor_may_change: !words.has("fixed"),
+                factor_may_change: !args.has("fixed"),
             })
         }
         "moves" => Request::ListReassignments((name != "*").then(|| {
@@ -135,7 +140,7 @@ fn of_topics(verb: &str, name: &str, words: &Words<'_>, image: &ClusterImage) ->
             vec![(topic.to_owned(), vec![partition.parse().unwrap()])]
         })),
         _ => Request::ElectLeaders(ElectLeaders {
-            kind: words.number("kind").unwrap_or(0),
+            kind: args.number("kind").unwrap_or(0),
             partitions: (name != "*").then(|| {
                 let (topic, partition) = name.rsplit_once('-').unwrap();
                 vec![(topic.to_owned(), vec![partition.parse().unwrap()])]
@@ -144,25 +149,25 @@ fn of_topics(verb: &str, name: &str, words: &Words<'_>, image: &ClusterImage) ->
     }
 }
 
-fn of_settings(verb: &str, name: &str, words: &Words<'_>) -> Request {
+fn config_request(verb: &str, name: &str, args: &ScriptArgs<'_>) -> Request {
     match verb {
         "config" => Request::AlterConfigs(AlterConfigs {
             resources: vec![(
                 resource(name),
-                words.0.iter().filter_map(|word| config_op(word)).collect(),
+                args.0.iter().filter_map(|arg| config_op(arg)).collect(),
             )],
-            validate_only: words.has("dry"),
-            forwarded: words.has("forwarded"),
+            validate_only: args.has("dry"),
+            forwarded: args.has("forwarded"),
         }),
         "replace" => Request::ReplaceConfigs(ReplaceConfigs {
-            resources: vec![(resource(name), pairs(&words.0))],
-            validate_only: words.has("dry"),
+            resources: vec![(resource(name), pairs(&args.0))],
+            validate_only: args.has("dry"),
             forwarded: true,
         }),
         "quota" => Request::AlterQuotas(AlterQuotas {
             entries: vec![QuotaChange {
                 entity: pairs(&name.split(',').collect::<Vec<_>>()),
-                ops: pairs(&words.0)
+                ops: pairs(&args.0)
                     .into_iter()
                     .map(|(key, value)| (key, value.and_then(|text| text.parse().ok())))
                     .collect(),
@@ -172,10 +177,10 @@ fn of_settings(verb: &str, name: &str, words: &Words<'_>) -> Request {
         "feature" => Request::UpdateFeatures(UpdateFeatures {
             updates: vec![(
                 name.to_owned(),
-                words.number("to").unwrap(),
-                words.number("type").unwrap_or(1),
+                args.number("to").unwrap(),
+                args.number("type").unwrap_or(1),
             )],
-            validate_only: words.has("dry"),
+            validate_only: args.has("dry"),
         }),
         other => panic!("unknown command: {other}"),
     }
@@ -185,26 +190,26 @@ fn dirs(numbers: Vec<u64>) -> Vec<DirectoryId> {
     numbers.into_iter().map(dir).collect()
 }
 
-fn register(node: NodeId, words: &Words<'_>) -> RegisterBroker {
-    let own_dir = u64::from(node.0) * 10;
+fn register(node: NodeId, args: &ScriptArgs<'_>) -> RegisterBroker {
+    let default_dir = u64::from(node.0) * 10;
     RegisterBroker {
         node,
-        cluster_id: words.get("cluster").unwrap_or("c").to_owned(),
-        incarnation: IncarnationId(Uuid::from_parts(9, words.number("as").unwrap_or(1))),
+        cluster_id: args.get("cluster").unwrap_or("c").to_owned(),
+        incarnation: IncarnationId(Uuid::from_parts(9, args.number("as").unwrap_or(1))),
         listeners: vec![Endpoint {
             name: "PLAINTEXT".to_owned(),
             host: "127.0.0.1".to_owned(),
             port: 9092,
             protocol: SecurityProtocol::Plaintext,
         }],
-        features: if words.has("old") { Default::default() } else { features() },
-        rack: words.get("rack").map(ToOwned::to_owned),
+        features: if args.has("old") { Default::default() } else { features() },
+        rack: args.get("rack").map(ToOwned::to_owned),
         migrating_zk: false,
-        log_dirs: match words.numbers("dirs") {
+        log_dirs: match args.numbers("dirs") {
             Some(numbers) => dirs(numbers),
-            None => vec![dir(own_dir)],
+            None => vec![dir(default_dir)],
         },
-        previous_epoch: words.number("after").map(BrokerEpoch),
+        previous_epoch: args.number("after").map(BrokerEpoch),
         knows_clean_shutdown: true,
     }
 }
@@ -213,19 +218,19 @@ fn assignments(text: &str) -> Vec<Vec<i32>> {
     text.split(';').map(|part| part.split(',').map(|id| id.parse().unwrap()).collect()).collect()
 }
 
-fn new_topic(name: &str, words: &Words<'_>) -> NewTopic {
+fn new_topic(name: &str, args: &ScriptArgs<'_>) -> NewTopic {
     NewTopic {
         name: name.to_owned(),
-        partitions: words.number("partitions").unwrap_or(-1),
-        replication_factor: words.number("rf").unwrap_or(-1),
-        assignments: match words.get("assign") {
+        partitions: args.number("partitions").unwrap_or(-1),
+        replication_factor: args.number("rf").unwrap_or(-1),
+        assignments: match args.get("assign") {
             Some(text) => (0..).zip(assignments(text)).collect(),
             None => Vec::new(),
         },
-        configs: words
+        configs: args
             .0
             .iter()
-            .filter_map(|word| word.strip_prefix("set:"))
+            .filter_map(|arg| arg.strip_prefix("set:"))
             .map(|pair| pair.split_once('=').map_or((pair, None), |(n, v)| (n, Some(v))))
             .map(|(name, value)| (name.to_owned(), value.map(ToOwned::to_owned)))
             .collect(),
@@ -242,25 +247,25 @@ fn selector(name: &str, image: &ClusterImage) -> TopicSelector {
     }
 }
 
-fn isr(name: &str, words: &Words<'_>, image: &ClusterImage) -> AlterPartition {
+fn isr(name: &str, args: &ScriptArgs<'_>, image: &ClusterImage) -> AlterPartition {
     let (topic, partition) = name.rsplit_once('-').unwrap();
     let partition: i32 = partition.parse().unwrap();
     let found = image.topic(topic);
     let state = found
         .and_then(|topic| topic.partitions.get(&PartitionIndex::from_wire(partition).unwrap()));
-    let broker = NodeId(words.number("by").unwrap());
-    let members: Vec<i32> = words.numbers("to").unwrap();
+    let broker = NodeId(args.number("by").unwrap());
+    let members: Vec<i32> = args.numbers("to").unwrap();
     let epochs = |id: i32| image.broker(NodeId::from_wire(id)?).map(|broker| broker.epoch);
     let change = IsrChange {
         partition,
-        leader_epoch: words
+        leader_epoch: args
             .number("leader_epoch")
             .unwrap_or_else(|| state.map_or(0, |state| state.leader_epoch.to_wire())),
-        partition_epoch: words
+        partition_epoch: args
             .number("partition_epoch")
             .unwrap_or_else(|| state.map_or(0, |state| state.partition_epoch.to_wire())),
         isr: members.iter().map(|id| (*id, epochs(*id))).collect(),
-        recovery: if words.has("recovering") {
+        recovery: if args.has("recovering") {
             LeaderRecovery::Recovering
         } else {
             LeaderRecovery::Recovered
@@ -284,23 +289,23 @@ fn resource(name: &str) -> ConfigResource {
     ConfigResource::new(kind, name)
 }
 
-fn config_op(word: &str) -> Option<(String, ConfigOp)> {
+fn config_op(arg: &str) -> Option<(String, ConfigOp)> {
     let value = |text: &str| Some(text.to_owned());
     let named = |name: &str, op| Some((name.to_owned(), op));
-    if let Some((name, text)) = word.split_once("+=") {
+    if let Some((name, text)) = arg.split_once("+=") {
         return named(name, ConfigOp::Append(value(text)));
     }
-    if let Some((name, text)) = word.split_once("-=") {
+    if let Some((name, text)) = arg.split_once("-=") {
         return named(name, ConfigOp::Subtract(value(text)));
     }
-    if let Some((name, text)) = word.split_once('=') {
+    if let Some((name, text)) = arg.split_once('=') {
         return named(name, ConfigOp::Set(value(text)));
     }
-    named(word.strip_prefix('-')?, ConfigOp::Delete)
+    named(arg.strip_prefix('-')?, ConfigOp::Delete)
 }
 
-fn pairs(words: &[&str]) -> NameValues {
-    let pairs = words.iter().filter_map(|word| word.split_once('='));
+fn pairs(args: &[&str]) -> NameValues {
+    let pairs = args.iter().filter_map(|arg| arg.split_once('='));
     pairs
         .map(|(name, value)| (name.to_owned(), (value != "null").then(|| value.to_owned())))
         .collect()

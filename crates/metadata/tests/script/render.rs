@@ -120,7 +120,7 @@ pub(super) fn outcome(result: &Outcome) -> String {
 /// Renders a response as one line.
 pub(super) fn response(response: &Response, image: &ClusterImage) -> String {
     let parts: Vec<String> = match response {
-        Response::Refused(refused) => vec![error(refused)],
+        Response::Refused(rejected) => vec![error(rejected)],
         Response::BrokerRegistered(epoch) => vec![format!("epoch {epoch}")],
         Response::Heartbeat(reply) => vec![format!(
             "caught_up={} fenced={} leaving={} stop={}",
@@ -188,7 +188,7 @@ fn created(topic: &CreatedTopic) -> String {
             info.replication_factor,
             info.configs.len()
         ),
-        Err(why) => format!("{} {}", topic.name, error(why)),
+        Err(failure) => format!("{} {}", topic.name, error(failure)),
     }
 }
 

@@ -9,7 +9,7 @@ use ottla_metadata::controller::*;
 use ottla_metadata::*;
 use ottla_types::*;
 
-use super::parse::Words;
+use super::parse::ScriptArgs;
 use super::render::{error, outcome};
 
 /// The delegation token settings for scripts.
@@ -22,25 +22,30 @@ pub(super) fn token_rules() -> TokenRules {
     }
 }
 
-pub(super) fn request(verb: &str, name: &str, words: &Words<'_>, image: &ClusterImage) -> Request {
-    let all = || std::iter::once(name).chain(words.0.iter().copied()).filter(|w| !w.is_empty());
+pub(super) fn request(
+    verb: &str,
+    name: &str,
+    args: &ScriptArgs<'_>,
+    image: &ClusterImage,
+) -> Request {
+    let all = || std::iter::once(name).chain(args.0.iter().copied()).filter(|w| !w.is_empty());
     match verb {
         "acls+" => Request::CreateAcls(all().map(acl).collect()),
         "acls-" => Request::DeleteAcls(all().map(filter).collect()),
         "scram" => Request::AlterScram(scram(all())),
         "token+" => Request::CreateToken(CreateToken {
             requester: name.to_owned(),
-            owner: words.get("owner").map(ToOwned::to_owned),
-            renewers: words.get("renewer").map(ToOwned::to_owned).into_iter().collect(),
-            max_lifetime_ms: words.number("life").unwrap_or(-1),
+            owner: args.get("owner").map(ToOwned::to_owned),
+            renewers: args.get("renewer").map(ToOwned::to_owned).into_iter().collect(),
+            max_lifetime_ms: args.number("life").unwrap_or(-1),
         }),
         _ => {
             let key = token_rules().key;
-            let id = image.delegation_tokens().keys().nth(words.number("token").unwrap());
+            let id = image.delegation_tokens().keys().nth(args.number("token").unwrap());
             let change = ChangeToken {
                 principal: name.to_owned(),
                 hmac: key.hmac(id.map_or("unknown", String::as_str)).0.to_vec().into(),
-                period_ms: words.number("period").unwrap_or(-1),
+                period_ms: args.number("period").unwrap_or(-1),
             };
             if verb == "token=" {
                 Request::RenewToken(change)
@@ -51,8 +56,8 @@ pub(super) fn request(verb: &str, name: &str, words: &Words<'_>, image: &Cluster
     }
 }
 
-fn acl(word: &str) -> Acl {
-    let filter = filter(word);
+fn acl(arg: &str) -> Acl {
+    let filter = filter(arg);
     Acl {
         resource_type: filter.resource_type,
         resource_name: filter.resource_name.unwrap_or_default(),
@@ -64,8 +69,8 @@ fn acl(word: &str) -> Acl {
     }
 }
 
-fn filter(word: &str) -> AclFilter {
-    let parts: Vec<&str> = word.split('/').collect();
+fn filter(arg: &str) -> AclFilter {
+    let parts: Vec<&str> = arg.split('/').collect();
     let [resource, pattern, name, principal, host, operation, permission] =
         parts.try_into().unwrap();
     let code = |text: &str| text.parse().unwrap();
@@ -81,11 +86,11 @@ fn filter(word: &str) -> AclFilter {
     }
 }
 
-fn scram<'a>(words: impl Iterator<Item = &'a str>) -> AlterScram {
+fn scram<'a>(args: impl Iterator<Item = &'a str>) -> AlterScram {
     let mut request = AlterScram::default();
-    for word in words {
-        let (sign, word) = word.split_at(1);
-        let mut parts = word.split('/');
+    for arg in args {
+        let (sign, arg) = arg.split_at(1);
+        let mut parts = arg.split('/');
         let user = parts.next().unwrap().to_owned();
         let mechanism = parts.next().unwrap().parse().unwrap();
         if sign == "-" {
@@ -153,7 +158,7 @@ pub(super) fn response(response: &Response) -> Vec<String> {
                     names.sort();
                     format!("{names:?}")
                 }
-                Err(refused) => error(refused),
+                Err(rejected) => error(rejected),
             })
             .collect(),
         Response::ScramAltered(users) => {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::attribute::Scalar;
 use crate::definition::{Definition, Shape};
-use crate::object_name::Name;
+use crate::object_name::ObjectName;
 use crate::registry::Registry;
 use crate::snapshot::Series;
 
@@ -17,64 +17,64 @@ pub(super) struct Beans<'a> {
     registry: &'a Registry,
     now: Duration,
     /// Keyed by canonical name.
-    found: OnceCell<BTreeMap<String, Bean>>,
+    by_name: OnceCell<BTreeMap<String, Bean>>,
 }
 
 /// One MBean.
 pub(super) struct Bean {
-    pub(super) name: Name,
+    pub(super) name: ObjectName,
     /// A single series, or one series per attribute.
     series: Vec<Series>,
 }
 
 impl<'a> Beans<'a> {
     pub(super) fn new(registry: &'a Registry, now: Duration) -> Self {
-        Self { registry, now, found: OnceCell::new() }
+        Self { registry, now, by_name: OnceCell::new() }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Bean> {
-        self.found().values()
+        self.by_name().values()
     }
 
-    pub(super) fn matching(&self, name: &Name) -> impl Iterator<Item = &Bean> {
+    pub(super) fn matching(&self, name: &ObjectName) -> impl Iterator<Item = &Bean> {
         self.all().filter(|bean| name.matches(&bean.name))
     }
 
     /// The MBean with exactly this name.
-    pub(super) fn one(&self, name: &Name) -> Option<&Bean> {
-        self.found().get(&canonical(name))
+    pub(super) fn get(&self, name: &ObjectName) -> Option<&Bean> {
+        self.by_name().get(&canonical(name))
     }
 
-    fn found(&self) -> &BTreeMap<String, Bean> {
-        self.found.get_or_init(|| {
-            let mut found: BTreeMap<String, Bean> = BTreeMap::new();
+    fn by_name(&self) -> &BTreeMap<String, Bean> {
+        self.by_name.get_or_init(|| {
+            let mut by_name: BTreeMap<String, Bean> = BTreeMap::new();
             for series in self.registry.read(self.now) {
                 // Metrics that do not exist in Kafka have no object name.
-                let Ok(name) = Name::parse(&series.object_name()) else { continue };
+                let Ok(name) = ObjectName::parse(&series.object_name()) else { continue };
                 let new = || Bean { name: name.clone(), series: Vec::new() };
-                found.entry(canonical(&name)).or_insert_with(new).series.push(series);
+                by_name.entry(canonical(&name)).or_insert_with(new).series.push(series);
             }
-            found
+            by_name
         })
     }
 }
 
-fn canonical(name: &Name) -> String {
+fn canonical(name: &ObjectName) -> String {
     format!("{}:{}", name.domain(), name.properties(true))
 }
 
 impl Bean {
-    pub(super) fn shown_name(&self, canonical: bool) -> String {
+    pub(super) fn display_name(&self, canonical: bool) -> String {
         format!("{}:{}", self.name.domain(), self.name.properties(canonical))
     }
 
     pub(super) fn attributes(&self) -> Map<String, Value> {
         let json = |(name, value): (&str, Scalar)| {
             let value = match value {
-                Scalar::Whole(value) => value.into(),
+                Scalar::Integer(value) => value.into(),
                 // NaN becomes null.
-                Scalar::Real(value) => value.into(),
-                Scalar::Word(word) => word.into(),
+                Scalar::Float(value) => value.into(),
+                Scalar::Text(text) => text.into(),
             };
             (name.to_owned(), value)
         };
@@ -84,9 +84,9 @@ impl Bean {
     /// The MBean's description for a `list` response.
     pub(super) fn description(&self) -> Value {
         let describe = |(name, value): (String, Value)| {
-            let of =
+            let is_same_attribute =
                 |series: &&Series| series.definition.is_attribute && series.definition.name == name;
-            let series = self.series.iter().find(of).or_else(|| self.series.first());
+            let series = self.series.iter().find(is_same_attribute).or_else(|| self.series.first());
             let desc = series.map_or("", |series| series.definition.doc);
             let kind = match value {
                 Value::String(_) => "java.lang.String",

@@ -6,7 +6,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::Failure;
+use super::JavaException;
 
 /// The supported parameters. A limit of 0 means unlimited.
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,10 +21,10 @@ pub(super) struct Options {
     /// Maximum number of lists and maps.
     max_objects: usize,
     /// Integers are serialized as strings, for clients whose numbers have only 53 bits of precision.
-    long_as_text: bool,
+    long_as_string: bool,
     includes_stack_trace: bool,
     serializes_exception: bool,
-    leaves_request_out: bool,
+    omits_request: bool,
     /// Whether the response's content type is `text/plain`.
     is_text: bool,
 }
@@ -35,7 +35,7 @@ impl Options {
     /// # Errors
     /// Returns a message if a value is invalid.
     pub(super) fn with_query(mut self, query: &[(String, String)]) -> Result<Self, String> {
-        query.iter().try_for_each(|(name, value)| self.take(name, value))?;
+        query.iter().try_for_each(|(name, value)| self.set(name, value))?;
         Ok(self)
     }
 
@@ -48,25 +48,25 @@ impl Options {
             config.as_object().into_iter().flatten().filter(|(_, it)| !it.is_null())
         {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            self.take(name, &text)?;
+            self.set(name, &text)?;
         }
         Ok(self)
     }
 
-    fn take(&mut self, name: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let value = value.trim().to_lowercase();
         if value.is_empty() {
             return Ok(());
         }
-        let wrong = || format!("Invalid value of {name} parameter");
+        let invalid_value = || format!("Invalid value of {name} parameter");
         let flag = || match value.as_str() {
             "true" | "on" | "yes" | "y" | "1" => Ok(true),
             "false" | "off" | "no" | "n" | "0" => Ok(false),
-            _ => Err(wrong()),
+            _ => Err(invalid_value()),
         };
         // As in Java, negative numbers are accepted; they mean unlimited.
         let limit = || {
-            let limit = value.parse::<i32>().map_err(|_| wrong())?;
+            let limit = value.parse::<i32>().map_err(|_| invalid_value())?;
             Ok::<_, String>(usize::try_from(limit).unwrap_or_default())
         };
         match name {
@@ -76,21 +76,21 @@ impl Options {
             "maxCollectionSize" => self.max_collection_size = limit()?,
             "maxObjects" => self.max_objects = limit()?,
             "serializeLong" => {
-                self.long_as_text = match value.as_str() {
+                self.long_as_string = match value.as_str() {
                     "string" => true,
                     "number" => false,
-                    _ => return Err(wrong()),
+                    _ => return Err(invalid_value()),
                 }
             }
             // `runtime` requests stack traces only for runtime exceptions, which never occur here.
             "includeStackTrace" => self.includes_stack_trace = value != "runtime" && flag()?,
             "serializeException" => self.serializes_exception = flag()?,
-            "includeRequest" => self.leaves_request_out = !flag()?,
+            "includeRequest" => self.omits_request = !flag()?,
             "mimeType" => {
                 self.is_text = match value.as_str() {
                     "text/plain" => true,
                     "application/json" => false,
-                    _ => return Err(wrong()),
+                    _ => return Err(invalid_value()),
                 }
             }
             _ => {}
@@ -103,11 +103,11 @@ impl Options {
     }
 
     pub(super) fn includes_request(&self) -> bool {
-        !self.leaves_request_out
+        !self.omits_request
     }
 
     /// The error fields of a response. There is no Java stack, so the stack trace has only its first line.
-    pub(super) fn error(&self, failure: &Failure) -> Map<String, Value> {
+    pub(super) fn error(&self, failure: &JavaException) -> Map<String, Value> {
         let mut fields = failure.fields();
         if self.includes_stack_trace {
             let trace = format!("{}: {}\n", failure.kind, failure.message);
@@ -123,43 +123,47 @@ impl Options {
 
     /// Truncates a value to the maximum depth and size. Deeper lists and maps are converted to strings with
     /// `stringify`.
-    pub(super) fn limited(&self, value: Value, text_of: fn(&Value) -> String) -> Value {
-        Limit { options: self, text_of, objects: 0 }.part(value, 0)
+    pub(super) fn apply_limits(&self, value: Value, stringify: fn(&Value) -> String) -> Value {
+        Limiter { options: self, stringify, objects: 0 }.apply(value, 0)
     }
 }
 
 /// State for applying the limits to one value.
-struct Limit<'a> {
+struct Limiter<'a> {
     options: &'a Options,
-    text_of: fn(&Value) -> String,
+    stringify: fn(&Value) -> String,
     /// Number of lists and maps visited so far.
     objects: usize,
 }
 
-impl Limit<'_> {
-    fn part(&mut self, value: Value, depth: usize) -> Value {
+impl Limiter<'_> {
+    fn apply(&mut self, value: Value, depth: usize) -> Value {
         let Options { max_depth, max_objects, max_collection_size, .. } = *self.options;
         if max_depth != 0 && max_depth <= depth && !value.is_null() {
             return match &value {
-                Value::Object(_) | Value::Array(_) => (self.text_of)(&value).into(),
-                _ => java_text(&value).into(),
+                Value::Object(_) | Value::Array(_) => (self.stringify)(&value).into(),
+                _ => java_to_string(&value).into(),
             };
         }
         if max_objects != 0 && max_objects < self.objects {
             return "[Object limit exceeded]".into();
         }
-        let most = if max_collection_size == 0 { usize::MAX } else { max_collection_size };
+        let max_entries = if max_collection_size == 0 { usize::MAX } else { max_collection_size };
         match value {
             Value::Object(fields) => {
                 self.objects += 1;
-                let some = fields.into_iter().take(most);
-                some.map(|(name, value)| (name, self.part(value, depth + 1))).collect()
+                let entries = fields.into_iter().take(max_entries);
+                entries.map(|(name, value)| (name, self.apply(value, depth + 1))).collect()
             }
             Value::Array(items) => {
                 self.objects += 1;
-                items.into_iter().take(most).map(|item| self.part(item, depth + 1)).collect()
+                items
+                    .into_iter()
+                    .take(max_entries)
+                    .map(|item| self.apply(item, depth + 1))
+                    .collect()
             }
-            Value::Number(number) if self.options.long_as_text && !number.is_f64() => {
+            Value::Number(number) if self.options.long_as_string && !number.is_f64() => {
                 number.to_string().into()
             }
             other => other,
@@ -168,14 +172,15 @@ impl Limit<'_> {
 }
 
 /// The result of Java's `toString` for a value.
-pub(super) fn java_text(value: &Value) -> String {
+pub(super) fn java_to_string(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Array(items) => {
-            format!("[{}]", items.iter().map(java_text).collect::<Vec<_>>().join(", "))
+            format!("[{}]", items.iter().map(java_to_string).collect::<Vec<_>>().join(", "))
         }
         Value::Object(fields) => {
-            let field = |(name, value): (&String, &Value)| format!("{name}={}", java_text(value));
+            let field =
+                |(name, value): (&String, &Value)| format!("{name}={}", java_to_string(value));
             format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(", "))
         }
         other => other.to_string(),

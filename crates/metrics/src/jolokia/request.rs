@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::options::{Options, java_text};
-use crate::object_name::Name;
+use super::options::{Options, java_to_string};
+use crate::object_name::ObjectName;
 
 /// One request.
 #[derive(Debug)]
@@ -16,20 +16,20 @@ pub(super) struct Request {
 #[derive(Debug)]
 pub(super) enum Action {
     Version,
-    Search(Name),
-    Read { name: Name, attributes: Attributes, path: Vec<String> },
+    Search(ObjectName),
+    Read { name: ObjectName, attributes: Attributes, path: Vec<String> },
     List(Vec<String>),
-    Write { name: Name, attribute: String },
-    Exec { name: Name, operation: String },
+    Write { name: ObjectName, attribute: String },
+    Exec { name: ObjectName, operation: String },
 }
 
 impl Action {
     /// The function that converts lists and maps beyond the maximum depth to strings, as in Jolokia's agent.
-    pub(super) fn text_of(&self) -> fn(&Value) -> String {
+    pub(super) fn stringifier(&self) -> fn(&Value) -> String {
         match self {
             Self::List(_) => |_| "1".to_owned(),
             Self::Version => Value::to_string,
-            _ => java_text,
+            _ => java_to_string,
         }
     }
 }
@@ -74,13 +74,14 @@ impl Request {
     pub(super) fn from_path(path: &str, options: Options) -> Result<Self, String> {
         let mut parts = split(path).into_iter();
         let kind = parts.next().unwrap_or_default();
-        let mut next = |what: &str| parts.next().ok_or_else(|| format!("{kind} requires {what}"));
+        let mut next =
+            |argument: &str| parts.next().ok_or_else(|| format!("{kind} requires {argument}"));
         let action = match kind.as_str() {
             "" | "version" => Action::Version,
-            "search" => Action::Search(Name::parse(&next("a pattern")?)?),
+            "search" => Action::Search(ObjectName::parse(&next("a pattern")?)?),
             "list" => Action::List(parts.collect()),
             "read" => {
-                let name = Name::parse(&next("an object name")?)?;
+                let name = ObjectName::parse(&next("an object name")?)?;
                 let attributes = match parts.next() {
                     None => Attributes::Many(Vec::new()),
                     Some(names) if names.contains(',') => {
@@ -91,11 +92,11 @@ impl Request {
                 Action::Read { name, attributes, path: parts.collect() }
             }
             "write" => {
-                let name = Name::parse(&next("an object name")?)?;
+                let name = ObjectName::parse(&next("an object name")?)?;
                 Action::Write { name, attribute: next("an attribute")? }
             }
             "exec" => {
-                let name = Name::parse(&next("an object name")?)?;
+                let name = ObjectName::parse(&next("an object name")?)?;
                 Action::Exec { name, operation: next("an operation")? }
             }
             other => return Err(format!("No type with name '{other}' exists")),
@@ -110,7 +111,7 @@ impl Request {
     pub(super) fn from_json(request: &Value, options: Options) -> Result<Self, String> {
         let field = |name: &str| request.get(name).and_then(Value::as_str);
         let kind = field("type").ok_or("A request requires a type")?;
-        let needs =
+        let required =
             |name: &str| field(name).ok_or_else(|| format!("{kind} requests require `{name}`"));
         let path = || match request.get("path") {
             Some(Value::Array(steps)) => {
@@ -121,7 +122,7 @@ impl Request {
         };
         let action = match kind.to_lowercase().as_str() {
             "version" => Action::Version,
-            "search" => Action::Search(Name::parse(needs("mbean")?)?),
+            "search" => Action::Search(ObjectName::parse(required("mbean")?)?),
             "list" => Action::List(path()),
             "read" => {
                 let attributes = match request.get("attribute") {
@@ -131,15 +132,19 @@ impl Request {
                     ),
                     _ => Attributes::Many(Vec::new()),
                 };
-                Action::Read { name: Name::parse(needs("mbean")?)?, attributes, path: path() }
+                Action::Read {
+                    name: ObjectName::parse(required("mbean")?)?,
+                    attributes,
+                    path: path(),
+                }
             }
             "write" => {
-                let attribute = needs("attribute")?.to_owned();
-                Action::Write { name: Name::parse(needs("mbean")?)?, attribute }
+                let attribute = required("attribute")?.to_owned();
+                Action::Write { name: ObjectName::parse(required("mbean")?)?, attribute }
             }
             "exec" => {
-                let operation = needs("operation")?.to_owned();
-                Action::Exec { name: Name::parse(needs("mbean")?)?, operation }
+                let operation = required("operation")?.to_owned();
+                Action::Exec { name: ObjectName::parse(required("mbean")?)?, operation }
             }
             other => return Err(format!("No type with name '{other}' exists")),
         };

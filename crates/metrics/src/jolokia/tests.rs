@@ -30,15 +30,15 @@ fn jolokia() -> Jolokia {
 #[track_caller]
 fn check(reply: &JolokiaReply, expected: &str) {
     assert_eq!(reply.status, 200, "{reply:?}");
-    let got: Value = serde_json::from_str(&reply.body).unwrap();
+    let actual: Value = serde_json::from_str(&reply.body).unwrap();
     let expected: Value = serde_json::from_str(expected).unwrap();
     for (name, value) in expected.as_object().unwrap() {
-        assert_eq!(&got[name], value, "{name} of {got}");
+        assert_eq!(&actual[name], value, "{name} of {actual}");
     }
 }
 
 #[test]
-fn paths_are_answered() {
+fn get_requests_match_jolokia() {
     let check = |path: &str, expected: &str| {
         check(&jolokia().get(&registry(), NOW, path, &[]), expected);
     };
@@ -82,7 +82,7 @@ fn paths_are_answered() {
 }
 
 #[test]
-fn what_is_not_there_is_an_error_in_the_body() {
+fn missing_mbean_or_attribute_is_reported_in_body() {
     let check = |path: &str, expected: &str| {
         check(&jolokia().get(&registry(), NOW, path, &[]), expected);
     };
@@ -112,7 +112,7 @@ fn what_is_not_there_is_an_error_in_the_body() {
 }
 
 #[test]
-fn bodies_are_answered_alone_and_together() {
+fn post_handles_single_and_bulk_requests() {
     let post = |body: &str| jolokia().post(&registry(), NOW, body.as_bytes());
     check(
         &post(r#"{"type":"read","mbean":"kafka.server:type=raft-metrics","path":"current-state"}"#),
@@ -136,7 +136,7 @@ fn bodies_are_answered_alone_and_together() {
 }
 
 #[test]
-fn lists_go_as_deep_as_asked() {
+fn list_respects_max_depth() {
     let list = |path: &str, depth: &str| {
         let query = [("maxDepth".to_owned(), depth.to_owned())];
         let reply = jolokia().get(&registry(), NOW, path, &query);
@@ -162,15 +162,15 @@ fn lists_go_as_deep_as_asked() {
 }
 
 #[test]
-fn parameters_come_with_the_query_and_with_each_request() {
+fn parameters_apply_from_query_and_request_config() {
     let post = |query: &[(&str, &str)], body: &str| {
         let query: Vec<_> =
             query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         jolokia().post_with(&registry(), NOW, &query, body.as_bytes())
     };
     let value = |query: &[(&str, &str)], body: &str| {
-        let answer: Value = serde_json::from_str(&post(query, body).body).unwrap();
-        answer["value"].clone()
+        let response: Value = serde_json::from_str(&post(query, body).body).unwrap();
+        response["value"].clone()
     };
     let count = r#"{"type":"read","mbean":"kafka.server:type=ReplicaManager,name=LeaderCount","attribute":["Value","Nope"]CONFIG}"#;
     let read = |config: &str| count.replace("CONFIG", config);
@@ -199,15 +199,15 @@ fn parameters_come_with_the_query_and_with_each_request() {
     );
     let unknown = r#"{"type":"read","mbean":"kafka.server:type=x"}"#;
     let reply = post(&[("includeStackTrace", "true"), ("includeRequest", "false")], unknown);
-    let answer: Value = serde_json::from_str(&reply.body).unwrap();
+    let response: Value = serde_json::from_str(&reply.body).unwrap();
     let trace = "javax.management.InstanceNotFoundException: kafka.server:type=x\n";
-    assert_eq!((&answer["stacktrace"], answer.get("request")), (&json!(trace), None));
+    assert_eq!((&response["stacktrace"], response.get("request")), (&json!(trace), None));
     assert_eq!(
         post(&[("mimeType", "text/plain")], unknown).content_type,
         "text/plain; charset=utf-8"
     );
-    let wrong = post(&[("maxDepth", "forty-two")], unknown);
-    assert_eq!((wrong.status, wrong.body.contains("maxDepth")), (400, true));
+    let invalid = post(&[("maxDepth", "forty-two")], unknown);
+    assert_eq!((invalid.status, invalid.body.contains("maxDepth")), (400, true));
     // The `p` parameter is for proxies that rewrite paths.
     let path = [("p".to_owned(), "/read/kafka.server:type=raft-metrics/current-state".to_owned())];
     check(&jolokia().get(&registry(), NOW, "", &path), r#"{"value": "leader"}"#);

@@ -25,27 +25,29 @@ pub struct Span {
 }
 
 /// Encodes the body of a request to `/v1/traces`. `resource_attributes` identify the sender.
-pub fn write_spans(about: &[(&str, &str)], spans: &[Span]) -> Vec<u8> {
+pub fn write_spans(resource_attributes: &[(&str, &str)], spans: &[Span]) -> Vec<u8> {
     let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    let written = |span: &Span| WrittenSpan {
+    let to_message = |span: &Span| SpanMessage {
         trace_id: span.id[..16].to_vec(),
         span_id: span.id[16..].to_vec(),
         name: span.name.clone(),
-        kind: SERVER,
+        kind: SPAN_KIND_SERVER,
         start: nanos(span.began),
         end: nanos(span.began + span.took),
         attributes: span.attributes.iter().map(|(key, value)| attribute(key, value)).collect(),
-        status: span.error.map(|error| Status { message: error.to_owned(), code: ERROR }),
+        status: span
+            .error
+            .map(|error| Status { message: error.to_owned(), code: STATUS_CODE_ERROR }),
     };
-    let attributes = about.iter().map(|(key, value)| attribute(key, value)).collect();
-    let scope_spans = vec![ScopeSpans { spans: spans.iter().map(written).collect() }];
+    let attributes = resource_attributes.iter().map(|(key, value)| attribute(key, value)).collect();
+    let scope_spans = vec![ScopeSpans { spans: spans.iter().map(to_message).collect() }];
     let resource = Some(Resource { attributes });
     TracesData { resource_spans: vec![ResourceSpans { resource, scope_spans }] }.encode_to_vec()
 }
 
 /// `SPAN_KIND_SERVER`: the span covers the server side of a call.
-const SERVER: i32 = 2;
-const ERROR: i32 = 2;
+const SPAN_KIND_SERVER: i32 = 2;
+const STATUS_CODE_ERROR: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]
 struct TracesData {
@@ -64,11 +66,11 @@ struct ResourceSpans {
 #[derive(Clone, PartialEq, Message)]
 struct ScopeSpans {
     #[prost(message, repeated, tag = "2")]
-    spans: Vec<WrittenSpan>,
+    spans: Vec<SpanMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct WrittenSpan {
+struct SpanMessage {
     #[prost(bytes = "vec", tag = "1")]
     trace_id: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
@@ -100,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_has_its_place_in_time() {
+    fn span_encodes_ids_times_and_status() {
         let span = Span {
             id: std::array::from_fn(|at| at as u8),
             name: "Produce".to_owned(),
@@ -109,14 +111,14 @@ mod tests {
             attributes: vec![("messaging.client.id", "a".to_owned())],
             error: Some("NOT_LEADER_OR_FOLLOWER"),
         };
-        let written = write_spans(&[("service.name", "ottla")], &[span]);
-        let read = TracesData::decode(&*written).expect("the payload is valid");
-        let read = &read.resource_spans[0].scope_spans[0].spans[0];
+        let encoded = write_spans(&[("service.name", "ottla")], &[span]);
+        let decoded = TracesData::decode(&*encoded).expect("the payload is valid");
+        let decoded = &decoded.resource_spans[0].scope_spans[0].spans[0];
         assert_eq!(
-            (read.trace_id.len(), &*read.span_id),
+            (decoded.trace_id.len(), &*decoded.span_id),
             (16, &[16, 17, 18, 19, 20, 21, 22, 23][..])
         );
-        assert_eq!((read.start, read.end), (5_000_000_000, 5_002_000_000));
-        assert_eq!(read.status.as_ref().map(|status| status.code), Some(ERROR));
+        assert_eq!((decoded.start, decoded.end), (5_000_000_000, 5_002_000_000));
+        assert_eq!(decoded.status.as_ref().map(|status| status.code), Some(STATUS_CODE_ERROR));
     }
 }

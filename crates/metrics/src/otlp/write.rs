@@ -16,7 +16,7 @@ use crate::registry::Registry;
 use crate::snapshot::{Reading, Series};
 
 /// Allowance for a data point's protobuf tag and length prefix, in bytes.
-const POINT_HEAD: usize = 8;
+const POINT_OVERHEAD: usize = 8;
 
 /// `AGGREGATION_TEMPORALITY_CUMULATIVE`: sums accumulate from the start time.
 const CUMULATIVE: i32 = 2;
@@ -25,53 +25,54 @@ const CUMULATIVE: i32 = 2;
 /// any fixed origin; `times` are the start time and the current time since the Unix epoch.
 pub fn write_otlp(
     registry: &Registry,
-    about: &[(&str, &str)],
+    resource_attributes: &[(&str, &str)],
     now: Duration,
     times: (Duration, Duration),
 ) -> Vec<u8> {
     // Concatenated protobuf messages decode as one merged message.
-    write_otlp_parts(registry, about, now, times, usize::MAX).flatten().collect()
+    write_otlp_parts(registry, resource_attributes, now, times, usize::MAX).flatten().collect()
 }
 
 /// Like [`write_otlp`], but splits the output into complete bodies of up to about `max_bytes`, because collectors
 /// reject large requests. A metric with many series may span several bodies.
 pub fn write_otlp_parts(
     registry: &Registry,
-    about: &[(&str, &str)],
+    resource_attributes: &[(&str, &str)],
     now: Duration,
     (started, time): (Duration, Duration),
-    most: usize,
+    max_bytes: usize,
 ) -> impl Iterator<Item = Vec<u8>> + use<> {
-    let moments = (nanos(started), nanos(time));
-    let attributes: Vec<_> = about.iter().map(|(key, value)| attribute(key, value)).collect();
+    let timestamps = (nanos(started), nanos(time));
+    let attributes: Vec<_> =
+        resource_attributes.iter().map(|(key, value)| attribute(key, value)).collect();
     let mut all = registry.read(now).peekable();
     std::iter::from_fn(move || {
         all.peek()?;
         let mut metrics: Vec<Metric> = Vec::new();
         let mut last: Option<&'static Definition> = None;
         let mut size = 0;
-        while size < most
+        while size < max_bytes
             && let Some(series) = all.next()
         {
             let definition = series.definition;
             if !last.is_some_and(|last| std::ptr::eq(last, definition)) {
                 let (name, description) = (definition.prometheus_name(), definition.doc.to_owned());
-                size += name.len() + description.len() + POINT_HEAD;
+                size += name.len() + description.len() + POINT_OVERHEAD;
                 metrics.push(Metric { name, description, data: None });
                 last = Some(definition);
             }
             if let Some(metric) = metrics.last_mut() {
-                size += add(&mut metric.data, &series, moments) + POINT_HEAD;
+                size += add_series(&mut metric.data, &series, timestamps) + POINT_OVERHEAD;
             }
         }
-        Some(body(attributes.clone(), metrics))
+        Some(encode_body(attributes.clone(), metrics))
     })
 }
 
 /// Like [`write_otlp`], for points that are not in a registry. Points with the same name must be adjacent.
 pub fn write_points(
     points: &[Point],
-    about: &[(&str, &str)],
+    resource_attributes: &[(&str, &str)],
     (started, time): (Duration, Duration),
 ) -> Vec<u8> {
     let number = |point: &Point| NumberPoint {
@@ -88,10 +89,13 @@ pub fn write_points(
         };
         Some(Metric { name: first.name.clone(), description: String::new(), data: Some(data) })
     });
-    body(about.iter().map(|(key, value)| attribute(key, value)).collect(), metrics.collect())
+    encode_body(
+        resource_attributes.iter().map(|(key, value)| attribute(key, value)).collect(),
+        metrics.collect(),
+    )
 }
 
-fn body(attributes: Vec<KeyValue>, metrics: Vec<Metric>) -> Vec<u8> {
+fn encode_body(attributes: Vec<KeyValue>, metrics: Vec<Metric>) -> Vec<u8> {
     let (resource, scope_metrics) = (Some(Resource { attributes }), vec![ScopeMetrics { metrics }]);
     MetricsData { resource_metrics: vec![ResourceMetrics { resource, scope_metrics }] }
         .encode_to_vec()
@@ -102,7 +106,7 @@ fn nanos(time: Duration) -> u64 {
 }
 
 /// Adds a series to its metric, and returns the size of its point in bytes.
-fn add(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64)) -> usize {
+fn add_series(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64)) -> usize {
     let mut attributes: Vec<_> =
         series.labels().map(|(name, value)| attribute(name, value)).collect();
     let number = |attributes, value| NumberPoint {
@@ -125,7 +129,7 @@ fn add(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64)) -> u
         }
         return size;
     }
-    if let Reading::Histogram(seen) = &series.reading {
+    if let Reading::Histogram(snapshot) = &series.reading {
         let scale = series.definition.scale;
         let quantile =
             |(quantile, value): (f64, u64)| Quantile { quantile, value: value as f64 * scale };
@@ -133,9 +137,9 @@ fn add(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64)) -> u
             attributes,
             start,
             time,
-            count: seen.count,
-            sum: seen.sum as f64 * scale,
-            quantiles: QUANTILES.into_iter().zip(seen.quantiles).map(quantile).collect(),
+            count: snapshot.count,
+            sum: snapshot.sum as f64 * scale,
+            quantiles: QUANTILES.into_iter().zip(snapshot.quantiles).map(quantile).collect(),
         };
         let size = point.encoded_len();
         if let Data::Summary(summary) = data.get_or_insert(Data::Summary(Summary::default())) {
@@ -145,8 +149,8 @@ fn add(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64)) -> u
     }
     let value = match &series.reading {
         Reading::Gauge(value) => *value,
-        Reading::State(word) => {
-            attributes.push(attribute(series.definition.name, word));
+        Reading::State(state) => {
+            attributes.push(attribute(series.definition.name, state));
             1.0
         }
         _ => return 0,
@@ -176,30 +180,38 @@ mod tests {
             registry.meter(&table::MESSAGES_IN, &[("topic", &format!("topic-{at}"))]).mark(1);
             registry.gauge(&table::LOG_SIZE, &[("topic", &format!("topic-{at}"))]).set(1);
         }
-        let moments = (Duration::from_secs(1), Duration::from_secs(2));
-        let about = [("service.instance.id", "1")];
-        let most = 10_000;
-        let parts = || write_otlp_parts(&registry, &about, Duration::ZERO, moments, most);
+        let timestamps = (Duration::from_secs(1), Duration::from_secs(2));
+        let resource_attributes = [("service.instance.id", "1")];
+        let max_bytes = 10_000;
+        let parts = || {
+            write_otlp_parts(&registry, &resource_attributes, Duration::ZERO, timestamps, max_bytes)
+        };
         let sizes: Vec<usize> = parts().map(|part| part.len()).collect();
-        assert!(10 < sizes.len() && sizes.iter().all(|size| *size < most + 1_000), "{sizes:?}");
+        assert!(
+            10 < sizes.len() && sizes.iter().all(|size| *size < max_bytes + 1_000),
+            "{sizes:?}"
+        );
         let read = |bytes: &[u8]| read_otlp(bytes, 64 << 20).expect("the payload is valid");
-        let together: Vec<_> = parts().flat_map(|part| read(&part)).collect();
-        assert!(together.iter().all(|point| point.labels["service_instance_id"] == "1"));
-        assert_eq!(together, read(&write_otlp(&registry, &about, Duration::ZERO, moments)));
+        let combined: Vec<_> = parts().flat_map(|part| read(&part)).collect();
+        assert!(combined.iter().all(|point| point.labels["service_instance_id"] == "1"));
+        assert_eq!(
+            combined,
+            read(&write_otlp(&registry, &resource_attributes, Duration::ZERO, timestamps))
+        );
     }
 
     #[test]
-    fn what_is_written_can_be_read() {
+    fn encoded_metrics_round_trip() {
         let registry = Registry::default();
         registry.meter(&table::MESSAGES_IN, &[("topic", "a")]).mark(3);
         registry.gauge(&table::LEADER_COUNT, &[]).set(7);
         registry.state(&table::RAFT_STATE, &[], || "leader".to_owned());
         registry.histogram(&table::TOTAL_TIME, &[("request", "Fetch")]).record(1000);
-        let about = [("service.name", "ottla")];
-        let moments = (Duration::from_secs(1), Duration::from_secs(2));
-        let written = write_otlp(&registry, &about, Duration::ZERO, moments);
+        let resource_attributes = [("service.name", "ottla")];
+        let timestamps = (Duration::from_secs(1), Duration::from_secs(2));
+        let written = write_otlp(&registry, &resource_attributes, Duration::ZERO, timestamps);
         let points = read_otlp(&written, 1 << 20).expect("the payload is valid");
-        let shown: Vec<_> = points
+        let actual: Vec<_> = points
             .iter()
             .map(|point| {
                 let labels: Vec<_> = point.labels.values().map(String::as_str).collect();
@@ -212,9 +224,9 @@ mod tests {
             "kafka_server_replicamanager_leadercount ottla 7",
             "ottla_metrics_dropped_series_total ottla 0",
         ];
-        assert_eq!(shown, expected);
-        let whole = MetricsData::decode(&*written).expect("the payload is valid");
-        let metrics = &whole.resource_metrics[0].scope_metrics[0].metrics;
+        assert_eq!(actual, expected);
+        let decoded = MetricsData::decode(&*written).expect("the payload is valid");
+        let metrics = &decoded.resource_metrics[0].scope_metrics[0].metrics;
         let Some(Data::Summary(summary)) = &metrics[0].data else { panic!("{metrics:?}") };
         assert_eq!((summary.data_points[0].count, summary.data_points[0].sum), (1, 1.0));
     }

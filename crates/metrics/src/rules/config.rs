@@ -45,14 +45,14 @@ pub(super) struct CustomizerConfig {
 pub(super) struct BeanFilter {
     pub(super) domain: String,
     #[serde(default)]
-    pub(super) properties: BTreeMap<String, Plain>,
+    pub(super) properties: BTreeMap<String, YamlScalar>,
 }
 
 /// An extra metric that is not backed by an attribute.
 #[derive(Debug, Deserialize)]
 pub(super) struct ExtraMetric {
     pub(super) name: String,
-    pub(super) value: Plain,
+    pub(super) value: YamlScalar,
     pub(super) description: Option<String>,
 }
 
@@ -62,8 +62,8 @@ pub(super) struct ExtraMetric {
 pub(super) struct RuleConfig {
     pub(super) pattern: Option<String>,
     pub(super) name: Option<String>,
-    pub(super) value: Option<Plain>,
-    pub(super) value_factor: Option<Plain>,
+    pub(super) value: Option<YamlScalar>,
+    pub(super) value_factor: Option<YamlScalar>,
     pub(super) labels: Option<BTreeMap<String, String>>,
     pub(super) help: Option<String>,
     #[serde(rename = "type")]
@@ -77,17 +77,17 @@ pub(super) struct RuleConfig {
 /// A YAML scalar: a string that may also be written as a number or boolean.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Plain {
+pub(super) enum YamlScalar {
     Truth(bool),
     Text(String),
     Whole(i64),
     Real(f64),
 }
 
-impl Plain {
+impl YamlScalar {
     pub(super) fn into_string(self) -> String {
         match self {
-            Self::Truth(truth) => truth.to_string(),
+            Self::Truth(flag) => flag.to_string(),
             Self::Text(text) => text,
             Self::Whole(number) => number.to_string(),
             Self::Real(number) => number.to_string(),
@@ -96,7 +96,7 @@ impl Plain {
 }
 
 /// Keys that do not apply here: the exporter's connection, timing and JVM settings.
-const OF_THE_AGENT: [&str; 11] = [
+const AGENT_KEYS: [&str; 11] = [
     "autoExcludeObjectNameAttributes",
     "excludeJvmMetrics",
     "hostPort",
@@ -111,7 +111,7 @@ const OF_THE_AGENT: [&str; 11] = [
 ];
 
 /// Supported keys.
-const KNOWN: [&str; 11] = [
+const TOP_LEVEL_KEYS: [&str; 11] = [
     "lowercaseOutputName",
     "lowercaseOutputLabelNames",
     "inferCounterTypeFromName",
@@ -126,7 +126,7 @@ const KNOWN: [&str; 11] = [
 ];
 
 /// Keys of a rule.
-const KNOWN_OF_RULES: [&str; 9] = [
+const RULE_KEYS: [&str; 9] = [
     "pattern",
     "name",
     "value",
@@ -139,7 +139,7 @@ const KNOWN_OF_RULES: [&str; 9] = [
 ];
 
 /// Keys with a boolean value.
-const TRUTHS: [&str; 5] = [
+const BOOLEAN_KEYS: [&str; 5] = [
     "lowercaseOutputName",
     "lowercaseOutputLabelNames",
     "inferCounterTypeFromName",
@@ -149,20 +149,22 @@ const TRUTHS: [&str; 5] = [
 
 impl Config {
     pub(super) fn parse(text: &str) -> Result<Self, RulesError> {
-        let Loose(value) = serde_norway::from_str(text).map_err(yaml)?;
+        let LenientValue(value) = serde_norway::from_str(text).map_err(yaml_error)?;
         let mut keys = match value {
             Value::Mapping(keys) => keys,
             // An empty file parses as null.
             Value::Null => Mapping::new(),
-            other => return serde_norway::from_value(other).map_err(yaml),
+            other => return serde_norway::from_value(other).map_err(yaml_error),
         };
-        keys.retain(|key, _| !key.as_str().is_some_and(|key| OF_THE_AGENT.contains(&key)));
-        let mut ignored = unknown(&keys, &KNOWN, "");
+        keys.retain(|key, _| !key.as_str().is_some_and(|key| AGENT_KEYS.contains(&key)));
+        let mut ignored = unknown_keys(&keys, &TOP_LEVEL_KEYS, "");
         let rules = keys.get("rules").and_then(Value::as_sequence);
         for (at, rule) in rules.into_iter().flatten().enumerate() {
-            let of = format!("rule {}: ", at + 1);
+            let prefix = format!("rule {}: ", at + 1);
             ignored.extend(
-                rule.as_mapping().into_iter().flat_map(|keys| unknown(keys, &KNOWN_OF_RULES, &of)),
+                rule.as_mapping()
+                    .into_iter()
+                    .flat_map(|keys| unknown_keys(keys, &RULE_KEYS, &prefix)),
             );
         }
         // If both the old and the new name of a key are present, the new one takes precedence.
@@ -174,9 +176,12 @@ impl Config {
                 keys.remove(old);
             }
         }
-        let mut config: Self = serde_norway::from_value(Value::Mapping(keys)).map_err(yaml)?;
+        let mut config: Self =
+            serde_norway::from_value(Value::Mapping(keys)).map_err(yaml_error)?;
         for (at, rule) in config.rules.iter_mut().flatten().enumerate() {
-            ignored.extend(rule.without_nonsense().map(|what| format!("rule {}: {what}", at + 1)));
+            ignored.extend(
+                rule.remove_invalid_values().map(|warning| format!("rule {}: {warning}", at + 1)),
+            );
         }
         Ok(Self { ignored, ..config })
     }
@@ -184,14 +189,14 @@ impl Config {
 
 impl RuleConfig {
     /// Removes invalid values that the exporter ignores, and returns a warning for each.
-    fn without_nonsense(&mut self) -> impl Iterator<Item = String> + use<> {
-        let is_factor =
-            |factor: &mut Plain| factor.clone().into_string().trim().parse::<f64>().is_err();
-        let is_kind = |kind: &mut String| {
+    fn remove_invalid_values(&mut self) -> impl Iterator<Item = String> + use<> {
+        let is_invalid_factor =
+            |factor: &mut YamlScalar| factor.clone().into_string().trim().parse::<f64>().is_err();
+        let is_invalid_type = |kind: &mut String| {
             !["COUNTER", "GAUGE", "UNTYPED", "UNKNOWN"].contains(&kind.as_str())
         };
-        let factor = self.value_factor.take_if(is_factor).map(Plain::into_string);
-        let kind = self.kind.take_if(is_kind);
+        let factor = self.value_factor.take_if(is_invalid_factor).map(YamlScalar::into_string);
+        let kind = self.kind.take_if(is_invalid_type);
         let factor = factor.map(|text| format!("valueFactor {text} is not a number, so 1 is used"));
         let kind =
             kind.map(|text| format!("type {text} is not COUNTER or GAUGE, so UNTYPED is used"));
@@ -200,9 +205,9 @@ impl RuleConfig {
 }
 
 /// Parses YAML like the exporter: the last value of a duplicate key wins, and `yes` means true.
-struct Loose(Value);
+struct LenientValue(Value);
 
-impl<'de> Deserialize<'de> for Loose {
+impl<'de> Deserialize<'de> for LenientValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Any;
         impl<'de> Visitor<'de> for Any {
@@ -243,7 +248,7 @@ impl<'de> Deserialize<'de> for Loose {
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
                 let mut values = Vec::new();
-                while let Some(Loose(value)) = seq.next_element()? {
+                while let Some(LenientValue(value)) = seq.next_element()? {
                     values.push(value);
                 }
                 Ok(Value::Sequence(values))
@@ -251,9 +256,9 @@ impl<'de> Deserialize<'de> for Loose {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
                 let mut values = Mapping::new();
-                while let Some((Loose(key), Loose(mut value))) = map.next_entry()? {
-                    if key.as_str().is_some_and(|key| TRUTHS.contains(&key)) {
-                        value = truth(value);
+                while let Some((LenientValue(key), LenientValue(mut value))) = map.next_entry()? {
+                    if key.as_str().is_some_and(|key| BOOLEAN_KEYS.contains(&key)) {
+                        value = coerce_bool(value);
                     }
                     values.insert(key, value);
                 }
@@ -264,7 +269,7 @@ impl<'de> Deserialize<'de> for Loose {
     }
 }
 
-fn truth(value: Value) -> Value {
+fn coerce_bool(value: Value) -> Value {
     match value.as_str().map(str::to_ascii_lowercase).as_deref() {
         Some("yes" | "on") => true.into(),
         Some("no" | "off") => false.into(),
@@ -274,12 +279,12 @@ fn truth(value: Value) -> Value {
 
 /// Returns a warning for each unknown key. The exporter ignores them, so files may contain typos and keys from other
 /// versions.
-fn unknown(keys: &Mapping, known: &[&str], of: &str) -> Vec<String> {
+fn unknown_keys(keys: &Mapping, known: &[&str], prefix: &str) -> Vec<String> {
     let names = keys.keys().map(|key| key.as_str().unwrap_or("(not a string)"));
-    let unknown = names.filter(|name| !known.contains(name));
-    unknown.map(|name| format!("{of}unknown key {name}, which has no effect")).collect()
+    let unknown_keys = names.filter(|name| !known.contains(name));
+    unknown_keys.map(|name| format!("{prefix}unknown key {name}, which has no effect")).collect()
 }
 
-fn yaml(error: serde_norway::Error) -> RulesError {
+fn yaml_error(error: serde_norway::Error) -> RulesError {
     RulesError::Yaml(error.into())
 }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::config::{CustomizerConfig, ExtraMetric, Plain};
-use super::{Bean, Filter, key, shown};
+use super::config::{CustomizerConfig, ExtraMetric, YamlScalar};
+use super::{Bean, Filter, format_value, key};
 use crate::snapshot::Series;
 
 /// A compiled customizer.
@@ -27,7 +27,7 @@ pub(super) struct Extra {
 }
 
 /// Extra labels, keyed by the MBean's string form.
-pub(super) type Added = HashMap<String, Vec<(String, String)>>;
+pub(super) type ExtraLabels = HashMap<String, Vec<(String, String)>>;
 
 impl Customizer {
     /// # Errors
@@ -45,24 +45,24 @@ impl Customizer {
         })
     }
 
-    fn is_for(&self, series: &Series) -> bool {
+    fn matches(&self, series: &Series) -> bool {
         let definition = series.definition;
-        let has = |(name, value): (&String, &String)| {
+        let has_property = |(name, value): (&String, &String)| {
             definition
                 .properties(series.labels())
                 .any(|(known, other)| known == name && other == *value)
         };
-        self.domain == definition.domain && self.properties.iter().all(has)
+        self.domain == definition.domain && self.properties.iter().all(has_property)
     }
 }
 
 impl Extra {
     fn new(config: ExtraMetric) -> Self {
         let number = match &config.value {
-            Plain::Truth(truth) => Some(f64::from(u8::from(*truth))),
-            Plain::Whole(number) => Some(*number as f64),
-            Plain::Real(number) => Some(*number),
-            Plain::Text(_) => None,
+            YamlScalar::Truth(flag) => Some(f64::from(u8::from(*flag))),
+            YamlScalar::Whole(number) => Some(*number as f64),
+            YamlScalar::Real(number) => Some(*number),
+            YamlScalar::Text(_) => None,
         };
         Self {
             name: config.name,
@@ -74,24 +74,33 @@ impl Extra {
 }
 
 /// The first customizer that matches an MBean, as in the exporter.
-pub(super) fn of<'a>(all: &'a [Customizer], series: &Series) -> Option<&'a Customizer> {
-    all.iter().find(|customizer| customizer.is_for(series))
+pub(super) fn find_for<'a>(
+    customizers: &'a [Customizer],
+    series: &Series,
+) -> Option<&'a Customizer> {
+    customizers.iter().find(|customizer| customizer.matches(series))
 }
 
 /// Collects the values of the attributes that become labels. One MBean may consist of several series.
-pub(super) fn labels(all: &[Customizer], series: &[&Series], filter: &Filter) -> Added {
-    let mut added = Added::new();
-    for one in series {
-        let Some(customizer) = of(all, one).filter(|customizer| !customizer.labels.is_empty())
+pub(super) fn labels(
+    customizers: &[Customizer],
+    series: &[&Series],
+    filter: &Filter,
+) -> ExtraLabels {
+    let mut added = ExtraLabels::new();
+    for entry in series {
+        let Some(customizer) =
+            find_for(customizers, entry).filter(|customizer| !customizer.labels.is_empty())
         else {
             continue;
         };
-        let (key, length) = key(one);
+        let (key, length) = key(entry);
         let labels = added.entry(key[..length].to_owned()).or_default();
-        for (attribute, value) in one.attributes() {
-            if customizer.labels.iter().any(|name| name == attribute) && filter.has(one, attribute)
+        for (attribute, value) in entry.attributes() {
+            if customizer.labels.iter().any(|name| name == attribute)
+                && filter.includes(entry, attribute)
             {
-                labels.push((attribute.to_owned(), shown(&value)));
+                labels.push((attribute.to_owned(), format_value(&value)));
             }
         }
     }
@@ -100,7 +109,7 @@ pub(super) fn labels(all: &[Customizer], series: &[&Series], filter: &Filter) ->
 
 impl<'a> Bean<'a> {
     /// Creates the bean for a series from its string form, with its extra labels from `added`.
-    pub(super) fn new(series: &'a Series, text: &'a str, added: &'a Added) -> Self {
+    pub(super) fn new(series: &'a Series, text: &'a str, added: &'a ExtraLabels) -> Self {
         Self { series, text, labels: added.get(text).map_or(&[], Vec::as_slice) }
     }
 }

@@ -4,7 +4,7 @@ use regex::bytes::{Captures, Regex, RegexBuilder};
 
 use super::Bean;
 use super::config::{Config, RuleConfig};
-use super::naming::{safe, snake_case, without_ending};
+use super::naming::{sanitize, snake_case, strip_reserved_suffixes};
 use crate::text::{Kind, labels};
 
 /// A compiled rule.
@@ -52,7 +52,7 @@ impl Rule {
         let is_default = rule.name.is_none() && rule.value.is_none();
         let pattern = rule.pattern.filter(|pattern| !(is_default && pattern == ".*"));
         let pattern = Pattern::new(pattern.as_deref().unwrap_or_default())?;
-        let template = |text: String| Template::new(&text, &pattern.whole);
+        let template = |text: String| Template::new(&text, &pattern.full_regex);
         let factor = match rule.value_factor.map(|factor| factor.into_string()) {
             Some(text) => text.trim().parse().unwrap_or(1.0),
             None => 1.0,
@@ -86,30 +86,31 @@ impl Rule {
     }
 
     /// Applies the rule. If it matches, later rules are not tried, even if it yields no sample.
-    pub(super) fn apply(&self, bean: &Bean<'_>, attribute: &str, value: &str) -> Verdict {
+    pub(super) fn apply(&self, bean: &Bean<'_>, attribute: &str, value: &str) -> RuleMatch {
         let attribute = match self.snake_case {
             true => snake_case(attribute),
             false => attribute.to_owned(),
         };
         let text = format!("{}{attribute}: {value}", bean.text);
-        match self.pattern.whole.captures(text.as_bytes()) {
-            Some(found) => Verdict::Matched(self.sample(bean, &attribute, &found)),
-            None => Verdict::Passed,
+        match self.pattern.full_regex.captures(text.as_bytes()) {
+            Some(captures) => RuleMatch::Matched(self.sample(bean, &attribute, &captures)),
+            None => RuleMatch::NoMatch,
         }
     }
 
-    fn sample(&self, bean: &Bean<'_>, attribute: &str, found: &Captures<'_>) -> Option<Sample> {
+    fn sample(&self, bean: &Bean<'_>, attribute: &str, captures: &Captures<'_>) -> Option<Sample> {
         let value = match &self.value {
             // A value that is not a number ends the search without a sample; an empty value counts as not set.
-            Some(value) if !value.0.is_empty() => Some(value.fill(found).trim().parse().ok()?),
+            Some(value) if !value.0.is_empty() => Some(value.expand(captures).trim().parse().ok()?),
             _ => None,
         };
         let (name, pairs) = match &self.name {
             Some(name) => {
                 let pairs = self.labels.iter();
-                let pairs = pairs.map(|(name, value)| (name.fill(found), value.fill(found)));
+                let pairs =
+                    pairs.map(|(name, value)| (name.expand(captures), value.expand(captures)));
                 let pairs = pairs.filter(|(_, value)| !value.is_empty());
-                (name.fill(found), bean.labels.iter().cloned().chain(pairs).collect())
+                (name.expand(captures), bean.labels.iter().cloned().chain(pairs).collect())
             }
             None => {
                 let (name, mut pairs) = bean.default_name(attribute);
@@ -117,27 +118,27 @@ impl Rule {
                 (name, pairs)
             }
         };
-        let name = cased(safe(&name), self.lowercase_name);
+        let name = lowercase_if(sanitize(&name), self.lowercase_name);
         if name.is_empty() {
             return None;
         }
         let is_counter = self.infers_counters && name.ends_with("_total");
         Some(Sample {
-            name: without_ending(&name).into(),
-            labels: self.legal_labels(pairs).into(),
+            name: strip_reserved_suffixes(&name).into(),
+            labels: self.format_labels(pairs).into(),
             kind: if is_counter { Kind::Counter } else { self.kind },
-            help: self.help.as_ref().map(|help| help.fill(found).into()),
+            help: self.help.as_ref().map(|help| help.expand(captures).into()),
             value,
             factor: self.factor,
         })
     }
 
     /// Sanitizes the labels and sorts them by name, as the client library does.
-    fn legal_labels(&self, pairs: Vec<(String, String)>) -> String {
-        let legal = |(name, value): (String, String)| {
-            (cased(safe(&name), self.lowercase_labels).replace(':', "_"), value)
+    fn format_labels(&self, pairs: Vec<(String, String)>) -> String {
+        let sanitize_label = |(name, value): (String, String)| {
+            (lowercase_if(sanitize(&name), self.lowercase_labels).replace(':', "_"), value)
         };
-        let mut pairs: Vec<_> = pairs.into_iter().map(legal).collect();
+        let mut pairs: Vec<_> = pairs.into_iter().map(sanitize_label).collect();
         pairs.retain(|(name, _)| !name.is_empty());
         pairs.sort_by(|(one, _), (other, _)| one.cmp(other));
         // Duplicate labels would make the output invalid. (jmx_exporter fails the entire scrape instead.)
@@ -148,22 +149,22 @@ impl Rule {
 
 /// The outcome of a rule.
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(super) enum RuleMatch {
     /// The rule does not match; the next rule is tried.
-    Passed,
+    NoMatch,
     Matched(Option<Sample>),
 }
 
-fn cased(name: String, lower: bool) -> String {
+fn lowercase_if(name: String, lower: bool) -> String {
     if lower { name.to_lowercase() } else { name }
 }
 
 #[derive(Debug)]
 struct Pattern {
-    whole: Regex,
+    full_regex: Regex,
     /// The MBean part of the pattern, if it can be split off. If it does not match, the full pattern cannot match
     /// either.
-    of_bean: Option<Regex>,
+    bean_regex: Option<Regex>,
     reads_value: bool,
 }
 
@@ -175,28 +176,31 @@ impl Pattern {
             regex.map_err(|error| error.to_string())
         };
         // The first `.*` is greedy, which affects the contents of the groups.
-        let whole = compile(&format!("^.*(?:{text}).*$"))?;
-        let halves = text.rfind(BEHIND_BEAN).map(|at| text.split_at(at + BEHIND_BEAN.len()));
-        match halves.filter(|(bean, attribute)| is_closed(bean) && is_closed(attribute)) {
+        let full_regex = compile(&format!("^.*(?:{text}).*$"))?;
+        let halves =
+            text.rfind(ATTRIBUTE_SEPARATOR).map(|at| text.split_at(at + ATTRIBUTE_SEPARATOR.len()));
+        match halves
+            .filter(|(bean, attribute)| is_self_contained(bean) && is_self_contained(attribute))
+        {
             Some((bean, attribute)) => {
                 let reads_value = !stops_at_space(attribute);
-                Ok(Self { whole, of_bean: Some(compile(bean)?), reads_value })
+                Ok(Self { full_regex, bean_regex: Some(compile(bean)?), reads_value })
             }
-            None => Ok(Self { whole, of_bean: None, reads_value: !text.is_empty() }),
+            None => Ok(Self { full_regex, bean_regex: None, reads_value: !text.is_empty() }),
         }
     }
 
     fn may_read_value(&self, bean: &str) -> bool {
-        let may_match = |of_bean: &Regex| of_bean.is_match(bean.as_bytes());
-        self.reads_value && self.of_bean.as_ref().is_none_or(may_match)
+        let may_match = |bean_regex: &Regex| bean_regex.is_match(bean.as_bytes());
+        self.reads_value && self.bean_regex.as_ref().is_none_or(may_match)
     }
 }
 
 /// Separator between an MBean and its attribute; numeric values do not contain it.
-const BEHIND_BEAN: &str = "><>";
+const ATTRIBUTE_SEPARATOR: &str = "><>";
 
 /// Whether part of a regex is valid on its own: its brackets are balanced, and it has no top-level alternation.
-fn is_closed(part: &str) -> bool {
+fn is_self_contained(part: &str) -> bool {
     let (mut depth, mut escaped) = (0_usize, false);
     for char in part.chars() {
         match char {
@@ -220,10 +224,10 @@ fn stops_at_space(tail: &str) -> bool {
 
 /// A replacement string with capture group references, in the syntax of `java.util.regex.Matcher`.
 #[derive(Debug)]
-struct Template(Vec<Piece>);
+struct Template(Vec<TemplatePart>);
 
 #[derive(Debug)]
-enum Piece {
+enum TemplatePart {
     Text(String),
     Group(usize),
 }
@@ -231,7 +235,7 @@ enum Piece {
 impl Template {
     fn new(text: &str, pattern: &Regex) -> Result<Self, String> {
         let mut pieces = Vec::new();
-        let mut plain = String::new();
+        let mut literal = String::new();
         let mut rest = text;
         while let Some(char) = rest.chars().next() {
             rest = &rest[char.len_utf8()..];
@@ -239,28 +243,28 @@ impl Template {
                 '$' => {
                     let (group, length) = group(rest, pattern)
                         .ok_or_else(|| format!("`{text}` refers to a group that does not exist"))?;
-                    pieces.push(Piece::Text(std::mem::take(&mut plain)));
-                    pieces.push(Piece::Group(group));
+                    pieces.push(TemplatePart::Text(std::mem::take(&mut literal)));
+                    pieces.push(TemplatePart::Group(group));
                     rest = &rest[length..];
                 }
                 '\\' => {
                     let escaped = rest.chars().next();
-                    plain.extend(escaped);
+                    literal.extend(escaped);
                     rest = &rest[escaped.map_or(0, char::len_utf8)..];
                 }
-                other => plain.push(other),
+                other => literal.push(other),
             }
         }
-        pieces.push(Piece::Text(plain));
-        pieces.retain(|piece| !matches!(piece, Piece::Text(text) if text.is_empty()));
+        pieces.push(TemplatePart::Text(literal));
+        pieces.retain(|piece| !matches!(piece, TemplatePart::Text(text) if text.is_empty()));
         Ok(Self(pieces))
     }
 
-    fn fill<'a>(&'a self, found: &'a Captures<'_>) -> String {
-        let text = |piece: &'a Piece| match piece {
-            Piece::Text(text) => text.into(),
-            Piece::Group(group) => {
-                let bytes = found.get(*group).map_or(&[][..], |group| group.as_bytes());
+    fn expand<'a>(&'a self, captures: &'a Captures<'_>) -> String {
+        let text = |piece: &'a TemplatePart| match piece {
+            TemplatePart::Text(text) => text.into(),
+            TemplatePart::Group(group) => {
+                let bytes = captures.get(*group).map_or(&[][..], |group| group.as_bytes());
                 String::from_utf8_lossy(bytes)
             }
         };

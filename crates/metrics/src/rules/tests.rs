@@ -29,15 +29,15 @@ fn registry() -> Registry {
 fn check(config: &str, expected: &str) {
     let rules = MetricsRules::parse(config).unwrap();
     let first = rules.render(&registry(), Duration::ZERO, Format::Prometheus);
-    let again = rules.render(&registry(), Duration::ZERO, Format::Prometheus);
-    assert_eq!(first, again, "the cached result differs");
-    let shown = |line: &&str| !line.contains("ottla_") && !line.contains(",attribute=");
-    let lines: Vec<&str> = first.lines().filter(shown).collect();
+    let second = rules.render(&registry(), Duration::ZERO, Format::Prometheus);
+    assert_eq!(first, second, "the cached result differs");
+    let is_compared = |line: &&str| !line.contains("ottla_") && !line.contains(",attribute=");
+    let lines: Vec<&str> = first.lines().filter(is_compared).collect();
     assert_eq!(lines.join("\n"), expected.trim_end());
 }
 
 #[test]
-fn without_rules_names_are_raw() {
+fn no_rules_produce_raw_names() {
     let only = |name: &str| format!("includeObjectNames: ['{name}']");
     check(
         &only("kafka.log:*"),
@@ -68,7 +68,7 @@ kafka_log_Log_Value{name="Size",partition="1",topic="orders.v1"} 22551
 }
 
 #[test]
-fn the_first_rule_that_matches_makes_the_name() {
+fn first_matching_rule_determines_name() {
     check(
         r#"
 lowercaseOutputName: true
@@ -104,7 +104,7 @@ raft_current_state{current_state="leader"} 5"#,
 }
 
 #[test]
-fn what_rules_make_is_legal() {
+fn rule_output_is_sanitized() {
     check(
         r#"
 lowercaseOutputLabelNames: true
@@ -141,7 +141,7 @@ topic_count{brokertopicmetrics="$x",topic="orders.v1",what="MessagesInPerSec"} 5
 }
 
 #[test]
-fn object_names_and_attributes_are_chosen() {
+fn filters_select_object_names_and_attributes() {
     let rest = "rules: [{pattern: '(Count|Value)', name: it, labels: {}}]";
     let epoch = "# TYPE it untyped\nit 1";
     check(&format!("whitelistObjectNames: ['*:type=raft-metrics']\nhostPort: 'a:1'\n{rest}"), "");
@@ -163,23 +163,23 @@ fn object_names_and_attributes_are_chosen() {
 }
 
 #[test]
-fn a_rule_sees_the_value_of_now() {
+fn rules_match_against_current_value() {
     let value = Arc::new(AtomicU32::new(3));
     let registry = Registry::default();
     let read = value.clone();
     registry.computed(&table::BROKER_STATE, &[], move || f64::from(read.load(Ordering::Relaxed)));
     let config = "rules: [{pattern: 'BrokerState><>Value: 3', name: running}, {name: other, pattern: State><>Value}]";
     let rules = MetricsRules::parse(config).unwrap();
-    let shown = || rules.render(&registry, Duration::ZERO, Format::Prometheus);
-    assert!(shown().contains("\nrunning 3\n"));
+    let render_text = || rules.render(&registry, Duration::ZERO, Format::Prometheus);
+    assert!(render_text().contains("\nrunning 3\n"));
     value.store(7, Ordering::Relaxed);
-    assert!(shown().contains("\nother 7\n"));
+    assert!(render_text().contains("\nother 7\n"));
     value.store(8, Ordering::Relaxed);
-    assert!(shown().contains("\nother 8\n"));
+    assert!(render_text().contains("\nother 8\n"));
 }
 
 #[test]
-fn errors_say_where_to_look() {
+fn errors_name_the_invalid_setting() {
     let check = |config: &str, expected: &str| {
         let error = MetricsRules::parse(config).unwrap_err();
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
@@ -202,7 +202,7 @@ fn errors_say_where_to_look() {
 }
 
 #[test]
-fn what_the_exporter_passes_over_is_named() {
+fn ignored_keys_and_values_are_reported() {
     let rules = MetricsRules::parse(
         r#"
 lowercaseOutputName: false

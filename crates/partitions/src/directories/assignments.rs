@@ -32,10 +32,10 @@ pub struct Assignment {
 /// Assignments that have not been sent.
 #[derive(Debug, Default)]
 pub(super) struct Assignments {
-    waiting: Mutex<BTreeMap<(TopicId, PartitionIndex), DirectoryId>>,
+    pending: Mutex<BTreeMap<(TopicId, PartitionIndex), DirectoryId>>,
     ready: Notify,
     /// Served replicas that the metadata marks as unable to write.
-    yielded: Mutex<BTreeSet<PartitionId>>,
+    reported_starved: Mutex<BTreeSet<PartitionId>>,
     /// Replicas that were still marked as lost at startup, although their logs are intact again.
     restored: Mutex<BTreeSet<PartitionId>>,
     /// For each leader that cannot write: its log end offset, and the time since which its followers have been caught
@@ -44,7 +44,7 @@ pub(super) struct Assignments {
 }
 
 /// Maximum number of assignments in one request, as in Kafka.
-const AT_ONCE: usize = 2_250;
+const MAX_ASSIGNMENTS_PER_REQUEST: usize = 2_250;
 
 /// The placeholder id that a directory's replicas are assigned to while they are starved (cannot write): the
 /// directory's id with every bit inverted.
@@ -64,25 +64,29 @@ pub(crate) fn starved_replicas(state: &PartitionState, image: &ClusterImage) -> 
 }
 
 /// Whether another replica is in sync and can write.
-fn can_yield(state: &PartitionState, image: &ClusterImage, own: NodeId) -> bool {
+fn has_writable_isr_peer(state: &PartitionState, image: &ClusterImage, local_node: NodeId) -> bool {
     let can_write = |node: &NodeId| {
         let broker = image.broker(*node).filter(|broker| broker.is_active());
         broker.zip(state.directory(*node)).is_some_and(|(broker, id)| broker.has_online_dir(id))
     };
-    state.leader.is_some() && state.isr.iter().filter(|node| **node != own).any(can_write)
+    state.leader.is_some() && state.isr.iter().filter(|node| **node != local_node).any(can_write)
 }
 
 impl<S: Storage> LogDirectories<S> {
     /// Records whether the new metadata marks a served replica as unable to write. Returns whether that changed.
-    pub(crate) fn note_yielded(&self, id: PartitionId, is_yielded: bool) -> bool {
-        let mut yielded = self.assignments.yielded.lock();
-        if is_yielded { yielded.insert(id) } else { yielded.remove(&id) }
+    pub(crate) fn set_reported_starved(&self, id: PartitionId, is_starved: bool) -> bool {
+        let mut reported_starved = self.assignments.reported_starved.lock();
+        if is_starved { reported_starved.insert(id) } else { reported_starved.remove(&id) }
     }
 
     /// Resends a replica's assignment. Kafka's controller bases the election on the replica's directory before the
     /// request, so if that directory was lost or unwritable, the partition only gets a leader after a second
     /// assignment.
-    pub(crate) fn assign_again(&self, (topic, partition): PartitionId, state: &PartitionState) {
+    pub(crate) fn resend_assignment(
+        &self,
+        (topic, partition): PartitionId,
+        state: &PartitionState,
+    ) {
         if let Some(directory) = state.directory(self.node.id()) {
             self.assign(Assignment { directory, topic, partition });
         }
@@ -90,12 +94,12 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Reconciles the replicas that are marked as unable to write. A shortage may end just before the metadata that
     /// marks them takes effect.
-    pub(super) fn reconcile_yielded(&self) {
+    pub(super) fn reconcile_reported_starved(&self) {
         if self.shortages().is_empty() && !self.has_full_links() {
             self.assignments.replicated_since.lock().clear();
         }
-        let yielded = self.assignments.yielded.lock().clone();
-        yielded
+        let reported_starved = self.assignments.reported_starved.lock().clone();
+        reported_starved
             .into_iter()
             .filter_map(|id| self.partitions.by_id(id))
             .for_each(|it| self.reconcile_directory(&it));
@@ -122,30 +126,30 @@ impl<S: Storage> LogDirectories<S> {
         let Some(dir) = self.dirs.get(partition.directory()).filter(|dir| !dir.is_offline()) else {
             return;
         };
-        let is_corrupt = self.damaged.lock().contains_key(&partition.id());
+        let is_corrupt = self.corrupt.lock().contains_key(&partition.id());
         if is_corrupt || state.directory(node) != Some(DirectoryId::LOST) {
             self.assignments.restored.lock().remove(&partition.id());
         }
-        let wanted = if is_corrupt || self.is_falsely_eligible(partition.id(), state) {
+        let expected = if is_corrupt || self.is_falsely_eligible(partition.id(), state) {
             Some(DirectoryId::LOST)
         } else if let Some(target) = self.announced_target(partition) {
             Some(target)
         } else if dir.handle.is_starved(partition.id())
-            && can_yield(state, image, node)
+            && has_writable_isr_peer(state, image, node)
             && (state.leader != Some(node) || self.may_hand_over(partition, state))
         {
             dir.id.map(starved)
         } else {
             dir.id
         };
-        let Some(directory) = wanted.filter(|id| state.directory(node) != Some(*id)) else {
+        let Some(directory) = expected.filter(|id| state.directory(node) != Some(*id)) else {
             return;
         };
         self.assign(Assignment { directory, topic, partition: index });
     }
 
     /// Records that a replica's log is intact although the metadata marks it as lost.
-    pub(super) fn note_restored(&self, id: PartitionId) {
+    pub(super) fn mark_restored(&self, id: PartitionId) {
         self.assignments.restored.lock().insert(id);
     }
 
@@ -174,20 +178,21 @@ impl<S: Storage> LogDirectories<S> {
     /// advance the high watermark, so it must first learn the latest one, which takes a fetch.
     fn may_hand_over(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
         let Some(end) = partition.replicated_end() else { return false };
-        let (now, fetch) =
+        let (now, fetch_wait) =
             (self.node.clock.now(), self.node.config.load().replication.fetch_wait_max);
-        let mut all = self.assignments.replicated_since.lock();
-        let known = all.get(&partition.id()).filter(|(known, _)| *known == end);
-        let since = known.map_or(now, |(_, since)| *since);
-        all.insert(partition.id(), (end, since));
-        drop(all);
-        partition.min_insync_replicas() < state.isr.len() || 2 * fetch <= now.since(since)
+        let mut replicated_since = self.assignments.replicated_since.lock();
+        let recorded =
+            replicated_since.get(&partition.id()).filter(|(recorded, _)| *recorded == end);
+        let since = recorded.map_or(now, |(_, since)| *since);
+        replicated_since.insert(partition.id(), (end, since));
+        drop(replicated_since);
+        partition.min_insync_replicas() < state.isr.len() || 2 * fetch_wait <= now.since(since)
     }
 
     /// Queues an assignment, replacing any pending one for the same replica.
     pub(super) fn assign(&self, assignment: Assignment) {
         let key = (assignment.topic, assignment.partition);
-        self.assignments.waiting.lock().insert(key, assignment.directory);
+        self.assignments.pending.lock().insert(key, assignment.directory);
         self.assignments.ready.notify_one();
     }
 
@@ -198,27 +203,27 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Dequeues as many assignments as fit in one request.
     pub fn take_assignments(&self) -> Vec<Assignment> {
-        let mut waiting = self.assignments.waiting.lock();
+        let mut pending = self.assignments.pending.lock();
         let mut taken = Vec::new();
-        while taken.len() < AT_ONCE
-            && let Some(((topic, partition), directory)) = waiting.pop_first()
+        while taken.len() < MAX_ASSIGNMENTS_PER_REQUEST
+            && let Some(((topic, partition), directory)) = pending.pop_first()
         {
             taken.push(Assignment { directory, topic, partition });
         }
-        if !waiting.is_empty() {
+        if !pending.is_empty() {
             self.assignments.ready.notify_one();
         }
         taken
     }
 
     /// Requeues assignments that the controller did not accept, unless a newer one is queued for the same replica.
-    pub fn return_assignments(&self, assignments: Vec<Assignment>) {
+    pub fn requeue_assignments(&self, assignments: Vec<Assignment>) {
         if assignments.is_empty() {
             return;
         }
-        let mut waiting = self.assignments.waiting.lock();
+        let mut pending = self.assignments.pending.lock();
         for Assignment { directory, topic, partition } in assignments {
-            waiting.entry((topic, partition)).or_insert(directory);
+            pending.entry((topic, partition)).or_insert(directory);
         }
         self.assignments.ready.notify_one();
     }

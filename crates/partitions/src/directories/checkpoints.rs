@@ -24,13 +24,13 @@ const ALL: [Checkpoint; 4] = [
 /// The checkpoints of one directory.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
-    files: [File; 4],
+    files: [CheckpointFile; 4],
     /// Partitions from an earlier run that are not open. Their entries are preserved unchanged.
-    held: BTreeSet<TopicPartition>,
+    preserved: BTreeSet<TopicPartition>,
 }
 
 #[derive(Debug, Default)]
-struct File {
+struct CheckpointFile {
     offsets: Offsets,
     /// The last write failed, so the file on disk may have different entries.
     uncertain: bool,
@@ -54,7 +54,7 @@ impl Checkpoints {
                 }
                 offsets => file.offsets = offsets?,
             }
-            read.held.extend(file.offsets.keys().cloned());
+            read.preserved.extend(file.offsets.keys().cloned());
         }
         Ok(read)
     }
@@ -65,8 +65,8 @@ impl Checkpoints {
     }
 
     /// Whether a partition's entries are still those of the previous run.
-    pub(super) fn holds(&self, partition: &TopicPartition) -> bool {
-        self.held.contains(partition)
+    pub(super) fn is_preserved(&self, partition: &TopicPartition) -> bool {
+        self.preserved.contains(partition)
     }
 
     /// Whether the last write of every file succeeded.
@@ -76,12 +76,12 @@ impl Checkpoints {
 
     /// Stops preserving a partition's entries, because it is now open or deleted.
     pub(super) fn release(&mut self, partition: &TopicPartition) {
-        self.held.remove(partition);
+        self.preserved.remove(partition);
     }
 
     /// Stops preserving the entries of all partitions except `retained`.
-    pub(super) fn release_except(&mut self, kept: &BTreeSet<TopicPartition>) {
-        self.held.retain(|partition| kept.contains(partition));
+    pub(super) fn release_except(&mut self, retained: &BTreeSet<TopicPartition>) {
+        self.preserved.retain(|partition| retained.contains(partition));
     }
 
     /// Whether a file may have an entry for the partition above `limit`, or any entry if `limit` is `None`.
@@ -95,12 +95,12 @@ impl Checkpoints {
     }
 
     #[expect(clippy::indexing_slicing, reason = "there is a file for each kind")]
-    fn file(&self, which: Checkpoint) -> &File {
+    fn file(&self, which: Checkpoint) -> &CheckpointFile {
         &self.files[index(which)]
     }
 
     #[expect(clippy::indexing_slicing, reason = "there is a file for each kind")]
-    fn file_mut(&mut self, which: Checkpoint) -> &mut File {
+    fn file_mut(&mut self, which: Checkpoint) -> &mut CheckpointFile {
         &mut self.files[index(which)]
     }
 }
@@ -141,11 +141,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Checkpoints a recovery point of at least `until` before the log is compacted up to that offset, and returns
     /// whether that succeeded. Recovery attributes gaps between segments to compaction only below the recovery point.
-    pub(crate) fn cover_with_recovery_point(
-        &self,
-        partition: &Partition<S>,
-        until: Offset,
-    ) -> bool {
+    pub(crate) fn ensure_recovery_point(&self, partition: &Partition<S>, until: Offset) -> bool {
         let is_covered = || self.has_checkpoint(Checkpoint::RecoveryPoints, partition, until);
         is_covered() || {
             self.write_checkpoint(Checkpoint::RecoveryPoints);
@@ -178,17 +174,17 @@ impl<S: Storage> LogDirectories<S> {
     /// Fails if a write fails, in which case a stale entry may remain.
     pub(super) fn lower_checkpoints(
         &self,
-        place: usize,
+        dir_index: usize,
         partition: &TopicPartition,
         limit: impl Fn(Checkpoint) -> Option<Offset>,
     ) -> Result<(), DirectoryError> {
-        let Some(dir) = self.dirs.get(place) else { return Ok(()) };
+        let Some(dir) = self.dirs.get(dir_index) else { return Ok(()) };
         // A write in progress may have collected the entry before it became stale.
         let _writing = self.checkpointing.lock();
         dir.checkpoints.lock().release(partition);
         for which in ALL {
             if dir.checkpoints.lock().exceeds(which, partition, limit(which)) {
-                let offsets = self.live_offsets(which).into_iter().nth(place);
+                let offsets = self.live_offsets(which).into_iter().nth(dir_index);
                 dir.write_checkpoint(which, offsets.unwrap_or_default())?;
             }
         }
@@ -198,13 +194,13 @@ impl<S: Storage> LogDirectories<S> {
     /// The entries for the open logs, by directory.
     fn live_offsets(&self, which: Checkpoint) -> Vec<Offsets> {
         let mut all: Vec<Offsets> = self.dirs.iter().map(|_| Offsets::new()).collect();
-        let mut add = |place: usize, name: &TopicPartition, offset: Option<Offset>| {
-            if let (Some(offsets), Some(offset)) = (all.get_mut(place), offset) {
+        let mut add = |dir_index: usize, name: &TopicPartition, offset: Option<Offset>| {
+            if let (Some(offsets), Some(offset)) = (all.get_mut(dir_index), offset) {
                 offsets.insert(name.clone(), offset);
             }
         };
-        for (place, name, offset) in self.move_lines(which) {
-            add(place, &name, Some(offset));
+        for (dir_index, name, offset) in self.future_log_entries(which) {
+            add(dir_index, &name, Some(offset));
         }
         for partition in self.partitions.all() {
             let offset = partition.checkpoint(which);
@@ -223,7 +219,7 @@ impl<S: Storage> DataDir<S> {
     ) -> Result<(), DirectoryError> {
         let log = self.online().ok_or_else(|| self.offline_error())?;
         let checkpoints = self.checkpoints.lock();
-        for name in &checkpoints.held {
+        for name in &checkpoints.preserved {
             if let Some(offset) = checkpoints.get(which, name) {
                 offsets.entry(name.clone()).or_insert(offset);
             }

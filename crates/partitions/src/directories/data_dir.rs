@@ -20,7 +20,7 @@ use ottla_types::{BrokerEpoch, DirectoryId, Offset, TopicId, TopicPartition, Uui
 use tokio::sync::Notify;
 
 use super::checkpoints::Checkpoints;
-use crate::directory::Directory;
+use crate::directory::DirectoryHandle;
 use crate::partition::PartitionConfig;
 
 /// Directory name of the metadata log, which is managed by the quorum driver.
@@ -35,17 +35,17 @@ pub struct OpenedDirectory<S: Storage = FsStorage> {
     /// The directory.
     pub log: LogDirectory<S>,
     /// Contents of the clean-shutdown marker, if there was one.
-    pub mark: Option<CleanShutdown>,
+    pub clean_marker: Option<CleanShutdown>,
 }
 
 /// A configured log directory's path, and the result of opening it.
-pub type Found<S = FsStorage> = (String, Result<OpenedDirectory<S>, io::Error>);
+pub type ConfiguredDirectory<S = FsStorage> = (String, Result<OpenedDirectory<S>, io::Error>);
 
 /// Settings shared by all log directories of a broker.
-pub(super) struct Setup<'a> {
+pub(super) struct DataDirSetup<'a> {
     pub(super) alarm: &'a Arc<Notify>,
     /// Maximum number of partitions per directory that may keep files open.
-    pub(super) most_open: usize,
+    pub(super) max_open_partitions: usize,
     pub(super) cordoned: &'a [String],
     /// The operating system's current boot id.
     pub(super) boot_id: Option<&'a [u8]>,
@@ -57,39 +57,39 @@ pub(super) struct DataDir<S: Storage> {
     /// `None` if the directory failed to open at startup.
     pub(super) log: Option<LogDirectory<S>>,
     pub(super) id: Option<DirectoryId>,
-    pub(super) handle: Arc<Directory<S>>,
+    pub(super) handle: Arc<DirectoryHandle<S>>,
     pub(super) cordoned: AtomicBool,
     /// Whether the operating system crashed or lost power while a broker was using the directory.
     pub(super) lost_power: bool,
     /// The current boot id, until it is stored.
     boot_id: Mutex<Option<Vec<u8>>>,
     /// Logs that were truncated at a gap that the power loss may have caused.
-    pub(super) cut_at_gap: Mutex<BTreeSet<TopicPartition>>,
+    pub(super) truncated_at_gap: Mutex<BTreeSet<TopicPartition>>,
     /// Whether the previous run closed all logs.
     clean: bool,
     /// A future log was left with unsynced records, so the clean-shutdown marker must not be written.
     pub(super) has_unclosed_log: AtomicBool,
     /// Broker epoch in the clean-shutdown marker, if there was one.
     pub(super) previous_epoch: Option<BrokerEpoch>,
-    pub(super) left: Mutex<Left>,
+    pub(super) unclaimed: Mutex<UnclaimedLogs>,
     pub(super) checkpoints: Mutex<Checkpoints>,
 }
 
 /// Logs from the previous run that no partition has claimed yet.
 #[derive(Default)]
-pub(super) struct Left {
+pub(super) struct UnclaimedLogs {
     pub(super) partitions: BTreeMap<TopicPartition, PathBuf>,
     /// Future logs of unfinished moves from another directory.
     pub(super) futures: BTreeMap<TopicPartition, PathBuf>,
     /// Extra future logs of partitions that already have one.
-    pub(super) surplus: Vec<(TopicPartition, PathBuf)>,
+    pub(super) extra_futures: Vec<(TopicPartition, PathBuf)>,
     /// Partitions whose path exists but is not a directory.
     pub(super) unreachable: Vec<TopicPartition>,
     /// Log sizes recorded at the clean shutdown, kept until the logs are opened.
     pub(super) sizes: LogSizes,
 }
 
-impl Left {
+impl UnclaimedLogs {
     /// Returns the future logs if `future` is set, otherwise the current logs.
     pub(super) fn logs(&mut self, future: bool) -> &mut BTreeMap<TopicPartition, PathBuf> {
         if future { &mut self.futures } else { &mut self.partitions }
@@ -100,7 +100,7 @@ impl Left {
 #[derive(Clone)]
 pub(super) struct FoundLog {
     /// Index of its log directory.
-    pub(super) place: usize,
+    pub(super) dir_index: usize,
     pub(super) path: PathBuf,
     pub(super) info: OpenInfo,
     /// Whether this is the future log of a move that crashed between its two renames, and is the only log left.
@@ -116,24 +116,29 @@ pub(super) struct FoundLog {
 
 impl<S: Storage> DataDir<S> {
     pub(super) fn new(
-        place: usize,
-        (path, found): Found<S>,
-        setup: &Setup<'_>,
+        dir_index: usize,
+        (path, found): ConfiguredDirectory<S>,
+        setup: &DataDirSetup<'_>,
     ) -> Result<Self, DirectoryError> {
         let disk = |source| DirectoryError::Disk { path: PathBuf::from(&path), source };
-        let handle = Directory::start(place, path.clone(), setup.alarm.clone(), setup.most_open);
+        let handle = DirectoryHandle::start(
+            dir_index,
+            path.clone(),
+            setup.alarm.clone(),
+            setup.max_open_partitions,
+        );
         let handle = Arc::new(handle.map_err(disk)?);
         let read = found.map_err(disk).and_then(|opened| {
-            let mut read = (read_left(&opened.log)?, Checkpoints::read(&opened.log)?);
+            let mut read = (scan_logs(&opened.log)?, Checkpoints::read(&opened.log)?);
             read.0.sizes = opened.log.read_sizes()?;
             // Done last, because removing deleted partitions has just freed space.
             opened.log.reserve().establish().map_err(disk)?;
             Ok((opened, read))
         });
-        let (opened, (left, checkpoints)) = match read {
+        let (opened, (unclaimed, checkpoints)) = match read {
             Ok((opened, read)) => (Some(opened), read),
             Err(DirectoryError::Disk { source, .. }) if Shortage::of(&source).is_none() => {
-                handle.report(&source);
+                handle.report_error(&source);
                 (None, Default::default())
             }
             Err(other) => {
@@ -141,7 +146,7 @@ impl<S: Storage> DataDir<S> {
                 return Err(other);
             }
         };
-        let mark = opened.as_ref().and_then(|opened| opened.mark);
+        let clean_marker = opened.as_ref().and_then(|opened| opened.clean_marker);
         let log = opened.map(|opened| opened.log);
         let stored = log
             .as_ref()
@@ -153,13 +158,13 @@ impl<S: Storage> DataDir<S> {
             id: log.as_ref().and_then(|log| log.meta()?.directory_id),
             log,
             handle,
-            lost_power: stored.is_some() && boot_id.is_some() && mark.is_none(),
+            lost_power: stored.is_some() && boot_id.is_some() && clean_marker.is_none(),
             boot_id: Mutex::new(boot_id),
-            cut_at_gap: Mutex::default(),
-            clean: mark.is_some(),
+            truncated_at_gap: Mutex::default(),
+            clean: clean_marker.is_some(),
             has_unclosed_log: AtomicBool::new(false),
-            previous_epoch: mark.and_then(|mark| mark.broker_epoch),
-            left: Mutex::new(left),
+            previous_epoch: clean_marker.and_then(|clean_marker| clean_marker.broker_epoch),
+            unclaimed: Mutex::new(unclaimed),
             checkpoints: Mutex::new(checkpoints),
         };
         if !dir.lost_power {
@@ -171,12 +176,12 @@ impl<S: Storage> DataDir<S> {
     /// Stores the current boot id in the directory. After a power loss this is deferred until the loss has been fully
     /// handled, so that another crash in between does not hide it from the next startup.
     pub(super) fn store_boot_id(&self) {
-        let mut due = self.boot_id.lock();
-        let Some((log, id)) = self.online().zip(due.as_ref()) else { return };
+        let mut pending = self.boot_id.lock();
+        let Some((log, id)) = self.online().zip(pending.as_ref()) else { return };
         let store = || log.storage().replace_small(&log.path().join(BOOT_FILE), id);
         match log.reserve().retry(Priority::Housekeeping, store) {
-            Ok(()) => *due = None,
-            Err(error) => self.handle.report(&error),
+            Ok(()) => *pending = None,
+            Err(error) => self.handle.report_error(&error),
         }
     }
 
@@ -187,10 +192,10 @@ impl<S: Storage> DataDir<S> {
     /// Whether every log found has been checked or renamed to `-stray`. A log behind a dangling symlink is unchecked,
     /// which matters only after a crash.
     pub(super) fn is_checked(&self) -> bool {
-        let left = self.left.lock();
-        left.partitions.is_empty()
-            && left.futures.is_empty()
-            && (self.clean || left.unreachable.is_empty())
+        let unclaimed = self.unclaimed.lock();
+        unclaimed.partitions.is_empty()
+            && unclaimed.futures.is_empty()
+            && (self.clean || unclaimed.unreachable.is_empty())
     }
 
     pub(super) fn is_offline(&self) -> bool {
@@ -215,12 +220,12 @@ impl<S: Storage> DataDir<S> {
     /// Reports the underlying I/O error of `error`, if any, to the directory's handle.
     pub(super) fn report(&self, error: &(dyn std::error::Error + 'static)) {
         if let Some(source) = error.source().and_then(|source| source.downcast_ref()) {
-            self.handle.report(source);
+            self.handle.report_error(source);
         }
     }
 
     /// Builds the [`OpenInfo`] for a partition of the previous run from the checkpoints.
-    pub(super) fn info(
+    pub(super) fn open_info(
         &self,
         partition: TopicPartition,
         topic_id: TopicId,
@@ -250,11 +255,13 @@ impl<S: Storage> DataDir<S> {
         let Some(Ok(entries)) = log.map(|log| log.storage().list(&found.path)) else {
             return false;
         };
-        let has = |suffix| entries.iter().any(|entry| entry.name.ends_with(suffix));
+        let has_file = |suffix| entries.iter().any(|entry| entry.name.ends_with(suffix));
         // A crash may leave no segment during retention, which checkpoints the log start offset first, or during a
         // follower's full truncation, which removes the leader epochs first.
-        let had_records = has(EPOCHS_FILE) && !has_start;
-        !has(LOG_SUFFIX) && !has(SWAP_SUFFIX) && (had_records || !has(PARTITION_METADATA_FILE))
+        let had_records = has_file(EPOCHS_FILE) && !has_start;
+        !has_file(LOG_SUFFIX)
+            && !has_file(SWAP_SUFFIX)
+            && (had_records || !has_file(PARTITION_METADATA_FILE))
     }
 
     /// Opens a partition's log, checking its segments on up to `threads` threads. Returns `None` if the directory has
@@ -274,7 +281,7 @@ impl<S: Storage> DataDir<S> {
             let log =
                 if self.lost_power || found.has_shrunk { log.after_power_loss() } else { log };
             let log = if keeps_torn_tail { log } else { log.discarding_torn_tail() };
-            log.recover_with(|checks| check(checks, threads)).map(Some)
+            log.recover_with(|checks| check_segments(checks, threads)).map(Some)
         };
         let recovered = match self.handle.with_reserve(Priority::Housekeeping, || recover(true)) {
             // Retention cannot free the space of a partition that is not open.
@@ -303,7 +310,7 @@ impl<S: Storage> DataDir<S> {
                 let mut found = found.clone();
                 found.info.accept_damage = true;
                 tracing::warn!(partition = %found.info.partition, %error, "the log has a gap after its recovery point following a power loss; truncating at the gap");
-                self.cut_at_gap.lock().insert(found.info.partition.clone());
+                self.truncated_at_gap.lock().insert(found.info.partition.clone());
                 self.recover(&found, threads)
             }
             Err(error) => {
@@ -356,7 +363,7 @@ impl<S: Storage> DataDir<S> {
     }
 
     /// Renames a partition's directory to `-stray`.
-    pub(super) fn set_stray(
+    pub(super) fn rename_to_stray(
         &self,
         partition: &TopicPartition,
         path: &Path,
@@ -395,17 +402,17 @@ fn is_after_recovery_point(error: &OpenError) -> bool {
     matches!(error, OpenError::Corrupt { detail, .. } if *detail != CorruptDetail::BeforeRecoveryPoint)
 }
 
-fn read_left<S: Storage>(log: &LogDirectory<S>) -> Result<Left, DirectoryError> {
+fn scan_logs<S: Storage>(log: &LogDirectory<S>) -> Result<UnclaimedLogs, DirectoryError> {
     let (dirs, unreachable) = log.scan()?;
-    let mut left = Left { unreachable, ..Left::default() };
+    let mut unclaimed = UnclaimedLogs { unreachable, ..UnclaimedLogs::default() };
     for dir in dirs {
         match dir.kind {
             PartitionDirKind::Live(partition) if &*partition.topic != METADATA_TOPIC => {
-                left.partitions.insert(partition, dir.path);
+                unclaimed.partitions.insert(partition, dir.path);
             }
             PartitionDirKind::Future(partition) => {
-                let other = left.futures.insert(partition.clone(), dir.path);
-                left.surplus.extend(other.map(|path| (partition, path)));
+                let other = unclaimed.futures.insert(partition.clone(), dir.path);
+                unclaimed.extra_futures.extend(other.map(|path| (partition, path)));
             }
             PartitionDirKind::Deleted => {
                 if let Err(error) = log.storage().remove_dir_all(&dir.path) {
@@ -415,11 +422,11 @@ fn read_left<S: Storage>(log: &LogDirectory<S>) -> Result<Left, DirectoryError> 
             PartitionDirKind::Live(_) | PartitionDirKind::Stray => {}
         }
     }
-    Ok(left)
+    Ok(unclaimed)
 }
 
 /// Checks segments on several threads; usually there is only one segment.
-fn check<S: Storage>(checks: &mut [SegmentCheck<S>], threads: u32) {
+fn check_segments<S: Storage>(checks: &mut [SegmentCheck<S>], threads: u32) {
     let helpers = (1..threads).take(checks.len().saturating_sub(1));
     let queue = Mutex::new(checks.iter_mut());
     let work = || {

@@ -10,7 +10,7 @@ use ottla_metadata::TopicImage;
 use ottla_types::{MonoTime, PartitionIndex, TopicPartition, Uuid};
 
 use super::LogDirectories;
-use super::offline::Obstacle;
+use super::offline::OfflineReason;
 
 /// Renamed files that are scheduled for removal.
 pub(super) enum Trash<S: Storage> {
@@ -20,33 +20,34 @@ pub(super) enum Trash<S: Storage> {
 }
 
 /// A deleted log whose directory could not be renamed yet because of a resource shortage.
-pub(super) struct Deletion {
-    place: usize,
+pub(super) struct PendingDeletion {
+    dir_index: usize,
     name: TopicPartition,
     path: PathBuf,
-    unique: Uuid,
+    unique_id: Uuid,
 }
 
 impl<S: Storage> LogDirectories<S> {
     /// Deletes a partition, if this broker hosts it.
     pub(crate) fn delete(&self, topic: &TopicImage, index: PartitionIndex) {
         let id = (topic.id, index);
-        self.note_leader(id, None);
-        self.note_yielded(id, false);
+        self.update_leaderless(id, None);
+        self.set_reported_starved(id, false);
         let offline = self.offline.lock().remove(&id);
         if let Some(offline) = offline {
             self.release_checkpoints(&offline.name);
-            let dir = match offline.obstacle {
-                Obstacle::Incomplete { log: Some((place, log)), .. } => {
-                    Some((place, log.dir().to_owned()))
+            let dir = match offline.reason {
+                OfflineReason::Incomplete { log: Some((dir_index, log)), .. } => {
+                    Some((dir_index, log.dir().to_owned()))
                 }
-                _ => offline.found.map(|found| (found.place, found.path)),
+                _ => offline.found.map(|found| (found.dir_index, found.path)),
             };
-            dir.into_iter().for_each(|(place, path)| self.delete_log(place, &offline.name, path));
+            dir.into_iter()
+                .for_each(|(dir_index, path)| self.delete_log(dir_index, &offline.name, path));
         }
         let Some(partition) = self.partitions.by_id(id) else { return };
         let name = partition.topic_partition();
-        self.damaged.lock().remove(&id);
+        self.corrupt.lock().remove(&id);
         self.partitions.remove(name);
         self.stats.topic_deleted(&topic.name);
         self.delete_move(&partition);
@@ -57,11 +58,11 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Deletes the directory of a log that is no longer in use.
-    pub(super) fn delete_log(&self, place: usize, name: &TopicPartition, path: PathBuf) {
-        let unique = Uuid(ottla_sys::random_bytes());
-        let deletion = Deletion { place, name: name.clone(), path, unique };
+    pub(super) fn delete_log(&self, dir_index: usize, name: &TopicPartition, path: PathBuf) {
+        let unique_id = Uuid(ottla_sys::random_bytes());
+        let deletion = PendingDeletion { dir_index, name: name.clone(), path, unique_id };
         let mut pending = self.deletions.lock();
-        if self.attempt(&deletion).is_err() {
+        if self.try_delete(&deletion).is_err() {
             pending.push(deletion);
         }
     }
@@ -70,8 +71,8 @@ impl<S: Storage> LogDirectories<S> {
     /// that failed again.
     pub(super) fn finish_deletions(&self) -> Vec<usize> {
         let mut pending = self.deletions.lock();
-        pending.retain(|deletion| self.attempt(deletion).is_err());
-        pending.iter().map(|deletion| deletion.place).collect()
+        pending.retain(|deletion| self.try_delete(deletion).is_err());
+        pending.iter().map(|deletion| deletion.dir_index).collect()
     }
 
     /// Ensures that no deleted log still occupies the partition's directory name.
@@ -82,7 +83,7 @@ impl<S: Storage> LogDirectories<S> {
         let mut pending = self.deletions.lock();
         while let Some((at, deletion)) = pending.iter().enumerate().find(|(_, it)| it.name == *name)
         {
-            self.attempt(deletion)?;
+            self.try_delete(deletion)?;
             pending.swap_remove(at);
         }
         Ok(())
@@ -90,17 +91,17 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Renames the directory, or removes it immediately if there is no space for the new name. Fails only on a resource
     /// shortage: after other errors, the next startup finds the directory and renames it to `-stray`.
-    fn attempt(&self, deletion: &Deletion) -> Result<(), DirectoryError> {
-        let Deletion { place, name, path, unique } = deletion;
-        let Some(dir) = self.dirs.get(*place) else { return Ok(()) };
+    fn try_delete(&self, deletion: &PendingDeletion) -> Result<(), DirectoryError> {
+        let PendingDeletion { dir_index, name, path, unique_id } = deletion;
+        let Some(dir) = self.dirs.get(*dir_index) else { return Ok(()) };
         let Some(log) = dir.online() else { return Ok(()) };
         if let Ok(Some(target)) = log.storage().link_target(path) {
             tracing::warn!(partition = %name, target = %target.display(), "removing only the symbolic link of a deleted replica, as Kafka does; remove its target to free \
                  the space");
         }
-        let deleted = match log.set_deleted(name, path, *unique) {
+        let deleted = match log.set_deleted(name, path, *unique_id) {
             Ok(renamed) => {
-                self.discard(*place, renamed);
+                self.schedule_dir_removal(*dir_index, renamed);
                 Ok(())
             }
             Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
@@ -127,14 +128,14 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Schedules a renamed directory for removal after `file.delete.delay.ms`.
-    pub(super) fn discard(&self, place: usize, path: PathBuf) {
+    pub(super) fn schedule_dir_removal(&self, dir_index: usize, path: PathBuf) {
         let delay = self.node.config.load().topic_defaults.file_delete_delay;
         let due = self.node.clock.now().after(delay);
-        self.trash.lock().push((due, Trash::Directory(place, path)));
+        self.trash.lock().push((due, Trash::Directory(dir_index, path)));
     }
 
     /// Schedules renamed segment files for removal at `due`.
-    pub(crate) fn discard_files(&self, due: MonoTime, files: DeletedFiles<S>) {
+    pub(crate) fn schedule_file_removal(&self, due: MonoTime, files: DeletedFiles<S>) {
         self.trash.lock().push((due, Trash::Segments(files)));
     }
 
@@ -146,13 +147,13 @@ impl<S: Storage> LogDirectories<S> {
         for (due, trash) in due {
             let removed = match trash {
                 Trash::Segments(files) => files.remove(),
-                Trash::Directory(place, path) => {
-                    let Some(log) = self.dirs.get(place).and_then(|dir| dir.online()) else {
+                Trash::Directory(dir_index, path) => {
+                    let Some(log) = self.dirs.get(dir_index).and_then(|dir| dir.online()) else {
                         continue;
                     };
                     match log.storage().remove_dir_all(&path) {
                         Err(error) if Shortage::of(&error).is_some() => {
-                            self.trash.lock().push((due, Trash::Directory(place, path)));
+                            self.trash.lock().push((due, Trash::Directory(dir_index, path)));
                             continue;
                         }
                         removed => removed,

@@ -12,30 +12,30 @@ use crate::partition::Partition;
 
 impl<S: Storage> LogDirectories<S> {
     /// Completes when a directory fails or a partition hits a resource shortage.
-    pub async fn alarmed(&self) {
+    pub async fn wait_for_alarm(&self) {
         self.alarm.notified().await;
     }
 
     /// Takes the partitions of newly failed directories offline and returns them. Returns `None` if no directory has
     /// failed since the last call.
     pub(crate) fn fail_partitions(&self) -> Option<Vec<Arc<Partition<S>>>> {
-        let mut fresh = Vec::new();
-        for (place, handled) in self.handled.lock().iter_mut().enumerate() {
-            let failed = self.dirs.get(place).is_some_and(DataDir::is_offline);
+        let mut newly_failed = Vec::new();
+        for (dir_index, handled) in self.failure_handled.lock().iter_mut().enumerate() {
+            let failed = self.dirs.get(dir_index).is_some_and(DataDir::is_offline);
             if failed && !std::mem::replace(handled, true) {
-                fresh.push(place);
+                newly_failed.push(dir_index);
             }
         }
-        if fresh.is_empty() {
+        if newly_failed.is_empty() {
             return None;
         }
         let mut failed = self.partitions.all();
-        failed.retain(|partition| fresh.contains(&partition.directory()));
+        failed.retain(|partition| newly_failed.contains(&partition.directory()));
         failed.iter().for_each(|partition| partition.fail());
-        for place in fresh {
-            let partitions = failed.iter().filter(|one| one.directory() == place).count();
-            self.abandon_moves(place);
-            let dir = self.dirs.get(place).map(|dir| dir.path.as_str());
+        for dir_index in newly_failed {
+            let partitions = failed.iter().filter(|it| it.directory() == dir_index).count();
+            self.abandon_moves(dir_index);
+            let dir = self.dirs.get(dir_index).map(|dir| dir.path.as_str());
             tracing::error!(
                 dir,
                 partitions,
@@ -46,14 +46,14 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Returns the reason why the broker must exit because of failed directories, if any.
-    pub(crate) fn fatal(&self) -> Option<String> {
+    pub(crate) fn fatal_error(&self) -> Option<String> {
         let config = self.node.config.load();
         let metadata = &config.dirs.metadata_log_dir;
         if self.dirs.iter().any(|d| Path::new(&d.path) == Path::new(metadata) && d.is_offline()) {
             return Some(format!("the metadata log directory {metadata} has failed"));
         }
-        let all = self.dirs.iter().all(DataDir::is_offline);
+        let all_offline = self.dirs.iter().all(DataDir::is_offline);
         let paths: Vec<&str> = self.paths().collect();
-        all.then(|| format!("all log directories have failed: {}", paths.join(", ")))
+        all_offline.then(|| format!("all log directories have failed: {}", paths.join(", ")))
     }
 }

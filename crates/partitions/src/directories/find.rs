@@ -11,13 +11,13 @@ use ottla_types::{DirectoryId, Offset};
 use super::LogDirectories;
 use super::assignments::unstarved;
 use super::data_dir::{DataDir, FoundLog, open_error};
-use super::open::Wanted;
+use super::open::OpenRequest;
 use crate::partition::{Partition, PartitionConfig};
 
 /// A partition's state on disk.
 pub(super) enum OnDisk<S: Storage> {
     /// No partition directory exists.
-    Nothing,
+    Missing,
     /// A directory that has not been recovered yet.
     Unrecovered(Box<FoundLog>),
     /// A recovered log, and the index of its log directory.
@@ -28,27 +28,34 @@ pub(super) enum OnDisk<S: Storage> {
 
 impl<S: Storage> LogDirectories<S> {
     /// Finds and claims the directory that the previous run left for a partition.
-    pub(super) fn find(&self, wanted: &Wanted<'_>) -> OnDisk<S> {
+    pub(super) fn find_log(&self, request: &OpenRequest<'_>) -> OnDisk<S> {
         // A disk failure during a move may leave two logs; the one in the directory known to the controller has all
         // records.
-        let assigned = wanted.state.directory(self.node.id());
-        let known =
-            assigned.and_then(|id| self.place_of(id).or_else(|| self.place_of(unstarved(id))));
-        let others = (0..self.dirs.len()).filter(|place| Some(*place) != known);
-        let dirs = known.into_iter().chain(others).filter_map(|at| Some((at, self.dirs.get(at)?)));
+        let assigned = request.state.directory(self.node.id());
+        let assigned_index = assigned
+            .and_then(|id| self.dir_index_of(id).or_else(|| self.dir_index_of(unstarved(id))));
+        let others = (0..self.dirs.len()).filter(|dir_index| Some(*dir_index) != assigned_index);
+        let dirs = assigned_index
+            .into_iter()
+            .chain(others)
+            .filter_map(|index| Some((index, self.dirs.get(index)?)));
         if let Some((_, dir)) =
-            dirs.clone().find(|(_, dir)| dir.left.lock().unreachable.contains(&wanted.name))
+            dirs.clone().find(|(_, dir)| dir.unclaimed.lock().unreachable.contains(&request.name))
         {
-            let path = Path::new(&dir.path).join(wanted.name.to_string());
+            let path = Path::new(&dir.path).join(request.name.to_string());
             return OnDisk::Failed(OpenError::Exists { path }, None);
         }
-        let is_replicated = 1 < wanted.state.replicas.len();
-        let candidate = |future: bool, (place, dir): (usize, &DataDir<S>)| {
-            let path = dir.left.lock().logs(future).get(&wanted.name)?.clone();
-            let info =
-                dir.info(wanted.name.clone(), wanted.id.0, &wanted.config, self.node.clock.wall());
+        let is_replicated = 1 < request.state.replicas.len();
+        let candidate = |future: bool, (dir_index, dir): (usize, &DataDir<S>)| {
+            let path = dir.unclaimed.lock().logs(future).get(&request.name)?.clone();
+            let info = dir.open_info(
+                request.name.clone(),
+                request.id.0,
+                &request.config,
+                self.node.clock.wall(),
+            );
             Some(FoundLog {
-                place,
+                dir_index,
                 path,
                 info,
                 future,
@@ -57,41 +64,42 @@ impl<S: Storage> LogDirectories<S> {
                 has_changed: false,
             })
         };
-        let all =
+        let candidates =
             [false, true].into_iter().flat_map(|future| dirs.clone().map(move |dir| (future, dir)));
-        let mut all: Vec<_> = all.filter_map(|(future, dir)| candidate(future, dir)).collect();
+        let mut candidates: Vec<_> =
+            candidates.filter_map(|(future, dir)| candidate(future, dir)).collect();
         // The others may be leftovers of a deleted topic or a failed creation. They are renamed to `-stray` later.
-        if 1 < all.len()
-            && let Some(best) = all.iter().position(|it| self.may_have_records(it))
+        if 1 < candidates.len()
+            && let Some(best) = candidates.iter().position(|it| self.may_have_records(it))
         {
-            all.swap(0, best);
+            candidates.swap(0, best);
         }
-        let Some(found) = all.into_iter().next() else { return OnDisk::Nothing };
+        let Some(found) = candidates.into_iter().next() else { return OnDisk::Missing };
         // If this is a future log or the remains of a failed creation, the real log may be in an offline directory.
-        let is_misplaced = wanted.expected && known != Some(found.place);
-        if let Err(error) = self.check_complete()
+        let is_misplaced = request.log_expected && assigned_index != Some(found.dir_index);
+        if let Err(error) = self.ensure_all_dirs_online()
             && (found.future || is_misplaced && !self.may_have_records(&found))
         {
             return OnDisk::Failed(error, None);
         }
-        let Some(dir) = self.dirs.get(found.place) else { return OnDisk::Nothing };
+        let Some(dir) = self.dirs.get(found.dir_index) else { return OnDisk::Missing };
         if is_replicated && !found.future && dir.was_emptied(&found) {
-            return OnDisk::Nothing;
+            return OnDisk::Missing;
         }
         // The controller accepts the new directory before a move replaces the log.
-        let is_named = assigned
+        let has_assigned_dir = assigned
             .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
-        if found.future && is_named && known != Some(found.place) {
-            tracing::error!(partition = %wanted.name, path = %found.path.display(), "the log is missing; only the incomplete future log of a move remains");
+        if found.future && has_assigned_dir && assigned_index != Some(found.dir_index) {
+            tracing::error!(partition = %request.name, path = %found.path.display(), "the log is missing; only the incomplete future log of a move remains");
             if is_replicated {
-                if let Err(error) = dir.set_stray(&wanted.name, &found.path) {
+                if let Err(error) = dir.rename_to_stray(&request.name, &found.path) {
                     return OnDisk::Failed(error, None);
                 }
-                dir.left.lock().futures.remove(&wanted.name);
-                return OnDisk::Nothing;
+                dir.unclaimed.lock().futures.remove(&request.name);
+                return OnDisk::Missing;
             }
         }
-        dir.left.lock().logs(found.future).remove(&wanted.name);
+        dir.unclaimed.lock().logs(found.future).remove(&request.name);
         OnDisk::Unrecovered(Box::new(found))
     }
 
@@ -100,7 +108,7 @@ impl<S: Storage> LogDirectories<S> {
         &self,
         partition: &Partition<S>,
         config: &PartitionConfig,
-        place: usize,
+        dir_index: usize,
         path: &Path,
     ) -> Result<PartitionLog<S>, String> {
         // Compaction is paused during a move, but not while the future log sits in an offline directory.
@@ -109,15 +117,17 @@ impl<S: Storage> LogDirectories<S> {
                 "the topic is compacted, so the future log may contain keys that have since been deleted".into()
             );
         }
-        let dir = self.dirs.get(place).and_then(|dir| Some((dir, dir.online()?.storage().clone())));
+        let dir =
+            self.dirs.get(dir_index).and_then(|dir| Some((dir, dir.online()?.storage().clone())));
         let (dir, storage) = dir.ok_or("its log directory is offline")?;
         let name = partition.topic_partition();
-        let info = dir.info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
+        let info =
+            dir.open_info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
         // The future log may be truncated from now on.
         let limit = |which| {
             Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
         };
-        self.lower_checkpoints(place, name, limit).map_err(|error| error.to_string())?;
+        self.lower_checkpoints(dir_index, name, limit).map_err(|error| error.to_string())?;
         // Trust only its own recovery point: a power loss may have occurred several restarts ago, while the partition
         // was offline.
         let opened =
@@ -131,7 +141,9 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Returns false if the directory definitely belongs to another topic or has never held a record.
     fn may_have_records(&self, found: &FoundLog) -> bool {
-        let Some(dir) = self.dirs.get(found.place).and_then(DataDir::online) else { return true };
+        let Some(dir) = self.dirs.get(found.dir_index).and_then(DataDir::online) else {
+            return true;
+        };
         match UnrecoveredLog::open(dir.storage().clone(), found.path.clone(), found.info.clone()) {
             Ok(log) => log.topic_id().is_some() && !log.is_blank().unwrap_or(false),
             Err(error) => !matches!(error, OpenError::WrongTopic { .. }),
@@ -139,17 +151,17 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Fails if any log directory is offline, since it might contain the partition.
-    pub(super) fn check_complete(&self) -> Result<(), OpenError> {
+    pub(super) fn ensure_all_dirs_online(&self) -> Result<(), OpenError> {
         let offline = self.dirs.iter().find(|dir| dir.is_offline());
         offline.map_or(Ok(()), |dir| Err(open_error(dir.offline_error())))
     }
 
     /// Recovers all logs that have not been recovered yet.
-    pub(super) fn recover_all(&self, all: &mut [OnDisk<S>]) {
+    pub(super) fn recover_all(&self, logs: &mut [OnDisk<S>]) {
         let mut queues: Vec<VecDeque<_>> = self.dirs.iter().map(|_| VecDeque::new()).collect();
-        for slot in all {
+        for slot in logs {
             if let OnDisk::Unrecovered(found) = slot
-                && let Some(queue) = queues.get_mut(found.place)
+                && let Some(queue) = queues.get_mut(found.dir_index)
             {
                 queue.push_back(slot);
             }
@@ -163,7 +175,7 @@ impl<S: Storage> LogDirectories<S> {
                 // The lock is released before a log is opened.
                 let next = queue.lock().pop_front();
                 let Some(slot) = next else { return };
-                if let OnDisk::Unrecovered(found) = std::mem::replace(slot, OnDisk::Nothing) {
+                if let OnDisk::Unrecovered(found) = std::mem::replace(slot, OnDisk::Missing) {
                     *slot = self.recover(found);
                 }
             }
@@ -173,13 +185,13 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     fn recover(&self, mut found: Box<FoundLog>) -> OnDisk<S> {
-        let Some(dir) = self.dirs.get(found.place) else { return OnDisk::Nothing };
+        let Some(dir) = self.dirs.get(found.dir_index) else { return OnDisk::Missing };
         let threads = self.node.config.load().logs.recovery_threads;
         let recovered = match found.info.accept_damage {
             true => dir.recover_without_corruption(&found, threads),
             false => dir.recover(&found, threads),
         };
-        let stored = dir.left.lock().sizes.get(&found.info.partition).copied();
+        let stored = dir.unclaimed.lock().sizes.get(&found.info.partition).copied();
         let size = recovered.as_ref().ok().and_then(Option::as_ref).map(LogSize::of);
         if let Some((stored, size)) = stored.zip(size).filter(|(stored, size)| stored != size)
             && !found.future
@@ -200,23 +212,24 @@ impl<S: Storage> LogDirectories<S> {
             return self.recover(found);
         }
         let partition = &found.info.partition;
-        let set_aside = || dir.set_stray(partition, &found.path).map(|()| OnDisk::Nothing);
+        let rename_to_stray =
+            || dir.rename_to_stray(partition, &found.path).map(|()| OnDisk::Missing);
         let recovered = match recovered {
             Ok(Some(mut log)) if found.future => match log.promote() {
                 Ok(()) => {
                     tracing::info!(%partition, dir = dir.path, "completed an interrupted replica move");
-                    Ok(OnDisk::Log(found.place, Box::new(log)))
+                    Ok(OnDisk::Log(found.dir_index, Box::new(log)))
                 }
                 Err(source) => {
-                    dir.handle.report(&source);
+                    dir.handle.report_error(&source);
                     Err(OpenError::Disk { path: found.path.clone(), source })
                 }
             },
-            Ok(Some(log)) => Ok(OnDisk::Log(found.place, Box::new(log))),
-            Ok(None) => set_aside(),
+            Ok(Some(log)) => Ok(OnDisk::Log(found.dir_index, Box::new(log))),
+            Ok(None) => rename_to_stray(),
             // The topic was deleted and recreated with the same name while this broker was down.
             Err(OpenError::WrongTopic { .. }) => {
-                set_aside().inspect(|_| dir.checkpoints.lock().release(partition))
+                rename_to_stray().inspect(|_| dir.checkpoints.lock().release(partition))
             }
             Err(error) => Err(error),
         };

@@ -49,47 +49,47 @@ impl MoveError {
 
 /// Progress of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum MoveStage {
     /// Copying records.
     Copying,
     /// The future log has caught up, and the new directory has been reported to the controller.
     Announced,
     /// The controller has accepted the new directory.
-    Agreed,
+    Accepted,
 }
 
 /// A replica that is being moved.
 pub(crate) struct Move<S: Storage> {
     partition: Arc<Partition<S>>,
     target: usize,
-    state: Mutex<State<S>>,
+    state: Mutex<MoveState<S>>,
     /// Size and end offset of the future log, for tools.
     end: AtomicU64,
     bytes: AtomicU64,
     /// The future log's recovery point, for the checkpoint. It stays 0 until the log is closed, because the future log
     /// mirrors truncations.
-    closed_at: AtomicU64,
+    recovery_point: AtomicU64,
     /// Whether the new directory has been reported to the controller.
     announced: AtomicBool,
 }
 
-struct State<S: Storage> {
+struct MoveState<S: Storage> {
     /// `None` once the move has ended.
     relocation: Option<Relocation<S>>,
-    stage: Stage,
+    stage: MoveStage,
     /// Whether the stall due to a resource shortage has been logged.
     stalled: bool,
 }
 
 /// Result of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum MoveProgress {
     /// This many bytes were copied.
     Copied(usize),
     /// There is nothing to do now.
-    Waits,
+    Idle,
     /// The move has ended.
-    Over,
+    Finished,
 }
 
 /// State of a move, for tools.
@@ -109,7 +109,7 @@ pub struct MoveView<S: Storage = FsStorage> {
 pub(super) struct Moves<S: Storage> {
     active: Mutex<BTreeMap<TopicPartition, Arc<Move<S>>>>,
     /// Held while a move is started or cancelled, so that each replica has at most one.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// Preferred directories for replicas that do not exist yet.
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
     signal: MoverSignal,
@@ -117,19 +117,19 @@ pub(super) struct Moves<S: Storage> {
 
 impl<S: Storage> Default for Moves<S> {
     fn default() -> Self {
-        let (active, changing, preferred, signal) = Default::default();
-        Self { active, changing, preferred, signal }
+        let (active, change_lock, preferred, signal) = Default::default();
+        Self { active, change_lock, preferred, signal }
     }
 }
 
 /// Maximum number of preferred directories to remember.
-const PREFERRED_MAX: usize = 100_000;
+const MAX_PREFERRED_DIRS: usize = 100_000;
 /// Maximum length of a directory name on common file systems.
 const NAME_MAX: usize = 255;
 
 impl<S: Storage> LogDirectories<S> {
     /// The signal that the driver waits on.
-    pub(crate) fn mover(&self) -> &MoverSignal {
+    pub(crate) fn mover_signal(&self) -> &MoverSignal {
         &self.moves.signal
     }
 
@@ -175,27 +175,27 @@ impl<S: Storage> LogDirectories<S> {
         if future_dir_name(partition, Uuid::default()).len() > NAME_MAX {
             return Err(MoveError::NameTooLong);
         }
-        let place = self.dirs.iter().position(|dir| dir.path == path);
-        let place = place.ok_or(MoveError::NoSuchDirectory)?;
-        match self.dirs.get(place) {
+        let dir_index = self.dirs.iter().position(|dir| dir.path == path);
+        let dir_index = dir_index.ok_or(MoveError::NoSuchDirectory)?;
+        match self.dirs.get(dir_index) {
             Some(dir) if dir.is_offline() => Err(MoveError::Offline),
             Some(dir) if dir.is_cordoned() => Err(MoveError::Cordoned),
-            _ => Ok(place),
+            _ => Ok(dir_index),
         }
     }
 
     /// Sets the preferred directory for a replica that does not exist yet.
-    pub fn prefer(&self, partition: TopicPartition, place: usize) {
+    pub fn set_preferred_dir(&self, partition: TopicPartition, dir_index: usize) {
         let mut preferred = self.moves.preferred.lock();
-        if preferred.len() < PREFERRED_MAX || preferred.contains_key(&partition) {
-            preferred.insert(partition, place);
+        if preferred.len() < MAX_PREFERRED_DIRS || preferred.contains_key(&partition) {
+            preferred.insert(partition, dir_index);
         }
     }
 
     /// Removes a replica's preferred directory, and returns it if it is online.
-    pub(super) fn take_preferred(&self, partition: &TopicPartition) -> Option<usize> {
-        let place = self.moves.preferred.lock().remove(partition)?;
-        self.dirs.get(place).is_some_and(|dir| !dir.is_offline()).then_some(place)
+    pub(super) fn take_preferred_dir(&self, partition: &TopicPartition) -> Option<usize> {
+        let dir_index = self.moves.preferred.lock().remove(partition)?;
+        self.dirs.get(dir_index).is_some_and(|dir| !dir.is_offline()).then_some(dir_index)
     }
 
     /// Starts moving a replica. Cancels any move in progress to a different directory, even if `target` is the
@@ -205,7 +205,7 @@ impl<S: Storage> LogDirectories<S> {
         partition: &Arc<Partition<S>>,
         target: usize,
     ) -> Result<(), MoveError> {
-        let _changing = self.moves.changing.lock();
+        let _guard = self.moves.change_lock.lock();
         let name = partition.topic_partition();
         // The partition may have been deleted, and its name may belong to another topic by now.
         if self.partitions.by_id(partition.id()).is_none() {
@@ -228,7 +228,7 @@ impl<S: Storage> LogDirectories<S> {
         }
         let dir = self.dirs.get(target).ok_or(MoveError::NoSuchDirectory)?;
         let log = dir.online().ok_or(MoveError::Offline)?;
-        let (unique, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
+        let (unique_id, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
         let storage = log.storage().clone();
         // Recovery must find at most one future log, and no checkpoint entry of an earlier log with this name.
         let vacated = self
@@ -237,9 +237,9 @@ impl<S: Storage> LogDirectories<S> {
         if vacated.is_err() || !dir.handle.admits_records() {
             return Err(MoveError::Offline);
         }
-        let begun = partition
-            .with_log(|source| Relocation::begin(source, storage, log.path(), unique, now));
-        match begun {
+        let started = partition
+            .with_log(|source| Relocation::begin(source, storage, log.path(), unique_id, now));
+        match started {
             // The partition was deleted in the meantime.
             None => Ok(()),
             Some(Ok(relocation)) => {
@@ -250,8 +250,8 @@ impl<S: Storage> LogDirectories<S> {
                 Ok(())
             }
             Some(Err(error)) => {
-                self.note_move_error(partition, target, &error);
-                let path = log.path().join(future_dir_name(name, unique));
+                self.report_move_error(partition, target, &error);
+                let path = log.path().join(future_dir_name(name, unique_id));
                 if !matches!(if_exists(log.storage().list(&path)), Ok(None)) {
                     self.delete_log(target, name, path);
                 }
@@ -271,23 +271,23 @@ impl<S: Storage> LogDirectories<S> {
             target,
             end: AtomicU64::new(relocation.future().end_offset().0),
             bytes: AtomicU64::new(relocation.future().size_bytes() as u64),
-            closed_at: AtomicU64::new(0),
+            recovery_point: AtomicU64::new(0),
             announced: AtomicBool::new(false),
-            state: Mutex::new(State {
+            state: Mutex::new(MoveState {
                 relocation: Some(relocation),
-                stage: Stage::Copying,
+                stage: MoveStage::Copying,
                 stalled: false,
             }),
         };
         self.moves.active.lock().insert(partition.topic_partition().clone(), Arc::new(entry));
-        self.mover().wake();
+        self.mover_signal().wake();
     }
 
     /// Resumes a move from an earlier run. If its future log is unusable, the copy starts over.
     pub(super) fn resume_move(&self, partition: &Arc<Partition<S>>, config: &PartitionConfig) {
         let name = partition.topic_partition();
         for (target, dir) in self.dirs.iter().enumerate() {
-            let Some(path) = dir.left.lock().futures.remove(name) else { continue };
+            let Some(path) = dir.unclaimed.lock().futures.remove(name) else { continue };
             if dir.is_offline() {
                 continue;
             }
@@ -320,31 +320,31 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Performs one step of a move, copying at most `max_bytes`.
-    pub(crate) fn step_move(&self, entry: &Arc<Move<S>>, max_bytes: usize) -> Step {
+    pub(crate) fn step_move(&self, entry: &Arc<Move<S>>, max_bytes: usize) -> MoveProgress {
         let mut state = entry.state.lock();
-        let stepped = self.copy(entry, &mut state, max_bytes);
+        let result = self.copy_step(entry, &mut state, max_bytes);
         if let Some(relocation) = &state.relocation {
             entry.end.store(relocation.future().end_offset().0, Ordering::Release);
             let bytes = relocation.future().size_bytes() as u64;
             entry.bytes.store(bytes, Ordering::Release);
         }
-        match stepped {
+        match result {
             Ok(step) => step,
-            Err(error) => self.step_failed(entry, &mut state, &error),
+            Err(error) => self.handle_step_error(entry, &mut state, &error),
         }
     }
 
-    fn copy(
+    fn copy_step(
         &self,
         entry: &Arc<Move<S>>,
-        state: &mut State<S>,
+        state: &mut MoveState<S>,
         max_bytes: usize,
-    ) -> Result<Step, RelocateError> {
+    ) -> Result<MoveProgress, RelocateError> {
         let now = self.node.clock.wall();
-        let Some(relocation) = &mut state.relocation else { return Ok(Step::Over) };
+        let Some(relocation) = &mut state.relocation else { return Ok(MoveProgress::Finished) };
         let job = entry.partition.with_log(|log| relocation.plan(log, max_bytes, now));
         // The partition has been deleted; the deletion also ends the move.
-        let Some(job) = job else { return Ok(Step::Waits) };
+        let Some(job) = job else { return Ok(MoveProgress::Idle) };
         let job = job?;
         if !job.is_empty() {
             // Stop copying before using up the free space that producers need.
@@ -359,42 +359,46 @@ impl<S: Storage> LogDirectories<S> {
         // At the log end the future log has nearly caught up: it is missing only records appended in the meantime.
         match state.stage {
             _ if !job.reaches_end() => {}
-            Stage::Copying => {
+            MoveStage::Copying => {
                 relocation.flush()?;
                 state.stage = self.announce(entry);
             }
-            Stage::Announced => {}
-            Stage::Agreed => {
+            MoveStage::Announced => {}
+            MoveStage::Accepted => {
                 relocation.flush()?;
                 if self.store_log_start(&entry.partition, entry.target) {
-                    return self.exchange(entry, state);
+                    return self.swap_logs(entry, state);
                 }
             }
         }
-        Ok(if job.is_empty() { Step::Waits } else { Step::Copied(job.len()) })
+        Ok(if job.is_empty() { MoveProgress::Idle } else { MoveProgress::Copied(job.len()) })
     }
 
     /// Reports the new directory to the controller. This is unconditional, because the response to an older assignment
     /// may still be pending.
-    fn announce(&self, entry: &Move<S>) -> Stage {
+    fn announce(&self, entry: &Move<S>) -> MoveStage {
         entry.announced.store(true, Ordering::Release);
         match self.dirs.get(entry.target).and_then(|dir| dir.id) {
             Some(id) => {
                 self.assign(assignment(&entry.partition, id));
-                Stage::Announced
+                MoveStage::Announced
             }
-            None => Stage::Agreed,
+            None => MoveStage::Accepted,
         }
     }
 
-    fn exchange(&self, entry: &Arc<Move<S>>, state: &mut State<S>) -> Result<Step, RelocateError> {
-        let Some(relocation) = state.relocation.take() else { return Ok(Step::Over) };
-        let Some(dir) = self.dirs.get(entry.target) else { return Ok(Step::Over) };
-        let (unique, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
-        let before = entry.partition.directory();
-        match entry.partition.relocate(relocation, &dir.handle, unique, now) {
+    fn swap_logs(
+        &self,
+        entry: &Arc<Move<S>>,
+        state: &mut MoveState<S>,
+    ) -> Result<MoveProgress, RelocateError> {
+        let Some(relocation) = state.relocation.take() else { return Ok(MoveProgress::Finished) };
+        let Some(dir) = self.dirs.get(entry.target) else { return Ok(MoveProgress::Finished) };
+        let (unique_id, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
+        let source_index = entry.partition.directory();
+        match entry.partition.relocate(relocation, &dir.handle, unique_id, now) {
             Ok(deleted) => {
-                self.discard(before, deleted);
+                self.schedule_dir_removal(source_index, deleted);
                 self.unregister_move(entry);
                 // Otherwise, after a power loss, recovery would truncate the log at a gap of more than 2^31 offsets.
                 self.write_checkpoint(Checkpoint::RecoveryPoints);
@@ -406,22 +410,22 @@ impl<S: Storage> LogDirectories<S> {
                 }
                 let partition = entry.partition.topic_partition();
                 tracing::info!(%partition, to = dir.path, "replaced the current log with the future log; replica move complete");
-                Ok(Step::Over)
+                Ok(MoveProgress::Finished)
             }
             Err((relocation, error)) => {
                 state.relocation = Some(relocation);
-                error.map_or(Ok(Step::Waits), Err)
+                error.map_or(Ok(MoveProgress::Idle), Err)
             }
         }
     }
 
     /// Handles a failed step. A resource shortage stalls the move; any other error cancels it.
-    fn step_failed(
+    fn handle_step_error(
         &self,
         entry: &Arc<Move<S>>,
-        state: &mut State<S>,
+        state: &mut MoveState<S>,
         error: &RelocateError,
-    ) -> Step {
+    ) -> MoveProgress {
         let future_failed = state.relocation.as_ref().is_some_and(|it| it.future().is_failed());
         let source_failed = entry.partition.is_failed();
         match error {
@@ -434,69 +438,73 @@ impl<S: Storage> LogDirectories<S> {
         }
         match (error, Shortage::of(error)) {
             (RelocateError::Source(LogError::Failed), _) if entry.partition.needs_recovery() => {
-                return Step::Waits;
+                return MoveProgress::Idle;
             }
             (_, Some(shortage)) if !future_failed => return Self::stall(entry, state, shortage),
             _ => {}
         }
-        self.note_move_error(&entry.partition, entry.target, error);
+        self.report_move_error(&entry.partition, entry.target, error);
         if source_failed {
             // Between the two renames the future log may be the only log; the next startup resolves this.
-            self.leave_future(entry, state);
+            self.abandon_move(entry, state);
         } else if self.may_delete_future(&entry.partition) {
             self.cancel_move(entry, state);
         } else {
-            return Step::Waits;
+            return MoveProgress::Idle;
         }
-        Step::Over
+        MoveProgress::Finished
     }
 
-    fn stall(entry: &Move<S>, state: &mut State<S>, shortage: Shortage) -> Step {
+    fn stall(entry: &Move<S>, state: &mut MoveState<S>, shortage: Shortage) -> MoveProgress {
         if !std::mem::replace(&mut state.stalled, true) {
             let partition = entry.partition.topic_partition();
             tracing::error!(%partition, "out of {shortage}: the replica move is stalled");
         }
-        Step::Waits
+        MoveProgress::Idle
     }
 
-    fn note_move_error(&self, partition: &Partition<S>, target: usize, error: &RelocateError) {
+    fn report_move_error(&self, partition: &Partition<S>, target: usize, error: &RelocateError) {
         let source = std::error::Error::source(error).map(ToString::to_string);
         tracing::error!(partition = %partition.topic_partition(), %error, source, "replica move failed");
-        let place = match error {
+        let dir_index = match error {
             RelocateError::Source(_) => partition.directory(),
             _ => target,
         };
-        if let (Some(error), Some(dir)) = (disk_error(error), self.dirs.get(place)) {
-            dir.handle.report(error);
+        if let (Some(error), Some(dir)) = (disk_error(error), self.dirs.get(dir_index)) {
+            dir.handle.report_error(error);
         }
     }
 
     /// Records that the controller has accepted assignments.
-    pub fn assigned(&self, accepted: &[Assignment]) {
+    pub fn on_assignments_accepted(&self, accepted: &[Assignment]) {
         for Assignment { directory, topic, partition } in accepted.iter().copied() {
             if directory == DirectoryId::LOST {
                 self.confirm_lost((topic, partition));
             }
             let entry = self.partitions.by_id((topic, partition)).and_then(|it| self.move_of(&it));
-            let is_target = |entry: &Arc<Move<S>>| self.place_of(directory) == Some(entry.target);
+            let is_target =
+                |entry: &Arc<Move<S>>| self.dir_index_of(directory) == Some(entry.target);
             if let Some(entry) = entry.filter(is_target) {
                 let mut state = entry.state.lock();
                 // The response may be for an assignment that predates this move.
-                if state.stage == Stage::Announced {
-                    state.stage = Stage::Agreed;
+                if state.stage == MoveStage::Announced {
+                    state.stage = MoveStage::Accepted;
                 }
                 drop(state);
-                self.mover().wake();
+                self.mover_signal().wake();
             }
         }
     }
 
     /// The checkpoint entries for the future logs, with their directory indexes. A future log that may replace the
     /// current log uses that log's start offset.
-    pub(super) fn move_lines(&self, which: Checkpoint) -> Vec<(usize, TopicPartition, Offset)> {
-        let line = |entry: Arc<Move<S>>| {
+    pub(super) fn future_log_entries(
+        &self,
+        which: Checkpoint,
+    ) -> Vec<(usize, TopicPartition, Offset)> {
+        let checkpoint_entry = |entry: Arc<Move<S>>| {
             let offset = match which {
-                Checkpoint::RecoveryPoints => Offset(entry.closed_at.load(Ordering::Acquire)),
+                Checkpoint::RecoveryPoints => Offset(entry.recovery_point.load(Ordering::Acquire)),
                 Checkpoint::LogStarts if entry.announced.load(Ordering::Acquire) => {
                     entry.partition.checkpoint(which)?
                 }
@@ -504,7 +512,7 @@ impl<S: Storage> LogDirectories<S> {
             };
             Some((entry.target, entry.partition.topic_partition().clone(), offset))
         };
-        self.active_moves().into_iter().filter_map(line).collect()
+        self.active_moves().into_iter().filter_map(checkpoint_entry).collect()
     }
 
     /// Index of the directory that a replica is moving to.
@@ -512,8 +520,8 @@ impl<S: Storage> LogDirectories<S> {
         self.move_of(partition).map(|entry| entry.target)
     }
 
-    fn path_of(&self, place: usize) -> &str {
-        self.dirs.get(place).map_or("", |dir| dir.path.as_str())
+    fn path_of(&self, dir_index: usize) -> &str {
+        self.dirs.get(dir_index).map_or("", |dir| dir.path.as_str())
     }
 }
 

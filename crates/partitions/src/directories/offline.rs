@@ -10,22 +10,22 @@ use ottla_types::{DirectoryId, NodeId, TopicPartition};
 use super::assignments::starved;
 use super::data_dir::FoundLog;
 use super::find::OnDisk;
-use super::open::Wanted;
+use super::open::OpenRequest;
 use super::{Assignment, LogDirectories};
 use crate::partitions::PartitionId;
 
 /// A partition that cannot be served.
-pub(super) struct Offline<S: Storage> {
+pub(super) struct OfflinePartition<S: Storage> {
     pub(super) name: TopicPartition,
-    pub(super) obstacle: Obstacle<S>,
+    pub(super) reason: OfflineReason<S>,
     /// The partition directory, if one was found and is not open.
     pub(super) found: Option<Box<FoundLog>>,
     /// Whether the partition was assigned to this broker before startup, and so should have a log.
-    pub(super) expected: bool,
+    pub(super) log_expected: bool,
 }
 
 /// Why a partition cannot be served.
-pub(super) enum Obstacle<S: Storage> {
+pub(super) enum OfflineReason<S: Storage> {
     /// The disk returned an error. Opening is retried when the partition's metadata changes.
     Disk,
     /// A resource shortage. Opening is retried every second.
@@ -46,8 +46,8 @@ pub(super) enum Obstacle<S: Storage> {
     },
 }
 
-impl<S: Storage> Obstacle<S> {
-    pub(super) fn of(error: &OpenError) -> Self {
+impl<S: Storage> OfflineReason<S> {
+    pub(super) fn from_error(error: &OpenError) -> Self {
         match error {
             OpenError::Disk { .. } if Shortage::of(error).is_some() => Self::Shortage,
             OpenError::Disk { .. } => Self::Disk,
@@ -65,23 +65,23 @@ pub(super) fn is_replaceable(state: &PartitionState, node: NodeId) -> bool {
         && (!state.elr.contains(&node) || state.directory(node) == Some(DirectoryId::LOST))
 }
 
-impl<S: Storage> Offline<S> {
+impl<S: Storage> OfflinePartition<S> {
     /// Index of the log directory that contains the partition's files.
-    pub(super) fn place(&self) -> Option<usize> {
-        match &self.obstacle {
-            Obstacle::Incomplete { log: Some((place, _)), .. } => Some(*place),
-            _ => self.found.as_ref().map(|found| found.place),
+    pub(super) fn dir_index(&self) -> Option<usize> {
+        match &self.reason {
+            OfflineReason::Incomplete { log: Some((dir_index, _)), .. } => Some(*dir_index),
+            _ => self.found.as_ref().map(|found| found.dir_index),
         }
     }
 
     /// Whether the partition may be opened, given its current metadata.
     fn may_open(&self, state: &PartitionState, node: NodeId) -> bool {
         let replaceable = is_replaceable(state, node);
-        match self.obstacle {
-            Obstacle::Disk | Obstacle::Shortage | Obstacle::Tiered => true,
-            Obstacle::Unreachable => false,
-            Obstacle::Corrupt => replaceable,
-            Obstacle::Incomplete { confirmed, .. } => {
+        match self.reason {
+            OfflineReason::Disk | OfflineReason::Shortage | OfflineReason::Tiered => true,
+            OfflineReason::Unreachable => false,
+            OfflineReason::Corrupt => replaceable,
+            OfflineReason::Incomplete { confirmed, .. } => {
                 // The controller elects a lost replica only after comparing the logs, or at the operator's request.
                 let elected =
                     state.leader == Some(node) && state.recovery == LeaderRecovery::Recovering;
@@ -93,83 +93,86 @@ impl<S: Storage> Offline<S> {
 
 impl<S: Storage> LogDirectories<S> {
     /// Records a partition that cannot be served, and notifies the controller.
-    pub(super) fn set_offline(&self, wanted: &Wanted<'_>, mut offline: Offline<S>) {
-        let assigned = wanted.state.directory(self.node.id());
-        if let Obstacle::Incomplete { confirmed, .. } = &mut offline.obstacle {
+    pub(super) fn set_offline(&self, request: &OpenRequest<'_>, mut offline: OfflinePartition<S>) {
+        let assigned = request.state.directory(self.node.id());
+        if let OfflineReason::Incomplete { confirmed, .. } = &mut offline.reason {
             *confirmed |= assigned == Some(DirectoryId::LOST);
         }
-        let dir = offline.place().and_then(|place| self.dirs.get(place));
-        let directory = match offline.obstacle {
+        let dir = offline.dir_index().and_then(|dir_index| self.dirs.get(dir_index));
+        let directory = match offline.reason {
             // Offline directories are reported in heartbeats.
-            Obstacle::Disk if dir.is_none_or(|dir| dir.is_offline()) => None,
-            Obstacle::Shortage | Obstacle::Tiered => {
+            OfflineReason::Disk if dir.is_none_or(|dir| dir.is_offline()) => None,
+            OfflineReason::Shortage | OfflineReason::Tiered => {
                 let id = dir.and_then(|dir| dir.id).or_else(|| self.online_directories().pop());
                 // A lost replica stays marked as lost until its log has been checked.
-                let may_yield =
-                    1 < wanted.state.replicas.len() && assigned != Some(DirectoryId::LOST);
-                id.map(starved).filter(|_| may_yield)
+                let may_report_starved =
+                    1 < request.state.replicas.len() && assigned != Some(DirectoryId::LOST);
+                id.map(starved).filter(|_| may_report_starved)
             }
             _ => Some(DirectoryId::LOST),
         };
         // After a restart the controller may already have the replica marked as lost, in which case no metadata change
         // follows.
-        let is_repairable = matches!(offline.obstacle, Obstacle::Corrupt)
+        let is_repairable = matches!(offline.reason, OfflineReason::Corrupt)
             && offline.found.as_ref().is_some_and(|found| !found.info.accept_damage)
-            && is_replaceable(wanted.state, self.node.id());
-        self.offline.lock().insert(wanted.id, offline);
+            && is_replaceable(request.state, self.node.id());
+        self.offline.lock().insert(request.id, offline);
         if is_repairable {
-            self.retry.lock().insert(wanted.id);
+            self.retry.lock().insert(request.id);
         }
         if let Some(directory) = directory.filter(|id| Some(*id) != assigned) {
-            self.assign(Assignment { directory, topic: wanted.id.0, partition: wanted.id.1 });
+            self.assign(Assignment { directory, topic: request.id.0, partition: request.id.1 });
         }
     }
 
     /// Finds a partition's state on disk. Returns `None` if the partition is offline and must remain so.
-    pub(super) fn look_for(&self, wanted: &mut Wanted<'_>) -> Option<OnDisk<S>> {
-        let mut all = self.offline.lock();
-        let Some(offline) = all.get_mut(&wanted.id) else {
-            drop(all);
-            return Some(self.find(wanted));
+    pub(super) fn find_openable_log(&self, request: &mut OpenRequest<'_>) -> Option<OnDisk<S>> {
+        let mut offline_partitions = self.offline.lock();
+        let Some(offline) = offline_partitions.get_mut(&request.id) else {
+            drop(offline_partitions);
+            return Some(self.find_log(request));
         };
-        if !offline.may_open(wanted.state, self.node.id()) {
+        if !offline.may_open(request.state, self.node.id()) {
             return None;
         }
         // The entry stays until the partition is served, so that clients get the same error meanwhile.
-        (wanted.expected, wanted.is_retry) = (offline.expected, true);
+        (request.log_expected, request.is_retry) = (offline.log_expected, true);
         let mut found = offline.found.clone();
-        match &mut offline.obstacle {
-            Obstacle::Incomplete { log, .. } => {
-                wanted.accepts_loss = true;
+        match &mut offline.reason {
+            OfflineReason::Incomplete { log, .. } => {
+                request.accepts_loss = true;
                 return Some(
-                    log.take().map_or(OnDisk::Nothing, |(place, log)| OnDisk::Log(place, log)),
+                    log.take()
+                        .map_or(OnDisk::Missing, |(dir_index, log)| OnDisk::Log(dir_index, log)),
                 );
             }
-            Obstacle::Corrupt => found.iter_mut().for_each(|it| it.info.accept_damage = true),
+            OfflineReason::Corrupt => found.iter_mut().for_each(|it| it.info.accept_damage = true),
             _ => {}
         }
-        drop(all);
-        let found = found.and_then(|found| self.dirs.get(found.place)?.locate(found));
-        let Some(mut found) = found else { return Some(self.find(wanted)) };
-        (found.info.config, found.info.now) = (wanted.config.log.clone(), self.node.clock.wall());
+        drop(offline_partitions);
+        let found = found.and_then(|found| self.dirs.get(found.dir_index)?.locate(found));
+        let Some(mut found) = found else { return Some(self.find_log(request)) };
+        (found.info.config, found.info.now) = (request.config.log.clone(), self.node.clock.wall());
         Some(OnDisk::Unrecovered(found))
     }
 
     /// Records that the controller has accepted a replica as lost.
     pub(super) fn confirm_lost(&self, id: PartitionId) {
-        if let Some(Offline { obstacle: Obstacle::Incomplete { confirmed, .. }, .. }) =
-            self.offline.lock().get_mut(&id)
+        if let Some(OfflinePartition {
+            reason: OfflineReason::Incomplete { confirmed, .. }, ..
+        }) = self.offline.lock().get_mut(&id)
         {
             *confirmed = true;
-            self.beat_soon.notify_one();
+            self.heartbeat_soon.notify_one();
         }
     }
 
     /// Whether any incomplete replica has not yet been marked as lost by the controller. The broker stays fenced until
     /// it is, so that the replica cannot be elected.
     pub fn has_unreported_losses(&self) -> bool {
-        let unreported =
-            |it: &Offline<S>| matches!(it.obstacle, Obstacle::Incomplete { confirmed: false, .. });
+        let unreported = |it: &OfflinePartition<S>| {
+            matches!(it.reason, OfflineReason::Incomplete { confirmed: false, .. })
+        };
         self.offline.lock().values().any(unreported)
     }
 

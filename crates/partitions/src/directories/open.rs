@@ -17,22 +17,22 @@ use super::LogDirectories;
 use super::assignments::unstarved;
 use super::data_dir::{FoundLog, open_error};
 use super::find::OnDisk;
-use super::offline::{Obstacle, Offline};
-use crate::config::{PartitionConfigs, is_internal, is_tiered, replication};
+use super::offline::{OfflinePartition, OfflineReason};
+use crate::config::{PartitionConfigCache, is_internal, is_tiered, replication};
 use crate::partition::{Partition, PartitionConfig};
 use crate::partitions::PartitionId;
 
 /// Free memory is returned to the operating system after a metadata change that affects more partitions than this.
-const MANY: usize = 500;
+const LARGE_CHANGE_PARTITIONS: usize = 500;
 
 /// A partition to open or create.
-pub(super) struct Wanted<'a> {
+pub(super) struct OpenRequest<'a> {
     pub(super) id: PartitionId,
     pub(super) name: TopicPartition,
     pub(super) state: &'a PartitionState,
     pub(super) config: Arc<PartitionConfig>,
     /// Whether the partition was assigned to this broker before startup.
-    pub(super) expected: bool,
+    pub(super) log_expected: bool,
     /// Whether this is a retry for a partition that is currently offline.
     pub(super) is_retry: bool,
     /// Whether the log is known to be incomplete but may be served anyway.
@@ -40,7 +40,7 @@ pub(super) struct Wanted<'a> {
 }
 
 /// A partition's log, and the index of its log directory.
-type Placed<S> = (usize, Box<PartitionLog<S>>);
+type PlacedLog<S> = (usize, Box<PartitionLog<S>>);
 
 impl<S: Storage> LogDirectories<S> {
     /// Opens or creates the partitions assigned to this broker, and returns those that can be served.
@@ -49,29 +49,29 @@ impl<S: Storage> LogDirectories<S> {
         changes: &[(&'a PartitionDelta, &'a PartitionState)],
         image: &ClusterImage,
     ) -> Vec<(Arc<Partition<S>>, &'a PartitionState)> {
-        let expected = !self.has_metadata.swap(true, Ordering::AcqRel);
+        let log_expected = !self.has_metadata.swap(true, Ordering::AcqRel);
         if changes.is_empty() {
             return Vec::new();
         }
-        let waited = self.awaiting_resources();
-        let mut configs = PartitionConfigs::default();
-        let (mut all, mut on_disk) = (Vec::new(), Vec::new());
+        let previously_waiting = self.count_awaiting_resources();
+        let mut configs = PartitionConfigCache::default();
+        let (mut requests, mut on_disk) = (Vec::new(), Vec::new());
         for (changed, state) in changes {
-            let mut wanted = Wanted {
+            let mut request = OpenRequest {
                 id: (changed.topic.id, changed.partition),
                 name: TopicPartition::new(changed.topic.name.clone(), changed.partition),
                 state,
-                config: configs.of(&self.node, image, &changed.topic.name),
-                expected,
+                config: configs.for_topic(&self.node, image, &changed.topic.name),
+                log_expected,
                 is_retry: false,
                 accepts_loss: false,
             };
-            match self.look_for(&mut wanted) {
-                Some(found) if is_tiered(image, &wanted.name.topic) => {
-                    self.reject_tiered(&wanted, found)
+            match self.find_openable_log(&mut request) {
+                Some(found) if is_tiered(image, &request.name.topic) => {
+                    self.reject_tiered(&request, found)
                 }
                 Some(found) => {
-                    all.push(wanted);
+                    requests.push(request);
                     on_disk.push(found);
                 }
                 None => {}
@@ -79,27 +79,28 @@ impl<S: Storage> LogDirectories<S> {
         }
         self.recover_all(&mut on_disk);
         // Assess all logs before creating any, so that a single checkpoint rewrite removes all their entries.
-        let judged = all.into_iter().zip(on_disk).filter_map(|(wanted, found)| {
-            let log = self.judge(&wanted, found)?;
-            Some((wanted, log))
+        let assessed = requests.into_iter().zip(on_disk).filter_map(|(request, found)| {
+            let log = self.assess_log(&request, found)?;
+            Some((request, log))
         });
-        let judged: Vec<_> = judged.collect();
-        self.forget_sizes(judged.iter().map(|(wanted, _)| &wanted.name));
-        let open = |(wanted, log): (Wanted<'a>, Option<Placed<S>>)| {
-            let placed = log.map_or_else(|| self.create(&wanted), Ok);
-            let placed = placed.map_err(|error| self.fail_to_open(&wanted, &error, None)).ok()?;
-            Some((self.serve(&wanted, placed)?, wanted.state))
+        let assessed: Vec<_> = assessed.collect();
+        self.forget_sizes(assessed.iter().map(|(request, _)| &request.name));
+        let open = |(request, log): (OpenRequest<'a>, Option<PlacedLog<S>>)| {
+            let placed = log.map_or_else(|| self.create(&request), Ok);
+            let placed =
+                placed.map_err(|error| self.handle_open_failure(&request, &error, None)).ok()?;
+            Some((self.serve(&request, placed)?, request.state))
         };
-        let opened: Vec<_> = judged.into_iter().filter_map(open).collect();
+        let opened: Vec<_> = assessed.into_iter().filter_map(open).collect();
         opened.iter().for_each(|(partition, _)| self.adopt_checkpoints(partition));
-        match self.awaiting_resources() {
-            replicas if waited < replicas => {
+        match self.count_awaiting_resources() {
+            replicas if previously_waiting < replicas => {
                 tracing::error!(
                     replicas,
                     "replicas are offline until disk space or file descriptors become available"
                 );
             }
-            0 if 0 < waited => {
+            0 if 0 < previously_waiting => {
                 tracing::info!("replicas are no longer waiting for disk space or file descriptors")
             }
             _ => {}
@@ -108,51 +109,64 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Returns the log to serve, `Some(None)` if one must be created, or `None` if the partition is offline.
-    fn judge(&self, wanted: &Wanted<'_>, found: OnDisk<S>) -> Option<Option<Placed<S>>> {
+    fn assess_log(
+        &self,
+        request: &OpenRequest<'_>,
+        found: OnDisk<S>,
+    ) -> Option<Option<PlacedLog<S>>> {
         let log = match found {
             OnDisk::Failed(error, found) => {
-                self.fail_to_open(wanted, &error, found);
+                self.handle_open_failure(request, &error, found);
                 return None;
             }
             OnDisk::Unrecovered(_) => unreachable!("all logs were recovered"),
-            OnDisk::Log(place, log) => Some((place, log)),
-            OnDisk::Nothing => {
+            OnDisk::Log(dir_index, log) => Some((dir_index, log)),
+            OnDisk::Missing => {
                 // The directory that the controller has assigned may be offline.
-                let elsewhere = wanted.state.directory(self.node.id()).is_some_and(|id| {
-                    id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING
-                }) && self.assigned_place(wanted).is_none();
+                let assigned_dir_unavailable =
+                    request.state.directory(self.node.id()).is_some_and(|id| {
+                        id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING
+                    }) && self.assigned_dir_index(request).is_none();
                 // A sole replica may be in an offline directory even without an assignment: a broker accepts records
                 // before the controller knows the directory.
-                let is_only = wanted.expected && wanted.state.replicas.len() == 1;
-                if (elsewhere || is_only)
-                    && let Err(error) = self.check_complete()
+                let is_sole_replica = request.log_expected && request.state.replicas.len() == 1;
+                if (assigned_dir_unavailable || is_sole_replica)
+                    && let Err(error) = self.ensure_all_dirs_online()
                 {
-                    self.fail_to_open(wanted, &error, None);
+                    self.handle_open_failure(request, &error, None);
                     return None;
                 }
                 None
             }
         };
-        if self.must_wait_for_others(wanted, log.as_ref().map(|(place, log)| (*place, &**log))) {
-            let obstacle = Obstacle::Incomplete { log, confirmed: false };
-            self.set_offline(wanted, wanted.offline(obstacle, None));
+        if self.must_wait_for_others(
+            request,
+            log.as_ref().map(|(dir_index, log)| (*dir_index, &**log)),
+        ) {
+            let reason = OfflineReason::Incomplete { log, confirmed: false };
+            self.set_offline(request, request.offline(reason, None));
             return None;
         }
         if log.is_none() {
-            self.release_checkpoints(&wanted.name);
+            self.release_checkpoints(&request.name);
         }
         Some(log)
     }
 
-    fn fail_to_open(&self, wanted: &Wanted<'_>, error: &OpenError, found: Option<Box<FoundLog>>) {
-        let (partition, source) = (&wanted.name, std::error::Error::source(error));
-        let remedy = match Obstacle::<S>::of(error) {
+    fn handle_open_failure(
+        &self,
+        request: &OpenRequest<'_>,
+        error: &OpenError,
+        found: Option<Box<FoundLog>>,
+    ) {
+        let (partition, source) = (&request.name, std::error::Error::source(error));
+        let remedy = match OfflineReason::<S>::from_error(error) {
             // It is retried every second, and `open_partitions` logs all such partitions in one line.
-            Obstacle::Shortage => None,
-            Obstacle::Unreachable => Some(
+            OfflineReason::Shortage => None,
+            OfflineReason::Unreachable => Some(
                 "its path is a file or a dangling symbolic link; restore the directory and restart the broker",
             ),
-            Obstacle::Corrupt => Some(
+            OfflineReason::Corrupt => Some(
                 "it will be re-replicated if another replica becomes leader; otherwise stop the broker and run \
                  `ottla log repair` on its directory",
             ),
@@ -161,36 +175,41 @@ impl<S: Storage> LogDirectories<S> {
         if let Some(remedy) = remedy {
             tracing::error!(%partition, %error, source, "the partition is offline: {remedy}");
         }
-        self.set_offline(wanted, wanted.offline(Obstacle::of(error), found));
+        self.set_offline(request, request.offline(OfflineReason::from_error(error), found));
     }
 
-    fn reject_tiered(&self, wanted: &Wanted<'_>, found: OnDisk<S>) {
-        if !wanted.is_retry {
-            tracing::error!(partition = %wanted.name, "the partition is offline: its topic has remote.storage.enable=true, and Ottla has no tiered \
+    fn reject_tiered(&self, request: &OpenRequest<'_>, found: OnDisk<S>) {
+        if !request.is_retry {
+            tracing::error!(partition = %request.name, "the partition is offline: its topic has remote.storage.enable=true, and Ottla has no tiered \
                  storage; reassign it to Kafka brokers");
         }
         let found = match found {
             OnDisk::Unrecovered(found) => Some(found),
             _ => None,
         };
-        self.set_offline(wanted, wanted.offline(Obstacle::Tiered, found));
+        self.set_offline(request, request.offline(OfflineReason::Tiered, found));
     }
 
     /// Returns an error message if this broker has a log of a tiered topic, in which case it must not start. It would
     /// report the first local offset as the log start offset, and Kafka would delete all remote segments below that.
-    pub(crate) fn tiered_log(&self, delta: &ImageDelta, image: &ClusterImage) -> Option<String> {
+    pub(crate) fn tiered_log_error(
+        &self,
+        delta: &ImageDelta,
+        image: &ClusterImage,
+    ) -> Option<String> {
         if self.has_metadata.load(Ordering::Acquire) {
             return None;
         }
-        let own = |changed: &&PartitionDelta| {
+        let is_local = |changed: &&PartitionDelta| {
             changed.state.new.as_ref().is_some_and(|new| new.replicas.contains(&self.node.id()))
         };
         let tiered =
-            delta.partitions.iter().filter(|it| is_tiered(image, &it.topic.name)).filter(own);
+            delta.partitions.iter().filter(|it| is_tiered(image, &it.topic.name)).filter(is_local);
         let mut names = tiered.map(|it| TopicPartition::new(it.topic.name.clone(), it.partition));
-        let is_here =
-            |name: &_| self.dirs.iter().any(|dir| dir.left.lock().partitions.contains_key(name));
-        let TopicPartition { topic, .. } = names.find(is_here)?;
+        let is_on_disk = |name: &_| {
+            self.dirs.iter().any(|dir| dir.unclaimed.lock().partitions.contains_key(name))
+        };
+        let TopicPartition { topic, .. } = names.find(is_on_disk)?;
         Some(format!(
             "topic {topic} has remote.storage.enable=true, and Ottla has no tiered storage. No partition was \
              changed. Start Kafka on this node again, and reassign the topic to other brokers or disable its \
@@ -199,26 +218,30 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Creates the partition for a log and starts serving it.
-    fn serve(&self, wanted: &Wanted<'_>, (place, log): Placed<S>) -> Option<Arc<Partition<S>>> {
-        let dir = self.dirs.get(place)?;
+    fn serve(
+        &self,
+        request: &OpenRequest<'_>,
+        (dir_index, log): PlacedLog<S>,
+    ) -> Option<Arc<Partition<S>>> {
+        let dir = self.dirs.get(dir_index)?;
         // Any log of the previous run with this name has been adopted, or renamed out of the way.
-        dir.left.lock().partitions.remove(&wanted.name);
+        dir.unclaimed.lock().partitions.remove(&request.name);
         let checkpoints = dir.checkpoints.lock();
         let [committed, cleaned] = [Checkpoint::HighWatermarks, Checkpoint::CleanerOffsets]
-            .map(|which| checkpoints.get(which, &wanted.name));
+            .map(|which| checkpoints.get(which, &request.name));
         drop(checkpoints);
         let cleaned = cleaned.map(|cleaned| cleaned.min(log.end_offset()));
-        let replication = replication(wanted.state, self.node.id());
+        let replication = replication(request.state, self.node.id());
         let (handle, config, now) =
-            (dir.handle.clone(), wanted.config.clone(), self.node.clock.now());
+            (dir.handle.clone(), request.config.clone(), self.node.clock.now());
         let partition =
             Arc::new(Partition::new(*log, handle, config, &replication, committed, now));
         cleaned.into_iter().for_each(|offset| partition.set_cleaned_to(offset));
         partition.sync_soon();
-        partition.watch_age();
+        partition.track_flush_age();
         self.partitions.insert(partition.clone());
-        self.offline.lock().remove(&wanted.id);
-        self.resume_move(&partition, &wanted.config);
+        self.offline.lock().remove(&request.id);
+        self.resume_move(&partition, &request.config);
         // The directory's failure may have been handled before the partition was registered.
         if dir.is_offline() {
             partition.fail();
@@ -229,9 +252,9 @@ impl<S: Storage> LogDirectories<S> {
     /// Replaces the previous run's checkpoint entries with the open partition's offsets, immediately if the log ends
     /// below them.
     fn adopt_checkpoints(&self, partition: &Partition<S>) {
-        let (place, name) = (partition.directory(), partition.topic_partition());
+        let (dir_index, name) = (partition.directory(), partition.topic_partition());
         let end = partition.with_log(|log| log.end_offset());
-        if self.lower_checkpoints(place, name, |_| end).is_err() {
+        if self.lower_checkpoints(dir_index, name, |_| end).is_err() {
             self.write_checkpoints_soon();
         }
         self.release_checkpoints(name);
@@ -242,63 +265,66 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Finishes applying a metadata change, once all of its partitions are open.
-    pub(crate) fn metadata_applied(&self, delta: &ImageDelta, image: &ClusterImage) {
-        if delta.partitions.len() > MANY {
+    pub(crate) fn on_metadata_applied(&self, delta: &ImageDelta, image: &ClusterImage) {
+        if delta.partitions.len() > LARGE_CHANGE_PARTITIONS {
             self.metadata_loaded.store(true, Ordering::Release);
         }
         // An unfenced broker has all metadata up to its registration. Before that, a partition found on disk may be
         // unknown only because its metadata records have not arrived yet.
-        let own = image.broker(self.node.id());
-        if own.is_some_and(|own| !own.fenced && own.incarnation == self.node.identity.incarnation)
-            && !self.strays_set.swap(true, Ordering::AcqRel)
+        let registration = image.broker(self.node.id());
+        if registration.is_some_and(|registration| {
+            !registration.fenced && registration.incarnation == self.node.identity.incarnation
+        }) && !self.strays_renamed.swap(true, Ordering::AcqRel)
         {
-            self.set_strays();
+            self.rename_strays();
         }
     }
 
     /// Renames logs that are not in the metadata to `-stray` instead of deleting them.
-    fn set_strays(&self) {
+    fn rename_strays(&self) {
         let offline: BTreeSet<_> = self.offline.lock().values().map(|it| it.name.clone()).collect();
         for dir in &self.dirs {
-            let mut left = dir.left.lock();
+            let mut unclaimed = dir.unclaimed.lock();
             let unknown = |name: &TopicPartition, _: &mut PathBuf| !offline.contains(name);
-            left.unreachable.retain(|name| offline.contains(name));
-            let mut strays = std::mem::take(&mut left.surplus);
-            strays.extend(left.partitions.extract_if(.., unknown));
-            strays.extend(left.futures.extract_if(.., unknown));
-            drop(left);
+            unclaimed.unreachable.retain(|name| offline.contains(name));
+            let mut strays = std::mem::take(&mut unclaimed.extra_futures);
+            strays.extend(unclaimed.partitions.extract_if(.., unknown));
+            strays.extend(unclaimed.futures.extract_if(.., unknown));
+            drop(unclaimed);
             for (partition, path) in strays {
                 // Errors are already logged, and the next startup retries.
-                let _ = dir.set_stray(&partition, &path);
+                let _ = dir.rename_to_stray(&partition, &path);
             }
             dir.checkpoints.lock().release_except(&offline);
         }
     }
 
     /// The online directory in which the controller expects the replica.
-    fn assigned_place(&self, wanted: &Wanted<'_>) -> Option<usize> {
-        let id = wanted.state.directory(self.node.id())?;
-        let place = self.place_of(id).or_else(|| self.place_of(unstarved(id)))?;
-        self.dirs.get(place).is_some_and(|dir| !dir.is_offline()).then_some(place)
+    fn assigned_dir_index(&self, request: &OpenRequest<'_>) -> Option<usize> {
+        let id = request.state.directory(self.node.id())?;
+        let dir_index = self.dir_index_of(id).or_else(|| self.dir_index_of(unstarved(id)))?;
+        self.dirs.get(dir_index).is_some_and(|dir| !dir.is_offline()).then_some(dir_index)
     }
 
-    fn create(&self, wanted: &Wanted<'_>) -> Result<Placed<S>, OpenError> {
-        let name = &wanted.name;
-        let usable = |place: &usize| self.dirs.len() == 1 || self.has_space(*place);
-        let place =
-            self.take_preferred(name).or_else(|| self.assigned_place(wanted).filter(usable));
-        let place = place.or_else(|| self.emptiest()).ok_or_else(no_directory)?;
-        let dir = self.dirs.get(place).ok_or_else(no_directory)?;
-        let opened = dir.online().ok_or_else(no_directory)?;
+    fn create(&self, request: &OpenRequest<'_>) -> Result<PlacedLog<S>, OpenError> {
+        let name = &request.name;
+        let usable = |dir_index: &usize| self.dirs.len() == 1 || self.has_space(*dir_index);
+        let dir_index = self
+            .take_preferred_dir(name)
+            .or_else(|| self.assigned_dir_index(request).filter(usable));
+        let dir_index =
+            dir_index.or_else(|| self.least_loaded_dir()).ok_or_else(no_online_directory_error)?;
+        let dir = self.dirs.get(dir_index).ok_or_else(no_online_directory_error)?;
+        let opened = dir.online().ok_or_else(no_online_directory_error)?;
         self.finish_deletions_of(name).map_err(open_error)?;
         if !is_internal(&name.topic) && !dir.handle.admits_records() {
             let source = io::ErrorKind::StorageFull.into();
             return Err(OpenError::Disk { path: opened.path().to_owned(), source });
         }
-        self.lower_checkpoints(place, name, |_| None).map_err(open_error)?;
+        self.lower_checkpoints(dir_index, name, |_| None).map_err(open_error)?;
         let create = || {
-            let (storage, config) = (opened.storage().clone(), wanted.config.log.clone());
-            let (id, now) = (Some(wanted.id.0), self.node.clock.wall());
+            let (storage, config) = (opened.storage().clone(), request.config.log.clone());
+            let (id, now) = (Some(request.id.0), self.node.clock.wall());
             PartitionLog::create(
                 storage,
                 opened.path(),
@@ -319,45 +345,48 @@ impl<S: Storage> LogDirectories<S> {
                 Err(OpenError::Exists { path })
             }
             Err(OpenError::Exists { .. } | OpenError::WrongTopic { .. }) => {
-                dir.set_stray(name, &path).and_then(|()| create())
+                dir.rename_to_stray(name, &path).and_then(|()| create())
             }
             created => created,
         };
-        Ok((place, Box::new(log.inspect_err(|error| dir.report(error))?)))
+        Ok((dir_index, Box::new(log.inspect_err(|error| dir.report(error))?)))
     }
 
-    fn has_space(&self, place: usize) -> bool {
-        self.dirs.get(place).is_some_and(|dir| dir.handle.shortage() != Some(Shortage::Space))
+    fn has_space(&self, dir_index: usize) -> bool {
+        self.dirs.get(dir_index).is_some_and(|dir| dir.handle.shortage() != Some(Shortage::Space))
     }
 
     /// The directory with the fewest partitions among those with free space. If all were cordoned after the controller
     /// chose this broker, returns the first one, as Kafka does.
-    fn emptiest(&self) -> Option<usize> {
+    fn least_loaded_dir(&self) -> Option<usize> {
         let mut counts = vec![0_usize; self.dirs.len()];
         for partition in self.partitions.all() {
             if let Some(count) = counts.get_mut(partition.directory()) {
                 *count += 1;
             }
         }
-        let online = |place: &usize| self.dirs.get(*place).is_some_and(|dir| !dir.is_offline());
-        let open = |place: &usize| self.dirs.get(*place).is_some_and(|dir| !dir.is_cordoned());
-        let mut places = (0..self.dirs.len()).filter(online);
-        let load = |place: &usize| (!self.has_space(*place), counts.get(*place).copied());
-        places.clone().filter(open).min_by_key(load).or_else(|| places.next())
+        let online =
+            |dir_index: &usize| self.dirs.get(*dir_index).is_some_and(|dir| !dir.is_offline());
+        let uncordoned =
+            |dir_index: &usize| self.dirs.get(*dir_index).is_some_and(|dir| !dir.is_cordoned());
+        let mut dir_indexes = (0..self.dirs.len()).filter(online);
+        let load =
+            |dir_index: &usize| (!self.has_space(*dir_index), counts.get(*dir_index).copied());
+        dir_indexes.clone().filter(uncordoned).min_by_key(load).or_else(|| dir_indexes.next())
     }
 }
 
-impl Wanted<'_> {
+impl OpenRequest<'_> {
     fn offline<S: Storage>(
         &self,
-        obstacle: Obstacle<S>,
+        reason: OfflineReason<S>,
         found: Option<Box<FoundLog>>,
-    ) -> Offline<S> {
-        Offline { name: self.name.clone(), obstacle, found, expected: self.expected }
+    ) -> OfflinePartition<S> {
+        OfflinePartition { name: self.name.clone(), reason, found, log_expected: self.log_expected }
     }
 }
 
-fn no_directory() -> OpenError {
+fn no_online_directory_error() -> OpenError {
     let source = io::Error::other("every log directory is offline");
     OpenError::Disk { path: PathBuf::new(), source }
 }

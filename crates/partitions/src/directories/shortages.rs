@@ -8,14 +8,14 @@ use ottla_log::{Shortage, Storage};
 use ottla_metadata::{Changed, ClusterImage, ImageDelta, PartitionDelta};
 
 use super::LogDirectories;
-use super::offline::Obstacle;
+use super::offline::OfflineReason;
 use crate::partition::Partition;
 use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
     /// Lets other replicas take over from those that are still affected by a resource shortage.
-    pub(crate) fn yield_starved(&self) {
-        let starved = self.dirs.iter().flat_map(|dir| dir.handle.starved());
+    pub(crate) fn hand_over_starved(&self) {
+        let starved = self.dirs.iter().flat_map(|dir| dir.handle.starved_partitions());
         starved
             .filter_map(|id| self.partitions.by_id(id))
             .for_each(|it| self.reconcile_directory(&it));
@@ -25,10 +25,10 @@ impl<S: Storage> LogDirectories<S> {
     pub(crate) fn relieve_shortages(&self) {
         self.finish_deletions();
         let online = || self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline());
-        let low: Vec<_> =
+        let low_on_space: Vec<_> =
             online().filter(|(_, dir)| dir.handle.is_low_on_space()).map(|it| it.0).collect();
-        if !low.is_empty() || self.has_full_links() {
-            self.free_space(&low);
+        if !low_on_space.is_empty() || self.has_full_links() {
+            self.free_space(&low_on_space);
         }
         for (_, dir) in online() {
             dir.handle.check_shortages();
@@ -43,8 +43,8 @@ impl<S: Storage> LogDirectories<S> {
                 self.reconcile_directory(&partition);
             }
         }
-        self.reconcile_yielded();
-        if 0 < self.awaiting_resources() || !self.retry.lock().is_empty() {
+        self.reconcile_reported_starved();
+        if 0 < self.count_awaiting_resources() || !self.retry.lock().is_empty() {
             self.retry_due.notify_one();
         }
     }
@@ -55,18 +55,22 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Number of partitions that cannot be opened because of a resource shortage.
-    pub(super) fn awaiting_resources(&self) -> usize {
-        self.offline.lock().values().filter(|it| matches!(it.obstacle, Obstacle::Shortage)).count()
+    pub(super) fn count_awaiting_resources(&self) -> usize {
+        self.offline
+            .lock()
+            .values()
+            .filter(|it| matches!(it.reason, OfflineReason::Shortage))
+            .count()
     }
 
     /// Applies retention to these directories and to partitions linked to a full disk, and removes deleted files,
     /// skipping the usual intervals and delays.
-    fn free_space(&self, places: &[usize]) {
+    fn free_space(&self, dir_indexes: &[usize]) {
         self.empty_trash(None);
         let now = self.node.clock.wall();
         let is_full = |it: &&Arc<Partition<S>>| {
             let dir = self.dirs.get(it.directory());
-            places.contains(&it.directory())
+            dir_indexes.contains(&it.directory())
                 || dir.is_some_and(|dir| dir.handle.has_full_link(it.id()))
         };
         for partition in self.partitions.all().iter().filter(is_full) {
@@ -87,7 +91,7 @@ impl<S: Storage> LogDirectories<S> {
         ids.extend(
             offline
                 .iter()
-                .filter(|(_, it)| matches!(it.obstacle, Obstacle::Shortage))
+                .filter(|(_, it)| matches!(it.reason, OfflineReason::Shortage))
                 .map(|it| *it.0),
         );
         drop(offline);
@@ -120,7 +124,7 @@ impl<S: Storage> LogDirectories<S> {
             Err(error) => {
                 dir.report(&error);
                 if Shortage::of(&error).is_some() {
-                    dir.handle.note_starved(partition.id());
+                    dir.handle.mark_starved(partition.id());
                 } else {
                     let source = std::error::Error::source(&error);
                     tracing::error!(partition = %name, %error, source, "failed to recover the log; the partition is offline until the next restart");

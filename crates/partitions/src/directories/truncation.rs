@@ -12,56 +12,63 @@ use crate::partition::{CheckpointLimits, FollowError, Partition};
 
 /// The kind of truncation to apply to a follower's log.
 #[derive(Clone, Copy, Debug)]
-pub enum Cut {
+pub enum Truncation {
     /// Truncates the log to this offset.
     To(Offset),
     /// Truncates the log fully and restarts it at this offset.
-    StartOver(Offset),
+    FullyAndStartAt(Offset),
     /// Keeps the records and rebuilds the leader epoch cache. The leader has the fetch offset but rejects the last
     /// record's epoch, so the local cache must be wrong.
-    RecountEpochs,
+    RebuildEpochs,
 }
 
 /// Truncations to apply, each with the position of the fetch that triggered it.
-pub type Cuts<S> = Vec<(Arc<Partition<S>>, Position, Cut)>;
+pub type Truncations<S> = Vec<(Arc<Partition<S>>, Position, Truncation)>;
 
-impl Cut {
+impl Truncation {
     /// Upper bound on the new log end offset, if records are removed. Truncating an epoch without records changes no
     /// file.
-    fn limit(self, sent: &Position) -> Option<Offset> {
+    fn limit(self, fetch_position: &Position) -> Option<Offset> {
         match self {
-            Self::To(to) => (to < sent.offset).then_some(to),
-            Self::StartOver(start) => Some(start),
-            Self::RecountEpochs => None,
+            Self::To(to) => (to < fetch_position.offset).then_some(to),
+            Self::FullyAndStartAt(start) => Some(start),
+            Self::RebuildEpochs => None,
         }
     }
 }
 
 impl<S: Storage> LogDirectories<S> {
     /// Applies the truncations and returns the partitions for which they failed. Blocks on disk I/O.
-    pub fn cut(&self, cuts: Cuts<S>) -> Vec<Arc<Partition<S>>> {
+    pub fn truncate_logs(&self, truncations: Truncations<S>) -> Vec<Arc<Partition<S>>> {
         // Announce all truncations first, so that each checkpoint is written only once.
-        let announce = |(partition, sent, cut): &(Arc<Partition<S>>, Position, Cut)| {
-            let empties = matches!(cut, Cut::StartOver(start) if *start != sent.offset);
-            Some(partition.announce_truncation(cut.limit(sent)?, empties))
+        let announce = |(partition, fetch_position, truncation): &(
+            Arc<Partition<S>>,
+            Position,
+            Truncation,
+        )| {
+            let empties = matches!(truncation, Truncation::FullyAndStartAt(start) if *start != fetch_position.offset);
+            Some(partition.announce_truncation(truncation.limit(fetch_position)?, empties))
         };
-        let limits: Vec<_> = cuts.iter().map(announce).collect();
+        let limits: Vec<_> = truncations.iter().map(announce).collect();
         let now = self.node.clock.wall();
         let mut failed = Vec::new();
-        for ((partition, sent, cut), limits) in cuts.into_iter().zip(limits) {
-            let done = match cut {
+        for ((partition, fetch_position, truncation), limits) in truncations.into_iter().zip(limits)
+        {
+            let result = match truncation {
                 _ if limits.is_some_and(|it| !self.prepare_truncation(&partition, it)) => {
                     Err(FollowError::Failed)
                 }
-                Cut::To(to) => partition.truncate(&sent, to, now),
-                Cut::StartOver(start) => partition.start_over(&sent, start, now),
-                Cut::RecountEpochs => {
-                    partition.recount_epochs();
+                Truncation::To(to) => partition.truncate(&fetch_position, to, now),
+                Truncation::FullyAndStartAt(start) => {
+                    partition.truncate_fully_and_start_at(&fetch_position, start, now)
+                }
+                Truncation::RebuildEpochs => {
+                    partition.rebuild_epochs();
                     Ok(())
                 }
             };
             // The cause was logged where it occurred.
-            if let Err(FollowError::Failed) = done {
+            if let Err(FollowError::Failed) = result {
                 failed.push(partition);
             }
         }
@@ -74,10 +81,11 @@ impl<S: Storage> LogDirectories<S> {
         partition: &Partition<S>,
         limits: CheckpointLimits,
     ) -> bool {
-        let limit = |which| Some(limits.of(which));
+        let limit = |which| Some(limits.for_checkpoint(which));
         // A move may replace the log before it is truncated.
-        let mut places = self.move_target(partition).into_iter().chain([partition.directory()]);
-        let lowered = places
+        let mut dir_indexes =
+            self.move_target(partition).into_iter().chain([partition.directory()]);
+        let lowered = dir_indexes
             .try_for_each(|at| self.lower_checkpoints(at, partition.topic_partition(), limit));
         if lowered.is_err() {
             partition.cancel_truncation();

@@ -12,7 +12,7 @@ use ottla_log::storage::if_exists;
 use ottla_log::{Shortage, Storage, StorageFile as _};
 use ottla_sys::threads::Mutex;
 
-use super::Directory;
+use super::DirectoryHandle;
 use crate::partition::Partition;
 use crate::partitions::PartitionId;
 
@@ -21,7 +21,7 @@ use crate::partitions::PartitionId;
 pub(super) struct FullLinks {
     paths: Mutex<BTreeMap<PartitionId, PathBuf>>,
     /// Whether any link has ever been full. Lets appends skip the lock in the common case.
-    any: AtomicBool,
+    ever_full: AtomicBool,
 }
 
 /// A link target has space again once `1 / RESUME_FRACTION` of its file system, or [`RESUME_BYTES_MAX`], is free.
@@ -31,18 +31,18 @@ const RESUME_BYTES_MAX: u64 = 64 << 20;
 /// Recovery removes a leftover probe file because of its `.tmp` suffix.
 const PROBE_FILE: &str = "ottla-probe.tmp";
 
-impl<S: Storage> Directory<S> {
-    /// Like [`Directory::report`], but for an error on a partition's files.
-    pub(crate) fn report_of(&self, partition: &Partition<S>, error: &io::Error) {
+impl<S: Storage> DirectoryHandle<S> {
+    /// Like [`DirectoryHandle::report_error`], but for an error on a partition's files.
+    pub(crate) fn report_partition_error(&self, partition: &Partition<S>, error: &io::Error) {
         let path = Path::new(&self.path).join(partition.topic_partition().to_string());
         let is_link = |storage: &S| matches!(storage.link_target(&path), Ok(Some(_)));
-        let is_elsewhere = Shortage::of(error) == Some(Shortage::Space)
+        let is_link_target_full = Shortage::of(error) == Some(Shortage::Space)
             && self.storage().is_some_and(is_link)
             && !self.is_low_on_space();
-        if !is_elsewhere {
-            return self.report(error);
+        if !is_link_target_full {
+            return self.report_error(error);
         }
-        self.full_links.any.store(true, Ordering::Release);
+        self.full_links.ever_full.store(true, Ordering::Release);
         if self.full_links.paths.lock().insert(partition.id(), path.clone()).is_none() {
             tracing::error!(
                 path = %path.display(),
@@ -55,7 +55,7 @@ impl<S: Storage> Directory<S> {
 
     /// Whether a partition's link points to a full disk.
     pub(crate) fn has_full_link(&self, partition: PartitionId) -> bool {
-        self.full_links.any.load(Ordering::Acquire)
+        self.full_links.ever_full.load(Ordering::Acquire)
             && self.full_links.paths.lock().contains_key(&partition)
     }
 
@@ -66,8 +66,8 @@ impl<S: Storage> Directory<S> {
 
     /// Drops the links whose targets have space again or no longer exist.
     pub(super) fn check_full_links(&self) {
-        let all = self.full_links.paths.lock().clone();
-        for (partition, path) in all {
+        let links = self.full_links.paths.lock().clone();
+        for (partition, path) in links {
             let probed = self.storage().map_or(Ok(()), |storage| probe(storage, &path));
             let path = path.display();
             match probed {

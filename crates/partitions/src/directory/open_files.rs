@@ -30,7 +30,7 @@ pub(crate) trait FileOwner: std::fmt::Debug + Send + Sync {
 /// The partitions with open files, in the order in which they were opened.
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
-    most: usize,
+    soft_limit: usize,
     /// Above this limit, an append waits for another partition's files to be synced and closed, because a sync needs
     /// file descriptors too.
     hard_limit: AtomicUsize,
@@ -42,14 +42,14 @@ pub(crate) struct OpenFiles {
 
 impl OpenFiles {
     /// Allows `soft_limit` partitions, but at least one, to keep files open.
-    pub(super) fn new(most: usize) -> Self {
+    pub(super) fn new(soft_limit: usize) -> Self {
         let (partitions, closing) = Default::default();
-        Self { most: most.max(1), hard_limit: usize::MAX.into(), partitions, closing }
+        Self { soft_limit: soft_limit.max(1), hard_limit: usize::MAX.into(), partitions, closing }
     }
 
     /// Sets how many partitions may keep files open while they have pending syncs.
     pub(crate) fn set_hard_limit(&self, limit: usize) {
-        self.hard_limit.store(limit.max(self.most), Ordering::Relaxed);
+        self.hard_limit.store(limit.max(self.soft_limit), Ordering::Relaxed);
     }
 
     /// Adds a partition that has opened its file, and closes the oldest files if there are too many. The caller must
@@ -59,14 +59,14 @@ impl OpenFiles {
         open.push_back(Arc::downgrade(&partition));
         let total = open.len() + self.closing.load(Ordering::Relaxed);
         let is_over = self.hard_limit.load(Ordering::Relaxed) < total;
-        let surplus = open.len().saturating_sub(self.most).max(is_over.into());
-        let leaving: Vec<_> = open.drain(..surplus).collect();
-        self.closing.fetch_add(surplus, Ordering::Relaxed);
+        let excess = open.len().saturating_sub(self.soft_limit).max(is_over.into());
+        let evicted: Vec<_> = open.drain(..excess).collect();
+        self.closing.fetch_add(excess, Ordering::Relaxed);
         drop(open);
-        if let Some(oldest) = leaving.first().filter(|_| is_over).and_then(Weak::upgrade) {
+        if let Some(oldest) = evicted.first().filter(|_| is_over).and_then(Weak::upgrade) {
             oldest.sync_files();
         }
-        self.keep(leaving, |partition| !partition.close_files());
+        self.requeue(evicted, |partition| !partition.close_files());
     }
 
     /// Closes the files of partitions that have had no append since the last call.
@@ -75,7 +75,7 @@ impl OpenFiles {
         let all = Vec::from(std::mem::take(&mut *open));
         self.closing.fetch_add(all.len(), Ordering::Relaxed);
         drop(open);
-        self.keep(all, |partition| !partition.close_idle_files());
+        self.requeue(all, |partition| !partition.close_idle_files());
     }
 
     /// Syncs records that have been unsynced for `flush.ms`.
@@ -85,17 +85,17 @@ impl OpenFiles {
     }
 
     // Puts the partitions for which `stays_open` is true back at the front of the queue.
-    fn keep(
+    fn requeue(
         &self,
         partitions: Vec<Weak<dyn FileOwner>>,
-        keeps: impl Fn(Arc<dyn FileOwner>) -> bool,
+        stays_open: impl Fn(Arc<dyn FileOwner>) -> bool,
     ) {
-        let keeps = |weak: &Weak<dyn FileOwner>| weak.upgrade().is_some_and(&keeps);
+        let stays_open = |weak: &Weak<dyn FileOwner>| weak.upgrade().is_some_and(&stays_open);
         let taken = partitions.len();
-        let kept: Vec<_> = partitions.into_iter().filter(keeps).collect();
+        let still_open: Vec<_> = partitions.into_iter().filter(stays_open).collect();
         let mut open = self.partitions.lock();
         self.closing.fetch_sub(taken, Ordering::Relaxed);
-        kept.into_iter().rev().for_each(|weak| open.push_front(weak));
+        still_open.into_iter().rev().for_each(|weak| open.push_front(weak));
     }
 }
 
@@ -104,21 +104,21 @@ mod tests {
     use bytes::Bytes;
     use ottla_log::{Admission, AppendOrigin, FsStorage, LogDirectory, PartitionLog};
     use ottla_record::{BatchBuilder, Compression};
-    use ottla_testkit::{Folder, wait_until};
+    use ottla_testkit::{TempDir, wait_until};
     use ottla_types::{MonoTime, Offset, Timestamp, TopicPartition, WallTime};
 
     use super::*;
-    use crate::directory::Directory;
+    use crate::directory::DirectoryHandle;
     use crate::flusher::SyncTarget as _;
-    use crate::partition::{Durability, FromCoordinator, Partition};
-    use crate::testing::{partition_config, single};
+    use crate::partition::{CoordinatorBatch, Durability, Partition};
+    use crate::testing::{partition_config, single_replica};
 
     const NOW: WallTime = WallTime::from_millis(1);
     const LIMIT: std::time::Duration = std::time::Duration::from_secs(20);
 
     fn partition(
-        folder: &Folder,
-        directory: &Arc<Directory>,
+        dir: &TempDir,
+        directory: &Arc<DirectoryHandle>,
         index: i32,
         durability: Durability,
     ) -> Arc<Partition> {
@@ -126,13 +126,13 @@ mod tests {
         let config = partition_config(durability);
         let log = config.log.clone();
         let storage = Arc::new(FsStorage::default());
-        let log = PartitionLog::create(storage, folder.path(), name, None, Offset::ZERO, log, NOW);
-        let only = single(true);
+        let log = PartitionLog::create(storage, dir.path(), name, None, Offset::ZERO, log, NOW);
+        let replication = single_replica(true);
         Arc::new(Partition::new(
             log.unwrap(),
             directory.clone(),
             Arc::new(config),
-            &only,
+            &replication,
             None,
             MonoTime::ZERO,
         ))
@@ -143,17 +143,17 @@ mod tests {
         builder.push_pair(Timestamp(1), None, Some(b"x"));
         let batch: Bytes = builder.build().unwrap();
         let (origin, admission) = (AppendOrigin::Coordinator, Admission::default());
-        let batch = FromCoordinator { records: batch, origin, admission };
+        let batch = CoordinatorBatch { records: batch, origin, admission };
         partition.append_from_coordinator(batch, NOW).unwrap();
     }
 
     #[test]
-    fn a_few_partitions_keep_files_open_while_they_are_used() {
-        let folder = Folder::new("open-files").unwrap();
-        let path = folder.path().display().to_string();
-        let directory = Arc::new(Directory::start(0, path, Arc::default(), 2).unwrap());
+    fn only_recently_used_partitions_keep_files_open() {
+        let dir = TempDir::new("open-files").unwrap();
+        let path = dir.path().display().to_string();
+        let directory = Arc::new(DirectoryHandle::start(0, path, Arc::default(), 2).unwrap());
         let all: Vec<_> =
-            (0..4).map(|index| partition(&folder, &directory, index, Durability::Os)).collect();
+            (0..4).map(|index| partition(&dir, &directory, index, Durability::Os)).collect();
         let check = |expected: [bool; 4]| {
             let open: Vec<_> =
                 all.iter().map(|p| p.with_log(|log| log.is_open()).unwrap()).collect();
@@ -164,12 +164,13 @@ mod tests {
         check([false, false, true, true]);
         append(&all[0]);
         check([true, false, false, true]);
-        let look = |times: usize| (0..times).for_each(|_| directory.open_files().close_idle());
-        look(1);
+        let run_idle_check =
+            |times: usize| (0..times).for_each(|_| directory.open_files().close_idle());
+        run_idle_check(1);
         append(&all[3]);
-        look(1);
+        run_idle_check(1);
         check([false, false, false, true]);
-        look(1);
+        run_idle_check(1);
         check([false; 4]);
         all.iter().for_each(append);
         assert!(all.iter().all(|p| p.with_log(|log| log.end_offset().0 >= 2).unwrap()));
@@ -177,14 +178,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_stays_open_until_its_promised_sync() {
-        let folder = Folder::new("open-files").unwrap();
-        let path = folder.path().display().to_string();
-        let directory = Arc::new(Directory::start(0, path, Arc::default(), 4).unwrap());
+    fn file_stays_open_until_pending_sync_completes() {
+        let dir = TempDir::new("open-files").unwrap();
+        let path = dir.path().display().to_string();
+        let directory = Arc::new(DirectoryHandle::start(0, path, Arc::default(), 4).unwrap());
         // Stop the flusher, so that only this test syncs.
         directory.close();
         for (index, durability) in [(0, Durability::Os), (1, Durability::Fsync)] {
-            let partition = partition(&folder, &directory, index, durability);
+            let partition = partition(&dir, &directory, index, durability);
             append(&partition);
             let unsynced = partition.with_log(|log| log.flushed_to() < log.end_offset()).unwrap();
             assert!(unsynced, "{durability:?}");
@@ -200,27 +201,27 @@ mod tests {
 
     #[test]
     fn appends_sync_other_partitions_at_the_hard_limit() {
-        let folder = Folder::new("open-files").unwrap();
-        let path = folder.path().display().to_string();
-        let directory = Arc::new(Directory::start(0, path, Arc::default(), 2).unwrap());
+        let dir = TempDir::new("open-files").unwrap();
+        let path = dir.path().display().to_string();
+        let directory = Arc::new(DirectoryHandle::start(0, path, Arc::default(), 2).unwrap());
         directory.open_files().set_hard_limit(3);
         // Stop the flusher, to simulate one that cannot keep up.
         directory.close();
         let all: Vec<_> =
-            (0..8).map(|index| partition(&folder, &directory, index, Durability::Fsync)).collect();
+            (0..8).map(|index| partition(&dir, &directory, index, Durability::Fsync)).collect();
         all.iter().for_each(append);
         assert_eq!(all.iter().filter(|it| it.with_log(|log| log.is_open()).unwrap()).count(), 3);
     }
 
     /// A file owner with a pending sync. During that sync it adds `next`, as another thread would.
     #[derive(Debug)]
-    struct Unsynced {
+    struct UnsyncedFiles {
         files: Arc<OpenFiles>,
         next: Mutex<Option<Arc<Self>>>,
         syncs: AtomicUsize,
     }
 
-    impl FileOwner for Unsynced {
+    impl FileOwner for UnsyncedFiles {
         fn close_files(self: Arc<Self>) -> bool {
             0 < self.syncs.load(Ordering::Relaxed)
         }
@@ -243,7 +244,7 @@ mod tests {
         let files = Arc::new(OpenFiles::new(2));
         files.set_hard_limit(4);
         let unsynced =
-            |_| Unsynced { files: files.clone(), next: Mutex::default(), syncs: 0.into() };
+            |_| UnsyncedFiles { files: files.clone(), next: Mutex::default(), syncs: 0.into() };
         let all = Vec::from_iter((0..6).map(unsynced).map(Arc::new));
         *all[0].next.lock() = Some(all[5].clone());
         all[..5].iter().for_each(|it| files.add(it.clone()));
@@ -251,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn what_the_journal_holds_is_synced_before_files_are_closed() {
-        let folder = Folder::new("open-files").unwrap();
-        let path = folder.path().display().to_string();
-        let directory = Arc::new(Directory::start(0, path, Arc::default(), 4).unwrap());
-        let opened = LogDirectory::open(Arc::new(FsStorage::default()), folder.path()).unwrap();
-        directory.share_syncs(opened.journal(1 << 20));
+    fn journaled_records_are_synced_before_files_are_closed() {
+        let dir = TempDir::new("open-files").unwrap();
+        let path = dir.path().display().to_string();
+        let directory = Arc::new(DirectoryHandle::start(0, path, Arc::default(), 4).unwrap());
+        let opened = LogDirectory::open(Arc::new(FsStorage::default()), dir.path()).unwrap();
+        directory.enable_group_commit(opened.journal(1 << 20));
         let all: Vec<_> =
-            (0..4).map(|at| partition(&folder, &directory, at, Durability::Fsync)).collect();
+            (0..4).map(|at| partition(&dir, &directory, at, Durability::Fsync)).collect();
         let settled = |p: &Arc<Partition>| p.with_log(|log| log.is_settled()).unwrap();
         wait_until("partitions to share a sync", LIMIT, || {
             all.iter().for_each(append);

@@ -13,7 +13,7 @@ use ottla_log::format::META_PROPERTIES_FILE;
 use ottla_log::{Priority, Reserve, Shortage, Storage};
 use ottla_sys::threads::Mutex;
 
-use super::Directory;
+use super::DirectoryHandle;
 use crate::partitions::PartitionId;
 
 /// The resource shortage state of one log directory.
@@ -30,7 +30,7 @@ pub(super) struct Shortages<S> {
     /// Whether an append may probe for free space. Allowed only once between two housekeeping checks, because the file
     /// system keeps reporting free space when a quota is exhausted.
     may_probe: AtomicBool,
-    rejected: AtomicU64,
+    rejected_appends: AtomicU64,
     starved: Mutex<BTreeSet<PartitionId>>,
 }
 
@@ -42,7 +42,7 @@ impl<S> Default for Shortages<S> {
             descriptors_suspect: AtomicBool::new(false),
             descriptors_exhausted: AtomicBool::new(false),
             may_probe: AtomicBool::new(true),
-            rejected: AtomicU64::new(0),
+            rejected_appends: AtomicU64::new(0),
             starved: Mutex::default(),
         }
     }
@@ -52,11 +52,11 @@ impl<S> Default for Shortages<S> {
 /// several.
 const PROBE_DESCRIPTORS: usize = 4;
 
-impl<S: Storage> Directory<S> {
+impl<S: Storage> DirectoryHandle<S> {
     /// Sets the directory's space reserve.
     pub(crate) fn set_reserve(&self, reserve: Arc<Reserve<S>>, storage: Arc<S>) {
         let _ = self.shortages.reserve.set((reserve, storage));
-        self.log_space();
+        self.log_space_change();
     }
 
     /// The directory's reserved space.
@@ -108,18 +108,18 @@ impl<S: Storage> Directory<S> {
     }
 
     /// Records that a call failed because of a resource shortage.
-    pub(super) fn note_shortage(&self, shortage: Shortage) {
+    pub(super) fn record_shortage(&self, shortage: Shortage) {
         if shortage != Shortage::Space {
             return self.shortages.descriptors_suspect.store(true, Ordering::Release);
         }
         if let Some(Err(error)) = self.reserve().map(Reserve::note_full) {
-            self.report(&error);
+            self.report_error(&error);
         }
-        self.log_space();
+        self.log_space_change();
     }
 
     /// Records that a partition could not be written because of a shortage.
-    pub(crate) fn note_starved(&self, partition: PartitionId) {
+    pub(crate) fn mark_starved(&self, partition: PartitionId) {
         let is_new = self.shortages.starved.lock().insert(partition);
         if is_new && self.shortage().is_some() {
             self.alarm.notify_one();
@@ -127,13 +127,13 @@ impl<S: Storage> Directory<S> {
     }
 
     /// Counts an append that was rejected because of a shortage.
-    pub(crate) fn count_rejected(&self) {
-        self.shortages.rejected.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn record_rejected_append(&self) {
+        self.shortages.rejected_appends.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Number of appends rejected since startup because of a shortage.
-    pub(crate) fn rejected(&self) -> u64 {
-        self.shortages.rejected.load(Ordering::Relaxed)
+    pub(crate) fn rejected_appends(&self) -> u64 {
+        self.shortages.rejected_appends.load(Ordering::Relaxed)
     }
 
     /// Whether a partition has hit a shortage that still persists.
@@ -143,11 +143,11 @@ impl<S: Storage> Directory<S> {
     }
 
     /// The partitions that have hit a shortage.
-    pub(crate) fn starved(&self) -> BTreeSet<PartitionId> {
+    pub(crate) fn starved_partitions(&self) -> BTreeSet<PartitionId> {
         self.shortages.starved.lock().clone()
     }
 
-    /// Like [`Directory::starved`], but also clears the set if the shortage is over.
+    /// Like [`DirectoryHandle::starved`], but also clears the set if the shortage is over.
     pub(crate) fn take_starved(&self) -> BTreeSet<PartitionId> {
         let full_links = self.full_links();
         let mut starved = self.shortages.starved.lock();
@@ -164,11 +164,11 @@ impl<S: Storage> Directory<S> {
         self.check_full_links();
         let Shortages { descriptors_suspect, descriptors_exhausted, .. } = &self.shortages;
         let suspect = descriptors_suspect.swap(false, Ordering::AcqRel);
-        let before = descriptors_exhausted.load(Ordering::Acquire);
-        let exhausted = (suspect || before) && !self.can_open_files();
+        let was_exhausted = descriptors_exhausted.load(Ordering::Acquire);
+        let exhausted = (suspect || was_exhausted) && !self.can_open_files();
         descriptors_exhausted.store(exhausted, Ordering::Release);
         let dir = &self.path;
-        match (before, exhausted) {
+        match (was_exhausted, exhausted) {
             (false, true) => tracing::error!(
                 dir,
                 "out of file descriptors: reads and writes that must open a file fail with a retriable error; raise \
@@ -192,14 +192,14 @@ impl<S: Storage> Directory<S> {
 
     /// Tries to replenish the reserve, and returns whether the disk has space.
     fn replenish(&self) -> bool {
-        self.log_space();
+        self.log_space_change();
         let has_space = self.reserve().map_or(Ok(true), Reserve::replenish);
-        self.log_space();
-        has_space.inspect_err(|error| self.report(error)).unwrap_or(false)
+        self.log_space_change();
+        has_space.inspect_err(|error| self.report_error(error)).unwrap_or(false)
     }
 
     /// Logs a line when the disk becomes full or has space again.
-    fn log_space(&self) {
+    fn log_space_change(&self) {
         let Some(reserve) = self.reserve() else { return };
         let (dir, full) = (&self.path, reserve.is_full());
         match (self.shortages.full_logged.swap(full, Ordering::AcqRel), full) {

@@ -12,96 +12,104 @@ use ottla_protocol::list_offsets_request::{
 use ottla_replica::{EpochEnd, Position};
 use ottla_types::{ErrorCode, Offset};
 
-use super::{Taken, Task, name_of};
-use crate::directories::{Cut, Cuts};
+use super::{FetchOutcome, FetcherTask, topic_name};
+use crate::directories::{Truncation, Truncations};
 use crate::partition::{FromLeader, Partition};
 
 /// Special ListOffsets timestamps.
 const LATEST: i64 = -1;
 const EARLIEST_LOCAL: i64 = -4;
 
-impl<S: Storage> Task<S> {
+impl<S: Storage> FetcherTask<S> {
     /// Truncates logs to the point where they diverge from the leader's (KIP-101, KIP-279).
-    pub(super) async fn go_back(
+    pub(super) async fn truncate_diverged(
         &mut self,
-        parted: Vec<(Arc<Partition<S>>, Position, Option<EpochEnd>)>,
+        diverged: Vec<(Arc<Partition<S>>, Position, Option<EpochEnd>)>,
     ) {
-        let cuts = parted.into_iter().filter_map(|(partition, sent, leaders)| {
-            let to = match leaders {
-                Some(leaders) => partition.truncation_point(leaders)?,
+        let truncations = diverged.into_iter().filter_map(|(partition, sent, epoch_end)| {
+            let to = match epoch_end {
+                Some(epoch_end) => partition.truncation_point(epoch_end)?,
                 None => sent.log_start,
             };
-            Some((partition, sent, Cut::To(to)))
+            Some((partition, sent, Truncation::To(to)))
         });
-        let cuts = cuts.collect();
-        self.cut(cuts).await;
+        let truncations = truncations.collect();
+        self.truncate_logs(truncations).await;
     }
 
     /// Fully truncates logs, restarts them at the first fetched offset and appends the fetched records; see
-    /// [`Taken::Begins`].
-    pub(super) async fn begin_again(
+    /// [`FetchOutcome::RestartAt`].
+    pub(super) async fn restart_logs(
         &mut self,
-        begun: Vec<(Arc<Partition<S>>, Position, Offset, FromLeader)>,
+        to_restart: Vec<(Arc<Partition<S>>, Position, Offset, FromLeader)>,
     ) -> Vec<Arc<Partition<S>>> {
-        let cuts = begun
-            .iter()
-            .map(|(partition, sent, first, _)| (partition.clone(), *sent, Cut::StartOver(*first)));
-        self.cut(cuts.collect()).await;
-        let mut grown = Vec::new();
-        for (partition, sent, first, fetched) in begun {
+        let truncations = to_restart.iter().map(|(partition, sent, first, _)| {
+            (partition.clone(), *sent, Truncation::FullyAndStartAt(*first))
+        });
+        self.truncate_logs(truncations.collect()).await;
+        let mut appended = Vec::new();
+        for (partition, sent, first, fetched) in to_restart {
             let at = Position { offset: first, ..sent };
-            if let Taken::Grown = self.append(&partition, &at, fetched) {
-                grown.push(partition);
+            if let FetchOutcome::Appended = self.append(&partition, &at, fetched) {
+                appended.push(partition);
             }
         }
-        grown
+        appended
     }
 
     /// Requests the leader's log start and end offsets, and truncates the local logs to match.
-    pub(super) async fn find_range(&mut self, outside: Vec<(Arc<Partition<S>>, Position)>) {
-        let mut cuts = Vec::new();
-        for (partition, sent) in outside {
+    pub(super) async fn handle_out_of_range(
+        &mut self,
+        out_of_range: Vec<(Arc<Partition<S>>, Position)>,
+    ) {
+        let mut truncations = Vec::new();
+        for (partition, sent) in out_of_range {
             // Back off first, so that two logs that never converge do not keep both brokers busy.
             let key = (partition.topic_id(), partition.topic_partition().partition);
-            let longest = self.node.config.load().replication.fetch_backoff;
-            self.core.failed(key, self.node.clock.now(), longest);
-            match self.new_place(&partition, &sent).await {
-                Ok(cut) => cuts.push((partition, sent, cut)),
+            let max_backoff = self.node.config.load().replication.fetch_backoff;
+            self.core.failed(key, self.node.clock.now(), max_backoff);
+            match self.truncation_for_out_of_range(&partition, &sent).await {
+                Ok(truncation) => truncations.push((partition, sent, truncation)),
                 Err(error) => {
                     let partition = partition.topic_partition();
                     tracing::warn!(%partition, leader = %self.leader, %error, "failed to list the leader's offsets");
                 }
             }
         }
-        self.cut(cuts).await;
+        self.truncate_logs(truncations).await;
     }
 
-    async fn new_place(
+    async fn truncation_for_out_of_range(
         &mut self,
         partition: &Partition<S>,
         sent: &Position,
-    ) -> Result<Cut, ClientError> {
-        let end = self.leaders_offset(partition, sent, LATEST).await?;
+    ) -> Result<Truncation, ClientError> {
+        let end = self.fetch_leader_offset(partition, sent, LATEST).await?;
         if end < sent.offset {
-            return Ok(Cut::To(end));
+            return Ok(Truncation::To(end));
         }
-        let start = self.leaders_offset(partition, sent, EARLIEST_LOCAL).await?;
-        Ok(if sent.offset < start { Cut::StartOver(start) } else { Cut::RecountEpochs })
+        let start = self.fetch_leader_offset(partition, sent, EARLIEST_LOCAL).await?;
+        Ok(if sent.offset < start {
+            Truncation::FullyAndStartAt(start)
+        } else {
+            Truncation::RebuildEpochs
+        })
     }
 
-    async fn leaders_offset(
+    async fn fetch_leader_offset(
         &mut self,
         partition: &Partition<S>,
         sent: &Position,
         timestamp: i64,
     ) -> Result<Offset, ClientError> {
         let index = partition.topic_partition().partition.to_wire();
-        let asked = ListOffsetsPartition {
+        let request_partition = ListOffsetsPartition {
             partition_index: index,
             current_leader_epoch: sent.leader_epoch.to_wire(),
             timestamp,
         };
-        let topic = ListOffsetsTopic { name: name_of(partition), partitions: vec![asked] };
+        let topic =
+            ListOffsetsTopic { name: topic_name(partition), partitions: vec![request_partition] };
         let request = ListOffsetsRequest {
             replica_id: self.node.id().to_wire(),
             topics: vec![topic],
@@ -122,21 +130,22 @@ impl<S: Storage> Task<S> {
         }
     }
 
-    async fn cut(&mut self, cuts: Cuts<S>) {
-        if cuts.is_empty() {
+    async fn truncate_logs(&mut self, truncations: Truncations<S>) {
+        if truncations.is_empty() {
             return;
         }
-        let keys: Vec<_> = cuts.iter().map(|(partition, ..)| partition.id()).collect();
+        let keys: Vec<_> = truncations.iter().map(|(partition, ..)| partition.id()).collect();
         let directories = self.directories.clone();
-        let failed = tokio::task::spawn_blocking(move || directories.cut(cuts)).await;
+        let failed =
+            tokio::task::spawn_blocking(move || directories.truncate_logs(truncations)).await;
         // Partitions whose logs have failed have no position, and are omitted from the next Fetch.
         keys.into_iter().for_each(|key| self.core.moved(key));
-        let longest = self.node.config.load().replication.fetch_backoff;
+        let max_backoff = self.node.config.load().replication.fetch_backoff;
         match failed {
             Ok(failed) => {
                 failed
                     .iter()
-                    .for_each(|it| self.core.failed(it.id(), self.node.clock.now(), longest));
+                    .for_each(|it| self.core.failed(it.id(), self.node.clock.now(), max_backoff));
             }
             Err(error) => tracing::error!(%error, "failed to truncate logs"),
         }

@@ -13,7 +13,7 @@ use super::SyncTarget;
 const THREADS: usize = 4;
 
 #[derive(Debug)]
-struct Work<S: Storage> {
+struct WorkQueue<S: Storage> {
     /// Partitions that clients may be waiting for.
     urgent: VecDeque<Arc<dyn SyncTarget<S>>>,
     settling: Option<Settling<S>>,
@@ -25,22 +25,22 @@ struct Work<S: Storage> {
 struct Settling<S: Storage> {
     journal: Arc<Journal<S>>,
     file: JournalFile,
-    rest: Vec<Weak<dyn SyncTarget<S>>>,
+    remaining: Vec<Weak<dyn SyncTarget<S>>>,
     /// Partitions that failed to sync because of a resource shortage. They are retried in the flusher's next round.
     postponed: Vec<Weak<dyn SyncTarget<S>>>,
     /// Number of syncs in progress.
     running: usize,
 }
 
-enum Task<S: Storage> {
+enum SyncTask<S: Storage> {
     Urgent(Arc<dyn SyncTarget<S>>),
     Settle(Weak<dyn SyncTarget<S>>),
 }
 
 #[derive(Debug)]
 struct Shared<S: Storage> {
-    work: Mutex<Work<S>>,
-    news: Condvar,
+    work: Mutex<WorkQueue<S>>,
+    work_available: Condvar,
 }
 
 /// The sync threads of one log directory, started on first use.
@@ -53,19 +53,19 @@ pub(super) struct Syncers<S: Storage> {
 
 impl<S: Storage> Syncers<S> {
     pub(super) fn new(name: &str) -> Self {
-        let work = Mutex::new(Work { urgent: VecDeque::new(), settling: None, closed: false });
-        let shared = Arc::new(Shared { work, news: Condvar::default() });
+        let work = Mutex::new(WorkQueue { urgent: VecDeque::new(), settling: None, closed: false });
+        let shared = Arc::new(Shared { work, work_available: Condvar::default() });
         Self { name: name.to_owned(), shared, threads: Vec::new() }
     }
 
     /// Queues a partition for a sync.
     pub(super) fn sync(&mut self, partition: Arc<dyn SyncTarget<S>>) {
-        if !self.start() {
+        if !self.ensure_started() {
             partition.flush();
             return;
         }
         self.shared.work.lock().urgent.push_back(partition);
-        self.shared.news.notify_one();
+        self.shared.work_available.notify_one();
     }
 
     /// Returns whether a journal file is being settled, and retries its postponed syncs.
@@ -73,11 +73,11 @@ impl<S: Storage> Syncers<S> {
         let mut work = self.shared.work.lock();
         let Some(settling) = &mut work.settling else { return false };
         let postponed = std::mem::take(&mut settling.postponed);
-        settling.rest.extend(postponed);
-        let due = !settling.rest.is_empty();
+        settling.remaining.extend(postponed);
+        let due = !settling.remaining.is_empty();
         drop(work);
-        if due && self.start() {
-            self.shared.news.notify_all();
+        if due && self.ensure_started() {
+            self.shared.work_available.notify_all();
         }
         true
     }
@@ -87,17 +87,17 @@ impl<S: Storage> Syncers<S> {
         &mut self,
         journal: Arc<Journal<S>>,
         file: JournalFile,
-        rest: Vec<Weak<dyn SyncTarget<S>>>,
+        remaining: Vec<Weak<dyn SyncTarget<S>>>,
     ) {
-        let settling = Settling { journal, file, rest, postponed: Vec::new(), running: 0 };
+        let settling = Settling { journal, file, remaining, postponed: Vec::new(), running: 0 };
         self.shared.work.lock().settling = Some(settling);
-        if self.start() {
-            self.shared.news.notify_all();
+        if self.ensure_started() {
+            self.shared.work_available.notify_all();
         }
     }
 
     /// Starts any missing threads. Returns false if no thread is running afterwards.
-    pub(crate) fn start(&mut self) -> bool {
+    pub(crate) fn ensure_started(&mut self) -> bool {
         while self.threads.len() < THREADS {
             let name = format!("sync-{}-{}", self.name, self.threads.len());
             let shared = self.shared.clone();
@@ -115,7 +115,7 @@ impl<S: Storage> Syncers<S> {
     /// Stops the threads after finishing the syncs that clients may be waiting for.
     pub(super) fn close(self) {
         self.shared.work.lock().closed = true;
-        self.shared.news.notify_all();
+        self.shared.work_available.notify_all();
         if self.threads.into_iter().any(|thread| !thread.join()) {
             tracing::error!("a sync thread panicked");
         }
@@ -125,8 +125,8 @@ impl<S: Storage> Syncers<S> {
 fn run<S: Storage>(shared: &Shared<S>) {
     while let Some(task) = shared.next() {
         match task {
-            Task::Urgent(partition) => _ = partition.flush(),
-            Task::Settle(partition) => {
+            SyncTask::Urgent(partition) => _ = partition.flush(),
+            SyncTask::Settle(partition) => {
                 // A deleted partition needs no sync.
                 let synced = partition.upgrade().is_none_or(|partition| partition.flush());
                 shared.settled((!synced).then_some(partition));
@@ -136,20 +136,20 @@ fn run<S: Storage>(shared: &Shared<S>) {
 }
 
 impl<S: Storage> Shared<S> {
-    fn next(&self) -> Option<Task<S>> {
+    fn next(&self) -> Option<SyncTask<S>> {
         let mut work = self.work.lock();
         loop {
             if let Some(partition) = work.urgent.pop_front() {
-                return Some(Task::Urgent(partition));
+                return Some(SyncTask::Urgent(partition));
             }
             // A shutdown syncs everything anyway.
             if work.closed {
                 return None;
             }
             if let Some(settling) = &mut work.settling {
-                if let Some(partition) = settling.rest.pop() {
+                if let Some(partition) = settling.remaining.pop() {
                     settling.running += 1;
-                    return Some(Task::Settle(partition));
+                    return Some(SyncTask::Settle(partition));
                 }
                 if settling.running == 0 && settling.postponed.is_empty() {
                     // Release the file under the lock, so that the flusher never sees it as full but not being settled.
@@ -160,7 +160,7 @@ impl<S: Storage> Shared<S> {
                     continue;
                 }
             }
-            self.news.wait(&mut work);
+            self.work_available.wait(&mut work);
         }
     }
 

@@ -12,9 +12,9 @@ use ottla_record::Compression;
 use ottla_replica::{Changes, Replica, TooFewInSync};
 use ottla_types::{ErrorCode, Offset, Timestamp, WallTime};
 
-use super::{Partition, State};
+use super::{Partition, PartitionInner};
 use crate::error_code;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// When a producer gets its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Acks {
 
 /// A client's batch for one partition.
 #[derive(Debug)]
-pub struct FromClient {
+pub struct ClientBatch {
     /// The batch.
     pub records: Bytes,
     /// Version of the Produce request.
@@ -54,7 +54,7 @@ pub struct FromClient {
 
 /// A coordinator's batch.
 #[derive(Debug)]
-pub struct FromCoordinator {
+pub struct CoordinatorBatch {
     /// The batch.
     pub records: Bytes,
     /// The origin of the write, which determines how the log validates it.
@@ -65,7 +65,7 @@ pub struct FromCoordinator {
 
 /// Result of an append.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendResult {
     /// Offset of the first record.
     pub base_offset: Offset,
     /// Offset of the last record.
@@ -84,7 +84,7 @@ pub struct Appended {
 
 /// Which disk space an append may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Space {
+enum SpacePolicy {
     Free,
     /// Free space plus part of the directory's reserve: consumers need offset commits and transaction markers to make
     /// progress.
@@ -97,81 +97,85 @@ impl<S: Storage> Partition<S> {
     /// The expensive checks (CRC, batch header) run before the lock is taken.
     pub fn append_from_client(
         self: &Arc<Self>,
-        run: impl Iterator<Item = FromClient>,
+        batches: impl Iterator<Item = ClientBatch>,
         now: WallTime,
-    ) -> Few<Result<Appended, Refusal>> {
+    ) -> Few<Result<AppendResult, Rejection>> {
         let config = self.config.load();
-        let prepared = run.map(|FromClient { records, version, acks, admission }| {
+        let prepared = batches.map(|ClientBatch { records, version, acks, admission }| {
             let prepared = config
                 .log
                 .prepare(records, AppendOrigin::Client, now)
-                .map_err(|error| self.refusal(&error))?;
+                .map_err(|error| self.rejection(&error))?;
             if version < 7 && prepared.header().compression() == Ok(Compression::Zstd) {
                 let text = "zstd requires Produce version 7 or later";
-                return Err(Refusal::with_text(ErrorCode::UnsupportedCompressionType, text));
+                return Err(Rejection::with_static_message(
+                    ErrorCode::UnsupportedCompressionType,
+                    text,
+                ));
             }
             Ok((prepared.admitted(admission), acks))
         });
-        self.append(prepared.collect(), Space::Free, now)
+        self.append(prepared.collect(), SpacePolicy::Free, now)
     }
 
     /// Checks whether the batch may be appended or must first be verified with the transaction coordinator; see
     /// [`PartitionLog::ask_transaction`](ottla_log::PartitionLog::ask_transaction).
-    pub fn ask_transaction(
+    pub fn start_transaction_verification(
         &self,
         write: TransactionalWrite,
         bumps_epochs: bool,
         now: WallTime,
-    ) -> Result<Option<TransactionGuard>, Refusal> {
+    ) -> Result<Option<TransactionGuard>, Rejection> {
         let mut state = self.state.lock();
-        let leads = |replica: &&mut Replica<S>| replica.leader().is_some();
-        let Some(replica) = state.replica.as_mut().filter(leads) else {
+        let is_leader = |replica: &&mut Replica<S>| replica.leader().is_some();
+        let Some(replica) = state.replica.as_mut().filter(is_leader) else {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         };
-        let asked = replica.log_mut().ask_transaction(write, bumps_epochs, now);
-        asked.map_err(|error| error_code::append_refusal(&error))
+        let guard = replica.log_mut().ask_transaction(write, bumps_epochs, now);
+        guard.map_err(|error| error_code::append_rejection(&error))
     }
 
     /// Appends a coordinator's batch.
     pub fn append_from_coordinator(
         self: &Arc<Self>,
-        batch: FromCoordinator,
+        batch: CoordinatorBatch,
         now: WallTime,
-    ) -> Result<Appended, Refusal> {
+    ) -> Result<AppendResult, Rejection> {
         let prepared = self
             .config
             .load()
             .log
             .prepare(batch.records, batch.origin, now)
-            .map_err(|error| error_code::append_refusal(&error))?
+            .map_err(|error| error_code::append_rejection(&error))?
             .admitted(batch.admission);
         let mut results =
-            self.append(Few::from_buf([Ok((prepared, Acks::All))]), Space::Reserved, now);
+            self.append(Few::from_buf([Ok((prepared, Acks::All))]), SpacePolicy::Reserved, now);
         results.pop().unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into()))
     }
 
     fn append(
         self: &Arc<Self>,
-        run: Few<Result<(PreparedAppend, Acks), Refusal>>,
-        space: Space,
+        batches: Few<Result<(PreparedAppend, Acks), Rejection>>,
+        space: SpacePolicy,
         now: WallTime,
-    ) -> Few<Result<Appended, Refusal>> {
-        let full = !self.admits_records(space == Space::Reserved);
+    ) -> Few<Result<AppendResult, Rejection>> {
+        let full = !self.admits_records(space == SpacePolicy::Reserved);
         let mut state = self.state.lock();
         let Some(replica) = &mut state.replica else {
-            return refuse_all(run, ErrorCode::UnknownTopicOrPartition);
+            return reject_all(batches, ErrorCode::UnknownTopicOrPartition);
         };
         let min_isr = replica.check_min_isr();
-        let (mut admitted, mut awaited, mut early) = (Few::with_capacity(run.len()), false, false);
-        let verdicts: Few<Result<(), Refusal>> = run
+        let (mut admitted, mut is_awaited, mut acks_early) =
+            (Few::with_capacity(batches.len()), false, false);
+        let checks: Few<Result<(), Rejection>> = batches
             .into_iter()
-            .map(|one| {
-                let (prepared, acks) = one?;
+            .map(|batch| {
+                let (prepared, acks) = batch?;
                 if acks == Acks::All {
-                    min_isr.map_err(|found| self.too_few_in_sync(found))?;
-                    awaited = true;
+                    min_isr.map_err(|found| self.not_enough_replicas_error(found))?;
+                    is_awaited = true;
                 } else {
-                    early = true;
+                    acks_early = true;
                 }
                 admitted.push(prepared);
                 Ok(())
@@ -179,37 +183,37 @@ impl<S: Storage> Partition<S> {
             .collect();
         let before = replica.log().end_offset();
         let Some((outcomes, changes)) = self.write(replica, &admitted, (space, full), now) else {
-            return refuse_all(verdicts, ErrorCode::NotLeaderOrFollower);
+            return reject_all(checks, ErrorCode::NotLeaderOrFollower);
         };
         let (log_start, flush) = (replica.log().log_start_offset(), replica.syncs_at_once());
         let end = replica.log().end_offset();
         let mut outcomes = outcomes.into_iter();
-        let results = verdicts.into_iter().map(|verdict| {
-            verdict?;
+        let results = checks.into_iter().map(|check| {
+            check?;
             match outcomes.next().unwrap_or(Err(AppendError::Failed)) {
-                Ok(info) => Ok(appended(&info, state.truncations)),
+                Ok(info) => Ok(append_result(&info, state.truncations)),
                 Err(error) => {
-                    let mut refusal = error_code::append_refusal(&error);
-                    if error_code::tells_log_start(&error) {
-                        refusal.log_start_offset = Some(log_start);
+                    let mut rejection = error_code::append_rejection(&error);
+                    if error_code::includes_log_start_offset(&error) {
+                        rejection.log_start_offset = Some(log_start);
                     }
-                    self.note_failed_append(&mut state, &error);
-                    Err(refusal)
+                    self.handle_append_error(&mut state, &error);
+                    Err(rejection)
                 }
             }
         });
         let results = results.collect();
         if changes.grown {
-            self.tell(&mut state.waiting, &changes);
-            tell_followers(&mut state, before);
+            self.notify_waiters(&mut state.waiting, &changes);
+            notify_followers(&mut state, before);
         }
-        if changes.grown && early {
-            state.acknowledged_early = end;
+        if changes.grown && acks_early {
+            state.early_ack_end = end;
         }
-        let awaited = awaited || state.waiting.anybody();
-        self.note_use(state, changes.grown);
+        let is_awaited = is_awaited || state.waiting.has_waiters();
+        self.unlock_and_track_files(state, changes.grown);
         if changes.grown && flush {
-            self.request_flush(awaited);
+            self.request_flush(is_awaited);
         }
         results
     }
@@ -218,56 +222,59 @@ impl<S: Storage> Partition<S> {
     fn write(
         &self,
         replica: &mut Replica<S>,
-        run: &[PreparedAppend],
-        (space, full): (Space, bool),
+        batches: &[PreparedAppend],
+        (space, full): (SpacePolicy, bool),
         now: WallTime,
     ) -> Option<(Few<Result<AppendInfo, AppendError>>, Changes)> {
         if full {
             let end = replica.leader().map(|_| replica.log().end_offset())?;
             return Some((
-                run.iter().map(|_| Err(Self::disk_full(end))).collect(),
+                batches.iter().map(|_| Err(Self::disk_full_error(end))).collect(),
                 Changes::default(),
             ));
         }
         let mut attempt = 0;
         loop {
-            let written = replica.append(run, now)?;
+            let written = replica.append(batches, now)?;
             match written.0.as_slice() {
                 [Err(error)]
-                    if space == Space::Reserved
-                        && self.release_for(error, Priority::InternalTopic, attempt) => {}
+                    if space == SpacePolicy::Reserved
+                        && self.release_reserve_for(error, Priority::InternalTopic, attempt) => {}
                 _ => return Some(written),
             }
             attempt += 1;
         }
     }
 
-    fn too_few_in_sync(&self, found: TooFewInSync) -> Refusal {
+    fn not_enough_replicas_error(&self, found: TooFewInSync) -> Rejection {
         let TooFewInSync { in_sync, needed } = found;
         let (topic, partition) = (&self.topic_partition.topic, self.topic_partition.partition);
         let text = format!(
             "{in_sync} replicas of {topic}-{partition} are in sync, min.insync.replicas is {needed}"
         );
-        Refusal::with_string(ErrorCode::NotEnoughReplicas, text)
+        Rejection::with_message(ErrorCode::NotEnoughReplicas, text)
     }
 
     /// The error for a batch that failed validation before the append.
-    fn refusal(&self, error: &AppendError) -> Refusal {
-        let mut refusal = error_code::append_refusal(error);
-        if error_code::tells_log_start(error) {
-            refusal.log_start_offset = self.log_start_offset();
+    fn rejection(&self, error: &AppendError) -> Rejection {
+        let mut rejection = error_code::append_rejection(error);
+        if error_code::includes_log_start_offset(error) {
+            rejection.log_start_offset = self.log_start_offset();
         }
-        refusal
+        rejection
     }
 }
 
 /// Rejects all batches with this code. Batches that were already rejected keep their own error.
-fn refuse_all<T>(run: Few<Result<T, Refusal>>, code: ErrorCode) -> Few<Result<Appended, Refusal>> {
-    run.into_iter().map(|one| one.and_then(|_| Err(code.into()))).collect()
+fn reject_all<T>(
+    batches: Few<Result<T, Rejection>>,
+    code: ErrorCode,
+) -> Few<Result<AppendResult, Rejection>> {
+    batches.into_iter().map(|batch| batch.and_then(|_| Err(code.into()))).collect()
 }
 
-fn appended(info: &AppendInfo, truncations: u64) -> Appended {
-    Appended {
+fn append_result(info: &AppendInfo, truncations: u64) -> AppendResult {
+    AppendResult {
         base_offset: info.base_offset,
         last_offset: info.last_offset,
         log_append_time: info.log_append_time.unwrap_or_default(),
@@ -279,11 +286,11 @@ fn appended(info: &AppendInfo, truncations: u64) -> Appended {
 }
 
 /// Notifies followers of new records. `before` is the log end offset before the append.
-fn tell_followers<S: Storage>(state: &mut State<S>, before: Offset) {
-    let State { replica, waiting, .. } = state;
-    waiting.replicas.wake(|follower, asked| {
+fn notify_followers<S: Storage>(state: &mut PartitionInner<S>, before: Offset) {
+    let PartitionInner { replica, waiting, .. } = state;
+    waiting.replicas.wake(|follower, last_fetch| {
         if let Some(replica) = replica {
-            replica.kept_up(follower, before, asked);
+            replica.kept_up(follower, before, last_fetch);
         }
     });
 }

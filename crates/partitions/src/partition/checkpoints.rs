@@ -8,7 +8,7 @@ use super::Partition;
 
 /// Number of leader epochs in a report. Replicas that differ in all of these latest epochs are compared by log length
 /// alone.
-const EPOCHS_REPORTED: usize = 4;
+const MAX_REPORTED_EPOCHS: usize = 4;
 
 /// Upper bounds on the checkpoint entries of a log that is about to be truncated.
 #[derive(Clone, Copy, Debug)]
@@ -17,13 +17,13 @@ pub(crate) struct CheckpointLimits {
     /// An offset that the log is guaranteed to reach after any crash. It is a segment's base offset, because `end` may
     /// be inside a batch. It must not be lower, because recovery mistakes compaction gaps after the recovery point for
     /// lost writes.
-    certain_end: Offset,
+    guaranteed_end: Offset,
 }
 
 impl CheckpointLimits {
-    pub(crate) fn of(self, which: Checkpoint) -> Offset {
+    pub(crate) fn for_checkpoint(self, which: Checkpoint) -> Offset {
         match which {
-            Checkpoint::RecoveryPoints | Checkpoint::HighWatermarks => self.certain_end,
+            Checkpoint::RecoveryPoints | Checkpoint::HighWatermarks => self.guaranteed_end,
             Checkpoint::LogStarts | Checkpoint::CleanerOffsets => self.end,
         }
     }
@@ -41,7 +41,8 @@ impl<S: Storage> Partition<S> {
             Checkpoint::HighWatermarks => replica.high_watermark().min(replica.durable_to()),
             Checkpoint::CleanerOffsets => self.cleaned_to()?,
         };
-        let offset = state.truncating_to.map_or(offset, |limits| offset.min(limits.of(which)));
+        let offset =
+            state.truncating_to.map_or(offset, |limits| offset.min(limits.for_checkpoint(which)));
         (which != Checkpoint::LogStarts || Offset::ZERO < offset).then_some(offset)
     }
 
@@ -51,10 +52,10 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn announce_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
         let mut state = self.state.lock();
         let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));
-        let mut limits = CheckpointLimits { end: to, certain_end: base.unwrap_or_default() };
-        if let Some(CheckpointLimits { end, certain_end }) = state.truncating_to {
+        let mut limits = CheckpointLimits { end: to, guaranteed_end: base.unwrap_or_default() };
+        if let Some(CheckpointLimits { end, guaranteed_end }) = state.truncating_to {
             limits.end = limits.end.min(end);
-            limits.certain_end = limits.certain_end.min(certain_end);
+            limits.guaranteed_end = limits.guaranteed_end.min(guaranteed_end);
         }
         state.truncating_to = Some(limits);
         if let Some(replica) = &mut state.replica {
@@ -87,7 +88,7 @@ pub(crate) fn describe_log<S: Storage>(log: &PartitionLog<S>, report: &mut Repli
     report.end = log.end_offset();
     let mut end = report.end;
     // Skip epochs without records, since they may or may not survive a restart.
-    while report.epochs.len() < EPOCHS_REPORTED
+    while report.epochs.len() < MAX_REPORTED_EPOCHS
         && let Some(epoch) = end.0.checked_sub(1).and_then(|last| log.epoch_at(Offset(last)))
     {
         report.epochs.push((epoch, end));

@@ -12,8 +12,8 @@ use super::Partition;
 
 /// The cleaner's state for a partition.
 #[derive(Debug)]
-pub(super) struct Cleaning {
-    /// Offset up to which the log is compacted; [`NEVER`] before the first pass.
+pub(super) struct CompactionState {
+    /// Offset up to which the log is compacted; [`NEVER_CLEANED`] before the first pass.
     cleaned_to: AtomicU64,
     /// Whether a thread is compacting the partition.
     busy: AtomicBool,
@@ -23,20 +23,20 @@ pub(super) struct Cleaning {
     paused: AtomicBool,
 }
 
-const NEVER: u64 = u64::MAX;
+const NEVER_CLEANED: u64 = u64::MAX;
 
-impl Default for Cleaning {
+impl Default for CompactionState {
     fn default() -> Self {
         let (busy, uncleanable, paused) = Default::default();
-        Self { cleaned_to: AtomicU64::new(NEVER), busy, uncleanable, paused }
+        Self { cleaned_to: AtomicU64::new(NEVER_CLEANED), busy, uncleanable, paused }
     }
 }
 
 /// A partition that the current thread has claimed for compaction. It is marked as uncleanable if the thread panics.
 #[derive(Debug)]
-pub(crate) struct Claimed<S: Storage>(Arc<Partition<S>>);
+pub(crate) struct CompactionClaim<S: Storage>(Arc<Partition<S>>);
 
-impl<S: Storage> std::ops::Deref for Claimed<S> {
+impl<S: Storage> std::ops::Deref for CompactionClaim<S> {
     type Target = Arc<Partition<S>>;
 
     fn deref(&self) -> &Self::Target {
@@ -44,20 +44,20 @@ impl<S: Storage> std::ops::Deref for Claimed<S> {
     }
 }
 
-impl<S: Storage> Drop for Claimed<S> {
+impl<S: Storage> Drop for CompactionClaim<S> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.set_uncleanable();
         }
-        self.0.cleaning.busy.store(false, Ordering::Release);
+        self.0.compaction.busy.store(false, Ordering::Release);
     }
 }
 
 impl<S: Storage> Partition<S> {
     /// Offset up to which the log is compacted.
     pub(crate) fn cleaned_to(&self) -> Option<Offset> {
-        let offset = self.cleaning.cleaned_to.load(Ordering::Acquire);
-        (offset != NEVER).then_some(Offset(offset))
+        let offset = self.compaction.cleaned_to.load(Ordering::Acquire);
+        (offset != NEVER_CLEANED).then_some(Offset(offset))
     }
 
     /// Stores the result of a pass, unless the log was truncated or moved since its last segments were replaced.
@@ -70,7 +70,7 @@ impl<S: Storage> Partition<S> {
 
     /// Stores the offset up to which the log is compacted.
     pub(crate) fn set_cleaned_to(&self, offset: Offset) {
-        self.cleaning.cleaned_to.store(offset.0, Ordering::Release);
+        self.compaction.cleaned_to.store(offset.0, Ordering::Release);
     }
 
     /// After a truncation, the records that replace the removed ones are not compacted yet.
@@ -89,8 +89,8 @@ impl<S: Storage> Partition<S> {
     /// Whether the topic is compacted, no thread is compacting the partition and no earlier pass has failed.
     pub(crate) fn may_be_compacted(&self) -> bool {
         self.config.load().log.compact
-            && !self.cleaning.busy.load(Ordering::Acquire)
-            && !self.cleaning.paused.load(Ordering::Acquire)
+            && !self.compaction.busy.load(Ordering::Acquire)
+            && !self.compaction.paused.load(Ordering::Acquire)
             && !self.is_uncleanable()
     }
 
@@ -98,36 +98,36 @@ impl<S: Storage> Partition<S> {
     /// here, and they would reappear once their tombstones expire.
     pub(crate) fn pause_compaction(&self) {
         let mut state = self.state.lock();
-        self.cleaning.paused.store(true, Ordering::Release);
+        self.compaction.paused.store(true, Ordering::Release);
         state.log_mut().into_iter().for_each(|log| log.abort_compaction());
     }
 
     /// Undoes [`Partition::pause_compaction`].
     pub(crate) fn resume_compaction(&self) {
-        self.cleaning.paused.store(false, Ordering::Release);
+        self.compaction.paused.store(false, Ordering::Release);
     }
 
     /// Claims the partition for this thread, unless another thread has claimed it.
-    pub(crate) fn claim_for_compaction(self: &Arc<Self>) -> Option<Claimed<S>> {
-        let busy = self.cleaning.busy.swap(true, Ordering::AcqRel);
-        (!busy).then(|| Claimed(self.clone()))
+    pub(crate) fn claim_for_compaction(self: &Arc<Self>) -> Option<CompactionClaim<S>> {
+        let busy = self.compaction.busy.swap(true, Ordering::AcqRel);
+        (!busy).then(|| CompactionClaim(self.clone()))
     }
 
     /// Whether compaction has failed.
     pub(crate) fn is_uncleanable(&self) -> bool {
-        self.cleaning.uncleanable.load(Ordering::Acquire)
+        self.compaction.uncleanable.load(Ordering::Acquire)
     }
 
     /// Excludes the partition from compaction until the next restart.
     pub(crate) fn set_uncleanable(&self) {
-        self.cleaning.uncleanable.store(true, Ordering::Release);
+        self.compaction.uncleanable.store(true, Ordering::Release);
     }
 
     /// The part of the log that can be compacted now. Returns `None` if the log is deleted or has failed.
     pub fn cleanable(self: &Arc<Self>, now: WallTime) -> Option<Result<Cleanable, LogError>> {
         let mut state = self.state.lock();
         let high_watermark = self.high_watermark();
-        let log = state.sound_log()?;
+        let log = state.healthy_log()?;
         let sealed_unsynced = log.recovery_point() < log.active_segment_base();
         let cleanable = log.cleanable(self.cleaned_to(), high_watermark, now);
         drop(state);
@@ -157,7 +157,7 @@ impl<S: Storage> Partition<S> {
     ) -> Result<Option<CompactionJob<S>>, CompactionError> {
         let Some(cleanable) = self.cleanable(now).transpose()? else { return Ok(None) };
         let mut state = self.state.lock();
-        let paused = self.cleaning.paused.load(Ordering::Acquire);
+        let paused = self.compaction.paused.load(Ordering::Acquire);
         let Some(log) = state.log_mut().filter(|_| !paused) else { return Ok(None) };
         Ok(log.prepare_compaction(cleanable, now)?)
     }
@@ -176,13 +176,13 @@ impl<S: Storage> Partition<S> {
         };
         let completed = log.complete_compaction(cleaned);
         if let Err(CompactionError::Log(error)) = &completed {
-            self.note_failure(&mut state, error);
+            self.handle_log_error(&mut state, error);
         }
         completed
     }
 
     /// Reports a disk error during compaction to the log directory.
-    pub(crate) fn note_failed_compaction(&self, error: &std::io::Error) {
-        self.directory.load().report_of(self, error);
+    pub(crate) fn report_compaction_error(&self, error: &std::io::Error) {
+        self.directory.load().report_partition_error(self, error);
     }
 }

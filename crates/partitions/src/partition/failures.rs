@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use ottla_log::{AppendError, LogError, OpenError, Priority, ReadError, Shortage, Storage};
 use ottla_types::{ErrorCode, Offset, WallTime};
 
-use super::{Files, Partition, State};
+use super::{FileState, Partition, PartitionInner};
 use crate::error_code;
 
 impl<S: Storage> Partition<S> {
@@ -18,7 +18,7 @@ impl<S: Storage> Partition<S> {
             log.fail();
         }
         state.needs_recovery = false;
-        state.waiting.abandon();
+        state.waiting.wake_all();
     }
 
     /// Whether the log failed because of a resource shortage, so that [`Partition::recover`] can bring it back online.
@@ -28,23 +28,23 @@ impl<S: Storage> Partition<S> {
 
     /// Whether the log rejects all reads and writes.
     pub fn is_failed(&self) -> bool {
-        self.look(|replica| replica.log().is_failed()).unwrap_or(false)
+        self.with_replica(|replica| replica.log().is_failed()).unwrap_or(false)
     }
 
     /// Handles an error from a modification made through [`Partition::with_log`].
     pub(crate) fn report_failure(&self, error: &LogError) {
-        self.note_failure(&mut self.state.lock(), error);
+        self.handle_log_error(&mut self.state.lock(), error);
     }
 
     /// Handles a failed log modification.
-    pub(super) fn note_failure(&self, state: &mut State<S>, error: &LogError) {
+    pub(super) fn handle_log_error(&self, state: &mut PartitionInner<S>, error: &LogError) {
         if let LogError::Disk(source) = error {
-            self.note_disk_error(state, source);
+            self.handle_disk_error(state, source);
         }
     }
 
     /// Reports a write error to the log directory. If the log has failed, waiting requests complete with an error.
-    pub(super) fn note_disk_error(&self, state: &mut State<S>, error: &io::Error) {
+    pub(super) fn handle_disk_error(&self, state: &mut PartitionInner<S>, error: &io::Error) {
         let (partition, directory) = (&self.topic_partition, self.directory.load());
         let failed = state.log().is_some_and(|log| log.is_failed());
         match (Shortage::of(error), failed) {
@@ -55,29 +55,29 @@ impl<S: Storage> Partition<S> {
             }
             (Some(_), false) => {}
         }
-        directory.report_of(self, error);
-        directory.note_starved(self.id());
+        directory.report_partition_error(self, error);
+        directory.mark_starved(self.id());
         if failed {
-            state.waiting.abandon();
+            state.waiting.wake_all();
         }
     }
 
     /// Reports a disk error to the log directory, and returns the error code for the client.
-    pub(super) fn note_failed_read(&self, error: &ReadError) -> ErrorCode {
+    pub(super) fn handle_read_error(&self, error: &ReadError) -> ErrorCode {
         if let ReadError::Disk(source) = error {
-            self.directory.load().report(source);
+            self.directory.load().report_error(source);
         }
         error_code::read_error(error)
     }
 
     /// Handles a failed append.
-    pub(super) fn note_failed_append(&self, state: &mut State<S>, error: &AppendError) {
+    pub(super) fn handle_append_error(&self, state: &mut PartitionInner<S>, error: &AppendError) {
         match error {
             AppendError::NoSpace { source, .. } => {
-                self.directory.load().count_rejected();
-                self.note_disk_error(state, source);
+                self.directory.load().record_rejected_append();
+                self.handle_disk_error(state, source);
             }
-            AppendError::Disk { source, .. } => self.note_disk_error(state, source),
+            AppendError::Disk { source, .. } => self.handle_disk_error(state, source),
             _ => {}
         }
     }
@@ -94,12 +94,12 @@ impl<S: Storage> Partition<S> {
     }
 
     /// The error for an append that is not attempted because the disk is full.
-    pub(super) fn disk_full(at: Offset) -> AppendError {
+    pub(super) fn disk_full_error(at: Offset) -> AppendError {
         AppendError::NoSpace { at, source: io::ErrorKind::StorageFull.into() }
     }
 
     /// Releases reserved space for a write that failed on a full disk. Returns whether to retry.
-    pub(super) fn release_for(
+    pub(super) fn release_reserve_for(
         &self,
         error: &(dyn std::error::Error + 'static),
         priority: Priority,
@@ -134,7 +134,8 @@ impl<S: Storage> Partition<S> {
         };
         let mut state = self.state.lock();
         state.truncations += 1;
-        let State { replica: Some(replica), waiting, files, needs_recovery, .. } = &mut *state
+        let PartitionInner { replica: Some(replica), waiting, files, needs_recovery, .. } =
+            &mut *state
         else {
             return Ok(false);
         };
@@ -143,10 +144,10 @@ impl<S: Storage> Partition<S> {
             return Ok(false);
         }
         let changes = replica.replace_log(log);
-        (*files, *needs_recovery) = (Files::Closed, false);
+        (*files, *needs_recovery) = (FileState::Closed, false);
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
-        self.tell(waiting, &changes);
-        waiting.replicas.mark();
+        self.notify_waiters(waiting, &changes);
+        waiting.replicas.mark_changed();
         Ok(true)
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use ottla_log::{RelocateError, Relocation, Storage};
 use ottla_types::{Uuid, WallTime};
 
-use super::{Partition, State};
-use crate::directory::Directory;
+use super::{Partition, PartitionInner};
+use crate::directory::DirectoryHandle;
 
 impl<S: Storage> Partition<S> {
     /// Replaces the log with its future log in another directory. The lock is held while the last records are copied
@@ -16,18 +16,18 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn relocate(
         &self,
         relocation: Relocation<S>,
-        target: &Arc<Directory<S>>,
-        unique: Uuid,
+        target: &Arc<DirectoryHandle<S>>,
+        unique_id: Uuid,
         now: WallTime,
     ) -> Result<PathBuf, (Relocation<S>, Option<RelocateError>)> {
         let mut state = self.state.lock();
-        let State { replica: Some(replica), waiting, .. } = &mut *state else {
+        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
             return Err((relocation, None));
         };
-        let deleted = relocation.take_over(replica.log_mut(), unique, now);
+        let deleted = relocation.take_over(replica.log_mut(), unique_id, now);
         let deleted = deleted.map_err(|(relocation, error)| (relocation, Some(error)))?;
         self.directory.store(target.clone());
-        self.tell(waiting, &replica.advance());
+        self.notify_waiters(waiting, &replica.advance());
         Ok(deleted)
     }
 }

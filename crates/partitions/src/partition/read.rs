@@ -8,24 +8,24 @@ use ottla_log::{AbortedTransaction, PartitionLog, ReadBuffers, Storage};
 use ottla_replica::{Fetched, Replica, Standing};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicName};
 
-use super::offsets::Diverging;
-use super::{Partition, State, check_epoch, leading, usable};
-use crate::purgatory::Waiting;
+use super::offsets::DivergingEpoch;
+use super::{Partition, PartitionInner, check_epoch, leader_replica, usable_replica};
+use crate::purgatory::Purgatory;
 
 /// The upper bound of the offsets that are visible to a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum FetchIsolation {
     /// Up to the last stable offset (`read_committed`).
     LastStable,
     /// Up to the high watermark (`read_uncommitted`).
     HighWatermark,
     /// Up to the log end offset, for replicas.
-    End,
+    LogEnd,
 }
 
-impl Reach {
+impl FetchIsolation {
     /// The bound for a consumer with this isolation level.
-    pub fn of_consumer(isolation_level: i8) -> Self {
+    pub fn for_consumer(isolation_level: i8) -> Self {
         if isolation_level == 1 { Self::LastStable } else { Self::HighWatermark }
     }
 
@@ -34,7 +34,7 @@ impl Reach {
         match self {
             Self::LastStable => replica.last_stable_offset(),
             Self::HighWatermark => replica.high_watermark(),
-            Self::End => replica.log().end_offset(),
+            Self::LogEnd => replica.log().end_offset(),
         }
     }
 }
@@ -49,14 +49,14 @@ pub struct ReadSpec {
     /// Whether the first batch is returned even if it is larger than `max_bytes`.
     pub at_least_one: bool,
     /// Upper bound of the offsets visible to the reader.
-    pub reach: Reach,
+    pub isolation: FetchIsolation,
     /// The reader's current leader epoch, or -1.
     pub current_leader_epoch: i32,
     /// Epoch of the reader's last record, or -1.
     pub last_fetched_epoch: i32,
     /// The reader.
     pub reader: Reader,
-    /// Whether to omit records that are not in the page cache; see [`ReadOutcome::on_disk`].
+    /// Whether to omit records that are not in the page cache; see [`ReadOutcome::uncached_range`].
     pub avoids_disk: bool,
 }
 
@@ -66,7 +66,7 @@ pub enum Reader {
     /// A consumer.
     Consumer {
         /// Whether it may read from a follower (KIP-392).
-        anywhere: bool,
+        may_read_follower: bool,
     },
     /// A follower, with the position that its fetch reports. The position is `None` when the same request is read
     /// again.
@@ -85,26 +85,26 @@ pub struct ReadOutcome {
     /// The log start offset.
     pub log_start: Offset,
     /// Set if the reader's log diverges: the epoch and end offset to truncate to.
-    pub diverging: Option<Diverging>,
+    pub diverging: Option<DivergingEpoch>,
     /// The batches.
     pub records: RecordData,
     /// Set instead of `records`: the file range that must first be loaded from disk.
-    pub on_disk: Option<FileRange>,
+    pub uncached_range: Option<FileRange>,
     /// Whether no more of this partition fits in this response, because a limit or the end of the segment was reached.
     pub full: bool,
     /// Aborted transactions among the batches, for `read_committed` readers.
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// Preferred read replica for the consumer.
-    pub read_from: Option<NodeId>,
+    pub preferred_read_replica: Option<NodeId>,
     /// Whether the follower is subject to the replication quota.
     pub throttled: bool,
     /// Whether the follower is being added by a reassignment.
-    pub moves: bool,
+    pub is_reassignment: bool,
     /// Whether the follower has caught up, so that an ISR expansion must be requested from the controller.
-    pub isr_changes: bool,
+    pub needs_isr_change: bool,
     /// Whether the follower is in sync and has all records, so that it need not read the partition again until it
     /// changes.
-    pub settled: bool,
+    pub caught_up: bool,
 }
 
 impl ReadOutcome {
@@ -124,27 +124,27 @@ impl<S: Storage> Partition<S> {
         buffers: &Arc<ReadBuffers>,
     ) -> Result<ReadOutcome, ErrorCode> {
         let mut state = self.state.lock();
-        let State { replica, waiting, starved_followers, .. } = &mut *state;
+        let PartitionInner { replica, waiting, starved_followers, .. } = &mut *state;
         let replica = match spec.reader {
-            Reader::Consumer { anywhere: true } => {
-                let replica = usable(replica)?;
+            Reader::Consumer { may_read_follower: true } => {
+                let replica = usable_replica(replica)?;
                 check_epoch(replica.role().epoch(), spec.current_leader_epoch)?;
                 replica
             }
-            _ => leading(replica, spec.current_leader_epoch)?,
+            _ => leader_replica(replica, spec.current_leader_epoch)?,
         };
         let offset = Offset::from_wire(spec.offset);
         let last = LeaderEpoch::from_wire(spec.last_fetched_epoch);
         let diverging = match replica.standing(offset.unwrap_or_default(), last) {
             Standing::Outside => return Err(ErrorCode::OffsetOutOfRange),
-            Standing::Diverging(known) => Some((Some(known.epoch), Some(known.end))),
+            Standing::Diverging(epoch_end) => Some((Some(epoch_end.epoch), Some(epoch_end.end))),
             Standing::Within => None,
         };
-        let isr_changes = match spec.reader {
+        let needs_isr_change = match spec.reader {
             Reader::Replica(node, Some((mut fetched, now))) if diverging.is_none() => {
                 fetched.eligible &= !starved_followers.contains(&node);
                 let has_epoch = spec.current_leader_epoch >= 0;
-                self.hear_replica(replica, waiting, (&fetched, has_epoch), now)?
+                self.record_follower_fetch(replica, waiting, (&fetched, has_epoch), now)?
             }
             _ => false,
         };
@@ -155,28 +155,28 @@ impl<S: Storage> Partition<S> {
             log_start: replica.log().log_start_offset(),
             diverging,
             records: RecordData::default(),
-            on_disk: None,
+            uncached_range: None,
             full: false,
-            aborted: (spec.reach == Reach::LastStable).then(Vec::new),
-            isr_changes,
+            aborted: (spec.isolation == FetchIsolation::LastStable).then(Vec::new),
+            needs_isr_change,
             throttled: false,
-            moves: false,
-            read_from: None,
-            settled: false,
+            is_reassignment: false,
+            preferred_read_replica: None,
+            caught_up: false,
         };
         if diverging.is_some() {
             return Ok(outcome);
         }
         let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;
-        let upper = spec.reach.end(replica);
+        let upper = spec.isolation.end(replica);
         if let (Reader::Replica(node, _), Some(leader)) = (spec.reader, replica.leader()) {
-            outcome.settled = offset == upper && leader.is_settled(node);
+            outcome.caught_up = offset == upper && leader.is_settled(node);
         }
         if offset < upper {
             let read =
                 self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome);
             // The ISR change is signalled only once, so leave the error to the follower's next fetch.
-            read.or_else(|code| if isr_changes { Ok(()) } else { Err(code) })?;
+            read.or_else(|code| if needs_isr_change { Ok(()) } else { Err(code) })?;
         }
         Ok(outcome)
     }
@@ -191,26 +191,26 @@ impl<S: Storage> Partition<S> {
         outcome: &mut ReadOutcome,
     ) -> Result<(), ErrorCode> {
         if spec.avoids_disk && (0 < spec.max_bytes || spec.at_least_one) {
-            let far = log.far_range(offset, spec.max_bytes);
-            let far = far.map_err(|error| self.note_failed_read(&error))?;
-            outcome.on_disk =
-                far.filter(|it| !ottla_sys::is_resident(&it.file, it.position, it.len));
-            if outcome.on_disk.is_some() {
+            let range = log.far_range(offset, spec.max_bytes);
+            let range = range.map_err(|error| self.handle_read_error(&error))?;
+            outcome.uncached_range =
+                range.filter(|it| !ottla_sys::is_resident(&it.file, it.position, it.len));
+            if outcome.uncached_range.is_some() {
                 return Ok(());
             }
         }
         let slice = log
             .read_into(buffers.take(), offset, spec.max_bytes, upper, spec.at_least_one)
-            .map_err(|error| self.note_failed_read(&error))?;
+            .map_err(|error| self.handle_read_error(&error))?;
         // A read returns records of one segment only; the next request continues in the next segment.
         outcome.full = slice.next_offset < upper || slice.next_offset <= log.active_segment_base();
         if let Some(part) = slice.records {
             if let Some(aborted) = &mut outcome.aborted {
                 *aborted = log
                     .aborted_between(offset, slice.next_offset)
-                    .map_err(|error| self.note_failed_read(&error))?;
+                    .map_err(|error| self.handle_read_error(&error))?;
                 // Some clients iterate over this list and the batches in parallel, and expect it to be sorted.
-                aborted.sort_by_key(|one| one.first_offset);
+                aborted.sort_by_key(|txn| txn.first_offset);
             }
             outcome.records = match part {
                 Part::Bytes(bytes) => RecordData::Bytes(bytes),
@@ -221,10 +221,10 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Records a follower's fetch at an offset within the log. Returns true if an ISR change must be requested.
-    fn hear_replica(
+    fn record_follower_fetch(
         &self,
         replica: &mut Replica<S>,
-        waiting: &mut Waiting,
+        waiting: &mut Purgatory,
         (fetched, has_epoch): (&Fetched, bool),
         now: MonoTime,
     ) -> Result<bool, ErrorCode> {
@@ -233,7 +233,7 @@ impl<S: Storage> Partition<S> {
             true => ErrorCode::UnknownLeaderEpoch,
             false => ErrorCode::NotLeaderOrFollower,
         })?;
-        self.tell(waiting, &changes);
+        self.notify_waiters(waiting, &changes);
         Ok(changes.isr_wanted)
     }
 }

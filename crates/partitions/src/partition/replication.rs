@@ -15,29 +15,31 @@ use ottla_replica::{
 };
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
 
-use super::{FollowError, FromLeader, Partition, State};
+use super::{FollowError, FromLeader, Partition, PartitionInner};
 use crate::config::is_internal;
-use crate::purgatory::{Wait, Waiting};
-use crate::throttles::End;
+use crate::purgatory::{Purgatory, RequestWaiter};
+use crate::throttles::QuotaSide;
 
 impl<S: Storage> Partition<S> {
     /// Applies a newer partition state from the metadata. Returns true if an ISR change must be requested.
     pub(crate) fn set_replication(&self, new: &Replication, now: MonoTime) -> bool {
         let mut state = self.state.lock();
-        let State { replica: Some(replica), waiting, .. } = &mut *state else { return false };
-        waiting.replicas.mark();
-        let (turn, changes) = replica.follow(new, now);
-        self.tell(waiting, &changes);
-        match turn {
+        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
+            return false;
+        };
+        waiting.replicas.mark_changed();
+        let (transition, changes) = replica.follow(new, now);
+        self.notify_waiters(waiting, &changes);
+        match transition {
             Turn::LeadsOn => {}
-            Turn::Leads => waiting.changed(),
+            Turn::Leads => waiting.wake_fetches(),
             // The sync in progress still commits the last records, so their producers get a normal response.
             Turn::Follows { .. } if replica.may_commit() => {
-                waiting.changed();
+                waiting.wake_fetches();
                 drop(state);
-                self.directory.load().hurry();
+                self.directory.load().expedite_flush();
             }
-            Turn::Follows { .. } => waiting.abandon(),
+            Turn::Follows { .. } => waiting.wake_all(),
         }
         changes.isr_wanted
     }
@@ -45,106 +47,114 @@ impl<S: Storage> Partition<S> {
     /// Sets the followers that cannot write, which this leader must keep out of the ISR.
     pub(crate) fn set_starved_followers(&self, followers: Box<[NodeId]>) {
         let mut state = self.state.lock();
-        let State { replica: Some(replica), waiting, starved_followers, .. } = &mut *state else {
+        let PartitionInner { replica: Some(replica), waiting, starved_followers, .. } = &mut *state
+        else {
             return;
         };
         for node in followers.iter().filter(|node| !starved_followers.contains(node)) {
-            self.tell(waiting, &replica.broker_left(*node));
+            self.notify_waiters(waiting, &replica.broker_left(*node));
         }
         *starved_followers = followers;
     }
 
-    /// Applies `change` to the replica and wakes the affected requests. Returns true if an ISR change must be
+    /// Applies `update_replica` to the replica and wakes the affected requests. Returns true if an ISR change must be
     /// requested.
-    fn change(&self, change: impl FnOnce(&mut Replica<S>, &mut Waiting) -> Changes) -> bool {
+    fn update_replica(
+        &self,
+        change: impl FnOnce(&mut Replica<S>, &mut Purgatory) -> Changes,
+    ) -> bool {
         let mut state = self.state.lock();
-        let State { replica: Some(replica), waiting, .. } = &mut *state else { return false };
+        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
+            return false;
+        };
         let changes = change(replica, waiting);
-        self.tell(waiting, &changes);
+        self.notify_waiters(waiting, &changes);
         changes.isr_wanted
     }
 
     /// Whether the replication quota for this side (leader or follower) applies to this broker's replica.
-    pub fn is_throttled(&self, end: End, own: NodeId) -> bool {
+    pub fn is_throttled(&self, side: QuotaSide, local_node: NodeId) -> bool {
         let config = self.config.load();
-        let replicas = match end {
-            End::Leader => &config.leader_throttled,
-            End::Follower => &config.follower_throttled,
+        let replicas = match side {
+            QuotaSide::Leader => &config.leader_throttled,
+            QuotaSide::Follower => &config.follower_throttled,
         };
-        replicas.contains(self.topic_partition.partition, own)
+        replicas.contains(self.topic_partition.partition, local_node)
     }
 
     /// Whether a reassignment is adding a replica on `node`.
-    pub fn is_joining(&self, image: &ClusterImage, node: NodeId) -> bool {
+    pub fn is_adding_replica(&self, image: &ClusterImage, node: NodeId) -> bool {
         let topic = image.topic_by_id(self.topic_id);
         let state = topic.and_then(|topic| topic.partitions.get(&self.topic_partition.partition));
         state.is_some_and(|state| state.adding.contains(&node))
     }
 
     /// Whether a follower may be throttled. An in-sync follower never is, because it would drop out of the ISR.
-    pub fn may_hold_up(&self, follower: NodeId) -> bool {
-        self.look(|replica| replica.role().may_hold_up(follower)).unwrap_or_default()
+    pub fn may_throttle(&self, follower: NodeId) -> bool {
+        self.with_replica(|replica| replica.role().may_hold_up(follower)).unwrap_or_default()
     }
 
     /// The preferred read replica for a consumer: the in-sync follower with the most records among those that `is_near`
     /// accepts.
-    pub fn preferred_reader(
+    pub fn preferred_read_replica(
         &self,
         offset: Offset,
-        near: impl Fn(NodeId) -> bool,
+        is_near: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        self.look(|replica| {
-            let found = replica.leader()?.readable(offset).filter(|(node, _)| near(*node));
+        self.with_replica(|replica| {
+            let found = replica.leader()?.readable(offset).filter(|(node, _)| is_near(*node));
             found.max_by_key(|(_, end)| *end).map(|(node, _)| node)
         })?
     }
 
     /// How long the slowest follower has been lagging, if this broker is the leader.
     pub fn replica_lag(&self, now: MonoTime) -> Option<Duration> {
-        self.look(|replica| Some(replica.leader()?.lag_time(replica.log().end_offset(), now)))?
+        self.with_replica(|replica| {
+            Some(replica.leader()?.lag_time(replica.log().end_offset(), now))
+        })?
     }
 
     /// Checks for lagging followers. Returns true if an ISR change must be requested.
     pub(crate) fn check_followers(&self, now: MonoTime) -> bool {
-        self.change(|replica, _| replica.check_followers(now))
+        self.update_replica(|replica, _| replica.check_followers(now))
     }
 
     /// Handles a broker that was fenced or unregistered, or is shutting down.
-    pub(crate) fn broker_left(&self, node: NodeId) {
-        self.change(|replica, waiting| {
-            waiting.replicas.mark();
+    pub(crate) fn on_broker_inactive(&self, node: NodeId) {
+        self.update_replica(|replica, waiting| {
+            waiting.replicas.mark_changed();
             replica.broker_left(node)
         });
     }
 
     /// The ISR change to request from the controller, if any.
     pub fn isr_request(&self) -> Option<IsrRequest> {
-        self.look(Replica::isr_request)?
+        self.with_replica(Replica::isr_request)?
     }
 
     /// Applies the controller's response to an ISR change. Returns true if another change must be requested.
-    pub fn isr_answered(&self, request: &IsrRequest, answer: IsrAnswer) -> bool {
-        self.change(|replica, waiting| {
-            waiting.replicas.mark();
-            replica.isr_answered(request, answer)
+    pub fn on_isr_response(&self, request: &IsrRequest, response: IsrAnswer) -> bool {
+        self.update_replica(|replica, waiting| {
+            waiting.replicas.mark_changed();
+            replica.isr_answered(request, response)
         })
     }
 
     /// The leader and leader epoch, unless this broker is the leader.
-    pub(crate) fn leader_elsewhere(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
-        self.look(|replica| replica.role().leader_elsewhere())?
+    pub(crate) fn remote_leader(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
+        self.with_replica(|replica| replica.role().leader_elsewhere())?
     }
 
     /// This replica's fetch position, or `None` if it is not following `leader`.
-    pub fn position(&self, leader: NodeId) -> Option<Position> {
-        self.look(|replica| replica.position(leader))?
+    pub fn fetch_position(&self, leader: NodeId) -> Option<Position> {
+        self.with_replica(|replica| replica.position(leader))?
     }
 
     /// Appends records fetched from the leader, and returns whether the log has grown. On a full disk the records are
     /// rejected, but the leader's log start offset is still applied, because that frees space.
     pub fn append_from_leader(
         self: &Arc<Self>,
-        sent: &Position,
+        fetch_position: &Position,
         mut fetched: FromLeader,
         now: WallTime,
     ) -> Result<bool, FollowError> {
@@ -157,26 +167,27 @@ impl<S: Storage> Partition<S> {
         let replica = state.replica.as_mut().ok_or(FollowError::Moved)?;
         let mut attempt = 0;
         let appended = loop {
-            match replica.append_from_leader(sent, fetched.clone(), now) {
+            match replica.append_from_leader(fetch_position, fetched.clone(), now) {
                 Err(FollowError::Refused(error))
-                    if internal && self.release_for(&error, Priority::InternalTopic, attempt) => {}
+                    if internal
+                        && self.release_reserve_for(&error, Priority::InternalTopic, attempt) => {}
                 appended => break appended,
             }
             attempt += 1;
         };
         let error = match appended {
             Ok(changes) => {
-                self.tell(&mut state.waiting, &changes);
+                self.notify_waiters(&mut state.waiting, &changes);
                 if !full {
-                    self.note_use(state, changes.grown);
+                    self.unlock_and_track_files(state, changes.grown);
                     return Ok(changes.grown);
                 }
-                Self::disk_full(sent.offset)
+                Self::disk_full_error(fetch_position.offset)
             }
             Err(FollowError::Refused(error)) => error,
             Err(error) => return Err(error),
         };
-        self.note_failed_append(&mut state, &error);
+        self.handle_append_error(&mut state, &error);
         Err(match error {
             AppendError::Disk { .. } | AppendError::Failed => FollowError::Failed,
             other => FollowError::Refused(other),
@@ -185,7 +196,7 @@ impl<S: Storage> Partition<S> {
 
     /// Wakes `wait` once the log is durable up to its end offset, as defined by `ottla.durability`. Returns false if it
     /// already is.
-    pub fn wake_when_durable(self: &Arc<Self>, wait: &Arc<Wait>) -> bool {
+    pub fn wake_when_durable(self: &Arc<Self>, wait: &Arc<RequestWaiter>) -> bool {
         let mut state = self.state.lock();
         let Some(replica) = &state.replica else { return false };
         let end = replica.log().end_offset();
@@ -199,51 +210,51 @@ impl<S: Storage> Partition<S> {
     }
 
     /// The offset that this follower must truncate to after its leader has reported a diverging epoch.
-    pub fn truncation_point(&self, leaders: EpochEnd) -> Option<Offset> {
-        self.look(|replica| replica.truncation_point(leaders))
+    pub fn truncation_point(&self, leader_epoch_end: EpochEnd) -> Option<Offset> {
+        self.with_replica(|replica| replica.truncation_point(leader_epoch_end))
     }
 
     /// Truncates a follower's log to `to`. If that is below the log start offset, the log is emptied.
     pub(crate) fn truncate(
         &self,
-        sent: &Position,
+        fetch_position: &Position,
         to: Offset,
         now: WallTime,
     ) -> Result<(), FollowError> {
-        self.cut(|replica| replica.truncate(sent, to, now))
+        self.apply_truncation(|replica| replica.truncate(fetch_position, to, now))
     }
 
     /// Fully truncates a follower's log and restarts it at `start`.
-    pub(crate) fn start_over(
+    pub(crate) fn truncate_fully_and_start_at(
         &self,
-        sent: &Position,
+        fetch_position: &Position,
         start: Offset,
         now: WallTime,
     ) -> Result<(), FollowError> {
-        self.cut(|replica| replica.start_over(sent, start, now))
+        self.apply_truncation(|replica| replica.start_over(fetch_position, start, now))
     }
 
-    fn cut(
+    fn apply_truncation(
         &self,
-        cut: impl FnOnce(&mut Replica<S>) -> Result<Truncated, CutError>,
+        truncate: impl FnOnce(&mut Replica<S>) -> Result<Truncated, CutError>,
     ) -> Result<(), FollowError> {
         let mut state = self.state.lock();
-        let State { replica, waiting, truncating_to, truncations, .. } = &mut *state;
+        let PartitionInner { replica, waiting, truncating_to, truncations, .. } = &mut *state;
         let replica = replica.as_mut().ok_or(FollowError::Moved)?;
         (*truncating_to, *truncations) = (None, *truncations + 1);
-        let Truncated { end, before, removed, lost, .. } = match cut(replica) {
+        let Truncated { end, before, removed, lost, .. } = match truncate(replica) {
             Ok(truncated) => truncated,
             Err(CutError::Moved) => return Err(FollowError::Moved),
             Err(CutError::Log(error)) => {
                 // The next attempt may need reserved space to create an empty segment before it frees the others.
-                self.release_for(&error, Priority::Housekeeping, 0);
-                self.note_failure(&mut state, &error);
+                self.release_reserve_for(&error, Priority::Housekeeping, 0);
+                self.handle_log_error(&mut state, &error);
                 return Err(FollowError::Failed);
             }
         };
         self.lower_cleaned_to(end);
         // The fetcher for a previous leader may be waiting for records that no longer exist.
-        waiting.shortened_to(end);
+        waiting.on_truncated(end);
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         let partition = &self.topic_partition;
         if removed && lost > 0 {
@@ -260,64 +271,64 @@ mod tests {
     use bytes::Bytes;
     use ottla_log::{FsStorage, LogConfig, PartitionLog};
     use ottla_record::{BatchBuilder, Compression};
-    use ottla_testkit::Folder;
+    use ottla_testkit::TempDir;
     use ottla_types::{LeaderEpoch, Timestamp, TopicPartition};
 
     use super::*;
-    use crate::directory::Directory;
+    use crate::directory::DirectoryHandle;
     use crate::partition::Durability;
-    use crate::testing::{partition_config, single};
+    use crate::testing::{partition_config, single_replica};
 
     const NOW: WallTime = WallTime::from_millis(1);
 
-    fn follower_from(folder: &Folder, start: Offset) -> Arc<Partition> {
-        let path = folder.path().display().to_string();
-        let directory = Arc::new(Directory::start(0, path, Arc::default(), 2).unwrap());
+    fn follower_from(dir: &TempDir, start: Offset) -> Arc<Partition> {
+        let path = dir.path().display().to_string();
+        let directory = Arc::new(DirectoryHandle::start(0, path, Arc::default(), 2).unwrap());
         let name = TopicPartition::parse("t-0").unwrap();
         let (storage, config) = (Arc::new(FsStorage::default()), Arc::new(LogConfig::default()));
-        let log = PartitionLog::create(storage, folder.path(), name, None, start, config, NOW);
-        let mut follows = single(true);
-        follows.leader = Some(NodeId(1));
+        let log = PartitionLog::create(storage, dir.path(), name, None, start, config, NOW);
+        let mut replication = single_replica(true);
+        replication.leader = Some(NodeId(1));
         let config = Arc::new(partition_config(Durability::Os));
         let now = MonoTime::ZERO;
-        Arc::new(Partition::new(log.unwrap(), directory, config, &follows, None, now))
+        Arc::new(Partition::new(log.unwrap(), directory, config, &replication, None, now))
     }
 
     #[test]
-    fn a_log_that_must_start_over_is_not_cut_before_its_recovery_point_is() {
-        let folder = Folder::new("within-a-batch").unwrap();
-        let partition = follower_from(&folder, Offset(2));
+    fn full_truncation_requires_lowering_the_recovery_point_first() {
+        let dir = TempDir::new("within-a-batch").unwrap();
+        let partition = follower_from(&dir, Offset(2));
         let mut builder = BatchBuilder::new(Compression::None).leader_epoch(LeaderEpoch(0));
         (0..4).for_each(|_| builder.push_pair(Timestamp(1), None, Some(b"x")));
         let high_watermark = Some(Offset(4));
         let records = builder.build().unwrap();
         let fetched = FromLeader { high_watermark, log_start: Some(Offset(2)), records };
-        let at = || partition.position(NodeId(1)).unwrap();
+        let at = || partition.fetch_position(NodeId(1)).unwrap();
 
-        let answer = partition.append_from_leader(&at(), fetched.clone(), NOW);
-        assert!(matches!(answer, Err(FollowError::Begins(Offset(0)))), "{answer:?}");
+        let result = partition.append_from_leader(&at(), fetched.clone(), NOW);
+        assert!(matches!(result, Err(FollowError::Begins(Offset(0)))), "{result:?}");
         assert_eq!(at().offset, Offset(2), "the recovery point still covers these records");
-        let early = partition.start_over(&at(), Offset(0), NOW);
+        let early = partition.truncate_fully_and_start_at(&at(), Offset(0), NOW);
         assert!(matches!(early, Err(FollowError::Moved)), "{early:?}");
 
         partition.announce_truncation(Offset(0), true);
-        partition.start_over(&at(), Offset(0), NOW).unwrap();
+        partition.truncate_fully_and_start_at(&at(), Offset(0), NOW).unwrap();
         assert!(partition.append_from_leader(&at(), fetched, NOW).unwrap());
         let now = at();
         assert_eq!((now.log_start, now.offset), (Offset(2), Offset(4)));
         assert_eq!(partition.high_watermark(), Offset(4));
 
         // The next leader has deleted all of these records and no longer has their epochs.
-        let mut follows = single(true);
-        follows.leader = Some(NodeId(1));
-        follows.assignment.leader_epoch = LeaderEpoch(1);
-        partition.set_replication(&follows, MonoTime::ZERO);
+        let mut replication = single_replica(true);
+        replication.leader = Some(NodeId(1));
+        replication.assignment.leader_epoch = LeaderEpoch(1);
+        partition.set_replication(&replication, MonoTime::ZERO);
         let (log_start, records) = (Some(Offset(4)), Bytes::new());
         let fetched = FromLeader { high_watermark, log_start, records };
-        let answer = partition.append_from_leader(&at(), fetched.clone(), NOW);
-        assert!(matches!(answer, Err(FollowError::Begins(Offset(4)))), "{answer:?}");
+        let result = partition.append_from_leader(&at(), fetched.clone(), NOW);
+        assert!(matches!(result, Err(FollowError::Begins(Offset(4)))), "{result:?}");
         partition.announce_truncation(Offset(4), true);
-        partition.start_over(&at(), Offset(4), NOW).unwrap();
+        partition.truncate_fully_and_start_at(&at(), Offset(4), NOW).unwrap();
         assert!(!partition.append_from_leader(&at(), fetched, NOW).unwrap());
         assert_eq!(at().log_start, Offset(4));
     }

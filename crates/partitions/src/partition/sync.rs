@@ -6,20 +6,20 @@ use std::sync::atomic::Ordering;
 use ottla_log::{Journal, LogError, Pending, Share, Storage};
 use ottla_sys::threads;
 
-use super::{Partition, State};
+use super::{Partition, PartitionInner};
 use crate::flusher::SyncTarget;
 
 impl<S: Storage> SyncTarget<S> for Partition<S> {
-    fn prepare_share(&self, journal: &Arc<Journal<S>>, most: usize) -> Pending<S> {
+    fn prepare_share(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S> {
         // Clear the flag before reading the log end offset, so that a later append queues the partition again.
         self.flush_queued.store(false, Ordering::Release);
-        if self.settle.swap(false, Ordering::AcqRel) {
+        if self.must_sync_files.swap(false, Ordering::AcqRel) {
             return Pending::Files;
         }
         let mut state = self.state.lock();
         state
             .log_mut()
-            .map_or(Pending::Nothing, |log| log.prepare_share_without_sync(journal, most))
+            .map_or(Pending::Nothing, |log| log.prepare_share_without_sync(journal, max_bytes))
     }
 
     fn complete_share(&self, share: &Share<S::File>) -> bool {
@@ -28,24 +28,26 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
             tracing::warn!(partition = %self.topic_partition, %error, "failed to read records back for the journal; syncing the segment instead");
         }
         let mut state = self.state.lock();
-        let State { replica: Some(replica), waiting, .. } = &mut *state else { return true };
+        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
+            return true;
+        };
         let changes = replica.complete_share(share);
         if let Some(changes) = &changes {
-            self.tell(waiting, changes);
+            self.notify_waiters(waiting, changes);
         }
         changes.is_some()
     }
 
     fn flush(&self) -> bool {
-        let _one = self.syncing.lock();
+        let _guard = self.sync_lock.lock();
         self.flush_queued.store(false, Ordering::Release);
-        self.settle.store(false, Ordering::Release);
+        self.must_sync_files.store(false, Ordering::Release);
         loop {
             match self.flush_once() {
                 Ok(true) => return true,
                 Ok(false) => {}
                 Err(error) => {
-                    self.note_failure(&mut self.state.lock(), &error);
+                    self.handle_log_error(&mut self.state.lock(), &error);
                     return false;
                 }
             }
@@ -57,20 +59,24 @@ impl<S: Storage> Partition<S> {
     /// Returns false if the log revoked the sync, which must then be retried.
     fn flush_once(&self) -> Result<bool, LogError> {
         let mut state = self.state.lock();
-        let State { replica: Some(replica), waiting, .. } = &mut *state else { return Ok(true) };
+        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
+            return Ok(true);
+        };
         let Some(job) = replica.log_mut().try_prepare_flush()? else {
             // The log may have flushed itself during a move.
-            self.tell(waiting, &replica.advance());
+            self.notify_waiters(waiting, &replica.advance());
             return Ok(true);
         };
         drop(state);
-        let begun = threads::now();
+        let start_time = threads::now();
         let result = job.run();
-        self.directory.load().sync_took(threads::now() - begun);
+        self.directory.load().record_sync_time(threads::now() - start_time);
         let mut state = self.state.lock();
-        let State { replica: Some(replica), waiting, .. } = &mut *state else { return Ok(true) };
+        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
+            return Ok(true);
+        };
         let done = !job.is_revoked();
-        self.tell(waiting, &replica.complete_flush(job, result)?);
+        self.notify_waiters(waiting, &replica.complete_flush(job, result)?);
         Ok(done)
     }
 }

@@ -1,15 +1,15 @@
 //! The examples in `docs/formats/quorum.md`: a sole voter's files after its first start.
 
 use ottla_quorum::{PeerGreeting, PeerMessage};
-use ottla_testkit::{Form, check_example, hex_dump};
+use ottla_testkit::{FieldEncoding, check_example, hex_dump};
 
-use crate::node::{Node, static_voters};
+use crate::node::{TestNode, static_voters};
 
-use Form::{Bytes, Int, Text};
+use FieldEncoding::{Bytes, Int, Text};
 
 #[test]
-fn the_page_shows_the_files_of_a_new_node() {
-    let mut node = Node::new(static_voters(&[1]));
+fn documented_examples_match_files_of_new_node() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("start");
     let state = node.files.state.unwrap();
     let fields = [
@@ -54,25 +54,25 @@ fn the_page_shows_the_files_of_a_new_node() {
 
 /// Bytes as release 0.1.0 sends them; each field's value is its tag number.
 #[test]
-fn messages_of_version_1_keep_their_meaning() {
+fn version_1_messages_stay_wire_compatible() {
     let sent: &[u8] = b"\x0a\x011\x10\x02\x18\x03\x22\x014\x28\x05\x30\x06\x38\x07\x40\x08\x48\x09\x50\x0a\x58\x0b\x60\x01\x68\x0d\
         \x72\x0b\x08\x01\x10\x02\x18\x03\x20\x04\x2a\x015\
         \x7a\x14\x08\x01\x10\x02\x18\x03\x20\x04\x2a\x01\x05\x32\x07\x08\x01\x10\x02\x1a\x013\x80\x01\x01";
     let message = PeerMessage::parse(sent.into()).unwrap();
-    let meaning = "PeerMessage { cluster_id: '1', from: 2, from_node: 3, from_directory: b'4', to: 5, kind: 6, term: 7, \
+    let expected = "PeerMessage { cluster_id: '1', from: 2, from_node: 3, from_directory: b'4', to: 5, kind: 6, term: 7, \
         log_term: 8, index: 9, commit: 10, commit_term: 11, reject: true, reject_hint: 13, \
         entries: [PeerEntry { index: 1, term: 2, added: 3, removed: 4, batch: b'5' }], \
         snapshot: Some(PeerSnapshot { index: 1, term: 2, end: 3, epoch: 4, voters: [5], \
         ids: [PeerId { id: 1, node: 2, directory: b'3' }] }), transfer: true }";
-    assert_eq!(format!("{message:?}").replace('"', "'"), meaning);
+    assert_eq!(format!("{message:?}").replace('"', "'"), expected);
     assert_eq!(message.encode(), sent);
     // An unknown field (99) from a later release is skipped.
     assert_eq!(PeerMessage::parse([sent, b"\x98\x06\x01"].concat().into()).unwrap(), message);
 
     let sent: &[u8] = b"\x0a\x011\x10\x02\x1a\x013\x22\x08\x0a\x011\x12\x012\x18\x03";
-    let greeting = PeerGreeting::parse(sent.into()).unwrap();
-    let meaning = "PeerGreeting { cluster_id: '1', node: 2, directory: b'3', \
+    let hello = PeerGreeting::parse(sent.into()).unwrap();
+    let expected = "PeerGreeting { cluster_id: '1', node: 2, directory: b'3', \
         endpoints: [PeerEndpoint { name: '1', host: '2', port: 3 }] }";
-    assert_eq!(format!("{greeting:?}").replace('"', "'"), meaning);
-    assert_eq!(greeting.encode(), sent);
+    assert_eq!(format!("{hello:?}").replace('"', "'"), expected);
+    assert_eq!(hello.encode(), sent);
 }

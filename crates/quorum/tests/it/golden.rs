@@ -7,7 +7,7 @@ use ottla_quorum::{
 use ottla_record::{Batch, Batches, DecompressLimits};
 use ottla_types::WallTime;
 
-use crate::node::{Node, static_voters};
+use crate::node::{TestNode, static_voters};
 
 const STATIC_START: &[u8] = include_bytes!("../golden/static-epoch-start.batch");
 const DYNAMIC_START: &[u8] = include_bytes!("../golden/dynamic-epoch-start.batch");
@@ -22,7 +22,7 @@ const CHECKPOINT: (&str, &[u8]) = (
     include_bytes!("../golden/00000000000000000014-0000000001.checkpoint"),
 );
 
-fn kafkas((name, bytes): (&str, &'static [u8])) -> (SnapshotId, Bytes) {
+fn kafka_checkpoint((name, bytes): (&str, &'static [u8])) -> (SnapshotId, Bytes) {
     (SnapshotId::from_file_name(name).unwrap(), Bytes::from_static(bytes))
 }
 
@@ -35,45 +35,45 @@ fn written_at(batch: &Batch) -> WallTime {
 }
 
 // Returns a new node's first batch and `quorum-state`, with the clock set to the time when Kafka wrote its own.
-fn first(mut node: Node, kafkas: &'static [u8]) -> (Bytes, Bytes) {
-    let batch = Batch::parse_checked(Bytes::from_static(kafkas)).unwrap();
+fn first_epoch_files(mut node: TestNode, kafka_batch: &'static [u8]) -> (Bytes, Bytes) {
+    let batch = Batch::parse_checked(Bytes::from_static(kafka_batch)).unwrap();
     node.now = Now { wall: written_at(&batch), ..node.now };
     node.run("start");
     (node.files.log[0].clone(), node.files.quorum_state.unwrap())
 }
 
 #[test]
-fn a_static_node_starts_its_first_epoch_with_kafkas_bytes() {
-    let (batch, state) = first(Node::new(static_voters(&[1])), STATIC_START);
+fn static_quorum_epoch_start_matches_kafka() {
+    let (batch, state) = first_epoch_files(TestNode::new(static_voters(&[1])), STATIC_START);
     assert_eq!((&batch[..], &state[..]), (STATIC_START, STATIC_STATE));
 }
 
 #[test]
-fn a_dynamic_node_starts_its_first_epoch_with_kafkas_bytes() {
-    let mut node = Node::new(VoterSet::default());
-    let (id, bytes) = kafkas(BOOTSTRAP);
+fn dynamic_quorum_epoch_start_matches_kafka() {
+    let mut node = TestNode::new(VoterSet::default());
+    let (id, bytes) = kafka_checkpoint(BOOTSTRAP);
     let voters = Snapshot::read(id, bytes.clone()).unwrap().control.voters.unwrap();
     // Use the directory and endpoints of the node that Kafka formatted.
     let voter = voters.iter().next().unwrap().clone();
     node.config.own = voter.key;
     node.config.endpoints = voter.endpoints;
     node.files.snapshot = Some((id, bytes));
-    let (batch, state) = first(node, DYNAMIC_START);
+    let (batch, state) = first_epoch_files(node, DYNAMIC_START);
     assert_eq!((&batch[..], &state[..]), (DYNAMIC_START, DYNAMIC_STATE));
 }
 
 #[test]
-fn kafkas_checkpoints_are_read_and_written_again_to_the_byte() {
-    for named in [BOOTSTRAP, CHECKPOINT] {
-        let (id, bytes) = kafkas(named);
+fn kafka_checkpoints_round_trip_byte_for_byte() {
+    for checkpoint in [BOOTSTRAP, CHECKPOINT] {
+        let (id, bytes) = kafka_checkpoint(checkpoint);
         let snapshot = Snapshot::read(id, bytes.clone()).unwrap();
         let control = &snapshot.control;
         assert_eq!((control.kraft_version, control.in_log), (KRaftVersion::Dynamic, id.end.0 > 0));
-        let theirs = batches(&bytes);
-        for (at, batch) in theirs.iter().enumerate() {
+        let kafka_batches = batches(&bytes);
+        for (at, batch) in kafka_batches.iter().enumerate() {
             // Each batch has its own creation time.
-            let ours = rebuild(id, written_at(batch), &snapshot, control);
-            assert_eq!(batches(&ours)[at].bytes(), batch.bytes(), "{} batch {at}", named.0);
+            let rebuilt = rebuild(id, written_at(batch), &snapshot, control);
+            assert_eq!(batches(&rebuilt)[at].bytes(), batch.bytes(), "{} batch {at}", checkpoint.0);
         }
     }
 }

@@ -1,18 +1,18 @@
 //! A directory that is used by Ottla, then by a Java controller, then by Ottla again (one voter).
 
-use crate::node::{Node, batch, static_voters};
+use crate::node::{TestNode, batch, static_voters};
 use bytes::Bytes;
 use ottla_quorum::SnapshotId;
 use ottla_types::{LeaderEpoch, Offset};
 
 #[track_caller]
-fn check(node: &mut Node, script: &str, expected: &str) {
+fn check(node: &mut TestNode, script: &str, expected: &str) {
     let got = node.run(script);
     assert!(got == expected, "got\n{got}\nexpected\n{expected}");
 }
 
 // Simulates a Java controller's writes: an election in `epoch`, and optionally a batch.
-fn java_ran(node: &mut Node, epoch: u32, appended: bool) {
+fn simulate_java_controller(node: &mut TestNode, epoch: u32, appended: bool) {
     let text = format!(
         "{{\"clusterId\":\"\",\"leaderId\":1,\"leaderEpoch\":{epoch},\"votedId\":-1,\
          \"appliedOffset\":0,\"currentVoters\":[{{\"voterId\":1}}],\"data_version\":0}}"
@@ -28,9 +28,9 @@ fn java_ran(node: &mut Node, epoch: u32, appended: bool) {
 /// The first start syncs the Java controller's log and becomes leader in a later epoch; the second start resumes from
 /// Ottla's own files.
 #[test]
-fn a_directory_that_java_formatted_and_wrote_is_adopted() {
-    let mut node = Node::new(static_voters(&[1]));
-    java_ran(&mut node, 4, true);
+fn adopts_directory_written_by_java_controller() {
+    let mut node = TestNode::new(static_voters(&[1]));
+    simulate_java_controller(&mut node, 4, true);
     check(
         &mut node,
         "start\ncrash\nstart",
@@ -54,10 +54,10 @@ start
 /// A Java controller has appended to Ottla's log, so the write-ahead log is obsolete, and a new one starts at the log
 /// end.
 #[test]
-fn a_directory_comes_back_from_java() {
-    let mut node = Node::new(static_voters(&[1]));
+fn readopts_directory_after_java_controller_appended() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("start\npropose 2\ncrash");
-    java_ran(&mut node, 2, true);
+    simulate_java_controller(&mut node, 2, true);
     check(
         &mut node,
         "start",
@@ -74,10 +74,10 @@ start
 
 /// A Java controller was elected but appended nothing; the next epoch must still be higher than its epoch.
 #[test]
-fn an_election_without_a_batch_is_writing_too() {
-    let mut node = Node::new(static_voters(&[1]));
+fn java_election_without_append_triggers_adoption() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("start\npropose 2\ncrash");
-    java_ran(&mut node, 7, false);
+    simulate_java_controller(&mut node, 7, false);
     let got = node.run("start");
     assert!(got.contains("epoch 8 is led by 1"), "{got}");
     assert!(got.contains("state 2: term 8"), "{got}");
@@ -86,8 +86,8 @@ fn an_election_without_a_batch_is_writing_too() {
 /// One of three voters rejects such a directory, because the other two would have a different log.
 #[test]
 fn only_a_sole_voter_adopts() {
-    let mut node = Node::new(static_voters(&[1, 2, 3]));
-    java_ran(&mut node, 4, true);
+    let mut node = TestNode::new(static_voters(&[1, 2, 3]));
+    simulate_java_controller(&mut node, 4, true);
     check(
         &mut node,
         "start",
@@ -100,19 +100,19 @@ start
 
 /// Without the state file the node does not know how it has voted, so it does not start.
 #[test]
-fn a_write_ahead_log_without_its_state_is_refused() {
-    let mut node = Node::new(static_voters(&[1]));
+fn a_write_ahead_log_without_its_state_is_rejected() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("start\ncrash");
     node.files.state = None;
-    let refused = "start\n  refused: ottla-quorum.wal exists without its ottla-quorum.state\n";
-    check(&mut node, "start", refused);
+    let expected = "start\n  refused: ottla-quorum.wal exists without its ottla-quorum.state\n";
+    check(&mut node, "start", expected);
 }
 
 /// The metadata log is empty, and a snapshot covers its former content, so the log restarts at the snapshot's end
 /// offset.
 #[test]
-fn java_may_have_cut_the_log_behind_a_snapshot() {
-    let mut node = Node::new(static_voters(&[1]));
+fn adopts_empty_log_covered_by_snapshot() {
+    let mut node = TestNode::new(static_voters(&[1]));
     let id = SnapshotId { end: Offset(40), epoch: LeaderEpoch(3) };
     let control = ottla_quorum::ControlState::default();
     let now = node.now.wall;

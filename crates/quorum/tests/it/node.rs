@@ -100,36 +100,45 @@ pub(crate) fn bootstrap_checkpoint(nodes: &[u32]) -> (SnapshotId, Bytes) {
     (id, SnapshotBuilder::new(id, WallTime::default(), Timestamp(0), &control).finish())
 }
 
-pub(crate) struct Node {
+pub(crate) struct TestNode {
     pub(crate) files: Files,
     pub(crate) config: QuorumConfig,
     pub(crate) quorum: Option<Quorum>,
     pub(crate) now: Now,
-    pub(crate) text: String,
+    pub(crate) transcript: String,
     /// Messages to other nodes; a single-node script does not deliver them.
     pub(crate) sent: Vec<(NodeId, Bytes)>,
     held: Vec<Persist>,
     hold: bool,
 }
 
-impl Node {
+impl TestNode {
     pub(crate) fn new(voters: VoterSet) -> Self {
         let config = QuorumConfig::new("cluster", key(1), voters, 7);
         let wall = WallTime::from_millis(1000);
         let now = Now { mono: MonoTime::ZERO, wall };
         let (files, text, held) = (Files::default(), String::new(), Vec::new());
-        Self { files, config, quorum: None, now, text, sent: Vec::new(), held, hold: false }
+        Self {
+            files,
+            config,
+            quorum: None,
+            now,
+            transcript: text,
+            sent: Vec::new(),
+            held,
+            hold: false,
+        }
     }
 
     /// Runs a script with one command per line.
     pub(crate) fn run(&mut self, script: &str) -> String {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
-            writeln!(self.text, "{line}").unwrap();
+            writeln!(self.transcript, "{line}").unwrap();
             let (command, argument) = line.split_once(' ').unwrap_or((line, ""));
             self.command(command, argument);
             self.drain();
         }
-        std::mem::take(&mut self.text)
+        std::mem::take(&mut self.transcript)
     }
 
     pub(crate) fn command(&mut self, command: &str, argument: &str) {
@@ -137,7 +146,7 @@ impl Node {
         match command {
             "start" => match Quorum::open(self.config.clone(), &self.files.disk(), self.now) {
                 Ok(quorum) => self.quorum = Some(quorum),
-                Err(error) => self.say(&format!("refused: {error}")),
+                Err(error) => self.log_line(&format!("refused: {error}")),
             },
             "crash" => {
                 self.quorum = None;
@@ -148,7 +157,7 @@ impl Node {
             "release" => {
                 self.hold = false;
                 for persist in std::mem::take(&mut self.held) {
-                    self.carry_out(&persist);
+                    self.execute_persist(&persist);
                 }
             }
             "propose" => self.propose(number()),
@@ -168,19 +177,19 @@ impl Node {
             "snapshot" => self.snapshot(),
             "upgrade" => {
                 let change = VoterChange::Upgrade(dynamic_voters(&[1]));
-                let asked = self.quorum.as_mut().unwrap().change_voters(self.now, change);
-                self.say(&format!("{asked:?}"));
+                let result = self.quorum.as_mut().unwrap().change_voters(self.now, change);
+                self.log_line(&format!("{result:?}"));
             }
             "timer" => {
                 let at = self.quorum.as_ref().unwrap().poll_timeout();
-                self.say(&at.map_or_else(|| "none".to_owned(), |at| at.to_string()));
+                self.log_line(&at.map_or_else(|| "none".to_owned(), |at| at.to_string()));
             }
             _ => panic!("unknown command {command}"),
         }
     }
 
-    fn say(&mut self, line: &str) {
-        writeln!(self.text, "  {line}").unwrap();
+    fn log_line(&mut self, line: &str) {
+        writeln!(self.transcript, "  {line}").unwrap();
     }
 
     fn snapshot(&mut self) {
@@ -199,17 +208,17 @@ impl Node {
         let epoch = quorum.epoch();
         let proposed = quorum.propose(self.now, epoch, &batch(next, count));
         if let Err(error) = proposed {
-            self.say(&format!("refused: {error}"));
+            self.log_line(&format!("refused: {error}"));
         }
     }
 
     pub(crate) fn drain(&mut self) {
         while let Some(output) = self.quorum.as_mut().and_then(Quorum::poll_output) {
-            let line = show(&output);
-            self.say(&line);
+            let line = render_output(&output);
+            self.log_line(&line);
             match output {
                 Output::Persist(persist) if self.hold => self.held.push(persist),
-                Output::Persist(persist) => self.carry_out(&persist),
+                Output::Persist(persist) => self.execute_persist(&persist),
                 Output::Append(committed) => self.append(committed),
                 Output::Send { to, message } => self.sent.push((to.node, message)),
                 Output::SyncLog(end) => self.input(Input::LogSynced(end)),
@@ -228,7 +237,7 @@ impl Node {
         self.files.log.push(committed.batch);
     }
 
-    fn carry_out(&mut self, persist: &Persist) {
+    fn execute_persist(&mut self, persist: &Persist) {
         for write in &persist.writes {
             self.files.write(write);
         }
@@ -237,19 +246,19 @@ impl Node {
 
     pub(crate) fn input(&mut self, input: Input) {
         if let Err(error) = self.quorum.as_mut().unwrap().handle(self.now, input) {
-            self.say(&format!("refused: {error}"));
+            self.log_line(&format!("refused: {error}"));
         }
     }
 }
 
 /// Renders an output as one line.
-pub(crate) fn show(output: &Output) -> String {
+pub(crate) fn render_output(output: &Output) -> String {
     match output {
         Output::Persist(persist) => {
-            let writes: Vec<_> = persist.writes.iter().map(show_write).collect();
+            let writes: Vec<_> = persist.writes.iter().map(render_write).collect();
             format!("persist {}: {}", persist.number, writes.join("; "))
         }
-        Output::Append(committed) => show_append(committed),
+        Output::Append(committed) => render_append(committed),
         Output::LeaderChanged { epoch, leader } => {
             let leader = leader.map_or_else(|| "no node".to_owned(), |leader| leader.to_string());
             format!("epoch {epoch} is led by {leader}")
@@ -257,7 +266,7 @@ pub(crate) fn show(output: &Output) -> String {
         Output::BecameLeader { epoch } => format!("became leader of {epoch}"),
         Output::LostLeadership { epoch } => format!("lost leadership of {epoch}"),
         Output::SyncLog(end) => format!("sync the log up to {end}"),
-        Output::Send { to, message } => format!("to {}: {}", to.node, show_message(message)),
+        Output::Send { to, message } => format!("to {}: {}", to.node, render_message(message)),
         Output::VotersChanged { voters, kraft_version } => {
             let voters: Vec<_> = voters.keys().map(|key| key.to_string()).collect();
             format!("voters {} at {kraft_version:?}", voters.join(" "))
@@ -266,28 +275,28 @@ pub(crate) fn show(output: &Output) -> String {
     }
 }
 
-fn show_message(bytes: &Bytes) -> String {
+fn render_message(bytes: &Bytes) -> String {
     let message = PeerMessage::parse(bytes.clone()).unwrap();
     let PeerMessage { index, log_term, commit, .. } = message;
-    let answer = if message.reject { "refused" } else { "granted" };
+    let verdict = if message.reject { "refused" } else { "granted" };
     let entries: String = message.entries.iter().map(|entry| format!(" {}", entry.index)).collect();
-    let what = match message.kind {
+    let summary = match message.kind {
         3 if entries.is_empty() => format!("committed up to {commit}"),
         3 => format!("entries{entries} after {index}, committed up to {commit}"),
         4 if message.reject => format!("entries after {} are missing", message.reject_hint),
         4 => format!("has entries up to {index}"),
         5 => format!("vote request, log ends with {index}@{log_term}"),
-        6 => format!("vote {answer}"),
+        6 => format!("vote {verdict}"),
         8 => "heartbeat".to_owned(),
         9 => "heartbeat answered".to_owned(),
         17 => format!("pre-vote request, log ends with {index}@{log_term}"),
-        18 => format!("pre-vote {answer}"),
+        18 => format!("pre-vote {verdict}"),
         kind => format!("message of type {kind}"),
     };
-    format!("{what} (term {})", message.term)
+    format!("{summary} (term {})", message.term)
 }
 
-fn show_write(write: &FileWrite) -> String {
+fn render_write(write: &FileWrite) -> String {
     match write {
         FileWrite::State(bytes) => {
             let state = StateFile::decode(bytes).unwrap();
@@ -301,19 +310,19 @@ fn show_write(write: &FileWrite) -> String {
             let state = QuorumState::parse(bytes).unwrap();
             format!("quorum-state epoch {} leader {:?}", state.epoch, state.leader.map(|id| id.0))
         }
-        FileWrite::NewWal(bytes) => format!("new wal{}", show_entries(&read_wal(bytes).unwrap())),
+        FileWrite::NewWal(bytes) => format!("new wal{}", render_entries(&read_wal(bytes).unwrap())),
         FileWrite::Wal(bytes) => {
-            format!("wal{}", show_entries(&read_wal_append(bytes).unwrap()))
+            format!("wal{}", render_entries(&read_wal_append(bytes).unwrap()))
         }
     }
 }
 
-fn show_entries(contents: &WalContents) -> String {
+fn render_entries(contents: &WalContents) -> String {
     let entries = contents.entries.iter();
     entries.map(|e| format!(" {}@{} {}..{}", e.index, e.term, e.base, e.end)).collect()
 }
 
-fn show_append(committed: &Committed) -> String {
+fn render_append(committed: &Committed) -> String {
     let Committed { base, end, epoch, .. } = committed;
     let batch = Batch::parse_checked(committed.batch.clone()).unwrap();
     assert_eq!(batch.header().leader_epoch, Some(LeaderEpoch(epoch.0)));

@@ -2,21 +2,21 @@
 //!
 //! Each test is a script with its expected outputs.
 
-use crate::node::{Node, bootstrap_checkpoint, static_voters};
+use crate::node::{TestNode, bootstrap_checkpoint, static_voters};
 use ottla_quorum::{VoterSet, read_wal};
 use ottla_types::Offset;
 
 #[track_caller]
-fn check(node: &mut Node, script: &str, expected: &str) {
+fn check(node: &mut TestNode, script: &str, expected: &str) {
     let got = node.run(script);
     assert!(got == expected, "got\n{got}\nexpected\n{expected}");
 }
 
 /// A sole voter elects itself without a timer, and each proposal is written and committed at once.
 #[test]
-fn a_fresh_static_node_leads_at_once_and_writes_what_kafka_writes() {
+fn new_static_sole_voter_leads_immediately() {
     check(
-        &mut Node::new(static_voters(&[1])),
+        &mut TestNode::new(static_voters(&[1])),
         "start\ntimer\npropose 9\npropose 1",
         "\
 start
@@ -38,8 +38,8 @@ propose 1
 
 /// The voters from the bootstrap checkpoint are written to the first batch, and only to that batch.
 #[test]
-fn a_fresh_dynamic_node_brings_its_voters_into_the_log() {
-    let mut node = Node::new(VoterSet::default());
+fn new_dynamic_node_writes_voters_to_log() {
+    let mut node = TestNode::new(VoterSet::default());
     node.files.snapshot = Some(bootstrap_checkpoint(&[1]));
     check(
         &mut node,
@@ -62,9 +62,9 @@ start
 
 /// While a write is in progress, proposals accumulate for the next write.
 #[test]
-fn proposals_that_wait_share_one_write() {
+fn pending_proposals_share_one_write() {
     check(
-        &mut Node::new(static_voters(&[1])),
+        &mut TestNode::new(static_voters(&[1])),
         "start\nhold\npropose 1\npropose 2\npropose 3\nrelease",
         "\
 start
@@ -88,8 +88,8 @@ release
 
 /// A new leader rejects proposals until the first batch of its epoch is on disk.
 #[test]
-fn nothing_is_served_before_the_epoch_has_begun() {
-    let mut node = Node::new(static_voters(&[1]));
+fn proposals_are_rejected_until_epoch_start_is_committed() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("hold");
     check(
         &mut node,
@@ -112,8 +112,8 @@ propose 1
 
 /// A crash loses unsynced batches from the metadata log; the next start appends them again.
 #[test]
-fn entries_that_the_log_lost_come_back_from_the_write_ahead_log() {
-    let mut node = Node::new(static_voters(&[1]));
+fn lost_batches_are_replayed_from_write_ahead_log() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("start\npropose 2\npropose 3\ncrash\nlose-log 1");
     check(
         &mut node,
@@ -132,8 +132,8 @@ start
 
 /// A crash tears the last write, which no response relied on; the next start rewrites the file without it.
 #[test]
-fn a_torn_write_without_an_acknowledgement_is_cut_off() {
-    let mut node = Node::new(static_voters(&[1]));
+fn unacknowledged_torn_write_is_truncated() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("start\npropose 2\npropose 3\ncrash\nlose-log 2\ntear 5");
     check(
         &mut node,
@@ -150,8 +150,8 @@ start
 
 /// A crash loses batches that a snapshot covers; the metadata log restarts at the snapshot's end offset.
 #[test]
-fn a_snapshot_outlives_the_batches_that_it_covers() {
-    let mut node = Node::new(static_voters(&[1]));
+fn snapshot_is_installed_after_covered_batches_are_lost() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("start\npropose 2\npropose 3\nsnapshot\npropose 1\ncrash\nlose-log 1");
     check(
         &mut node,
@@ -172,7 +172,7 @@ start
 /// afterwards, the node refuses to start.
 #[test]
 fn the_write_ahead_log_is_trimmed_once_the_log_is_synced() {
-    let mut node = Node::new(static_voters(&[1]));
+    let mut node = TestNode::new(static_voters(&[1]));
     node.config.trim_from = 600;
     check(
         &mut node,
@@ -212,12 +212,13 @@ start
 
 /// After a trim, write sequence numbers restart at 1.
 #[test]
-fn a_new_write_ahead_log_counts_its_writes_from_one() {
+fn write_numbers_restart_after_trim() {
     // Otherwise a torn first write would look like corruption, because its sequence number would be unknown.
-    let mut node = Node::new(static_voters(&[1]));
+    let mut node = TestNode::new(static_voters(&[1]));
     node.config.trim_from = 600;
     node.run("start\npropose 50");
-    let last_write = |node: &Node| read_wal(node.files.wal.as_ref().unwrap()).unwrap().last_write;
+    let last_write =
+        |node: &TestNode| read_wal(node.files.wal.as_ref().unwrap()).unwrap().last_write;
     assert_eq!(last_write(&node), 0, "the write-ahead log was trimmed");
     node.run("propose 1");
     assert_eq!(last_write(&node), 1);
@@ -225,8 +226,8 @@ fn a_new_write_ahead_log_counts_its_writes_from_one() {
 
 /// Upgrading `kraft.version` writes the voters to the log; a second upgrade is rejected.
 #[test]
-fn a_static_voter_becomes_dynamic_and_keeps_its_number() {
-    let mut node = Node::new(static_voters(&[1]));
+fn upgrade_to_dynamic_quorum_keeps_raft_id() {
+    let mut node = TestNode::new(static_voters(&[1]));
     check(
         &mut node,
         "start\nupgrade\nupgrade\ncrash\nstart",
@@ -258,20 +259,20 @@ start
 
 /// Proposals with the wrong offset, the wrong epoch or a truncated batch are rejected.
 #[test]
-fn proposals_must_be_whole_data_batches_at_the_next_offset() {
-    let mut node = Node::new(static_voters(&[1]));
+fn invalid_proposals_are_rejected() {
+    let mut node = TestNode::new(static_voters(&[1]));
     node.run("start\npropose 1");
     let quorum = node.quorum.as_mut().unwrap();
     let (now, epoch) = (node.now, quorum.epoch());
-    let mut refused =
+    let mut propose_error =
         |bytes: &bytes::Bytes, epoch| quorum.propose(now, epoch, bytes).unwrap_err().to_string();
     let batch = crate::node::batch;
     assert_eq!(
-        refused(&batch(Offset(1), 1), epoch),
+        propose_error(&batch(Offset(1), 1), epoch),
         "the batch has base offset 1, but the next offset is 2"
     );
-    assert_eq!(refused(&batch(Offset(2), 1), epoch.next()), "not the leader of epoch 2");
+    assert_eq!(propose_error(&batch(Offset(2), 1), epoch.next()), "not the leader of epoch 2");
     let short = batch(Offset(2), 1);
     let short = short.slice(..short.len() - 1);
-    assert!(refused(&short, epoch).starts_with("invalid batch for the metadata log: "));
+    assert!(propose_error(&short, epoch).starts_with("invalid batch for the metadata log: "));
 }

@@ -46,7 +46,7 @@ fn message(kind: u32) -> PeerMessage {
     }
 }
 
-fn say(quorum: &mut Quorum, message: &PeerMessage) -> Result<Vec<Output>, String> {
+fn deliver(quorum: &mut Quorum, message: &PeerMessage) -> Result<Vec<Output>, String> {
     let input = Input::Message(message.encode_to_vec().into());
     quorum.handle(now(1), input).map_err(|error| error.to_string())?;
     Ok(drain(quorum))
@@ -73,19 +73,20 @@ fn follower() -> Quorum {
         entry(3, 2, 1),
         entry(4, 2, 2),
     ];
-    let outputs = say(&mut quorum, &PeerMessage { entries, commit: 3, ..message(APPEND) }).unwrap();
+    let outputs =
+        deliver(&mut quorum, &PeerMessage { entries, commit: 3, ..message(APPEND) }).unwrap();
     let appended = outputs.iter().filter(|output| matches!(output, Output::Append(_))).count();
     assert_eq!((appended, quorum.high_watermark()), (2, Offset(2)));
     quorum
 }
 
 #[track_caller]
-fn refused(message: &PeerMessage, why: &str) {
+fn assert_rejected(message: &PeerMessage, expected: &str) {
     let mut quorum = follower();
-    assert_eq!(say(&mut quorum, message).unwrap_err(), why);
+    assert_eq!(deliver(&mut quorum, message).unwrap_err(), expected);
     // The state is unchanged: the leader's messages are still accepted.
     let good = PeerMessage { commit: 4, ..message_after(4) };
-    say(&mut quorum, &good).unwrap();
+    deliver(&mut quorum, &good).unwrap();
     assert_eq!(quorum.high_watermark(), Offset(3));
 }
 
@@ -94,66 +95,72 @@ fn message_after(index: u64) -> PeerMessage {
 }
 
 #[test]
-fn strangers_are_refused() {
+fn wrong_cluster_sender_receiver_or_term_is_rejected() {
     let cluster_id = "other".to_owned();
-    refused(
+    assert_rejected(
         &PeerMessage { cluster_id, ..message(HEARTBEAT) },
         "quorum message is from a different cluster, \"other\"",
     );
-    let why = "quorum message is addressed to raft id 9, not to this replica";
-    refused(&PeerMessage { to: 9, ..message(HEARTBEAT) }, why);
+    let expected = "quorum message is addressed to raft id 9, not to this replica";
+    assert_rejected(&PeerMessage { to: 9, ..message(HEARTBEAT) }, expected);
     // Node 3 uses node 2's raft id.
-    let why = "quorum message contradicts the local log: raft id #3 belongs to replica 2, but the sender is 3";
-    refused(&PeerMessage { from_node: 3, ..message(HEARTBEAT) }, why);
-    refused(&PeerMessage { from: 0, ..message(HEARTBEAT) }, "quorum message has an invalid sender");
-    let why = "quorum message has an invalid term";
-    refused(&PeerMessage { term: 0, ..message(HEARTBEAT) }, why);
-    refused(&PeerMessage { term: 1 << 31, ..message(HEARTBEAT) }, why);
+    let expected = "quorum message contradicts the local log: raft id #3 belongs to replica 2, but the sender is 3";
+    assert_rejected(&PeerMessage { from_node: 3, ..message(HEARTBEAT) }, expected);
+    assert_rejected(
+        &PeerMessage { from: 0, ..message(HEARTBEAT) },
+        "quorum message has an invalid sender",
+    );
+    let expected = "quorum message has an invalid term";
+    assert_rejected(&PeerMessage { term: 0, ..message(HEARTBEAT) }, expected);
+    assert_rejected(&PeerMessage { term: 1 << 31, ..message(HEARTBEAT) }, expected);
 }
 
 #[test]
-fn claims_beyond_the_log_are_refused() {
-    let why = "quorum message contradicts the local log: entry 5 is beyond the last entry, 4";
-    refused(&PeerMessage { commit: 5, ..message(HEARTBEAT) }, why);
-    refused(&PeerMessage { index: 5, ..message(APPEND_RESPONSE) }, why);
+fn indexes_beyond_log_end_are_rejected() {
+    let expected = "quorum message contradicts the local log: entry 5 is beyond the last entry, 4";
+    assert_rejected(&PeerMessage { commit: 5, ..message(HEARTBEAT) }, expected);
+    assert_rejected(&PeerMessage { index: 5, ..message(APPEND_RESPONSE) }, expected);
 }
 
 #[test]
-fn entries_that_do_not_fit_are_refused() {
+fn inconsistent_entries_are_rejected() {
     let after = |entry| PeerMessage { entries: vec![entry], ..message_after(4) };
-    refused(
+    assert_rejected(
         &after(entry(6, 2, 3)),
         "quorum message contradicts the local log: entry 6 does not follow 4",
     );
-    refused(
+    assert_rejected(
         &after(entry(5, 3, 3)),
         "quorum message contradicts the local log: entry 5 does not follow 4",
     );
-    refused(
+    assert_rejected(
         &after(entry(5, 2, 4)),
         "quorum message contradicts the local log: entry 5 starts at offset 4, but the log end offset is 3",
     );
     let other_epoch = PeerEntry { batch: batch(3, 1), ..entry(5, 2, 3) };
-    refused(
+    assert_rejected(
         &after(other_epoch),
         "quorum message contradicts the local log: entry 5 of term 2 contains a batch from a different epoch",
     );
     let torn = PeerEntry { batch: batch(3, 2).slice(..60), ..entry(5, 2, 3) };
-    refused(&after(torn), "quorum message contradicts the local log: entry 5 has a corrupt batch");
+    assert_rejected(
+        &after(torn),
+        "quorum message contradicts the local log: entry 5 has a corrupt batch",
+    );
 }
 
 #[test]
-fn proposals_of_followers_are_refused() {
+fn forwarded_proposals_are_rejected() {
     let entries = vec![entry(0, 2, 3)];
-    let why = "quorum messages of type 2 are not accepted from peers";
-    refused(&PeerMessage { entries, ..message(2) }, why);
+    let expected = "quorum messages of type 2 are not accepted from peers";
+    assert_rejected(&PeerMessage { entries, ..message(2) }, expected);
 }
 
 #[test]
 fn a_leader_describes_its_voters_and_observers() {
     let config = QuorumConfig::new("cluster", key(1), static_voters(&[1]), 5);
     let mut quorum = Quorum::open(config, &Disk::default(), now(0)).unwrap();
-    say(&mut quorum, &message(VOTE)).unwrap();
+    deliver(&mut quorum, &message(VOTE)).unwrap();
     let broker = ReplicaKey::of_node(NodeId(7));
     quorum.observer_fetched(now(1_000), broker, Offset(1));
     quorum.observer_fetched(now(2_000), broker, Offset(0));
@@ -237,7 +244,7 @@ proptest! {
         for message in &messages {
             // Valid messages may change votes and entries. Raft trusts its peers, so entries that
             // such messages commit may contradict earlier ones.
-            let _ = say(&mut quorum, message);
+            let _ = deliver(&mut quorum, message);
         }
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ottla_quorum::{Input, Voter, VoterChange, VoterSet};
 use ottla_types::NodeId;
 
-use crate::node::{Node, bootstrap_checkpoint, key};
+use crate::node::{TestNode, bootstrap_checkpoint, key};
 
 /// The initial voters of the formatted cluster; any other node starts with an empty disk.
 const VOTERS: [u32; 3] = [1, 2, 3];
@@ -42,26 +42,26 @@ fn check(name: &str) {
     let expected = std::fs::read_to_string(&path).unwrap();
     let mut cluster = Cluster::default();
     for line in expected.lines().filter(|line| !line.starts_with(' ')) {
-        writeln!(cluster.text, "{line}").unwrap();
+        writeln!(cluster.transcript, "{line}").unwrap();
         if !line.starts_with('#') {
             cluster.command(line);
             cluster.deliver();
         }
     }
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, cluster.text).unwrap();
+        std::fs::write(&path, cluster.transcript).unwrap();
     } else {
-        let got = cluster.text;
+        let got = cluster.transcript;
         assert!(got == expected, "{name}: UPDATE_EXPECT=1 shows the difference; got\n{got}");
     }
 }
 
 #[derive(Default)]
 struct Cluster {
-    nodes: BTreeMap<u32, Node>,
+    nodes: BTreeMap<u32, TestNode>,
     /// Messages in flight, with their receivers.
-    mail: VecDeque<(NodeId, Bytes)>,
-    text: String,
+    in_flight: VecDeque<(NodeId, Bytes)>,
+    transcript: String,
 }
 
 impl Cluster {
@@ -84,77 +84,77 @@ impl Cluster {
         }
     }
 
-    fn start(&mut self, number: u32) {
-        let node = self.nodes.entry(number).or_insert_with(|| {
-            let mut node = Node::new(VoterSet::default());
-            (node.config.own, node.config.seed) = (key(number), u64::from(number).into());
-            let formatted = VOTERS.contains(&number).then(|| bootstrap_checkpoint(&VOTERS));
+    fn start(&mut self, id: u32) {
+        let node = self.nodes.entry(id).or_insert_with(|| {
+            let mut node = TestNode::new(VoterSet::default());
+            (node.config.own, node.config.seed) = (key(id), u64::from(id).into());
+            let formatted = VOTERS.contains(&id).then(|| bootstrap_checkpoint(&VOTERS));
             node.files.snapshot = formatted;
             node
         });
         node.command("start", "");
-        self.collect(number);
+        self.collect(id);
     }
 
     /// Starts the voters and elects `leader`, discarding the output.
     fn elect(&mut self, leader: u32) {
-        let before = self.text.len();
+        let before = self.transcript.len();
         VOTERS.into_iter().for_each(|node| self.start(node));
         self.timeout(leader);
         self.deliver();
-        self.text.truncate(before);
+        self.transcript.truncate(before);
     }
 
     /// Advances one node's clock until the node produces output; the other nodes' clocks are paused.
-    fn timeout(&mut self, number: u32) {
-        let node = self.nodes.get_mut(&number).unwrap();
-        while node.text.is_empty() {
+    fn timeout(&mut self, id: u32) {
+        let node = self.nodes.get_mut(&id).unwrap();
+        while node.transcript.is_empty() {
             let quorum = node.quorum.as_mut().unwrap();
             node.now.mono = quorum.poll_timeout().expect("the node has a pending timer");
             quorum.handle_timeout(node.now);
             node.drain();
         }
-        self.collect(number);
+        self.collect(id);
     }
 
     /// Stops a node's process. The other nodes are notified, as if its connections had closed.
-    fn crash(&mut self, number: u32) {
-        self.nodes.get_mut(&number).unwrap().command("crash", "");
+    fn crash(&mut self, id: u32) {
+        self.nodes.get_mut(&id).unwrap().command("crash", "");
         for other in self.running() {
             let node = self.nodes.get_mut(&other).unwrap();
-            node.quorum.as_mut().unwrap().peer_ended(node.now, NodeId(number));
+            node.quorum.as_mut().unwrap().peer_ended(node.now, NodeId(id));
             self.collect(other);
         }
     }
 
-    fn add(&mut self, leader: u32, number: u32) {
+    fn add(&mut self, leader: u32, id: u32) {
         let node = self.nodes.get_mut(&leader).unwrap();
-        let change = VoterChange::Add(Voter::new(key(number), Vec::new()));
+        let change = VoterChange::Add(Voter::new(key(id), Vec::new()));
         node.quorum.as_mut().unwrap().change_voters(node.now, change).unwrap();
         self.collect(leader);
     }
 
     fn running(&self) -> Vec<u32> {
         let running = self.nodes.iter().filter(|(_, node)| node.quorum.is_some());
-        running.map(|(number, _)| *number).collect()
+        running.map(|(id, _)| *id).collect()
     }
 
     /// Executes a node's outputs, and appends them to the transcript.
-    fn collect(&mut self, number: u32) {
-        let node = self.nodes.get_mut(&number).unwrap();
+    fn collect(&mut self, id: u32) {
+        let node = self.nodes.get_mut(&id).unwrap();
         node.drain();
-        self.mail.extend(node.sent.drain(..));
-        for line in std::mem::take(&mut node.text).lines() {
-            writeln!(self.text, "  {number}: {}", line.trim_start()).unwrap();
+        self.in_flight.extend(node.sent.drain(..));
+        for line in std::mem::take(&mut node.transcript).lines() {
+            writeln!(self.transcript, "  {id}: {}", line.trim_start()).unwrap();
         }
     }
 
     /// Delivers messages in order until none is left; messages to a stopped node are dropped.
     fn deliver(&mut self) {
-        for number in self.running() {
-            self.collect(number);
+        for id in self.running() {
+            self.collect(id);
         }
-        while let Some((to, message)) = self.mail.pop_front() {
+        while let Some((to, message)) = self.in_flight.pop_front() {
             let node = self.nodes.get_mut(&to.0).unwrap();
             if node.quorum.is_some() {
                 node.input(Input::Message(message));

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
-use super::{Failure, read_limited};
+use super::{DecompressError, read_limited};
 
-pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Failure> {
+pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
     read_limited(MultiGzDecoder::new(input), input.len(), limit)
 }
 

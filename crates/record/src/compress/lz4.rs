@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
-use super::{Failure, read_limited};
+use super::{DecompressError, read_limited};
 
 // First bytes of a frame, little-endian 0x184D2204.
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
@@ -13,19 +13,19 @@ const VERSION_MASK: u8 = 0xc0;
 const VERSION_1: u8 = 0x40;
 const INDEPENDENT_BLOCKS: u8 = 0x20;
 
-pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Failure> {
+pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
     // Java clients cannot read other frames, so their records could never be fetched.
-    let data = |text: &str| Failure::Data(text.to_owned());
+    let invalid = |text: &str| DecompressError::InvalidData(text.to_owned());
     let flags = match input.strip_prefix(&MAGIC) {
         Some([flags, ..]) => *flags,
-        Some([]) => return Err(data("frame descriptor is truncated")),
-        None => return Err(data("not an LZ4 frame")),
+        Some([]) => return Err(invalid("frame descriptor is truncated")),
+        None => return Err(invalid("not an LZ4 frame")),
     };
     if flags & VERSION_MASK != VERSION_1 {
-        return Err(data("frame version is not 1"));
+        return Err(invalid("frame version is not 1"));
     }
     if flags & INDEPENDENT_BLOCKS == 0 {
-        return Err(data("dependent blocks are not supported"));
+        return Err(invalid("dependent blocks are not supported"));
     }
     read_limited(FrameDecoder::new(input), input.len(), limit)
 }

@@ -81,8 +81,10 @@ pub fn decompress(
         Compression::Zstd => zstandard::decompress(input, limit),
     };
     output.map(Bytes::from).map_err(|failure| match failure {
-        Failure::TooLarge => BatchError::TooLarge { limit },
-        Failure::Data(reason) => BatchError::Decompress { codec: codec.name(), reason },
+        DecompressError::TooLarge => BatchError::TooLarge { limit },
+        DecompressError::InvalidData(reason) => {
+            BatchError::Decompress { codec: codec.name(), reason }
+        }
     })
 }
 
@@ -105,25 +107,25 @@ pub fn compress(settings: CompressionSettings, input: &[u8]) -> Result<Vec<u8>, 
 }
 
 /// Why decompression failed.
-enum Failure {
+enum DecompressError {
     /// The limit was reached.
     TooLarge,
     /// The data is invalid.
-    Data(String),
+    InvalidData(String),
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for DecompressError {
     fn from(error: io::Error) -> Self {
-        Self::Data(error.to_string())
+        Self::InvalidData(error.to_string())
     }
 }
 
 /// Reads `source` to its end, but at most `limit` + 1 bytes; the extra byte detects that the limit is exceeded.
-fn read_limited(source: impl Read, input: usize, limit: usize) -> Result<Vec<u8>, Failure> {
+fn read_limited(source: impl Read, input: usize, limit: usize) -> Result<Vec<u8>, DecompressError> {
     let mut output = Vec::with_capacity(input.saturating_mul(3).min(limit));
     let ceiling = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
     source.take(ceiling).read_to_end(&mut output)?;
-    if output.len() > limit { Err(Failure::TooLarge) } else { Ok(output) }
+    if output.len() > limit { Err(DecompressError::TooLarge) } else { Ok(output) }
 }
 
 #[cfg(test)]

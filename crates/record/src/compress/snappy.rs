@@ -6,7 +6,7 @@ use std::io;
 
 use snap::raw::{Decoder, Encoder, decompress_len};
 
-use super::Failure;
+use super::DecompressError;
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 // The first half of the magic. Where a block length is expected, it marks the start of another stream.
@@ -17,51 +17,56 @@ const HEADER_LEN: usize = MAGIC.len() + 2 * size_of::<u32>();
 // Uncompressed size of one block, as in Java.
 const BLOCK_LEN: usize = 32 << 10;
 
-pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Failure> {
+pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
     let mut output = Vec::new();
     if !input.starts_with(&MAGIC) {
-        block(input, limit, &mut output)?;
+        decompress_block(input, limit, &mut output)?;
         return Ok(output);
     }
-    let mut rest = framing_header(input)?;
+    let mut rest = skip_framing_header(input)?;
     while let Some((len, tail)) = rest.split_first_chunk::<4>() {
         if *len == MAGIC_HEAD {
-            rest = framing_header(rest)?;
+            rest = skip_framing_header(rest)?;
             continue;
         }
         let len = usize::try_from(u32::from_be_bytes(*len)).unwrap_or(usize::MAX);
         let Some((compressed, tail)) = tail.split_at_checked(len) else {
-            return Err(data("block length exceeds the remaining data"));
+            return Err(invalid_data("block length exceeds the remaining data"));
         };
-        block(compressed, limit, &mut output)?;
+        decompress_block(compressed, limit, &mut output)?;
         rest = tail;
     }
-    if rest.is_empty() { Ok(output) } else { Err(data("truncated block length")) }
+    if rest.is_empty() { Ok(output) } else { Err(invalid_data("truncated block length")) }
 }
 
-fn framing_header(input: &[u8]) -> Result<&[u8], Failure> {
+fn skip_framing_header(input: &[u8]) -> Result<&[u8], DecompressError> {
     let oldest = input.get(MAGIC.len() + 4..).and_then(|rest| rest.first_chunk::<4>());
     match (oldest, input.get(HEADER_LEN..)) {
         (Some(oldest), Some(rest)) if input.starts_with(&MAGIC) => {
             match u32::from_be_bytes(*oldest) {
-                0 => Err(data("framing version is too old")),
+                0 => Err(invalid_data("framing version is too old")),
                 _ => Ok(rest),
             }
         }
-        _ => Err(data("framing header is corrupt")),
+        _ => Err(invalid_data("framing header is corrupt")),
     }
 }
 
 // Checks the block's declared size against the limit before allocating memory.
-fn block(compressed: &[u8], limit: usize, output: &mut Vec<u8>) -> Result<(), Failure> {
-    let fail = |error: snap::Error| Failure::Data(error.to_string());
+fn decompress_block(
+    compressed: &[u8],
+    limit: usize,
+    output: &mut Vec<u8>,
+) -> Result<(), DecompressError> {
+    let fail = |error: snap::Error| DecompressError::InvalidData(error.to_string());
     let len = decompress_len(compressed).map_err(fail)?;
     let start = output.len();
-    let end = start.checked_add(len).filter(|&end| end <= limit).ok_or(Failure::TooLarge)?;
+    let end =
+        start.checked_add(len).filter(|&end| end <= limit).ok_or(DecompressError::TooLarge)?;
     // A snappy block yields at most 64 bytes per 3 bytes of input (a copy), so a larger declared size is wrong and
     // would only waste memory.
     if len > compressed.len().saturating_mul(64) {
-        return Err(data("declared block size is impossibly large"));
+        return Err(invalid_data("declared block size is impossibly large"));
     }
     output.resize(end, 0);
     let slot = output.get_mut(start..).unwrap_or_default();
@@ -69,8 +74,8 @@ fn block(compressed: &[u8], limit: usize, output: &mut Vec<u8>) -> Result<(), Fa
     Ok(())
 }
 
-fn data(text: &str) -> Failure {
-    Failure::Data(text.to_owned())
+fn invalid_data(text: &str) -> DecompressError {
+    DecompressError::InvalidData(text.to_owned())
 }
 
 pub(super) fn compress(input: &[u8]) -> io::Result<Vec<u8>> {

@@ -22,35 +22,36 @@ fn sample(len: usize) -> Vec<u8> {
 }
 
 #[test]
-fn every_codec_comes_back() {
+fn every_codec_round_trips() {
     for codec in CODECS {
         for len in [0, 1, 100, 70_000, 300_000] {
             let input = sample(len);
-            let packed = Bytes::from(compress(codec.into(), &input).unwrap());
-            let back = decompress(codec, &packed, &DecompressLimits::default()).unwrap();
-            assert_eq!(back, input, "{} of {len} bytes", codec.name());
+            let compressed = Bytes::from(compress(codec.into(), &input).unwrap());
+            let decompressed =
+                decompress(codec, &compressed, &DecompressLimits::default()).unwrap();
+            assert_eq!(decompressed, input, "{} of {len} bytes", codec.name());
         }
     }
 }
 
 #[test]
-fn bombs_are_refused() {
+fn decompression_bombs_are_rejected() {
     let limits = DecompressLimits { output_max: 1 << 20, ratio_free: 4096, ratio_max: 100 };
     let zeros = vec![0; 2 << 20];
     for codec in CODECS {
-        let packed = Bytes::from(compress(codec.into(), &zeros).unwrap());
-        let limit = limits.output_for(packed.len());
-        let got = decompress(codec, &packed, &limits);
+        let compressed = Bytes::from(compress(codec.into(), &zeros).unwrap());
+        let limit = limits.output_for(compressed.len());
+        let got = decompress(codec, &compressed, &limits);
         assert_eq!(got, Err(BatchError::TooLarge { limit }), "{}", codec.name());
     }
 }
 
 #[test]
-fn damaged_data_is_named() {
+fn corrupt_data_error_names_the_codec() {
     for codec in CODECS.into_iter().skip(1) {
-        let mut packed = compress(codec.into(), &sample(100_000)).unwrap();
-        packed.truncate(packed.len() - 20);
-        let got = decompress(codec, &Bytes::from(packed), &DecompressLimits::default());
+        let mut compressed = compress(codec.into(), &sample(100_000)).unwrap();
+        compressed.truncate(compressed.len() - 20);
+        let got = decompress(codec, &Bytes::from(compressed), &DecompressLimits::default());
         let Err(BatchError::Decompress { codec: name, .. }) = got else {
             panic!("{}: {got:?}", codec.name());
         };
@@ -59,7 +60,7 @@ fn damaged_data_is_named() {
 }
 
 #[test]
-fn snappy_reads_what_clients_send() {
+fn snappy_accepts_raw_and_framed_input() {
     let text = b"hello hello hello hello";
     let bare = snap::raw::Encoder::new().compress_vec(text).unwrap();
     let limits = DecompressLimits::default();
@@ -71,28 +72,28 @@ fn snappy_reads_what_clients_send() {
     let twice = [framed.as_slice(), framed.as_slice()].concat();
     assert_eq!(read(&twice).unwrap(), [&text[..], &text[..]].concat());
     // CVE-2023-34455: a block length of 0xffffffff.
-    let mut lie = framed.clone();
-    lie[16..20].fill(0xff);
-    assert!(matches!(read(&lie), Err(BatchError::Decompress { .. })));
+    let mut bad_length = framed.clone();
+    bad_length[16..20].fill(0xff);
+    assert!(matches!(read(&bad_length), Err(BatchError::Decompress { .. })));
     // Five bytes that declare a block of 15 MiB.
-    let claim = [0x80, 0x80, 0xc0, 0x07, 0x00];
-    assert!(matches!(read(&claim), Err(BatchError::Decompress { .. })));
+    let oversized = [0x80, 0x80, 0xc0, 0x07, 0x00];
+    assert!(matches!(read(&oversized), Err(BatchError::Decompress { .. })));
 }
 
 #[test]
-fn lz4_is_written_as_java_reads_it() {
-    let packed = compress(Compression::Lz4.into(), &sample(1000)).unwrap();
+fn lz4_frames_are_compatible_with_java() {
+    let compressed = compress(Compression::Lz4.into(), &sample(1000)).unwrap();
     // Magic, version 1 with independent blocks and without checksums or size, block size 64 KiB,
     // and the checksum byte of these flags.
-    assert_eq!(packed[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
-    let mut linked = packed;
+    assert_eq!(compressed[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
+    let mut linked = compressed;
     linked[4] = 0x40;
     let got = decompress(Compression::Lz4, &Bytes::from(linked), &DecompressLimits::default());
     assert!(matches!(got, Err(BatchError::Decompress { codec: "lz4", .. })));
 }
 
 #[test]
-fn levels_outside_the_codec_are_refused() {
+fn unsupported_levels_are_rejected() {
     for (codec, level) in [(Compression::Gzip, 10), (Compression::Gzip, 0), (Compression::Zstd, 99)]
     {
         let settings = CompressionSettings { codec, level: Some(level) };

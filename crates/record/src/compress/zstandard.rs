@@ -2,12 +2,12 @@
 
 use std::io;
 
-use super::{Failure, read_limited};
+use super::{DecompressError, read_limited};
 
 // Kafka's default level.
 const LEVEL: i32 = 3;
 
-pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Failure> {
+pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
     // The decoder reserves address space for its window of up to 128 MiB (the library's maximum,
     // used by level 22). Memory is only used for written output, so the limit on the output also
     // limits the memory.

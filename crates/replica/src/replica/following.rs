@@ -63,7 +63,7 @@ impl<S: Storage> Replica<S> {
     /// The position for the next fetch from `leader`. Returns `None` if this broker is not following it, or the log has
     /// failed.
     pub fn position(&self, leader: NodeId) -> Option<Position> {
-        if self.log.is_failed() { None } else { self.role.position(leader, &self.place()) }
+        if self.log.is_failed() { None } else { self.role.position(leader, &self.log_bounds()) }
     }
 
     /// Applies the leader's response to the fetch that was sent from position `sent`.
@@ -84,7 +84,8 @@ impl<S: Storage> Replica<S> {
             return Err(FollowError::Failed);
         }
         let FromLeader { high_watermark, log_start, records } = fetched;
-        if log_start.is_some_and(|start| is_forgotten(&self.place(), sent.leader_epoch, start)) {
+        if log_start.is_some_and(|start| is_forgotten(&self.log_bounds(), sent.leader_epoch, start))
+        {
             return Err(FollowError::Begins(before));
         }
         if !records.is_empty() {
@@ -99,12 +100,12 @@ impl<S: Storage> Replica<S> {
             }
         }
         let end = self.log.end_offset();
-        let committed = high_watermark.and_then(|to| self.raise(to.min(end)));
+        let committed = high_watermark.and_then(|to| self.raise_high_watermark(to.min(end)));
         if let Role::Follower { lag, .. } = &mut self.role {
             *lag = Some(high_watermark.unwrap_or_default().0.saturating_sub(end.0));
         }
-        let log_start = match log_start.filter(|leaders| start < *leaders) {
-            Some(leaders) => self.delete_records(leaders.min(self.high_watermark)),
+        let log_start = match log_start.filter(|leader_start| start < *leader_start) {
+            Some(leader_start) => self.delete_records(leader_start.min(self.high_watermark)),
             None => Ok(start),
         };
         let log_start = log_start.map_err(|_| FollowError::Failed)?;
@@ -113,19 +114,19 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The offset to which this follower must truncate its log after its leader has reported a diverging epoch.
-    pub fn truncation_point(&self, leaders: EpochEnd) -> Offset {
-        truncation(leaders, self.log.end_offset(), |epoch| self.end_of_epoch(epoch))
+    pub fn truncation_point(&self, leader_epoch_end: EpochEnd) -> Offset {
+        truncation(leader_epoch_end, self.log.end_offset(), |epoch| self.end_of_epoch(epoch))
     }
 
     /// Announces a truncation: until it happens, [`Self::recovery_point`] returns zero. The caller must checkpoint that
     /// before truncating the log, or a power loss could leave a recovery point beyond the log end offset.
     pub fn distrust_recovery_point(&mut self) {
-        self.to_be_cut = true;
+        self.truncation_pending = true;
     }
 
     /// Undoes [`Self::distrust_recovery_point`].
     pub fn trust_recovery_point(&mut self) {
-        self.to_be_cut = false;
+        self.truncation_pending = false;
     }
 
     /// Truncates a follower's log to `to`. If that is below the log start offset, the log is emptied.
@@ -139,7 +140,7 @@ impl<S: Storage> Replica<S> {
         now: WallTime,
     ) -> Result<Truncated, CutError> {
         let shortens = to < self.log.end_offset();
-        self.cut(sent, shortens, |log| match to < log.log_start_offset() {
+        self.truncate_if_current(sent, shortens, |log| match to < log.log_start_offset() {
             true => log.truncate_fully(to, now),
             false => log.truncate_to(to).map(drop),
         })
@@ -155,20 +156,20 @@ impl<S: Storage> Replica<S> {
         start: Offset,
         now: WallTime,
     ) -> Result<Truncated, CutError> {
-        self.cut(sent, true, |log| log.truncate_fully(start, now))
+        self.truncate_if_current(sent, true, |log| log.truncate_fully(start, now))
     }
 
-    fn cut(
+    fn truncate_if_current(
         &mut self,
         sent: &Position,
         shortens: bool,
-        cut: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
+        truncate: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
     ) -> Result<Truncated, CutError> {
-        let announced = std::mem::take(&mut self.to_be_cut);
+        let announced = std::mem::take(&mut self.truncation_pending);
         if !self.role.awaits(sent, self.log.end_offset()) || (shortens && !announced) {
             return Err(CutError::Moved);
         }
-        self.cut_log(cut).map_err(CutError::Log)
+        self.apply_truncation(truncate).map_err(CutError::Log)
     }
 
     /// Truncates the log before the corrupt segment that starts at `from`, so that the follower fetches the rest again.
@@ -177,25 +178,27 @@ impl<S: Storage> Replica<S> {
     /// # Errors
     /// Fails if the log fails or has failed earlier.
     pub fn give_up_from(&mut self, from: Offset, now: WallTime) -> Result<Truncated, LogError> {
-        self.to_be_cut = false;
+        self.truncation_pending = false;
         let start = self.log.log_start_offset();
-        self.cut_log(|log| match from.0.checked_sub(1).map(Offset).filter(|last| start < *last) {
-            Some(last) => log.truncate_to(last).map(drop),
-            None => log.truncate_fully(start, now),
+        self.apply_truncation(|log| {
+            match from.0.checked_sub(1).map(Offset).filter(|last| start < *last) {
+                Some(last) => log.truncate_to(last).map(drop),
+                None => log.truncate_fully(start, now),
+            }
         })
     }
 
     /// Applies a truncation. Apart from log recovery, this is the only place where the high watermark moves backward.
-    fn cut_log(
+    fn apply_truncation(
         &mut self,
-        cut: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
+        truncate: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
     ) -> Result<Truncated, LogError> {
-        let (began, before) = (self.log.log_start_offset(), self.log.end_offset());
-        cut(&mut self.log)?;
+        let (old_start, before) = (self.log.log_start_offset(), self.log.end_offset());
+        truncate(&mut self.log)?;
         let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
         let lost = self.high_watermark.0.saturating_sub(end.0);
         self.high_watermark = self.high_watermark.clamp(start, end);
-        self.check();
-        Ok(Truncated { start, end, before, removed: end < before && began < before, lost })
+        self.assert_invariants();
+        Ok(Truncated { start, end, before, removed: end < before && old_start < before, lost })
     }
 }

@@ -35,11 +35,11 @@ impl<S: Storage> Replica<S> {
     /// Appends batches as the leader and returns one result per batch, or `None` if this broker is not the leader.
     pub fn append(
         &mut self,
-        run: &[PreparedAppend],
+        batches: &[PreparedAppend],
         now: WallTime,
     ) -> Option<(Few<Result<AppendInfo, AppendError>>, Changes)> {
         let epoch = self.leader()?.epoch();
-        let results = self.log.append_run(run, epoch, now);
+        let results = self.log.append_run(batches, epoch, now);
         let grown = results.iter().flatten().any(|info| !info.duplicate);
         let changes = if grown { self.advance() } else { Changes::default() };
         Some((results, Changes { grown, ..changes }))
@@ -61,7 +61,7 @@ impl<S: Storage> Replica<S> {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return Err(UnknownReplica) };
         let followers_start = leader.fetched(fetched, end, now)?;
-        Ok(Changes { followers_start, ..self.settle() })
+        Ok(Changes { followers_start, ..self.advance_and_expand_isr() })
     }
 
     /// Proposes removing followers that lag too far behind from the ISR. Called periodically.
@@ -85,12 +85,12 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Handles the controller's response to an ISR change request.
-    pub fn isr_answered(&mut self, request: &IsrRequest, answer: IsrAnswer) -> Changes {
-        let refused = answer == IsrAnswer::Refused;
+    pub fn isr_answered(&mut self, request: &IsrRequest, response: IsrAnswer) -> Changes {
+        let rejected = response == IsrAnswer::Refused;
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
-        leader.answered(request, answer);
+        leader.answered(request, response);
         // After a rejection, leave it to the next fetch or check to request a change again.
-        if refused { self.advance() } else { self.settle() }
+        if rejected { self.advance() } else { self.advance_and_expand_isr() }
     }
 
     /// The position of a follower that is fetching but not advancing; see

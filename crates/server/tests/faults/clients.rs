@@ -5,36 +5,37 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::workload::{Load, Workload};
-use crate::{TOPIC, is_clean, three};
+use crate::{TOPIC, ensure_no_anomalies, three_nodes_with_topic};
 
 /// How long each client lives.
-const LIFETIME: Duration = Duration::from_millis(700);
+const CLIENT_LIFETIME: Duration = Duration::from_millis(700);
 
 /// A client with no successful operation for this long is considered stuck.
-const STUCK: Duration = Duration::from_secs(30);
+const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A number from an environment variable that `cargo xtask healthy` may set.
-fn number(variable: &str, own: u32) -> Result<u32> {
+fn env_number_or(variable: &str, default: u32) -> Result<u32> {
     let text = std::env::var(variable).ok();
-    text.map_or(Ok(own), |text| text.parse().with_context(|| format!("{variable}={text}")))
+    text.map_or(Ok(default), |text| text.parse().with_context(|| format!("{variable}={text}")))
 }
 
 /// J17: in a healthy cluster no offset is reused, no consumer rewinds, no client gets stuck, and all acknowledged
 /// records are read, however often clients are replaced.
 #[test]
 fn clients_that_come_and_go_see_no_harm() -> Result<()> {
-    let lasts = Duration::from_secs(number("OTTLA_HEALTHY_SECONDS", 4)?.into());
-    let clients = number("OTTLA_CLIENTS", 12)?.max(2);
-    let cluster = three(6)?;
+    let duration = Duration::from_secs(env_number_or("OTTLA_HEALTHY_SECONDS", 4)?.into());
+    let clients = env_number_or("OTTLA_CLIENTS", 12)?.max(2);
+    let cluster = three_nodes_with_topic(6)?;
     let consumers = clients / 2;
-    let load = Load { producers: clients - consumers, of_leader: 0, consumers, partitions: 6 };
-    let workload = Workload::start_anew_after(LIFETIME, &cluster, TOPIC, load)?;
-    let begun = Instant::now();
-    while begun.elapsed() < lasts {
+    let load =
+        Load { producers: clients - consumers, acks_one_producers: 0, consumers, partitions: 6 };
+    let workload = Workload::start_with_client_lifetime(CLIENT_LIFETIME, &cluster, TOPIC, load)?;
+    let started = Instant::now();
+    while started.elapsed() < duration {
         workload.wait_progress(100)?;
     }
-    let stuck = workload.silent_for(STUCK);
-    ensure!(stuck.is_empty(), "{stuck:?} made no progress for {STUCK:?}");
-    is_clean(&workload.finish()?, &[])?;
+    let stuck = workload.stalled_clients(STUCK_TIMEOUT);
+    ensure!(stuck.is_empty(), "{stuck:?} made no progress for {STUCK_TIMEOUT:?}");
+    ensure_no_anomalies(&workload.finish()?, &[])?;
     cluster.stop()
 }

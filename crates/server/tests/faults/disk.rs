@@ -4,18 +4,18 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use ottla_testkit::{Cluster, DiskCall, Random, Replay, cases, fail_disk_call, seed};
+use ottla_testkit::{Cluster, DiskCall, Random, ReplayHint, cases, fail_disk_call, seed};
 
-use crate::damage::data;
+use crate::corruption::data_dir;
 use crate::workload::{Load, Workload};
-use crate::{TOPIC, is_clean, replicas_are_equal};
+use crate::{TOPIC, ensure_no_anomalies, ensure_replicas_equal};
 
 /// How long to wait for a node to make the targeted system call.
-const CALL: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Configs that exercise every kind of disk call: frequent checkpoints, preallocated segments that are trimmed later,
 /// and immediate deletions.
-const BUSY: [&str; 5] = [
+const DISK_HEAVY_CONFIGS: [&str; 5] = [
     "log.preallocate=true",
     "metadata.log.max.record.bytes.between.snapshots=2000",
     "replica.high.watermark.checkpoint.interval.ms=500",
@@ -27,27 +27,27 @@ const BUSY: [&str; 5] = [
 const ERRORS: [i32; 2] = [5, 28];
 
 /// Runs `ottla log verify` on a stopped node, to check that the segments of a partition do not overlap.
-fn is_whole(cluster: &Cluster, node: u64) -> Result<()> {
-    let folder = data(cluster, node).display().to_string();
-    cluster.ottla(&["log", "verify", &folder], "").map(drop)
+fn verify_logs(cluster: &Cluster, node: u64) -> Result<()> {
+    let dir = data_dir(cluster, node).display().to_string();
+    cluster.ottla(&["log", "verify", &dir], "").map(drop)
 }
 
 /// J16: each kind of disk call fails once, with either error, at a random time. The node either continues, or exits and
 /// is restarted. No node votes twice, no record is lost, and every log is intact.
 #[test]
-fn a_disk_that_fails_once_costs_a_node_at_most() -> Result<()> {
+fn single_disk_error_stops_at_most_one_node() -> Result<()> {
     let seed = seed(1);
     let rounds = cases(0);
-    let _replay = Replay::with(format!(
+    let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} OTTLA_CASES={rounds} cargo test --package ottla-server --test faults disk"
     ));
     let mut random = Random::new(seed);
-    let cluster = crate::cluster(3, &BUSY)?;
+    let cluster = crate::start_cluster(3, &DISK_HEAVY_CONFIGS)?;
     let create = ["topic", "create", TOPIC, "--partitions", "2", "--replication-factor", "3"];
-    let small = ["--config", "internal.segment.bytes=20000"];
-    cluster.ottla(&[&create[..], &small].concat(), "")?;
+    let small_segments = ["--config", "internal.segment.bytes=20000"];
+    cluster.ottla(&[&create[..], &small_segments].concat(), "")?;
     cluster.wait_in_sync(TOPIC)?;
-    let load = Load { producers: 3, of_leader: 0, consumers: 1, partitions: 2 };
+    let load = Load { producers: 3, acks_one_producers: 0, consumers: 1, partitions: 2 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     for _ in 0..rounds.max(1) {
         let mut calls = DiskCall::ALL.to_vec();
@@ -60,7 +60,7 @@ fn a_disk_that_fails_once_costs_a_node_at_most() -> Result<()> {
             workload.wait_progress(100)?;
             let node = 1 + random.below(3);
             let error = io::Error::from_raw_os_error(ERRORS[random.index(ERRORS.len())]);
-            let what = format!("node {node}, {call:?}: {error}");
+            let description = format!("node {node}, {call:?}: {error}");
             let pid = cluster.pid(node).context("node is not running")?;
             // The number of calls that succeed before the failing call; fewer for rare kinds.
             let skipped = match call {
@@ -72,17 +72,23 @@ fn a_disk_that_fails_once_costs_a_node_at_most() -> Result<()> {
                     0
                 }
             };
-            let failed = fail_disk_call(pid, (call, skipped), error, &data(&cluster, node), CALL);
-            eprintln!("{what}: {failed:?}");
+            let failed = fail_disk_call(
+                pid,
+                (call, skipped),
+                error,
+                &data_dir(&cluster, node),
+                CALL_TIMEOUT,
+            );
+            eprintln!("{description}: {failed:?}");
             workload.wait_progress(100)?;
             if cluster.pid(node).is_none() {
-                is_whole(&cluster, node).context(what)?;
+                verify_logs(&cluster, node).context(description)?;
                 cluster.start_node(node)?;
             }
             cluster.wait_ready()?;
             cluster.wait_in_sync(TOPIC)?;
         }
     }
-    is_clean(&workload.finish()?, &[])?;
-    replicas_are_equal(cluster)
+    ensure_no_anomalies(&workload.finish()?, &[])?;
+    ensure_replicas_equal(cluster)
 }

@@ -8,28 +8,30 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Cluster, SmallDisk, is_ci, wait_until};
 
 use crate::workload::{Load, Workload};
-use crate::{TOPIC, cluster_apart, create, is_clean};
+use crate::{TOPIC, create_topic, ensure_no_anomalies, start_with_dedicated_controllers};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The node whose disk is small.
-const NODE: u64 = 2;
+const SMALL_DISK_NODE: u64 = 2;
 
 /// Appears in the node's log once the disk is full, whether a record or a metadata write failed.
-const SIGN: &str = "No space left on device";
+const DISK_FULL_MESSAGE: &str = "No space left on device";
 
 /// Moves a node's data to a small disk; `None` if mounting is not possible here.
-fn move_data(cluster: &Cluster) -> Result<Option<SmallDisk>> {
-    let folder = PathBuf::from(cluster.of(NODE)["folder"].as_str().context("no node directory")?);
-    let (data, before) = (folder.join("data"), folder.join("before"));
-    cluster.stop_node(NODE)?;
+fn move_data_to_small_disk(cluster: &Cluster) -> Result<Option<SmallDisk>> {
+    let dir = PathBuf::from(
+        cluster.node_info(SMALL_DISK_NODE)["folder"].as_str().context("no node directory")?,
+    );
+    let (data, before) = (dir.join("data"), dir.join("before"));
+    cluster.stop_node(SMALL_DISK_NODE)?;
     std::fs::rename(&data, &before)?;
     std::fs::create_dir(&data)?;
     let disk = SmallDisk::mount(&data, 64);
     let mut copy = std::process::Command::new("cp");
     copy.arg("-a").arg(before.join(".")).arg(&data);
     ensure!(copy.status()?.success(), "failed to copy the data");
-    cluster.start_node(NODE)?;
+    cluster.start_node(SMALL_DISK_NODE)?;
     Ok(disk)
 }
 
@@ -44,10 +46,10 @@ fn fill(disk: &SmallDisk) -> Result<PathBuf> {
 /// The other replicas take over from a node with a full disk. The node rejoins without a restart, and no record is
 /// lost.
 #[test]
-fn a_node_with_a_full_disk_hands_over_and_rejoins() -> Result<()> {
-    let cluster = cluster_apart(3, 1)?;
-    create(&cluster, 3, 3)?;
-    let Some(disk) = move_data(&cluster)? else {
+fn node_with_full_disk_resigns_leadership_and_rejoins() -> Result<()> {
+    let cluster = start_with_dedicated_controllers(3, 1)?;
+    create_topic(&cluster, 3, 3)?;
+    let Some(disk) = move_data_to_small_disk(&cluster)? else {
         eprintln!(
             "SKIPPED node with a full disk: a tmpfs cannot be mounted here (CI: {})",
             is_ci()
@@ -58,33 +60,36 @@ fn a_node_with_a_full_disk_hands_over_and_rejoins() -> Result<()> {
     cluster.wait_in_sync(TOPIC)?;
     // The node must lead one of the partitions again, and follow the others.
     cluster.ottla(&["partition", "elect", TOPIC], "")?;
-    let load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 3 };
+    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     workload.wait_progress(60)?;
     let ballast = fill(&disk)?;
-    let log = PathBuf::from(cluster.of(NODE)["folder"].as_str().context("no node directory")?)
-        .join("log");
-    wait_until("the node to run out of space", LIMIT, || {
-        std::fs::read_to_string(&log).is_ok_and(|text| text.contains(SIGN))
+    let log = PathBuf::from(
+        cluster.node_info(SMALL_DISK_NODE)["folder"].as_str().context("no node directory")?,
+    )
+    .join("log");
+    wait_until("the node to run out of space", TIMEOUT, || {
+        std::fs::read_to_string(&log).is_ok_and(|text| text.contains(DISK_FULL_MESSAGE))
     })?;
-    wait_until("the other replicas to take over", LIMIT, || {
-        let seen = cluster.partitions(TOPIC).unwrap_or_default();
-        seen.len() == 3 && seen.iter().all(|it| it.leader.is_some() && !it.isr.contains(&NODE))
+    wait_until("the other replicas to take over", TIMEOUT, || {
+        let partitions = cluster.partitions(TOPIC).unwrap_or_default();
+        partitions.len() == 3
+            && partitions.iter().all(|it| it.leader.is_some() && !it.isr.contains(&SMALL_DISK_NODE))
     })?;
     workload.wait_progress(200)?;
     std::fs::remove_file(&ballast)?;
     cluster.wait_in_sync(TOPIC)?;
     workload.wait_progress(60)?;
-    is_clean(&workload.finish()?, &[])?;
+    ensure_no_anomalies(&workload.finish()?, &[])?;
     cluster.stop()
 }
 
 /// The high watermark does not advance while the ISR is below `min.insync.replicas`, so it cannot show that the
 /// follower is caught up.
 #[test]
-fn a_full_leader_hands_over_below_min_insync_replicas() -> Result<()> {
-    let cluster = cluster_apart(3, 1)?;
-    let Some(disk) = move_data(&cluster)? else {
+fn leader_with_full_disk_resigns_below_min_insync_replicas() -> Result<()> {
+    let cluster = start_with_dedicated_controllers(3, 1)?;
+    let Some(disk) = move_data_to_small_disk(&cluster)? else {
         eprintln!(
             "SKIPPED leader with a full disk: a tmpfs cannot be mounted here (CI: {})",
             is_ci()
@@ -96,18 +101,18 @@ fn a_full_leader_hands_over_below_min_insync_replicas() -> Result<()> {
     cluster.wait_in_sync(TOPIC)?;
     cluster.ottla(&["partition", "move", TOPIC, "--to", "2,1,3"], "")?;
     let state = || cluster.partitions(TOPIC).ok()?.pop();
-    wait_until("the node to lead", LIMIT, || {
+    wait_until("the node to lead", TIMEOUT, || {
         cluster.ottla(&["partition", "elect", TOPIC], "").is_ok()
-            && state().is_some_and(|it| it.leader == Some(NODE))
+            && state().is_some_and(|it| it.leader == Some(SMALL_DISK_NODE))
     })?;
     cluster.stop_node(3)?;
-    wait_until("the ISR to shrink", LIMIT, || state().is_some_and(|it| it.isr.len() == 2))?;
+    wait_until("the ISR to shrink", TIMEOUT, || state().is_some_and(|it| it.isr.len() == 2))?;
     let produce = ["--timeout", "2", "produce", TOPIC, "--acks", "1"];
-    wait_until("a record to be acknowledged", LIMIT, || {
+    wait_until("a record to be acknowledged", TIMEOUT, || {
         cluster.ottla(&produce, "uncommitted").is_ok()
     })?;
     fill(&disk)?;
-    wait_until("the follower to take over", LIMIT, || {
+    wait_until("the follower to take over", TIMEOUT, || {
         cluster.ottla(&produce, &"x".repeat(100_000)).is_ok()
             && state().is_some_and(|it| it.leader == Some(1))
     })?;

@@ -14,7 +14,7 @@
 mod clients;
 mod combined;
 mod commits;
-mod damage;
+mod corruption;
 mod disk;
 mod full_disk;
 mod isr;
@@ -37,7 +37,7 @@ use ottla_testkit::{Cluster, use_binary};
 const TOPIC: &str = "facts";
 
 /// Configs that let a cluster detect a failed node quickly.
-const SOON: [&str; 4] = [
+const FAST_FAILOVER_CONFIGS: [&str; 4] = [
     "min.insync.replicas=2",
     "broker.session.timeout.ms=3000",
     "broker.heartbeat.interval.ms=400",
@@ -52,66 +52,66 @@ fn binary_under_test() -> PathBuf {
     std::env::var_os(BINARY_VARIABLE).unwrap_or(env!("CARGO_BIN_EXE_ottla").into()).into()
 }
 
-fn binary() {
+fn select_binary() {
     use_binary(binary_under_test());
 }
 
-fn cluster(nodes: u32, more: &[&str]) -> Result<Cluster> {
-    binary();
-    Cluster::start(nodes, &[&SOON, more].concat())
+fn start_cluster(nodes: u32, extra: &[&str]) -> Result<Cluster> {
+    select_binary();
+    Cluster::start(nodes, &[&FAST_FAILOVER_CONFIGS, extra].concat())
 }
 
 /// A cluster with one node for each of these data directories.
-fn cluster_on(disks: &[&Path]) -> Result<Cluster> {
-    binary();
-    Cluster::start_on(disks, &SOON)
+fn start_cluster_on(disks: &[&Path]) -> Result<Cluster> {
+    select_binary();
+    Cluster::start_on_disks(disks, &FAST_FAILOVER_CONFIGS)
 }
 
 /// A cluster with dedicated controllers.
-fn cluster_apart(brokers: u32, controllers: u32) -> Result<Cluster> {
-    binary();
-    Cluster::start_apart(brokers, controllers, &SOON)
+fn start_with_dedicated_controllers(brokers: u32, controllers: u32) -> Result<Cluster> {
+    select_binary();
+    Cluster::start_with_separate_roles(brokers, controllers, &FAST_FAILOVER_CONFIGS)
 }
 
 /// Creates the topic with the given partition count and replication factor.
-fn create(cluster: &Cluster, partitions: u32, replicas: u32) -> Result<()> {
+fn create_topic(cluster: &Cluster, partitions: u32, replicas: u32) -> Result<()> {
     let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
-    let create =
+    let create_topic =
         ["topic", "create", TOPIC, "--partitions", &partitions, "--replication-factor", &replicas];
-    cluster.ottla(&create, "")?;
+    cluster.ottla(&create_topic, "")?;
     cluster.wait_in_sync(TOPIC).map(drop)
 }
 
 /// Three nodes and the topic, with three replicas of each partition.
-fn three(partitions: u32) -> Result<Cluster> {
-    let cluster = cluster(3, &[])?;
-    create(&cluster, partitions, 3)?;
+fn three_nodes_with_topic(partitions: u32) -> Result<Cluster> {
+    let cluster = start_cluster(3, &[])?;
+    create_topic(&cluster, partitions, 3)?;
     Ok(cluster)
 }
 
 /// The leader of the first partition.
-fn leader(cluster: &Cluster) -> Result<u64> {
+fn first_partition_leader(cluster: &Cluster) -> Result<u64> {
     ottla_testkit::wait_for("a leader", std::time::Duration::from_secs(60), || {
         cluster.partitions(TOPIC).ok()?.first()?.leader
     })
 }
 
 /// Prints the report, and fails if it contains any anomaly that is not allowed.
-fn is_clean(report: &Report, allowed: &[Anomaly]) -> Result<()> {
+fn ensure_no_anomalies(report: &Report, allowed: &[Anomaly]) -> Result<()> {
     eprintln!("{report}");
     ensure!(report.is_clean_but_for(allowed), "{report}");
     Ok(())
 }
 
 /// The number of records that a consumer reads.
-fn records_of(cluster: &Cluster) -> Result<usize> {
+fn count_records(cluster: &Cluster) -> Result<usize> {
     let consume = ["consume", TOPIC, "--from-beginning", "--exit-at-end"];
     Ok(cluster.ottla(&consume, "")?.lines().count())
 }
 
 /// Stops the cluster and compares the replicas of each partition, and of the metadata, byte for byte.
-fn replicas_are_equal(cluster: Cluster) -> Result<()> {
-    let folder = |node| cluster.of(node)["folder"].as_str().unwrap_or_default().to_owned();
+fn ensure_replicas_equal(cluster: Cluster) -> Result<()> {
+    let dir = |node| cluster.node_info(node)["folder"].as_str().unwrap_or_default().to_owned();
     let brokers = cluster.ids().into_iter().filter(|node| !cluster.bootstrap_of(*node).is_empty());
     let brokers: Vec<u64> = brokers.collect();
     let partitions = cluster.partitions(TOPIC)?.len();
@@ -119,15 +119,15 @@ fn replicas_are_equal(cluster: Cluster) -> Result<()> {
         cluster.stop_node(*node)?;
     }
     for partition in 0..partitions {
-        let log = |node| log_of(&format!("{}/data/{TOPIC}-{partition}", folder(node)));
+        let log = |node| read_segments(&format!("{}/data/{TOPIC}-{partition}", dir(node)));
         let logs = brokers.iter().map(|node| log(*node)).collect::<Result<Vec<_>>>()?;
         let equal = !logs[0].is_empty() && logs.iter().all(|log| *log == logs[0]);
         ensure!(equal, "replicas of partition {partition} differ");
     }
-    let hash = |node: u64, more: &[&str]| {
-        let data = format!("{}/data", folder(node));
+    let hash = |node: u64, extra: &[&str]| {
+        let data = format!("{}/data", dir(node));
         let text =
-            cluster.ottla(&[&["metadata", "hash", &data, "-o", "json"], more].concat(), "")?;
+            cluster.ottla(&[&["metadata", "hash", &data, "-o", "json"], extra].concat(), "")?;
         anyhow::Ok(serde_json::from_str::<serde_json::Value>(&text)?)
     };
     let ends = brokers
@@ -141,8 +141,8 @@ fn replicas_are_equal(cluster: Cluster) -> Result<()> {
 }
 
 /// The concatenated segments of a partition.
-fn log_of(folder: &str) -> Result<Vec<u8>> {
-    let entries = std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
+fn read_segments(dir: &str) -> Result<Vec<u8>> {
+    let entries = std::fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
     let mut files = entries.collect::<std::io::Result<Vec<_>>>()?;
     files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     files.sort();

@@ -5,20 +5,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use ottla_history::{Anomaly, Report};
-use ottla_testkit::{Cluster, Random, Replay, cases, seed};
+use ottla_testkit::{Cluster, Random, ReplayHint, cases, seed};
 use serde_json::{Value, json};
 
 use crate::workload::{Load, Workload};
-use crate::{TOPIC, create, is_clean};
+use crate::{TOPIC, create_topic, ensure_no_anomalies};
 
 /// Maximum number of records between two faults.
-const BETWEEN: u64 = 200;
+const MAX_RECORDS_BETWEEN_FAULTS: u64 = 200;
 
 /// Maximum duration of a fault during which no records are acknowledged.
-const LASTS_MAX: Duration = Duration::from_secs(5);
+const MAX_FAULT_DURATION: Duration = Duration::from_secs(5);
 
 /// Maximum extra fsync latency of a slow disk, in milliseconds.
-const SLOWER_MAX: u64 = 300;
+const MAX_SYNC_DELAY_MS: u64 = 300;
 
 /// Kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ const FAULTS: [(Fault, &str, &str, u64); 6] = [
 ];
 
 /// A number from an environment variable, if it is set.
-pub(crate) fn number(variable: &str) -> Result<Option<u64>> {
+pub(crate) fn env_number(variable: &str) -> Result<Option<u64>> {
     let text = std::env::var(variable).ok();
     text.map(|text| text.parse().with_context(|| format!("{variable}={text}"))).transpose()
 }
@@ -58,40 +58,48 @@ pub(crate) fn number(variable: &str) -> Result<Option<u64>> {
 #[test]
 fn random_faults_lose_nothing_and_repeat_nothing() -> Result<()> {
     let seed = seed(1);
-    let brokers = number("OTTLA_BROKERS")?.unwrap_or(3);
-    let controllers = number("OTTLA_CONTROLLERS")?.unwrap_or(0);
+    let brokers = env_number("OTTLA_BROKERS")?.unwrap_or(3);
+    let controllers = env_number("OTTLA_CONTROLLERS")?.unwrap_or(0);
     let mut run = json!({ "seed": seed, "brokers": brokers, "controllers": controllers });
-    let mut left = Vec::new();
-    for (fault, option, variable, own) in FAULTS {
-        let count = number(variable)?.unwrap_or_else(|| own * cases(1));
+    let mut remaining = Vec::new();
+    for (fault, option, variable, default) in FAULTS {
+        let count = env_number(variable)?.unwrap_or_else(|| default * cases(1));
         run[option] = json!(count);
-        left.extend((0..count).map(|_| fault));
+        remaining.extend((0..count).map(|_| fault));
     }
     let options = run.as_object().into_iter().flatten();
     let options = options.map(|(option, value)| format!(" --{option} {value}"));
-    let _replay = Replay::with(format!("cargo xtask faults{}", options.collect::<String>()));
+    let _replay = ReplayHint::new(format!("cargo xtask faults{}", options.collect::<String>()));
     let cluster = match u32::try_from(controllers)? {
-        0 => crate::cluster(u32::try_from(brokers)?, &[])?,
-        controllers => crate::cluster_apart(u32::try_from(brokers)?, controllers)?,
+        0 => crate::start_cluster(u32::try_from(brokers)?, &[])?,
+        controllers => {
+            crate::start_with_dedicated_controllers(u32::try_from(brokers)?, controllers)?
+        }
     };
-    create(&cluster, 3, 3)?;
-    let load = Load { producers: 3, of_leader: 0, consumers: 1, partitions: 3 };
+    create_topic(&cluster, 3, 3)?;
+    let load = Load { producers: 3, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
-    let mut chaos = Chaos { cluster, workload, random: Random::new(seed), brokers, leaders: 0 };
-    let begun = Instant::now();
-    chaos.reign(left)?;
-    let Chaos { cluster, workload, leaders, .. } = chaos;
-    run["seconds"] = json!(begun.elapsed().as_secs());
-    run["active_controllers_hit"] = json!(leaders);
+    let mut injector = FaultInjector {
+        cluster,
+        workload,
+        random: Random::new(seed),
+        brokers,
+        quorum_leader_hits: 0,
+    };
+    let started = Instant::now();
+    injector.inject_all(remaining)?;
+    let FaultInjector { cluster, workload, quorum_leader_hits, .. } = injector;
+    run["seconds"] = json!(started.elapsed().as_secs());
+    run["active_controllers_hit"] = json!(quorum_leader_hits);
     run["longest_pause_ms"] = json!(u64::try_from(workload.longest_pause().as_millis())?);
     let report = workload.finish()?;
-    record(&mut run, &report)?;
-    is_clean(&report, &[])?;
+    record_results(&mut run, &report)?;
+    ensure_no_anomalies(&report, &[])?;
     cluster.stop()
 }
 
 /// Prints the faults and the results, and appends them to the file named by `OTTLA_RECORD`.
-fn record(run: &mut Value, report: &Report) -> Result<()> {
+fn record_results(run: &mut Value, report: &Report) -> Result<()> {
     run["acknowledged"] = json!(report.acked);
     run["unknown"] = json!(report.unknown);
     run["lost"] = json!(report.count(Anomaly::LostWrite) + report.count(Anomaly::Unseen));
@@ -106,72 +114,72 @@ fn record(run: &mut Value, report: &Report) -> Result<()> {
 }
 
 /// Injects faults into a cluster while clients are running.
-struct Chaos {
+struct FaultInjector {
     cluster: Cluster,
     workload: Workload,
     random: Random,
     brokers: u64,
     /// How often the quorum leader was chosen as the target of a fault.
-    leaders: u64,
+    quorum_leader_hits: u64,
 }
 
-impl Chaos {
+impl FaultInjector {
     /// Injects all these faults in random order.
-    fn reign(&mut self, mut left: Vec<Fault>) -> Result<()> {
-        self.random.shuffle(&mut left);
-        while let Some(fault) = left.pop() {
-            self.workload.wait_progress(1 + self.random.below(BETWEEN))?;
+    fn inject_all(&mut self, mut remaining: Vec<Fault>) -> Result<()> {
+        self.random.shuffle(&mut remaining);
+        while let Some(fault) = remaining.pop() {
+            self.workload.wait_progress(1 + self.random.below(MAX_RECORDS_BETWEEN_FAULTS))?;
             match fault {
                 Fault::Move => {
-                    self.shuffle()?;
+                    self.reassign()?;
                     continue;
                 }
-                Fault::Roll => self.roll()?,
+                Fault::Roll => self.rolling_restart()?,
                 _ => {
                     let mut together = vec![fault];
-                    let more = |next: &Fault| !matches!(next, Fault::Move | Fault::Roll);
-                    while self.random.once_in(3) && left.last().is_some_and(more) {
-                        together.extend(left.pop());
+                    let can_overlap = |next: &Fault| !matches!(next, Fault::Move | Fault::Roll);
+                    while self.random.once_in(3) && remaining.last().is_some_and(can_overlap) {
+                        together.extend(remaining.pop());
                     }
-                    self.harm(&together)?;
+                    self.inject_together(&together)?;
                 }
             }
             self.cluster.wait_ready()?;
             self.cluster.wait_in_sync(TOPIC)?;
         }
-        self.workload.wait_progress(BETWEEN)
+        self.workload.wait_progress(MAX_RECORDS_BETWEEN_FAULTS)
     }
 
     /// Injects these faults at the same time, each on a different node. They are healed either immediately or after the
     /// other nodes have accepted some records.
-    fn harm(&mut self, faults: &[Fault]) -> Result<()> {
+    fn inject_together(&mut self, faults: &[Fault]) -> Result<()> {
         let mut nodes = self.cluster.ids();
         self.random.shuffle(&mut nodes);
         if self.random.once_in(4)
             && let Some(leader) = self.cluster.quorum_leader(1 + self.random.below(self.brokers))
         {
-            self.leaders += 1;
+            self.quorum_leader_hits += 1;
             nodes.retain(|node| *node != leader);
             nodes.insert(0, leader);
         }
-        let slower = 1 + self.random.below(SLOWER_MAX);
-        let mut harmed: Vec<(Fault, u64)> = faults.iter().copied().zip(nodes).collect();
-        eprintln!("{harmed:?}");
-        for (fault, node) in &harmed {
-            self.cluster.order(&match fault {
+        let sync_delay_ms = 1 + self.random.below(MAX_SYNC_DELAY_MS);
+        let mut injected: Vec<(Fault, u64)> = faults.iter().copied().zip(nodes).collect();
+        eprintln!("{injected:?}");
+        for (fault, node) in &injected {
+            self.cluster.inject_fault(&match fault {
                 Fault::Kill => format!("kill/{node}"),
                 Fault::Stop => format!("pause/{node}"),
                 Fault::Cut => format!("cut/{node}"),
-                _ => format!("slow/{slower}/{node}"),
+                _ => format!("slow/{sync_delay_ms}/{node}"),
             })?;
         }
         if !self.random.once_in(3) {
-            let lasts = 1 + self.random.below(BETWEEN);
-            self.workload.progress_within(lasts, LASTS_MAX);
+            let record_count = 1 + self.random.below(MAX_RECORDS_BETWEEN_FAULTS);
+            self.workload.wait_progress_at_most(record_count, MAX_FAULT_DURATION);
         }
-        self.random.shuffle(&mut harmed);
-        for (fault, node) in &harmed {
-            self.cluster.order(&match fault {
+        self.random.shuffle(&mut injected);
+        for (fault, node) in &injected {
+            self.cluster.inject_fault(&match fault {
                 Fault::Kill => format!("start/{node}"),
                 Fault::Stop => format!("continue/{node}"),
                 Fault::Cut => "heal".to_owned(),
@@ -182,15 +190,15 @@ impl Chaos {
     }
 
     /// Performs a rolling restart, during which partitions may be reassigned.
-    fn roll(&mut self) -> Result<()> {
+    fn rolling_restart(&mut self) -> Result<()> {
         eprintln!("rolling restart");
         for node in self.cluster.ids() {
-            self.workload.wait_progress(1 + self.random.below(BETWEEN))?;
+            self.workload.wait_progress(1 + self.random.below(MAX_RECORDS_BETWEEN_FAULTS))?;
             if self.random.once_in(3) {
-                self.shuffle()?;
+                self.reassign()?;
             }
             self.cluster.stop_node(node)?;
-            self.workload.wait_progress(1 + self.random.below(BETWEEN))?;
+            self.workload.wait_progress(1 + self.random.below(MAX_RECORDS_BETWEEN_FAULTS))?;
             self.cluster.start_node(node)?;
             self.cluster.wait_ready()?;
             self.cluster.wait_in_sync(TOPIC)?;
@@ -199,7 +207,7 @@ impl Chaos {
     }
 
     /// Reassigns the partitions to three random brokers, and requests a preferred leader election.
-    fn shuffle(&mut self) -> Result<()> {
+    fn reassign(&mut self) -> Result<()> {
         let mut brokers: Vec<String> = (1..=self.brokers).map(|id| id.to_string()).collect();
         self.random.shuffle(&mut brokers);
         brokers.truncate(3);

@@ -7,21 +7,21 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Cluster, ottla_at, wait_until};
 
-use crate::damage::{data, files};
+use crate::corruption::{data_dir, matching_files};
 use crate::workload::{Load, Workload};
-use crate::{TOPIC, create, is_clean};
+use crate::{TOPIC, create_topic, ensure_no_anomalies};
 
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A node's partition directories, with the total size of their segments.
-fn partitions(cluster: &Cluster, node: u64) -> Result<BTreeMap<String, u64>> {
+fn partition_sizes(cluster: &Cluster, node: u64) -> Result<BTreeMap<String, u64>> {
     let mut found = BTreeMap::new();
-    for entry in std::fs::read_dir(data(cluster, node))? {
+    for entry in std::fs::read_dir(data_dir(cluster, node))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let of_a_topic = !name.starts_with("__") && name != "ottla-journal";
-        if entry.path().is_dir() && of_a_topic {
-            let logs = files(&entry.path(), ".log")?;
+        let is_user_partition = !name.starts_with("__") && name != "ottla-journal";
+        if entry.path().is_dir() && is_user_partition {
+            let logs = matching_files(&entry.path(), ".log")?;
             let sizes = logs.iter().map(|path| Ok(path.metadata()?.len()));
             found.insert(name, sizes.sum::<Result<u64>>()?);
         }
@@ -30,11 +30,11 @@ fn partitions(cluster: &Cluster, node: u64) -> Result<BTreeMap<String, u64>> {
 }
 
 /// Corrupts the newest snapshot by changing its middle byte or truncating it there.
-fn damage(folder: &Path, cut: bool) -> Result<()> {
-    let newest = files(folder, ".checkpoint")?.pop().context("no snapshot")?;
+fn corrupt_newest_snapshot(dir: &Path, truncate: bool) -> Result<()> {
+    let newest = matching_files(dir, ".checkpoint")?.pop().context("no snapshot")?;
     let mut content = std::fs::read(&newest)?;
     let half = content.len() / 2;
-    if cut {
+    if truncate {
         content.truncate(half);
     } else {
         content[half] ^= 1;
@@ -46,82 +46,82 @@ fn damage(folder: &Path, cut: bool) -> Result<()> {
 /// partitions as deleted. Once its metadata is removed, it fetches it from the other nodes, and its partitions are
 /// unchanged.
 #[test]
-fn a_node_without_its_metadata_keeps_its_partitions() -> Result<()> {
-    let often = "metadata.log.max.record.bytes.between.snapshots=2000";
-    let cluster = crate::cluster(3, &[often])?;
-    create(&cluster, 3, 3)?;
+fn node_with_corrupt_metadata_keeps_its_partitions() -> Result<()> {
+    let frequent_snapshots = "metadata.log.max.record.bytes.between.snapshots=2000";
+    let cluster = crate::start_cluster(3, &[frequent_snapshots])?;
+    create_topic(&cluster, 3, 3)?;
     for number in 0..5 {
         let name = format!("more-{number}");
         cluster.ottla(&["topic", "create", &name, "--partitions", "20"], "")?;
     }
-    let load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 3 };
+    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
-    for (node, cut) in [(2, false), (3, true)] {
+    for (node, truncate) in [(2, false), (3, true)] {
         workload.wait_progress(200)?;
-        let metadata = data(&cluster, node).join("__cluster_metadata-0");
-        wait_until("a snapshot", LIMIT, || {
-            files(&metadata, ".checkpoint").is_ok_and(|found| !found.is_empty())
+        let metadata = data_dir(&cluster, node).join("__cluster_metadata-0");
+        wait_until("a snapshot", TIMEOUT, || {
+            matching_files(&metadata, ".checkpoint").is_ok_and(|found| !found.is_empty())
         })?;
         cluster.kill9(node)?;
-        damage(&metadata, cut)?;
-        let before = partitions(&cluster, node)?;
+        corrupt_newest_snapshot(&metadata, truncate)?;
+        let before = partition_sizes(&cluster, node)?;
         ensure!(before.len() > 3, "{before:?}");
         cluster.start_node(node)?;
-        wait_until("the node to refuse to start", LIMIT, || cluster.pid(node).is_none())?;
+        wait_until("the node to refuse to start", TIMEOUT, || cluster.pid(node).is_none())?;
         ensure!(
-            partitions(&cluster, node)? == before,
+            partition_sizes(&cluster, node)? == before,
             "a node that refused to start modified its partitions"
         );
         workload.wait_progress(60)?;
 
         // The steps in docs/quorum.md for a static quorum.
-        let aside = data(&cluster, node).with_file_name("aside");
-        std::fs::create_dir_all(&aside)?;
+        let backup_dir = data_dir(&cluster, node).with_file_name("aside");
+        std::fs::create_dir_all(&backup_dir)?;
         for name in ["__cluster_metadata-0", "ottla-quorum.state", "ottla-quorum.wal"] {
-            std::fs::rename(data(&cluster, node).join(name), aside.join(name))?;
+            std::fs::rename(data_dir(&cluster, node).join(name), backup_dir.join(name))?;
         }
         cluster.start_node(node)?;
         cluster.wait_ready()?;
         // Records that were uncommitted when the node was killed are truncated first; then it catches up.
-        wait_until("all partitions to reach their previous size", LIMIT, || {
-            partitions(&cluster, node).is_ok_and(|after| {
-                let is_kept = |(name, size)| after.get(name).is_some_and(|now| size <= now);
+        wait_until("all partitions to reach their previous size", TIMEOUT, || {
+            partition_sizes(&cluster, node).is_ok_and(|after| {
+                let is_kept = |(name, size)| after.get(name).is_some_and(|current| size <= current);
                 before.iter().all(is_kept) && after.len() == before.len()
             })
         })?;
         cluster.wait_in_sync(TOPIC)?;
-        std::fs::remove_dir_all(aside)?;
+        std::fs::remove_dir_all(backup_dir)?;
     }
-    is_clean(&workload.finish()?, &[])?;
+    ensure_no_anomalies(&workload.finish()?, &[])?;
     cluster.stop()
 }
 
 /// In a dynamic quorum a voter is identified by its node id and directory id. A node that has lost its metadata gets a
 /// new directory id and must be added as a voter again; its partitions remain.
 #[test]
-fn a_voter_that_has_lost_its_metadata_is_voted_in_again() -> Result<()> {
-    let cluster = crate::cluster(3, &[])?;
-    create(&cluster, 3, 3)?;
+fn voter_with_lost_metadata_can_be_added_again() -> Result<()> {
+    let cluster = crate::start_cluster(3, &[])?;
+    create_topic(&cluster, 3, 3)?;
     let upgrade = ["cluster", "features", "--upgrade", "kraft.version=1"];
-    wait_until("every voter to report its endpoints", LIMIT, || {
+    wait_until("every voter to report its endpoints", TIMEOUT, || {
         cluster.ottla(&upgrade, "").is_ok()
     })?;
-    let load = Load { producers: 2, of_leader: 0, consumers: 1, partitions: 3 };
+    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
     workload.wait_progress(200)?;
     let node = 2;
     cluster.stop_node(node)?;
-    let before = partitions(&cluster, node)?;
-    let data = data(&cluster, node);
+    let before = partition_sizes(&cluster, node)?;
+    let data = data_dir(&cluster, node);
     let properties = data.with_file_name("server.properties");
-    find_by_bootstrap_servers(&properties)?;
+    switch_to_bootstrap_servers(&properties)?;
     let properties = properties.display().to_string();
 
     // The steps in docs/quorum.md for a dynamic quorum.
-    let aside = data.with_file_name("aside");
-    std::fs::create_dir_all(&aside)?;
-    for name in FORGOTTEN {
-        std::fs::rename(data.join(name), aside.join(name)).with_context(|| name.to_owned())?;
+    let backup_dir = data.with_file_name("aside");
+    std::fs::create_dir_all(&backup_dir)?;
+    for name in METADATA_FILES {
+        std::fs::rename(data.join(name), backup_dir.join(name)).with_context(|| name.to_owned())?;
     }
     let id = cluster.id();
     let format = ["storage", "format", "--no-initial-controllers", "--cluster-id", id, "-c"];
@@ -131,23 +131,24 @@ fn a_voter_that_has_lost_its_metadata_is_voted_in_again() -> Result<()> {
     cluster.ottla(&["quorum", "remove", "2"], "")?;
     cluster.ottla(&["quorum", "add", &properties], "")?;
 
-    let after = partitions(&cluster, node)?;
-    let kept = before.iter().all(|(name, size)| after.get(name).is_some_and(|now| size <= now));
-    ensure!(kept && after.len() == before.len(), "{before:?}\n{after:?}");
+    let after = partition_sizes(&cluster, node)?;
+    let all_kept =
+        before.iter().all(|(name, size)| after.get(name).is_some_and(|current| size <= current));
+    ensure!(all_kept && after.len() == before.len(), "{before:?}\n{after:?}");
     cluster.wait_in_sync(TOPIC)?;
     // With the re-added voter, the quorum stays available when another voter is killed.
     cluster.kill9(3)?;
-    wait_until("a topic to be created", LIMIT, || {
+    wait_until("a topic to be created", TIMEOUT, || {
         ottla_at(cluster.bootstrap_of(1), &["topic", "create", "after"], "").is_ok()
     })?;
     cluster.start_node(3)?;
     cluster.wait_ready()?;
-    is_clean(&workload.finish()?, &[])?;
+    ensure_no_anomalies(&workload.finish()?, &[])?;
     cluster.stop()
 }
 
 /// The files that hold the metadata and the node's identity.
-const FORGOTTEN: [&str; 5] = [
+const METADATA_FILES: [&str; 5] = [
     "__cluster_metadata-0",
     "ottla-quorum.state",
     "ottla-quorum.wal",
@@ -156,7 +157,7 @@ const FORGOTTEN: [&str; 5] = [
 ];
 
 /// Replaces the static voters in the properties file with bootstrap servers.
-fn find_by_bootstrap_servers(properties: &Path) -> Result<()> {
+fn switch_to_bootstrap_servers(properties: &Path) -> Result<()> {
     let text = std::fs::read_to_string(properties)?;
     let changed = text.lines().map(|line| match line.strip_prefix("controller.quorum.voters=") {
         None => format!("{line}\n"),

@@ -5,19 +5,23 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Cluster, wait_until};
 
-use crate::replicas_are_equal;
+use crate::ensure_replicas_equal;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Topics that enable unclean leader election before the last in-sync replica is killed, afterwards, and never.
 const TOPICS: [&str; 3] = ["early", "late", crate::TOPIC];
 
-fn partitions(cluster: &Cluster, topic: &str, all: impl Fn(Option<u64>) -> bool) -> bool {
-    let seen = cluster.partitions(topic).unwrap_or_default();
-    seen.len() == 3 && seen.iter().all(|partition| all(partition.leader))
+fn all_leaders_match(
+    cluster: &Cluster,
+    topic: &str,
+    predicate: impl Fn(Option<u64>) -> bool,
+) -> bool {
+    let described = cluster.partitions(topic).unwrap_or_default();
+    described.len() == 3 && described.iter().all(|partition| predicate(partition.leader))
 }
 
-fn allow(cluster: &Cluster, topic: &str) -> Result<()> {
+fn enable_unclean_election(cluster: &Cluster, topic: &str) -> Result<()> {
     let set = ["config", "alter", "topic", topic, "--set", "unclean.leader.election.enable=true"];
     cluster.ottla(&set, "").map(drop)
 }
@@ -35,9 +39,9 @@ fn produce(cluster: &Cluster, topic: &str, count: u32) -> Result<()> {
 /// a new leader; the others wait for a manual election. After its restart, the killed broker automatically leads its
 /// preferred partitions again.
 #[test]
-fn a_leader_that_lacks_something_is_elected_where_that_is_allowed() -> Result<()> {
-    crate::binary();
-    let cluster = Cluster::start_apart(
+fn unclean_election_happens_only_where_enabled() -> Result<()> {
+    crate::select_binary();
+    let cluster = Cluster::start_with_separate_roles(
         3,
         1,
         &[
@@ -56,28 +60,29 @@ fn a_leader_that_lacks_something_is_elected_where_that_is_allowed() -> Result<()
     let last = 2;
     [1, 3].iter().try_for_each(|node| cluster.kill9(*node))?;
     for topic in TOPICS {
-        wait_until("the last replica to lead all partitions", LIMIT, || {
-            partitions(&cluster, topic, |it| it == Some(last))
+        wait_until("the last replica to lead all partitions", TIMEOUT, || {
+            all_leaders_match(&cluster, topic, |it| it == Some(last))
         })?;
         produce(&cluster, topic, 100)?;
     }
-    allow(&cluster, "early")?;
+    enable_unclean_election(&cluster, "early")?;
     cluster.kill9(last)?;
     [1, 3].iter().try_for_each(|node| cluster.start_node(*node))?;
 
-    let led = |topic| partitions(&cluster, topic, |it| it.is_some_and(|it| it != last));
-    let leaderless = |topic| partitions(&cluster, topic, |it| it.is_none());
-    wait_until("new leaders for the first topic", LIMIT, || led("early"))?;
+    let has_new_leaders =
+        |topic| all_leaders_match(&cluster, topic, |it| it.is_some_and(|it| it != last));
+    let leaderless = |topic| all_leaders_match(&cluster, topic, |it| it.is_none());
+    wait_until("new leaders for the first topic", TIMEOUT, || has_new_leaders("early"))?;
     ensure!(
         leaderless("late") && leaderless(crate::TOPIC),
         "unclean election in a topic that disallows it"
     );
-    allow(&cluster, "late")?;
-    wait_until("new leaders for the second topic", LIMIT, || led("late"))?;
+    enable_unclean_election(&cluster, "late")?;
+    wait_until("new leaders for the second topic", TIMEOUT, || has_new_leaders("late"))?;
     ensure!(leaderless(crate::TOPIC), "unclean election in a topic that disallows it");
     cluster.ottla(&["partition", "elect", crate::TOPIC, "--unclean", "--yes"], "")?;
-    wait_until("new leaders for the third topic", LIMIT, || led(crate::TOPIC))?;
-    is_said(&cluster)?;
+    wait_until("new leaders for the third topic", TIMEOUT, || has_new_leaders(crate::TOPIC))?;
+    ensure_elections_are_reported(&cluster)?;
 
     for topic in TOPICS {
         produce(&cluster, topic, 10)?;
@@ -93,59 +98,63 @@ fn a_leader_that_lacks_something_is_elected_where_that_is_allowed() -> Result<()
             "read {read} records from {topic}, expected the 30 + 30 that the current leaders have"
         );
         // The controller elects the preferred leaders automatically.
-        wait_until("the preferred leaders", LIMIT, || {
-            let seen = cluster.partitions(topic).unwrap_or_default();
-            seen.len() == 3 && seen.iter().all(|it| it.leader == it.replicas.first().copied())
+        wait_until("the preferred leaders", TIMEOUT, || {
+            let described = cluster.partitions(topic).unwrap_or_default();
+            described.len() == 3
+                && described.iter().all(|it| it.leader == it.replicas.first().copied())
         })?;
     }
-    replicas_are_equal(cluster)
+    ensure_replicas_equal(cluster)
 }
 
 /// All nodes are killed at once, twice; the second time the leader's partition directory is also removed. The other
 /// replicas keep their records. Only the removal makes data loss possible.
 #[test]
-fn after_all_nodes_were_killed_a_complete_log_leads() -> Result<()> {
-    let cluster = crate::three(3)?;
-    for (round, removes) in [(1, false), (2, true)] {
+fn replica_with_complete_log_leads_after_all_nodes_are_killed() -> Result<()> {
+    let cluster = crate::three_nodes_with_topic(3)?;
+    for (round, removes_directory) in [(1, false), (2, true)] {
         produce(&cluster, crate::TOPIC, 10)?;
-        let leader =
-            cluster.of(crate::leader(&cluster)?)["folder"].as_str().context("no node directory")?;
+        let leader = cluster.node_info(crate::first_partition_leader(&cluster)?)["folder"]
+            .as_str()
+            .context("no node directory")?;
         cluster.ids().into_iter().try_for_each(|node| cluster.kill9(node))?;
-        if removes {
+        if removes_directory {
             std::fs::remove_dir_all(format!("{leader}/data/{}-0", crate::TOPIC))?;
         }
         cluster.ids().into_iter().try_for_each(|node| cluster.start_node(node))?;
         cluster.wait_ready()?;
         cluster.wait_in_sync(crate::TOPIC)?;
-        wait_until("all records", LIMIT, || {
-            crate::records_of(&cluster).is_ok_and(|it| it == 30 * round)
+        wait_until("all records", TIMEOUT, || {
+            crate::count_records(&cluster).is_ok_and(|it| it == 30 * round)
         })?;
-        for node in cluster.ids().into_iter().filter(|_| !removes) {
-            let metrics = cluster.get(node, "/metrics")?;
+        for node in cluster.ids().into_iter().filter(|_| !removes_directory) {
+            let metrics = cluster.http_get(node, "/metrics")?;
             ensure!(
                 metrics.contains("ottla_leaders_with_losses_total 0\n"),
                 "node {node} reports possible data loss"
             );
         }
     }
-    replicas_are_equal(cluster)
+    ensure_replicas_equal(cluster)
 }
 
 /// Checks that the metric counts the unclean elections, and that each new leader logs the partition.
-fn is_said(cluster: &Cluster) -> Result<()> {
-    let count = "kafka_controller_controllerstats_uncleanleaderelections_total";
-    let metrics = cluster.get(4, "/metrics")?;
-    let value = metrics.lines().find_map(|line| line.strip_prefix(count)?.trim().parse().ok());
+fn ensure_elections_are_reported(cluster: &Cluster) -> Result<()> {
+    let metric_name = "kafka_controller_controllerstats_uncleanleaderelections_total";
+    let metrics = cluster.http_get(4, "/metrics")?;
+    let value =
+        metrics.lines().find_map(|line| line.strip_prefix(metric_name)?.trim().parse().ok());
     let value: f64 = value.context("the metric is missing")?;
     ensure!(value == 9.0, "{value} unclean elections");
     let mut logs = String::new();
     for node in [1, 3] {
-        let folder = cluster.of(node)["folder"].as_str().context("no node directory")?;
-        logs += &std::fs::read_to_string(format!("{folder}/log"))?;
+        let dir = cluster.node_info(node)["folder"].as_str().context("no node directory")?;
+        logs += &std::fs::read_to_string(format!("{dir}/log"))?;
     }
     for partition in TOPICS.iter().flat_map(|topic| (0..3).map(move |at| format!("{topic}-{at}"))) {
-        let told = logs.lines().any(|line| line.contains("uncleanly") && line.contains(&partition));
-        ensure!(told, "no log line mentions {partition}:\n{logs}");
+        let is_logged =
+            logs.lines().any(|line| line.contains("uncleanly") && line.contains(&partition));
+        ensure!(is_logged, "no log line mentions {partition}:\n{logs}");
     }
     Ok(())
 }

@@ -16,16 +16,16 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 /// Request timeout; a paused broker never responds.
-const REQUEST: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Delivery timeout: longer than any fault, so that producers keep retrying until it is over.
-const DELIVERY: Duration = Duration::from_secs(90);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Timeout of the final read.
-const READING: Duration = Duration::from_secs(90);
+const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Records per send operation.
-const GROUP: u64 = 10;
+const RECORDS_PER_SEND: u64 = 10;
 
 /// The clients of a workload.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct Load {
     /// Number of producers; each performs one operation at a time.
     pub(crate) producers: u32,
     /// How many of the producers use acks=1.
-    pub(crate) of_leader: u32,
+    pub(crate) acks_one_producers: u32,
     /// Number of consumers that read all records as they arrive.
     pub(crate) consumers: u32,
     /// Number of partitions in the topic.
@@ -43,19 +43,19 @@ pub(crate) struct Load {
 /// Running clients.
 pub(crate) struct Workload {
     runtime: Runtime,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     producers: Vec<JoinHandle<()>>,
     consumers: Vec<JoinHandle<()>>,
 }
 
-struct Shared {
+struct SharedState {
     topic: String,
     bootstrap: String,
     load: Load,
     /// Age at which each client is replaced.
     lifetime: Duration,
     started: Instant,
-    next: AtomicU64,
+    next_value: AtomicU64,
     acked: AtomicU64,
     stop_sending: AtomicBool,
     stop_reading: AtomicBool,
@@ -65,11 +65,11 @@ struct Shared {
 impl Workload {
     /// Starts the clients on an existing topic.
     pub(crate) fn start(cluster: &Cluster, topic: &str, load: Load) -> Result<Self> {
-        Self::start_anew_after(Duration::MAX, cluster, topic, load)
+        Self::start_with_client_lifetime(Duration::MAX, cluster, topic, load)
     }
 
     /// As [`Self::start`], with clients that are replaced at this age.
-    pub(crate) fn start_anew_after(
+    pub(crate) fn start_with_client_lifetime(
         lifetime: Duration,
         cluster: &Cluster,
         topic: &str,
@@ -77,23 +77,25 @@ impl Workload {
     ) -> Result<Self> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedState {
             topic: topic.to_owned(),
             bootstrap: cluster.bootstrap().to_owned(),
             load,
             lifetime,
             started: Instant::now(),
-            next: AtomicU64::new(1),
+            next_value: AtomicU64::new(1),
             acked: AtomicU64::new(0),
             stop_sending: AtomicBool::new(false),
             stop_reading: AtomicBool::new(false),
             history: Mutex::default(),
         });
         let (first, second) = (load.producers, load.producers + load.consumers);
-        let producers =
-            (0..first).map(|id| runtime.spawn(send(shared.clone(), ClientId(id)))).collect();
-        let consumers =
-            (first..second).map(|id| runtime.spawn(read(shared.clone(), ClientId(id)))).collect();
+        let producers = (0..first)
+            .map(|id| runtime.spawn(run_producer(shared.clone(), ClientId(id))))
+            .collect();
+        let consumers = (first..second)
+            .map(|id| runtime.spawn(run_consumer(shared.clone(), ClientId(id))))
+            .collect();
         Ok(Self { runtime, shared, producers, consumers })
     }
 
@@ -102,17 +104,19 @@ impl Workload {
         self.shared.acked.load(Ordering::Relaxed)
     }
 
-    /// Waits until `more` further records are acknowledged, which shows that the cluster is making progress.
-    pub(crate) fn wait_progress(&self, more: u64) -> Result<()> {
-        let goal = self.acked() + more;
-        ottla_testkit::wait_until("records to be acknowledged", DELIVERY, || self.acked() >= goal)
+    /// Waits until `count` further records are acknowledged, which shows that the cluster is making progress.
+    pub(crate) fn wait_progress(&self, count: u64) -> Result<()> {
+        let goal = self.acked() + count;
+        ottla_testkit::wait_until("records to be acknowledged", DELIVERY_TIMEOUT, || {
+            self.acked() >= goal
+        })
     }
 
-    /// As [`Self::wait_progress`], but returns after `limit` without an error.
-    pub(crate) fn progress_within(&self, more: u64, limit: Duration) {
-        let goal = self.acked() + more;
+    /// As [`Self::wait_progress`], but returns after `timeout` without an error.
+    pub(crate) fn wait_progress_at_most(&self, count: u64, timeout: Duration) {
+        let goal = self.acked() + count;
         // A timeout is fine too: the fault has lasted long enough.
-        let _ = ottla_testkit::wait_until("records", limit, || self.acked() >= goal);
+        let _ = ottla_testkit::wait_until("records", timeout, || self.acked() >= goal);
     }
 
     /// Longest time so far without an acknowledged record.
@@ -126,17 +130,18 @@ impl Workload {
         pauses.max().unwrap_or_default()
     }
 
-    /// Clients that, at any point so far, had no successful operation for longer than `longest`.
-    pub(crate) fn silent_for(&self, longest: Duration) -> Vec<ClientId> {
+    /// Clients that, at any point so far, had no successful operation for longer than `threshold`.
+    pub(crate) fn stalled_clients(&self, threshold: Duration) -> Vec<ClientId> {
         let history = self.shared.history.lock().unwrap_or_else(PoisonError::into_inner);
         let clients = (0..self.shared.load.producers + self.shared.load.consumers).map(ClientId);
-        let is_silent = |client: &ClientId| {
-            let own = history.iter().filter(|it| it.client == *client && it.deed != Deed::Assign);
-            let times = own.map(|it| it.ended).chain([self.shared.now()]);
+        let is_stalled = |client: &ClientId| {
+            let operations =
+                history.iter().filter(|it| it.client == *client && it.deed != Deed::Assign);
+            let times = operations.map(|it| it.ended).chain([self.shared.now()]);
             let mut last = MonoTime::ZERO;
-            times.into_iter().any(|time| longest < time.since(std::mem::replace(&mut last, time)))
+            times.into_iter().any(|time| threshold < time.since(std::mem::replace(&mut last, time)))
         };
-        clients.filter(is_silent).collect()
+        clients.filter(is_stalled).collect()
     }
 
     /// Stops the clients, reads all records from the beginning, and checks the history.
@@ -149,7 +154,7 @@ impl Workload {
             }
             eprintln!("producers finished after {:?}", shared.started.elapsed());
             let last = ClientId(shared.load.producers + shared.load.consumers);
-            tokio::time::timeout(READING, read_all(&shared, last))
+            tokio::time::timeout(FINAL_READ_TIMEOUT, read_all(&shared, last))
                 .await
                 .context("the final read timed out")??;
             eprintln!("final read finished after {:?}", shared.started.elapsed());
@@ -172,12 +177,12 @@ impl Workload {
     }
 }
 
-impl Shared {
+impl SharedState {
     fn client(&self) -> Result<Client> {
         let mut options = ClientOptions::new(HostPort::parse_list(&self.bootstrap)?);
-        options.connection.request_timeout = REQUEST;
-        options.connection.outbound.connect_timeout = REQUEST;
-        options.api_timeout = DELIVERY;
+        options.connection.request_timeout = REQUEST_TIMEOUT;
+        options.connection.outbound.connect_timeout = REQUEST_TIMEOUT;
+        options.api_timeout = DELIVERY_TIMEOUT;
         Ok(Client::new(options))
     }
 
@@ -185,32 +190,33 @@ impl Shared {
         MonoTime::ZERO.after(self.started.elapsed())
     }
 
-    fn note(&self, client: ClientId, begun: MonoTime, deed: Deed) {
-        let operation = Operation { client, begun, ended: self.now(), deed };
+    fn record_operation(&self, client: ClientId, started_at: MonoTime, action: Deed) {
+        let operation = Operation { client, begun: started_at, ended: self.now(), deed: action };
         self.history.lock().unwrap_or_else(PoisonError::into_inner).push(operation);
     }
 }
 
 /// Sends groups of records to all partitions, one group at a time.
-async fn send(shared: Arc<Shared>, id: ClientId) {
+async fn run_producer(shared: Arc<SharedState>, id: ClientId) {
     let mut options = ProducerOptions::default();
-    options.delivery_timeout = DELIVERY;
+    options.delivery_timeout = DELIVERY_TIMEOUT;
     options.create_topics = false;
-    if id.0 < shared.load.of_leader {
+    if id.0 < shared.load.acks_one_producers {
         options.acks = Acks::Leader;
     }
-    let new = || Producer::new(shared.client().expect("valid bootstrap address"), options.clone());
-    let (mut producer, mut born) = (new(), Instant::now());
+    let new_producer =
+        || Producer::new(shared.client().expect("valid bootstrap address"), options.clone());
+    let (mut producer, mut created_at) = (new_producer(), Instant::now());
     while !shared.stop_sending.load(Ordering::Relaxed) {
-        if shared.lifetime < born.elapsed() {
+        if shared.lifetime < created_at.elapsed() {
             producer.close().await;
-            (producer, born) = (new(), Instant::now());
+            (producer, created_at) = (new_producer(), Instant::now());
         }
-        let begun = shared.now();
-        let first = shared.next.fetch_add(GROUP, Ordering::Relaxed);
+        let started_at = shared.now();
+        let first = shared.next_value.fetch_add(RECORDS_PER_SEND, Ordering::Relaxed);
         let (mut acked, mut unknown) = (Vec::new(), Vec::new());
-        let mut waiting = Vec::new();
-        for value in first..first + GROUP {
+        let mut pending = Vec::new();
+        for value in first..first + RECORDS_PER_SEND {
             let partition = PartitionIndex(
                 u32::try_from(value % u64::from(shared.load.partitions)).unwrap_or_default(),
             );
@@ -221,45 +227,45 @@ async fn send(shared: Arc<Shared>, id: ClientId) {
             };
             let sent = Sent { partition, value: Value(value), offset: None };
             match producer.send(&shared.topic, record).await {
-                Ok(delivery) => waiting.push((sent, delivery)),
+                Ok(delivery) => pending.push((sent, delivery)),
                 Err(_) => unknown.push(sent),
             }
         }
-        for (mut sent, delivery) in waiting {
+        for (mut sent, delivery) in pending {
             match delivery.await {
-                Ok(Ok(done)) => {
-                    sent.offset = done.offset;
+                Ok(Ok(metadata)) => {
+                    sent.offset = metadata.offset;
                     acked.push(sent);
                 }
                 _ => unknown.push(sent),
             }
         }
         // Records that only the leader has acknowledged may be lost if it fails.
-        let is_safe = shared.load.of_leader <= id.0;
-        if is_safe {
+        let uses_acks_all = shared.load.acks_one_producers <= id.0;
+        if uses_acks_all {
             shared.acked.fetch_add(acked.len() as u64, Ordering::Relaxed);
         }
         for (records, outcome) in [(acked, Outcome::Acked), (unknown, Outcome::Unknown)] {
             if !records.is_empty() {
-                let outcome = if is_safe { outcome } else { Outcome::Unknown };
-                shared.note(id, begun, Deed::Send(records, outcome));
+                let outcome = if uses_acks_all { outcome } else { Outcome::Unknown };
+                shared.record_operation(id, started_at, Deed::Send(records, outcome));
             }
         }
     }
     producer.close().await;
 }
 
-async fn consumer(shared: &Shared) -> Result<Consumer> {
+async fn new_consumer(shared: &SharedState) -> Result<Consumer> {
     let mut options = ConsumerOptions::default();
     // An out-of-range offset is an anomaly, and must not be skipped.
     options.reset = None;
     options.max_wait = Duration::from_millis(100);
-    let mut consumer = Consumer::new(shared.client()?, options);
+    let mut new_consumer = Consumer::new(shared.client()?, options);
     for partition in 0..shared.load.partitions {
         let partition = PartitionIndex(partition);
-        consumer.assign_at(&shared.topic, partition, OffsetSpec::Earliest).await?;
+        new_consumer.assign_at(&shared.topic, partition, OffsetSpec::Earliest).await?;
     }
-    Ok(consumer)
+    Ok(new_consumer)
 }
 
 fn to_poll(records: &[ConsumedRecord]) -> Deed {
@@ -276,16 +282,17 @@ fn to_poll(records: &[ConsumedRecord]) -> Deed {
 }
 
 /// Reads records as they arrive; restarts from the beginning after an error.
-async fn read(shared: Arc<Shared>, id: ClientId) {
+async fn run_consumer(shared: Arc<SharedState>, id: ClientId) {
     while !shared.stop_reading.load(Ordering::Relaxed) {
-        let Ok(mut consumer) = consumer(&shared).await else { continue };
-        shared.note(id, shared.now(), Deed::Assign);
-        let born = Instant::now();
-        while !shared.stop_reading.load(Ordering::Relaxed) && born.elapsed() < shared.lifetime {
-            let begun = shared.now();
+        let Ok(mut consumer) = new_consumer(&shared).await else { continue };
+        shared.record_operation(id, shared.now(), Deed::Assign);
+        let created_at = Instant::now();
+        while !shared.stop_reading.load(Ordering::Relaxed) && created_at.elapsed() < shared.lifetime
+        {
+            let started_at = shared.now();
             match consumer.poll(Duration::from_millis(200)).await {
                 Ok(records) if records.is_empty() => {}
-                Ok(records) => shared.note(id, begun, to_poll(&records)),
+                Ok(records) => shared.record_operation(id, started_at, to_poll(&records)),
                 Err(error) => {
                     eprintln!("restarting a consumer: {error}");
                     break;
@@ -296,14 +303,14 @@ async fn read(shared: Arc<Shared>, id: ClientId) {
 }
 
 /// Reads all partitions once, from start to end.
-async fn read_all(shared: &Shared, id: ClientId) -> Result<()> {
-    let mut consumer = consumer(shared).await?;
+async fn read_all(shared: &SharedState, id: ClientId) -> Result<()> {
+    let mut consumer = new_consumer(shared).await?;
     let ends = consumer.ends().await?;
     while !consumer.is_past(&ends) {
-        let begun = shared.now();
+        let started_at = shared.now();
         let records = consumer.poll(Duration::from_millis(200)).await?;
         if !records.is_empty() {
-            shared.note(id, begun, to_poll(&records));
+            shared.record_operation(id, started_at, to_poll(&records));
         }
     }
     Ok(())

@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Kind, Node, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
 use serde_json::Value;
 
-use crate::support::{binary, json, succeeds};
+use crate::support::{binary, run_json, run_ok};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts controllers with the ids 1, 2 and so on.
-pub(crate) fn controllers(count: usize, options: &NodeOptions) -> Result<Vec<Node>> {
+pub(crate) fn start_controllers(count: usize, options: &NodeOptions) -> Result<Vec<Node>> {
     binary();
     let prepared = |id: usize| {
         let options = options.clone().with("process.roles", "controller");
@@ -25,9 +25,9 @@ pub(crate) fn controllers(count: usize, options: &NodeOptions) -> Result<Vec<Nod
         let mut file = std::fs::OpenOptions::new().append(true).open(node.properties_file())?;
         writeln!(file, "controller.quorum.voters={voters}")?;
         drop(file);
-        node.format(Kind::Ottla)?;
+        node.format(NodeKind::Ottla)?;
     }
-    start(&mut nodes)?;
+    start_all(&mut nodes)?;
     Ok(nodes)
 }
 
@@ -37,97 +37,101 @@ pub(crate) fn voters(controllers: &[Node]) -> String {
 }
 
 /// A broker that uses these controllers, formatted but not started.
-pub(crate) fn broker(id: usize, controllers: &[Node], options: NodeOptions) -> Result<Node> {
+pub(crate) fn formatted_broker(
+    id: usize,
+    controllers: &[Node],
+    options: NodeOptions,
+) -> Result<Node> {
     let options = options.with("process.roles", "broker").with("node.id", &id.to_string());
     let node = Node::prepare(options.with("controller.quorum.voters", &voters(controllers)))?;
-    node.format(Kind::Ottla)?;
+    node.format(NodeKind::Ottla)?;
     Ok(node)
 }
 
 /// Starts the nodes concurrently, because they may wait for each other.
-pub(crate) fn start(nodes: &mut [Node]) -> Result<()> {
+pub(crate) fn start_all(nodes: &mut [Node]) -> Result<()> {
     std::thread::scope(|scope| {
         let starts: Vec<_> =
-            nodes.iter_mut().map(|node| scope.spawn(|| node.start_as(Kind::Ottla))).collect();
-        starts
-            .into_iter()
-            .try_for_each(|start| start.join().ok().context("a startup thread panicked")?.map(drop))
+            nodes.iter_mut().map(|node| scope.spawn(|| node.start_as(NodeKind::Ottla))).collect();
+        starts.into_iter().try_for_each(|start_all| {
+            start_all.join().ok().context("a startup thread panicked")?.map(drop)
+        })
     })
 }
 
-pub(crate) fn create(at: &Node, topic: &str, partitions: &str) -> Result<()> {
-    succeeds(&["-b", at.bootstrap(), "topic", "create", topic, "--partitions", partitions], "")?;
+pub(crate) fn create_topic(node: &Node, topic: &str, partitions: &str) -> Result<()> {
+    run_ok(&["-b", node.bootstrap(), "topic", "create", topic, "--partitions", partitions], "")?;
     Ok(())
 }
 
 /// Waits until each of these brokers reports the topic to clients.
-fn all_see(nodes: &[Node], topic: &str) -> Result<()> {
+fn wait_for_topic_on(nodes: &[Node], topic: &str) -> Result<()> {
     for node in nodes {
-        let seen = || succeeds(&["-b", node.bootstrap(), "topic", "list"], "");
-        wait_until("the topic on each broker", LIMIT, || {
-            seen().is_ok_and(|text| text.contains(topic))
+        let list_topics = || run_ok(&["-b", node.bootstrap(), "topic", "list"], "");
+        wait_until("the topic on each broker", TIMEOUT, || {
+            list_topics().is_ok_and(|text| text.contains(topic))
         })
         .with_context(|| node.tail())?;
     }
     Ok(())
 }
 
-pub(crate) fn quorum(at: &Node) -> Result<Value> {
-    json(&["-b", at.bootstrap(), "quorum", "describe"])
+pub(crate) fn describe_quorum(node: &Node) -> Result<Value> {
+    run_json(&["-b", node.bootstrap(), "quorum", "describe"])
 }
 
-pub(crate) fn leader(at: &Node) -> Option<usize> {
-    quorum(at).ok()?["leader"].as_u64().and_then(|id| usize::try_from(id).ok())
+pub(crate) fn quorum_leader(node: &Node) -> Option<usize> {
+    describe_quorum(node).ok()?["leader"].as_u64().and_then(|id| usize::try_from(id).ok())
 }
 
 #[test]
-fn three_brokers_live_under_three_controllers_over_the_death_of_any() -> Result<()> {
-    let mut controllers = controllers(3, &NodeOptions::default())?;
-    let new = |id| broker(id, &controllers, NodeOptions::default());
+fn cluster_with_dedicated_controllers_survives_any_node_kill() -> Result<()> {
+    let mut controllers = start_controllers(3, &NodeOptions::default())?;
+    let new = |id| formatted_broker(id, &controllers, NodeOptions::default());
     let mut brokers = (11..=13).map(new).collect::<Result<Vec<_>>>()?;
-    start(&mut brokers)?;
-    create(&brokers[0], "first", "6")?;
-    all_see(&brokers, "first")?;
+    start_all(&mut brokers)?;
+    create_topic(&brokers[0], "first", "6")?;
+    wait_for_topic_on(&brokers, "first")?;
     let all = brokers.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
-    succeeds(&["-b", &all, "produce", "first"], "a\nb\nc\n")?;
+    run_ok(&["-b", &all, "produce", "first"], "a\nb\nc\n")?;
     let read = ["-b", &all, "consume", "first", "--from-beginning", "--exit-at-end"];
-    ensure!(succeeds(&read, "")?.lines().count() == 3);
+    ensure!(run_ok(&read, "")?.lines().count() == 3);
     // The quorum leader lists the brokers as observers.
-    let seen = quorum(&brokers[1])?;
-    let replicas = seen["replicas"].as_array().context("replicas")?;
+    let described = describe_quorum(&brokers[1])?;
+    let replicas = described["replicas"].as_array().context("replicas")?;
     let observers = replicas.iter().filter(|replica| replica["role"] == "observer");
-    assert_eq!(observers.count(), 3, "{seen}");
+    assert_eq!(observers.count(), 3, "{described}");
 
     for round in 0..2 {
-        let led = leader(&brokers[round]).context("no leader")?;
-        controllers[led - 1].kill9()?;
+        let leader_id = quorum_leader(&brokers[round]).context("no leader")?;
+        controllers[leader_id - 1].kill9()?;
         let name = format!("after-{round}");
-        wait_until("another leader", LIMIT, || {
-            leader(&brokers[round]).is_some_and(|now| now != led)
+        wait_until("another leader", TIMEOUT, || {
+            quorum_leader(&brokers[round]).is_some_and(|current| current != leader_id)
         })?;
-        create(&brokers[round], &name, "3")?;
-        all_see(&brokers, &name)?;
-        controllers[led - 1].restart()?;
+        create_topic(&brokers[round], &name, "3")?;
+        wait_for_topic_on(&brokers, &name)?;
+        controllers[leader_id - 1].restart()?;
     }
 
     // One broker is killed, misses some changes, and resumes from its on-disk state.
     brokers[2].kill9()?;
-    create(&brokers[0], "meanwhile", "1")?;
+    create_topic(&brokers[0], "meanwhile", "1")?;
     brokers[2].restart()?;
-    all_see(&brokers, "meanwhile")?;
-    ensure!(succeeds(&read, "")?.lines().count() == 3);
+    wait_for_topic_on(&brokers, "meanwhile")?;
+    ensure!(run_ok(&read, "")?.lines().count() == 3);
     // Brokers first, because their controlled shutdown needs the controllers.
     for node in brokers.iter_mut().chain(&mut controllers) {
         node.stop()?;
     }
-    same_metadata(&brokers.iter().chain(&controllers).collect::<Vec<_>>())
+    ensure_same_metadata(&brokers.iter().chain(&controllers).collect::<Vec<_>>())
 }
 
 /// Checks that all nodes have the same metadata at the last offset that they all have.
-fn same_metadata(nodes: &[&Node]) -> Result<()> {
-    let hash = |node: &Node, more: &[&str]| {
-        let data = node.data().display().to_string();
-        json(&[&["metadata", "hash", &data], more].concat())
+fn ensure_same_metadata(nodes: &[&Node]) -> Result<()> {
+    let hash = |node: &Node, extra_args: &[&str]| {
+        let data = node.data_dir().display().to_string();
+        run_json(&[&["metadata", "hash", &data], extra_args].concat())
     };
     let ends =
         nodes.iter().map(|node| hash(node, &[])?["end_offset"].as_u64().context("no end offset"));
@@ -140,59 +144,60 @@ fn same_metadata(nodes: &[&Node]) -> Result<()> {
 }
 
 fn checkpoints(node: &Node) -> Vec<PathBuf> {
-    let folder = node.data().join("__cluster_metadata-0");
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path());
+    let dir = node.data_dir().join("__cluster_metadata-0");
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path());
     files.filter(|path| path.extension().is_some_and(|e| e == "checkpoint")).collect()
 }
 
 #[test]
-fn a_broker_that_comes_late_begins_with_a_snapshot() -> Result<()> {
+fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
     // Segments are short, old metadata is deleted immediately, and a fetch returns only part of a snapshot.
-    let forgetful = NodeOptions::default()
+    let short_retention = NodeOptions::default()
         .with("metadata.log.segment.ms", "200")
         .with("metadata.log.max.record.bytes.between.snapshots", "20000")
         .with("metadata.max.retention.bytes", "20000")
         .with("metadata.max.idle.interval.ms", "100")
         .with("controller.quorum.fetch.snapshot.max.bytes", "4096");
-    let mut controllers = controllers(1, &forgetful)?;
-    let mut first = broker(11, &controllers, NodeOptions::default())?;
-    let mut late = broker(12, &controllers, NodeOptions::default())?;
-    first.start_as(Kind::Ottla)?;
-    late.start_as(Kind::Ottla)?;
+    let mut controllers = start_controllers(1, &short_retention)?;
+    let mut first = formatted_broker(11, &controllers, NodeOptions::default())?;
+    let mut late = formatted_broker(12, &controllers, NodeOptions::default())?;
+    first.start_as(NodeKind::Ottla)?;
+    late.start_as(NodeKind::Ottla)?;
     late.stop()?;
-    let start = controllers[0].data().join("__cluster_metadata-0/00000000000000000000.log");
+    let first_segment =
+        controllers[0].data_dir().join("__cluster_metadata-0/00000000000000000000.log");
     let mut next = 0;
-    wait_until("the log start offset to advance past a snapshot", LIMIT, || {
+    wait_until("the log start offset to advance past a snapshot", TIMEOUT, || {
         next += 1;
-        create(&first, &format!("many-{next:03}"), "50").is_ok() && !start.exists()
+        create_topic(&first, &format!("many-{next:03}"), "50").is_ok() && !first_segment.exists()
     })?;
     // Once with a log that ends before the snapshot, and once without a log.
     late.restart()?;
     ensure!(!checkpoints(&late).is_empty(), "the broker fetched no snapshot");
-    let new = broker(13, &controllers, NodeOptions::default())?;
+    let new = formatted_broker(13, &controllers, NodeOptions::default())?;
     let mut nodes = [first, late, new];
-    nodes[2].start_as(Kind::Ottla)?;
-    create(&nodes[1], "after", "1")?;
-    all_see(&nodes, "many-001")?;
-    all_see(&nodes, "after")?;
+    nodes[2].start_as(NodeKind::Ottla)?;
+    create_topic(&nodes[1], "after", "1")?;
+    wait_for_topic_on(&nodes, "many-001")?;
+    wait_for_topic_on(&nodes, "after")?;
     // The broker loads its own snapshot and the log after it.
     nodes[2].stop()?;
     nodes[2].restart()?;
-    all_see(&nodes, "after")?;
+    wait_for_topic_on(&nodes, "after")?;
     controllers[0].kill9()
 }
 
 #[test]
-fn a_broker_of_another_cluster_is_refused() -> Result<()> {
-    let controllers = controllers(1, &NodeOptions::default())?;
+fn broker_with_different_cluster_id_is_rejected() -> Result<()> {
+    let controllers = start_controllers(1, &NodeOptions::default())?;
     let options = NodeOptions::default().with("process.roles", "broker").with("node.id", "11");
     let options = options.with("controller.quorum.voters", &voters(&controllers));
     let mut node = Node::prepare(options)?;
     let file = node.properties_file().display().to_string();
     let other = ["storage", "format", "--cluster-id", "AAAAAAAAAAAAAAAAAAAAAQ", "--config", &file];
-    succeeds(&other, "")?;
-    let refused = node.start_as(Kind::Ottla).err().context("the broker was accepted")?;
-    let said = format!("{refused:#}");
-    ensure!(said.contains("the controllers belong to another cluster"), "{said}");
+    run_ok(&other, "")?;
+    let rejected = node.start_as(NodeKind::Ottla).err().context("the broker was accepted")?;
+    let message = format!("{rejected:#}");
+    ensure!(message.contains("the controllers belong to another cluster"), "{message}");
     Ok(())
 }

@@ -4,14 +4,14 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
-use ottla_testkit::{Node, NodeOptions, Process, run_bounded, wait_until};
+use ottla_testkit::{Node, NodeOptions, Process, run_with_timeout, wait_until};
 
 use crate::support::{
-    binary, check_failure, command, formatted, json, ottla, properties, succeeds,
+    binary, check_failure, command, formatted_node, ottla, properties_path, run_json, run_ok,
 };
 
 /// Starts a node without a properties file, configured by environment variables with this prefix.
-fn contained(node: &Node, prefix: &str) -> Process {
+fn start_from_env(node: &Node, prefix: &str) -> Process {
     let mut command = command(&["server"]);
     for line in std::fs::read_to_string(node.properties_file()).unwrap().lines() {
         let (key, value) = line.split_once('=').unwrap();
@@ -19,31 +19,31 @@ fn contained(node: &Node, prefix: &str) -> Process {
     }
     // A cluster id that is not a UUID, which Apache's image also accepts, and an unrelated variable in ISO 8859-1.
     command.env("CLUSTER_ID", "two-containers").env("CITY", OsStr::from_bytes(b"Z\xFCrich"));
-    Process::start(&mut command, &node.folder().join("own.log")).unwrap()
+    Process::start(&mut command, &node.dir().join("own.log")).unwrap()
 }
 
 #[test]
-fn containers_with_one_cluster_id_become_a_cluster() {
+fn containers_with_the_same_cluster_id_form_a_cluster() {
     binary();
-    let nodes = Node::prepare_together(2, &NodeOptions::default()).unwrap();
-    let processes = [contained(&nodes[0], "KAFKA_"), contained(&nodes[1], "KAFKA_CFG_")];
+    let nodes = Node::prepare_quorum(2, &NodeOptions::default()).unwrap();
+    let processes = [start_from_env(&nodes[0], "KAFKA_"), start_from_env(&nodes[1], "KAFKA_CFG_")];
     for process in &processes {
         let is_ready = || process.output().contains(" ready");
         wait_until("the node to be ready", Duration::from_secs(30), is_ready).unwrap();
     }
-    let info = json(&["-b", nodes[0].bootstrap(), "cluster", "info"]).unwrap();
+    let info = run_json(&["-b", nodes[0].bootstrap(), "cluster", "info"]).unwrap();
     assert_eq!(info["cluster_id"], "two-containers", "{info}");
     assert_eq!(info["brokers"].as_array().map(Vec::len), Some(2), "{info}");
 }
 
 #[test]
-fn arguments_for_formatting_are_taken_from_the_variable_of_the_image() {
+fn format_arguments_are_read_from_storage_format_args() {
     binary();
     // An address other than the node's own, so that the node cannot infer that it is the only voter.
     let servers = "controller.quorum.bootstrap.servers=127.0.0.1:1\n";
     let options = NodeOptions::default().with("controller.quorum.voters", "");
     let node = Node::prepare(options).unwrap();
-    let file = properties(&node);
+    let file = properties_path(&node);
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text + servers).unwrap();
     let start = |arguments: &str| {
@@ -51,7 +51,7 @@ fn arguments_for_formatting_are_taken_from_the_variable_of_the_image() {
         command.env("CLUSTER_ID", "alone").env("STORAGE_FORMAT_ARGS", arguments);
         command
     };
-    for (arguments, why) in [
+    for (arguments, expected) in [
         (
             "--standalon",
             "environment variable STORAGE_FORMAT_ARGS: unexpected argument '--standalon'",
@@ -67,40 +67,40 @@ fn arguments_for_formatting_are_taken_from_the_variable_of_the_image() {
         ),
         ("--ignore-formatted", "no argument specifies the initial voters"),
     ] {
-        let ran = run_bounded(&mut start(arguments), "", Duration::from_secs(30)).unwrap();
-        check_failure(arguments, &ran, 2, &[why]).unwrap();
-        assert!(!ran.stderr.contains("hidden"), "{}", ran.stderr);
+        let result = run_with_timeout(&mut start(arguments), "", Duration::from_secs(30)).unwrap();
+        check_failure(arguments, &result, 2, &[expected]).unwrap();
+        assert!(!result.stderr.contains("hidden"), "{}", result.stderr);
     }
     let mut command = start("\"--standalone --ignore-formatted --release-version 4.0\"");
-    let process = Process::start(&mut command, &node.folder().join("own.log")).unwrap();
+    let process = Process::start(&mut command, &node.dir().join("own.log")).unwrap();
     let is_ready = || process.output().contains(" ready");
     wait_until("the node to be ready", Duration::from_secs(30), is_ready).unwrap();
-    let info = json(&["-b", node.bootstrap(), "cluster", "info"]).unwrap();
+    let info = run_json(&["-b", node.bootstrap(), "cluster", "info"]).unwrap();
     assert_eq!(info["cluster_id"], "alone", "{info}");
 }
 
 #[test]
-fn a_check_says_what_a_start_says() {
+fn config_check_reports_the_same_problems_as_startup() {
     let node =
-        formatted(NodeOptions::default().with("ottla.http.listener", "127.0.0.1:0")).unwrap();
-    let file = properties(&node);
+        formatted_node(NodeOptions::default().with("ottla.http.listener", "127.0.0.1:0")).unwrap();
+    let file = properties_path(&node);
     let good = std::fs::read(&file).unwrap();
-    let write = |more: &[u8]| std::fs::write(&file, [good.as_slice(), more].concat()).unwrap();
+    let write = |extra: &[u8]| std::fs::write(&file, [good.as_slice(), extra].concat()).unwrap();
 
     write(b"# Gr\xF6\xDFe\ncontrolled.shutdown.max.retries=3\nno.such.key=1\n");
-    let said = succeeds(&["config", "check", &file], "").unwrap();
-    assert!(said.contains("controlled.shutdown.max.retries has no effect"), "{said}");
-    assert!(said.contains("unknown key no.such.key"), "{said}");
+    let output = run_ok(&["config", "check", &file], "").unwrap();
+    assert!(output.contains("controlled.shutdown.max.retries has no effect"), "{output}");
+    assert!(output.contains("unknown key no.such.key"), "{output}");
 
     write(b"ottla.metrics.rules=/no/such.yml\nnum.partitions=613\n");
     let checked = ottla(&["config", "check", &file]).unwrap();
     let started = ottla(&["server", &file]).unwrap();
-    let why = "Invalid value /no/such.yml for configuration ottla.metrics.rules: No such file";
+    let expected = "Invalid value /no/such.yml for configuration ottla.metrics.rules: No such file";
     assert!(
-        checked.stdout.contains(why) && started.stderr.contains(why),
+        checked.stdout.contains(expected) && started.stderr.contains(expected),
         "{checked:?} {started:?}"
     );
     assert_eq!((checked.code, started.code), (Some(1), Some(2)));
-    let explained = succeeds(&["config", "explain", "num.partitions", "-c", &file], "").unwrap();
+    let explained = run_ok(&["config", "explain", "num.partitions", "-c", &file], "").unwrap();
     assert!(explained.contains("set to      613"), "{explained}");
 }

@@ -9,14 +9,14 @@ use ottla_testkit::{
     DescriptorLimit, DiskCall, Node, NodeOptions, fail_disk_call, free_port, ottla_at, wait_until,
 };
 
-use crate::support::{http_get, running};
+use crate::support::{http_get, running_node};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with a topic in which every append rolls a new segment, and the address of its HTTP listener.
 fn start() -> Result<(Node, String)> {
     let http = format!("127.0.0.1:{}", free_port()?);
-    let node = running(NodeOptions::default().with("ottla.http.listener", &http))?;
+    let node = running_node(NodeOptions::default().with("ottla.http.listener", &http))?;
     ottla_at(node.bootstrap(), &["topic", "create", "t", "--config", "segment.ms=1"], "")?;
     Ok((node, http))
 }
@@ -33,21 +33,21 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     let flood =
         (0..70).map(|_| TcpStream::connect(node.bootstrap())).collect::<io::Result<Vec<_>>>()?;
     let process = node.process()?;
-    wait_until("the listener to pause", LIMIT, || {
+    wait_until("the listener to pause", TIMEOUT, || {
         process.output().contains("new connections wait")
     })?;
     let (status, text) = http_get(&http, "/healthz")?;
     ensure!(status == 503 && text.contains("new connections wait"), "{status} {text}");
     ensure!(http_get(&http, "/readyz")?.0 == 200);
     drop(flood);
-    wait_until("health", LIMIT, || http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200))?;
+    wait_until("health", TIMEOUT, || http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200))?;
     ottla_at(node.bootstrap(), &["produce", "t"], "after\n")?;
     ensure!(consume(&node)? == "before\nafter\n");
     node.stop().map(drop)
 }
 
 #[test]
-fn an_exhausted_quota_or_file_table_fails_no_directory() -> Result<()> {
+fn exhausted_quota_or_file_table_does_not_fail_the_log_directory() -> Result<()> {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
     const EDQUOT: i32 = 122;
@@ -59,10 +59,10 @@ fn an_exhausted_quota_or_file_table_fails_no_directory() -> Result<()> {
         (DiskCall::Open, EDQUOT),
         (DiskCall::Write, EDQUOT),
     ];
-    for ((call, code), folder) in calls.into_iter().flat_map(|call| [(call, "t-0"), (call, "")]) {
-        let (error, folder) = (io::Error::from_raw_os_error(code), node.data().join(folder));
+    for ((call, code), dir) in calls.into_iter().flat_map(|call| [(call, "t-0"), (call, "")]) {
+        let (error, dir) = (io::Error::from_raw_os_error(code), node.data_dir().join(dir));
         let failed = std::thread::scope(|scope| {
-            let tracer = scope.spawn(|| fail_disk_call(pid, (call, 0), error, &folder, LIMIT));
+            let tracer = scope.spawn(|| fail_disk_call(pid, (call, 0), error, &dir, TIMEOUT));
             while !tracer.is_finished() {
                 let record = format!("{}\n", sent.len());
                 ottla_at(node.bootstrap(), &["produce", "t"], &record)?;
@@ -78,7 +78,7 @@ fn an_exhausted_quota_or_file_table_fails_no_directory() -> Result<()> {
             }
             Err(error) => return Err(error),
         }
-        wait_until("a healthy node", LIMIT, || {
+        wait_until("a healthy node", TIMEOUT, || {
             http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200)
         })?;
     }

@@ -4,39 +4,39 @@ use std::time::Duration;
 
 use ottla_testkit::{NodeOptions, Process, wait_until};
 
-use crate::support::{command, formatted, json, properties, succeeds};
+use crate::support::{command, formatted_node, properties_path, run_json, run_ok};
 
 /// The number of partitions of a new topic on a node with these settings.
-fn partitions(variables: &[(&str, &str)], overrides: &[&str]) -> u64 {
-    let node = formatted(NodeOptions::default().with("num.partitions", "2")).unwrap();
-    let file = properties(&node);
+fn default_partition_count(variables: &[(&str, &str)], overrides: &[&str]) -> u64 {
+    let node = formatted_node(NodeOptions::default().with("num.partitions", "2")).unwrap();
+    let file = properties_path(&node);
     let mut command = command(&["server", &file]);
     for text in overrides {
         command.args(["--override", text]);
     }
     command.envs(variables.iter().copied());
-    let process = Process::start(&mut command, &node.folder().join("own.log")).unwrap();
-    let limit = Duration::from_secs(30);
-    wait_until("the node to be ready", limit, || process.output().contains(" ready")).unwrap();
-    succeeds(&["-b", node.bootstrap(), "topic", "create", "t"], "").unwrap();
-    let topic = json(&["-b", node.bootstrap(), "topic", "describe", "t"]).unwrap();
+    let process = Process::start(&mut command, &node.dir().join("own.log")).unwrap();
+    let timeout = Duration::from_secs(30);
+    wait_until("the node to be ready", timeout, || process.output().contains(" ready")).unwrap();
+    run_ok(&["-b", node.bootstrap(), "topic", "create", "t"], "").unwrap();
+    let topic = run_json(&["-b", node.bootstrap(), "topic", "describe", "t"]).unwrap();
     topic[0]["partitions"].as_array().unwrap().len() as u64
 }
 
 #[test]
-fn later_sources_win() {
-    assert_eq!(partitions(&[], &[]), 2);
-    assert_eq!(partitions(&[("KAFKA_NUM_PARTITIONS", "3")], &[]), 3);
+fn later_config_sources_take_precedence() {
+    assert_eq!(default_partition_count(&[], &[]), 2);
+    assert_eq!(default_partition_count(&[("KAFKA_NUM_PARTITIONS", "3")], &[]), 3);
     let overrides = ["num.partitions=7", "num.partitions=4"];
-    assert_eq!(partitions(&[("KAFKA_NUM_PARTITIONS", "3")], &overrides), 4);
+    assert_eq!(default_partition_count(&[("KAFKA_NUM_PARTITIONS", "3")], &overrides), 4);
 }
 
 #[test]
-fn values_may_come_from_the_environment_by_a_provider() {
+fn config_provider_reads_values_from_the_environment() {
     let overrides = [
         "config.providers=env",
         "config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider",
         "num.partitions=${env:HOW_MANY}",
     ];
-    assert_eq!(partitions(&[("HOW_MANY", "5")], &overrides), 5);
+    assert_eq!(default_partition_count(&[("HOW_MANY", "5")], &overrides), 5);
 }

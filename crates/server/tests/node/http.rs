@@ -3,28 +3,28 @@
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-use ottla_testkit::{DevNode, Folder, Node, NodeOptions, free_port};
+use ottla_testkit::{DevNode, Node, NodeOptions, TempDir, free_port};
 
 use crate::support::{
-    binary, check_failure, formatted, http_get, ottla, properties, running, succeeds,
+    binary, check_failure, formatted_node, http_get, ottla, properties_path, run_ok, running_node,
 };
 
 /// A node with two records in the topic `counted`, and the address of its HTTP listener.
-fn with_two_records() -> (Node, String) {
+fn node_with_two_records() -> (Node, String) {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let node = running(NodeOptions::default().with("ottla.http.listener", &address)).unwrap();
+    let node = running_node(NodeOptions::default().with("ottla.http.listener", &address)).unwrap();
     let bootstrap = node.bootstrap();
-    succeeds(&["-b", bootstrap, "topic", "create", "counted"], "").unwrap();
-    succeeds(&["-b", bootstrap, "produce", "counted"], "one\ntwo\n").unwrap();
+    run_ok(&["-b", bootstrap, "topic", "create", "counted"], "").unwrap();
+    run_ok(&["-b", bootstrap, "produce", "counted"], "one\ntwo\n").unwrap();
     (node, address)
 }
 
 #[test]
 fn metrics_and_health_are_served() {
-    let (node, address) = with_two_records();
+    let (node, address) = node_with_two_records();
     let bootstrap = node.bootstrap();
     let consume = ["-b", bootstrap, "consume", "counted", "--from-beginning", "--exit-at-end"];
-    assert_eq!(succeeds(&consume, "").unwrap(), "one\ntwo\n");
+    assert_eq!(run_ok(&consume, "").unwrap(), "one\ntwo\n");
     assert_eq!(http_get(&address, "/livez").unwrap(), (200, "ok\n".to_owned()));
     assert_eq!(http_get(&address, "/readyz").unwrap(), (200, "ready\n".to_owned()));
     assert_eq!(http_get(&address, "/admin").unwrap().0, 404);
@@ -41,17 +41,17 @@ fn metrics_and_health_are_served() {
         "kafka_network_requestmetrics_requests_total{request=\"Produce\"",
         "# TYPE kafka_server_brokertopicmetrics_messagesin_total counter\n",
     ] {
-        let near: Vec<_> =
+        let similar: Vec<_> =
             text.lines().filter(|found| found.contains(&line[..line.len().min(20)])).collect();
-        assert!(text.contains(line), "{line:?} is missing; similar: {near:#?}");
+        assert!(text.contains(line), "{line:?} is missing; similar: {similar:#?}");
     }
 }
 
 #[test]
-fn only_probes_are_answered_without_the_login() {
+fn only_probes_are_served_without_authentication() {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let options = NodeOptions::default().with("ottla.http.listener", &address);
-    let _node = running(options.with("ottla.http.password", "hush")).unwrap();
+    let _node = running_node(options.with("ottla.http.password", "hush")).unwrap();
     let status = |path: &str| http_get(&address, path).unwrap().0;
     for path in ["/livez", "/readyz", "/startupz"] {
         assert_eq!(status(path), 200, "{path}");
@@ -63,16 +63,17 @@ fn only_probes_are_answered_without_the_login() {
 }
 
 #[test]
-fn metrics_go_by_the_names_of_the_jmx_exporter() {
-    let folder = Folder::new("metrics-rules").unwrap();
-    let rules = folder.path().join("rules.yml");
+fn metric_names_follow_jmx_exporter_rules() {
+    let dir = TempDir::new("metrics-rules").unwrap();
+    let rules = dir.path().join("rules.yml");
     let rule =
         "rules: [{pattern: 'kafka.server<type=(.+), name=LeaderCount><>Value', name: 'led_$1'}]";
     std::fs::write(&rules, rule).unwrap();
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let options = NodeOptions::default().with("ottla.http.listener", &address);
-    let node = running(options.with("ottla.metrics.rules", &rules.display().to_string())).unwrap();
-    succeeds(&["-b", node.bootstrap(), "topic", "create", "t"], "").unwrap();
+    let node =
+        running_node(options.with("ottla.metrics.rules", &rules.display().to_string())).unwrap();
+    run_ok(&["-b", node.bootstrap(), "topic", "create", "t"], "").unwrap();
     let (_, text) = http_get(&address, "/metrics").unwrap();
     assert!(
         text.contains("\nled_ReplicaManager 1\n") && !text.contains("\nkafka_server"),
@@ -87,17 +88,17 @@ fn metrics_go_by_the_names_of_the_jmx_exporter() {
 
 #[test]
 fn jmx_tools_read_over_jolokia() {
-    let (node, address) = with_two_records();
+    let (node, address) = node_with_two_records();
     let get = |path: &str| {
         let (status, text) = http_get(&address, path).unwrap();
-        let answer: serde_json::Value = serde_json::from_str(&text).unwrap();
-        assert_eq!((status, &answer["status"]), (200, &200.into()), "{text}");
-        answer["value"].clone()
+        let response: serde_json::Value = serde_json::from_str(&text).unwrap();
+        assert_eq!((status, &response["status"]), (200, &200.into()), "{text}");
+        response["value"].clone()
     };
     let count = "kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec,topic=counted/Count";
     assert_eq!(get(&format!("/jolokia/read/{count}")), 2);
     assert_eq!(get("/jolokia/read/kafka.server:type=raft-metrics/current-state"), "leader");
-    let data = node.data().display().to_string().replace('/', "!/");
+    let data = node.data_dir().display().to_string().replace('/', "!/");
     let name = "type=LogManager,name=LogDirectoryOffline";
     let offline = format!("/jolokia/read/kafka.log:{name},logDirectory=%22{data}%22/Value");
     assert_eq!(get(&offline), 0);
@@ -105,15 +106,15 @@ fn jmx_tools_read_over_jolokia() {
         assert_eq!(get(path)["details"]["server_product"], "ottla");
     }
     let found = get("/jolokia/search/kafka.controller:*?canonicalNaming=true");
-    let known = "kafka.controller:name=ActiveControllerCount,type=KafkaController".into();
-    assert!(found.as_array().unwrap().contains(&known), "{found}");
+    let expected_name = "kafka.controller:name=ActiveControllerCount,type=KafkaController".into();
+    assert!(found.as_array().unwrap().contains(&expected_name), "{found}");
     assert_eq!(http_get(&address, "/jolokia/nothing").unwrap().0, 400);
 }
 
 #[test]
-fn every_metric_of_the_table_is_fed() {
+fn every_metric_in_the_table_is_exported() {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let node = running(NodeOptions::default().with("ottla.http.listener", &address)).unwrap();
+    let node = running_node(NodeOptions::default().with("ottla.http.listener", &address)).unwrap();
     let bootstrap = node.bootstrap();
     // Quota metrics exist only for clients that have a quota.
     let mut quotas = vec!["-b", bootstrap, "quota", "alter", "--client-defaults"];
@@ -121,11 +122,11 @@ fn every_metric_of_the_table_is_fed() {
     for quota in kinds.into_iter().chain(["controller_mutation_rate=1000"]) {
         quotas.extend(["--set", quota]);
     }
-    succeeds(&quotas, "").unwrap();
-    succeeds(&["-b", bootstrap, "topic", "create", "t"], "").unwrap();
-    succeeds(&["-b", bootstrap, "produce", "t"], "one\n").unwrap();
+    run_ok(&quotas, "").unwrap();
+    run_ok(&["-b", bootstrap, "topic", "create", "t"], "").unwrap();
+    run_ok(&["-b", bootstrap, "produce", "t"], "one\n").unwrap();
     let consume = ["-b", bootstrap, "consume", "t", "--from-beginning", "-e", "--group", "g"];
-    assert_eq!(succeeds(&consume, "").unwrap(), "one\n");
+    assert_eq!(run_ok(&consume, "").unwrap(), "one\n");
     let (_, text) = http_get(&address, "/metrics").unwrap();
     let areas = ottla_metrics::table::ALL.iter();
     let names = areas.flat_map(|area| area.metrics).map(|metric| metric.prometheus_name());
@@ -158,7 +159,7 @@ fn every_metric_of_the_table_is_fed() {
 }
 
 #[test]
-fn a_collector_gets_all_metrics() {
+fn otlp_collector_receives_metrics_and_traces() {
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", collector.local_addr().unwrap());
     let options = NodeOptions::default()
@@ -166,24 +167,25 @@ fn a_collector_gets_all_metrics() {
         .with("ottla.otlp.endpoint", &endpoint)
         .with("ottla.otlp.interval.ms", "100")
         .with("ottla.otlp.trace.every", "1");
-    let _node = running(options).unwrap();
+    let _node = running_node(options).unwrap();
     let (mut stream, _) = collector.accept().unwrap();
     // The collector rejects compressed data.
-    let first = pushed(&mut stream, "metrics", "415 Unsupported Media Type");
+    let first = receive_push(&mut stream, "metrics", "415 Unsupported Media Type");
     assert_eq!(first[..2], [0x1f, 0x8b], "gzip");
-    let body = pushed(&mut stream, "metrics", "200 OK");
+    let body = receive_push(&mut stream, "metrics", "200 OK");
     let points = ottla_metrics::read_otlp(&body, 64 << 20).unwrap();
-    let leads = points.iter().find(|it| it.name == "kafka_server_replicamanager_leadercount");
-    assert_eq!(leads.unwrap().labels["service_name"], "ottla");
+    let leader_count =
+        points.iter().find(|it| it.name == "kafka_server_replicamanager_leadercount");
+    assert_eq!(leader_count.unwrap().labels["service_name"], "ottla");
     // The broker's own heartbeats are traced after a while.
     let mut bodies = Vec::new();
     while !bodies.windows(15).any(|part: &[u8]| part == b"BrokerHeartbeat") {
-        bodies = pushed(&mut stream, "", "200 OK");
+        bodies = receive_push(&mut stream, "", "200 OK");
     }
 }
 
 /// Responds to the next OTLP push, and returns its body.
-fn pushed(stream: &mut TcpStream, what: &str, answer: &str) -> Vec<u8> {
+fn receive_push(stream: &mut TcpStream, signal: &str, status: &str) -> Vec<u8> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
@@ -191,31 +193,30 @@ fn pushed(stream: &mut TcpStream, what: &str, answer: &str) -> Vec<u8> {
         head.extend(byte);
     }
     let head = String::from_utf8(head).unwrap().to_lowercase();
-    assert!(head.starts_with(&format!("post /v1/{what}")), "{head}");
+    assert!(head.starts_with(&format!("post /v1/{signal}")), "{head}");
     let length = head.split("content-length: ").nth(1).and_then(|rest| rest.lines().next());
     let mut body = vec![0; length.unwrap().parse().unwrap()];
     stream.read_exact(&mut body).unwrap();
-    write!(stream, "HTTP/1.1 {answer}\r\ncontent-length: 0\r\n\r\n").unwrap();
+    write!(stream, "HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").unwrap();
     body
 }
 
 #[test]
-fn who_is_connected_and_what_happened_to_a_group_is_told() {
-    let (node, address) = with_two_records();
+fn reports_client_connections_and_group_history() {
+    let (node, address) = node_with_two_records();
     let bootstrap = node.bootstrap();
     let consume = ["-b", bootstrap, "consume", "counted", "--from-beginning", "-e", "--group", "g"];
-    succeeds(&consume, "").unwrap();
-    let ask = |arguments: &[&str]| {
-        let text =
-            succeeds(&[arguments, &["--http", &address, "-o", "json"]].concat(), "").unwrap();
+    run_ok(&consume, "").unwrap();
+    let query = |arguments: &[&str]| {
+        let text = run_ok(&[arguments, &["--http", &address, "-o", "json"]].concat(), "").unwrap();
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
-    let _busy = TcpStream::connect(bootstrap).unwrap();
+    let _connection = TcpStream::connect(bootstrap).unwrap();
     // The broker's connections to its own controller.
-    let shown = ask(&["client", "show", "broker-1"]);
-    assert_eq!(shown["connections"][0]["softwareName"], "ottla", "{shown}");
-    assert!(ask(&["client", "list"]).as_array().is_some_and(|all| all.len() >= 2));
-    let history = ask(&["group", "history", "g"]);
+    let client = query(&["client", "show", "broker-1"]);
+    assert_eq!(client["connections"][0]["softwareName"], "ottla", "{client}");
+    assert!(query(&["client", "list"]).as_array().is_some_and(|all| all.len() >= 2));
+    let history = query(&["group", "history", "g"]);
     let changes: Vec<_> =
         history.as_array().unwrap().iter().filter_map(|event| event["change"].as_str()).collect();
     assert_eq!(changes[..3], ["joined", "rebalance began", "rebalance ended"], "{history}");
@@ -229,36 +230,37 @@ fn who_is_connected_and_what_happened_to_a_group_is_told() {
 }
 
 #[test]
-fn none_opens_no_port() {
-    let mut node = running(NodeOptions::default().with("ottla.http.listener", "none")).unwrap();
+fn listener_none_opens_no_port() {
+    let mut node =
+        running_node(NodeOptions::default().with("ottla.http.listener", "none")).unwrap();
     let pid = node.process().unwrap().pid();
-    assert_eq!(listening(pid), 2, "one for clients, one for controllers");
+    assert_eq!(count_listening_sockets(pid), 2, "one for clients, one for controllers");
 }
 
 /// The number of listening sockets of this process.
-fn listening(pid: u32) -> usize {
-    let own: Vec<String> = std::fs::read_dir(format!("/proc/{pid}/fd"))
+fn count_listening_sockets(pid: u32) -> usize {
+    let inodes: Vec<String> = std::fs::read_dir(format!("/proc/{pid}/fd"))
         .unwrap()
         .filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok())
         .filter_map(|to| Some(to.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
         .collect();
     let table = std::fs::read_to_string(format!("/proc/{pid}/net/tcp")).unwrap();
-    let listens = |line: &&str| {
+    let is_listening = |line: &&str| {
         let fields: Vec<_> = line.split_whitespace().collect();
         fields.get(3) == Some(&"0A")
-            && fields.get(9).is_some_and(|inode| own.iter().any(|own| own == inode))
+            && fields.get(9).is_some_and(|inode| inodes.iter().any(|inodes| inodes == inode))
     };
-    table.lines().filter(listens).count()
+    table.lines().filter(is_listening).count()
 }
 
 #[test]
-fn a_taken_port_stops_a_server_and_not_a_throw_away_node() {
+fn http_port_in_use_stops_a_server_but_not_a_dev_node() {
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = format!("ottla.http.listener={}", holder.local_addr().unwrap());
-    let node = formatted(NodeOptions::default()).unwrap();
-    let ran = ottla(&["server", &properties(&node), "--override", &taken]).unwrap();
-    let says = ["ottla.http.listener", "set another port", "`none`"];
-    check_failure("port in use", &ran, 7, &says).unwrap();
+    let node = formatted_node(NodeOptions::default()).unwrap();
+    let result = ottla(&["server", &properties_path(&node), "--override", &taken]).unwrap();
+    let expected = ["ottla.http.listener", "set another port", "`none`"];
+    check_failure("port in use", &result, 7, &expected).unwrap();
 
     binary();
     let dev = DevNode::start(&["--override", &taken]).unwrap();

@@ -2,14 +2,14 @@
 
 use ottla_testkit::{NodeOptions, free_port};
 
-use crate::support::{check_failure, json, ottla, running};
+use crate::support::{check_failure, ottla, run_json, running_node};
 
 #[test]
-fn an_answer_carries_the_endpoint_of_its_own_listener() {
+fn response_contains_the_endpoint_of_the_receiving_listener() {
     let ports = [(); 4].map(|()| free_port().unwrap());
-    let [inner, outer, behind, controller] = ports;
+    let [inner, outer, hidden, controller] = ports;
     let listeners = format!(
-        "INNER://127.0.0.1:{inner},OUTER://127.0.0.1:{outer},HIDDEN://127.0.0.1:{behind},\
+        "INNER://127.0.0.1:{inner},OUTER://127.0.0.1:{outer},HIDDEN://127.0.0.1:{hidden},\
          CONTROLLER://127.0.0.1:{controller}"
     );
     let advertised =
@@ -22,59 +22,60 @@ fn an_answer_carries_the_endpoint_of_its_own_listener() {
         .with("inter.broker.listener.name", "INNER")
         .with("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
     // The test harness probes a node at its default address, so this node is started manually.
-    let node = crate::support::formatted(options).unwrap();
-    let arguments = ["server", &crate::support::properties(&node)];
+    let node = crate::support::formatted_node(options).unwrap();
+    let arguments = ["server", &crate::support::properties_path(&node)];
     let mut command = crate::support::command(&arguments);
-    let log = node.folder().join("own.log");
+    let log = node.dir().join("own.log");
     let process = ottla_testkit::Process::start(&mut command, &log).unwrap();
-    let limit = std::time::Duration::from_secs(30);
-    ottla_testkit::wait_until("the node to be ready", limit, || {
+    let timeout = std::time::Duration::from_secs(30);
+    ottla_testkit::wait_until("the node to be ready", timeout, || {
         process.output().contains(" ready")
     })
     .unwrap();
     let cases = [
         (inner, format!("127.0.0.1:{inner}")),
         (outer, format!("localhost:{outer}")),
-        (behind, "kafka.example:19092".to_owned()),
+        (hidden, "kafka.example:19092".to_owned()),
     ];
     for (port, expected) in cases {
-        let at = format!("127.0.0.1:{port}");
-        let info = json(&["-b", &at, "cluster", "info"]).unwrap();
+        let address = format!("127.0.0.1:{port}");
+        let info = run_json(&["-b", &address, "cluster", "info"]).unwrap();
         assert_eq!(info["brokers"][0]["address"], expected, "{info}");
     }
     // `ottla doctor` detects and explains the most common mistake: an advertised address that clients cannot reach.
-    let at = format!("127.0.0.1:{behind}");
-    let ran = ottla(&["-b", &at, "--timeout", "5", "doctor"]).unwrap();
-    assert_eq!(ran.code, Some(10), "{}{}", ran.stdout, ran.stderr);
-    let said = format!("{}{}", ran.stdout, ran.stderr);
+    let address = format!("127.0.0.1:{hidden}");
+    let result = ottla(&["-b", &address, "--timeout", "5", "doctor"]).unwrap();
+    assert_eq!(result.code, Some(10), "{}{}", result.stdout, result.stderr);
+    let output = format!("{}{}", result.stdout, result.stderr);
     assert!(
-        said.contains("kafka.example:19092") && said.contains("advertised.listeners"),
-        "{said}"
+        output.contains("kafka.example:19092") && output.contains("advertised.listeners"),
+        "{output}"
     );
     // A client with this problem prints the same explanation.
-    let ran = ottla(&["-b", &at, "--timeout", "5", "produce", "t", "-P", "/dev/null"]).unwrap();
-    if ran.code != Some(0) {
-        check_failure("produce", &ran, 4, &["advertised.listeners"]).unwrap();
+    let result =
+        ottla(&["-b", &address, "--timeout", "5", "produce", "t", "-P", "/dev/null"]).unwrap();
+    if result.code != Some(0) {
+        check_failure("produce", &result, 4, &["advertised.listeners"]).unwrap();
     }
 }
 
 #[test]
-fn the_controllers_listener_is_not_for_clients() {
-    let node = running(NodeOptions::default()).unwrap();
-    let ran = ottla(&["-b", node.controller(), "--timeout", "5", "topic", "list"]).unwrap();
-    assert_ne!(ran.code, Some(0), "{}", ran.stdout);
-    assert!(ran.stderr.starts_with("error: "), "{}", ran.stderr);
+fn controller_listener_rejects_client_requests() {
+    let node = running_node(NodeOptions::default()).unwrap();
+    let result = ottla(&["-b", node.controller(), "--timeout", "5", "topic", "list"]).unwrap();
+    assert_ne!(result.code, Some(0), "{}", result.stdout);
+    assert!(result.stderr.starts_with("error: "), "{}", result.stderr);
 }
 
 #[test]
-fn a_start_on_a_taken_port_formats_nothing() {
+fn startup_with_a_port_in_use_formats_nothing() {
     let holder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = holder.local_addr().unwrap();
     for (clients, http) in
         [(taken.to_string(), "none".to_owned()), ("127.0.0.1:0".to_owned(), taken.to_string())]
     {
-        let folder = ottla_testkit::Folder::new("taken").unwrap();
-        let data = folder.path().join("data");
+        let dir = ottla_testkit::TempDir::new("taken").unwrap();
+        let data = dir.path().join("data");
         let properties = [
             format!("listeners=PLAINTEXT://{clients},CONTROLLER://127.0.0.1:0"),
             format!("ottla.http.listener={http}"),
@@ -82,8 +83,8 @@ fn a_start_on_a_taken_port_formats_nothing() {
         ];
         let mut arguments = vec!["server"];
         arguments.extend(properties.iter().flat_map(|property| ["--override", property.as_str()]));
-        let ran = ottla(&arguments).unwrap();
-        check_failure(&properties[0], &ran, 7, &[&taken.to_string()]).unwrap();
+        let result = ottla(&arguments).unwrap();
+        check_failure(&properties[0], &result, 7, &[&taken.to_string()]).unwrap();
         assert!(!data.join("meta.properties").exists(), "{properties:?}");
     }
 }

@@ -6,27 +6,27 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Node, NodeOptions, ottla_at, wait_until};
 
-use crate::brokers::{broker, controllers, start};
-use crate::support::{ottla, succeeds};
+use crate::brokers::{formatted_broker, start_all, start_controllers};
+use crate::support::{ottla, run_ok};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Two stopped brokers, each with a replica of a compacted topic that has not been cleaned yet.
-struct Stopped {
+struct StoppedCluster {
     brokers: Vec<Node>,
     _controllers: Vec<Node>,
 }
 
-impl Stopped {
+impl StoppedCluster {
     fn new() -> Result<Self> {
-        let controllers = controllers(1, &NodeOptions::default())?;
+        let controllers = start_controllers(1, &NodeOptions::default())?;
         let options = NodeOptions::default().with("log.cleaner.enable", "false");
-        let brokers = [11, 12].map(|id| broker(id, &controllers, options.clone()));
+        let brokers = [11, 12].map(|id| formatted_broker(id, &controllers, options.clone()));
         let mut brokers = brokers.into_iter().collect::<Result<Vec<_>>>()?;
-        start(&mut brokers)?;
+        start_all(&mut brokers)?;
         let create = "topic create t -r 2 -c cleanup.policy=compact -c segment.bytes=1048576 -c min.insync.replicas=2";
         let create = Vec::from_iter(create.split(' '));
-        wait_until("both brokers", LIMIT, || {
+        wait_until("both brokers", TIMEOUT, || {
             ottla_at(brokers[0].bootstrap(), &create, "").is_ok()
         })?;
         // Compaction keeps the first record of each segment, so it leaves gaps between them.
@@ -45,11 +45,11 @@ impl Stopped {
     }
 
     fn directories(&self) -> Vec<String> {
-        self.brokers.iter().map(|it| it.data().join("t-0").display().to_string()).collect()
+        self.brokers.iter().map(|it| it.data_dir().join("t-0").display().to_string()).collect()
     }
 
-    fn offsets(&mut self) -> Result<String> {
-        start(&mut self.brokers)?;
+    fn start_and_read_offsets(&mut self) -> Result<String> {
+        start_all(&mut self.brokers)?;
         let consume = ["consume", "t", "--from-beginning", "--exit-at-end", "--format", "%o "];
         ottla_at(self.brokers[0].bootstrap(), &consume, "").with_context(|| self.brokers[0].tail())
     }
@@ -57,51 +57,51 @@ impl Stopped {
 
 #[test]
 fn logs_that_were_compacted_offline_are_served() -> Result<()> {
-    let mut stopped = Stopped::new()?;
+    let mut stopped = StoppedCluster::new()?;
     for directory in stopped.directories() {
-        succeeds(&["log", "compact", &directory, "--segment-bytes", "1048576"], "")?;
+        run_ok(&["log", "compact", &directory, "--segment-bytes", "1048576"], "")?;
     }
-    let offsets = stopped.offsets()?;
+    let offsets = stopped.start_and_read_offsets()?;
     ensure!(offsets.starts_with("0 2 4 ") && offsets.ends_with("6 7 "), "{offsets}");
     Ok(())
 }
 
 #[test]
 fn a_log_that_was_missing_and_is_restored_without_a_segment_is_replicated_again() -> Result<()> {
-    let mut stopped = Stopped::new()?;
+    let mut stopped = StoppedCluster::new()?;
     // This broker was shut down last, so it is elected first.
     let broker = &mut stopped.brokers[1];
-    let (directory, backup) = (broker.data().join("t-0"), broker.folder().join("backup"));
+    let (directory, backup) = (broker.data_dir().join("t-0"), broker.dir().join("backup"));
     std::fs::rename(&directory, &backup)?;
     broker.restart()?;
     let process = broker.process()?;
-    wait_until("the data loss to be logged", LIMIT, || {
+    wait_until("the data loss to be logged", TIMEOUT, || {
         process.output().contains("has less than it had")
     })?;
     broker.stop()?;
     std::fs::remove_file(backup.join("00000000000000000002.log"))?;
     std::fs::rename(&backup, &directory)?;
-    ensure!(stopped.offsets()? == "0 1 2 3 4 5 6 7 ");
-    wait_until("the segment", LIMIT, || directory.join("00000000000000000002.log").exists())
+    ensure!(stopped.start_and_read_offsets()? == "0 1 2 3 4 5 6 7 ");
+    wait_until("the segment", TIMEOUT, || directory.join("00000000000000000002.log").exists())
 }
 
 #[test]
 fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accepted() -> Result<()>
 {
-    let mut stopped = Stopped::new()?;
+    let mut stopped = StoppedCluster::new()?;
     for directory in stopped.directories() {
         std::fs::remove_file(PathBuf::from(directory).join("00000000000000000002.log"))?;
     }
     for boot in ["first", "second"] {
-        start(&mut stopped.brokers)?;
+        start_all(&mut stopped.brokers)?;
         for broker in &mut stopped.brokers {
             let process = broker.process()?;
             let errors = || process.output().matches("the partition is offline").count();
-            wait_until(boot, LIMIT, || usize::from(boot == "second") < errors())?;
+            wait_until(boot, TIMEOUT, || usize::from(boot == "second") < errors())?;
         }
         for broker in &mut stopped.brokers {
             broker.stop()?;
-            std::fs::write(broker.data().join("ottla-boot-id"), boot)?;
+            std::fs::write(broker.data_dir().join("ottla-boot-id"), boot)?;
         }
     }
     for directory in stopped.directories() {
@@ -111,9 +111,9 @@ fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accep
             let ran = ottla(&[command, &[&directory]].concat())?;
             ensure!(ran.code == Some(10) && ran.stderr.contains("--accept-damage"), "{ran:?}");
         }
-        succeeds(&["log", "repair", "--accept-damage", &directory], "")?;
+        run_ok(&["log", "repair", "--accept-damage", &directory], "")?;
     }
-    let offsets = stopped.offsets()?;
+    let offsets = stopped.start_and_read_offsets()?;
     ensure!(offsets == "0 1 4 5 6 7 ", "{offsets}");
     Ok(())
 }

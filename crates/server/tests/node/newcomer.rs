@@ -9,9 +9,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use ottla_testkit::{Folder, Node, NodeOptions, run_bounded};
+use ottla_testkit::{Node, NodeOptions, TempDir, run_with_timeout};
 
-use crate::support::{command, formatted, running, succeeds};
+use crate::support::{command, formatted_node, run_ok, running_node};
 
 /// Each entry is a situation and its command.
 const SITUATIONS: &[(&str, &str)] = &[
@@ -107,43 +107,43 @@ const SITUATIONS: &[(&str, &str)] = &[
 ];
 
 /// Timeout of a command.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn what_a_newcomer_gets_wrong_is_explained() {
-    let stage = Stage::set().unwrap();
-    let mut seen = String::new();
+fn common_mistakes_have_helpful_errors() {
+    let fixture = Fixture::new().unwrap();
+    let mut actual = String::new();
     for (situation, line) in SITUATIONS {
-        seen.push_str(&stage.play(situation, line).unwrap());
+        actual.push_str(&fixture.run_failing(situation, line).unwrap());
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node/newcomer.txt");
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, &seen).unwrap();
+        std::fs::write(&path, &actual).unwrap();
     }
     let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(seen, expected, "run with UPDATE_EXPECT=1 to rewrite {}", path.display());
+    assert_eq!(actual, expected, "run with UPDATE_EXPECT=1 to rewrite {}", path.display());
 }
 
 /// The nodes and files that the situations need.
-struct Stage {
+struct Fixture {
     /// Values of the uppercase placeholders, longest placeholder first.
-    words: Vec<(&'static str, String)>,
-    _folder: Folder,
+    placeholders: Vec<(&'static str, String)>,
+    _dir: TempDir,
     _taken: TcpListener,
     _nodes: [Node; 4],
 }
 
-impl Stage {
-    fn set() -> Result<Self> {
-        let folder = Folder::new("newcomer")?;
-        let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text);
+impl Fixture {
+    fn new() -> Result<Self> {
+        let dir = TempDir::new("newcomer")?;
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text);
         write("empty.properties", "# nothing yet\n")?;
         write("line", "one\n")?;
         write("large", &"x".repeat(2_000_000))?;
-        let foreign = folder.path().join("foreign");
-        std::fs::create_dir(&foreign)?;
+        let other_cluster = dir.path().join("foreign");
+        std::fs::create_dir(&other_cluster)?;
         let meta = "version=1\ncluster.id=AAAAAAAAQACAAAAAAAAAAw\nnode.id=1\ndirectory.id=BBBBBBBBQBCBBBBBBBBBBw\n";
-        std::fs::write(foreign.join("meta.properties"), meta)?;
+        std::fs::write(other_cluster.join("meta.properties"), meta)?;
         for (directory, file, text) in [
             ("photos", "holiday.jpg", ""),
             ("lost/orders-0", "partition.metadata", "version: 0\n"),
@@ -158,71 +158,74 @@ impl Stage {
                 "version=0\ncluster.id=AAAAAAAAQACAAAAAAAAAAw\nbroker.id=1\n",
             ),
         ] {
-            let directory = folder.path().join(directory);
+            let directory = dir.path().join(directory);
             std::fs::create_dir_all(&directory)?;
             std::fs::write(directory.join(file), text)?;
         }
         let taken = TcpListener::bind("127.0.0.1:0")?;
-        let node = running(NodeOptions::default().with("auto.create.topics.enable", "false"))?;
-        let three = running(NodeOptions::default().with("offsets.topic.replication.factor", "3"))?;
+        let node = running_node(NodeOptions::default().with("auto.create.topics.enable", "false"))?;
+        let three =
+            running_node(NodeOptions::default().with("offsets.topic.replication.factor", "3"))?;
         for bootstrap in [node.bootstrap(), three.bootstrap()] {
-            succeeds(&["-b", bootstrap, "topic", "create", "orders", "-p", "1"], "")?;
+            run_ok(&["-b", bootstrap, "topic", "create", "orders", "-p", "1"], "")?;
         }
-        let stopped = formatted(NodeOptions::default())?;
+        let stopped = formatted_node(NodeOptions::default())?;
         let new = Node::prepare(NodeOptions::default())?;
         let file = |node: &Node| node.properties_file().display().to_string();
-        let words = vec![
-            ("STOPPED_DATA", stopped.data().display().to_string()),
+        let placeholders = vec![
+            ("STOPPED_DATA", stopped.data_dir().display().to_string()),
             ("TAKEN_PORT", taken.local_addr()?.port().to_string()),
-            ("RUNNING_DATA", node.data().display().to_string()),
-            ("NEW_DATA", new.data().display().to_string()),
+            ("RUNNING_DATA", node.data_dir().display().to_string()),
+            ("NEW_DATA", new.data_dir().display().to_string()),
             ("CONTROLLER", node.controller().to_owned()),
             ("RUNNING", file(&node)),
             ("STOPPED", file(&stopped)),
-            ("FOLDER", folder.path().display().to_string()),
+            ("FOLDER", dir.path().display().to_string()),
             ("THREE", three.bootstrap().to_owned()),
             ("TAKEN", taken.local_addr()?.to_string()),
             ("NODE", node.bootstrap().to_owned()),
             ("NEW", file(&new)),
         ];
         let nodes = [node, three, stopped, new];
-        Ok(Self { words, _folder: folder, _taken: taken, _nodes: nodes })
+        Ok(Self { placeholders, _dir: dir, _taken: taken, _nodes: nodes })
     }
 
     /// Runs a command, which must fail, and returns its output.
-    fn play(&self, situation: &str, line: &str) -> Result<String> {
-        let arguments: Vec<String> = line.split(' ').map(|word| self.spoken(word)).collect();
+    fn run_failing(&self, situation: &str, line: &str) -> Result<String> {
+        let arguments: Vec<String> =
+            line.split(' ').map(|argument| self.expand_placeholders(argument)).collect();
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let mut command = command(&arguments);
         command.env("OTTLA_LOG", "off").env("NO_COLOR", "1");
-        let ran = run_bounded(&mut command, "", LIMIT)?;
-        let code = ran.code.with_context(|| format!("{situation}: killed"))?;
+        let result = run_with_timeout(&mut command, "", TIMEOUT)?;
+        let code = result.code.with_context(|| format!("{situation}: killed"))?;
         anyhow::ensure!(
             code != 0,
             "{situation}: the command succeeded: {}{}",
-            ran.stdout,
-            ran.stderr
+            result.stdout,
+            result.stderr
         );
         // Drop the messages about waiting, whose number depends on the machine's load.
-        let said = ran.stderr.split_inclusive('\n').filter(|line| !line.starts_with("still "));
-        let said = self.written(&format!("{}{}", ran.stdout, said.collect::<String>()));
-        Ok(format!("# {situation}\n$ ottla {line}\n{said}exit code {code}\n\n"))
+        let output = result.stderr.split_inclusive('\n').filter(|line| !line.starts_with("still "));
+        let output =
+            self.insert_placeholders(&format!("{}{}", result.stdout, output.collect::<String>()));
+        Ok(format!("# {situation}\n$ ottla {line}\n{output}exit code {code}\n\n"))
     }
 
-    fn spoken(&self, word: &str) -> String {
-        let mut word = word.to_owned();
+    fn expand_placeholders(&self, argument: &str) -> String {
+        let mut argument = argument.to_owned();
         // A listener name is uppercase too, and must not be replaced.
-        for (name, value) in &self.words {
-            if !word.contains(&format!("{name}:")) {
-                word = word.replace(name, value);
+        for (name, value) in &self.placeholders {
+            if !argument.contains(&format!("{name}:")) {
+                argument = argument.replace(name, value);
             }
         }
-        word
+        argument
     }
 
-    fn written(&self, text: &str) -> String {
+    fn insert_placeholders(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        let mut values: Vec<_> = self.words.iter().collect();
+        let mut values: Vec<_> = self.placeholders.iter().collect();
         values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
         for (name, value) in values {
             text = text.replace(value, name);

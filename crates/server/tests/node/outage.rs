@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Node, NodeOptions, Process, wait_for, wait_until};
 
-use crate::support::{command, running, succeeds};
+use crate::support::{command, run_ok, running_node};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with the single-partition topic `t`.
-fn with_topic() -> Result<Node> {
-    let node = running(NodeOptions::default())?;
-    succeeds(&["-b", node.bootstrap(), "topic", "create", "t", "-p", "1"], "")?;
+fn node_with_topic() -> Result<Node> {
+    let node = running_node(NodeOptions::default())?;
+    run_ok(&["-b", node.bootstrap(), "topic", "create", "t", "-p", "1"], "")?;
     Ok(node)
 }
 
@@ -34,49 +34,49 @@ fn records(consumer: &Process) -> String {
 }
 
 fn check_consumer(group: &[&str]) -> Result<()> {
-    let mut node = with_topic()?;
-    let at = node.bootstrap().to_owned();
-    let arguments = [&["-b", &at, "consume", "t", "--from-beginning"], group].concat();
-    let log = node.folder().join("consumer.log");
+    let mut node = node_with_topic()?;
+    let bootstrap = node.bootstrap().to_owned();
+    let arguments = [&["-b", &bootstrap, "consume", "t", "--from-beginning"], group].concat();
+    let log = node.dir().join("consumer.log");
     let mut consumer = Process::start(&mut command(&arguments), &log)?;
     for round in 0..2_u32 {
-        succeeds(&["-b", &at, "produce", "t"], &lines(round * 10..round * 10 + 10))?;
+        run_ok(&["-b", &bootstrap, "produce", "t"], &lines(round * 10..round * 10 + 10))?;
         let all = lines(0..round * 10 + 10);
-        let came = || {
+        let all_arrived = || {
             // A member that has lost its session resumes at the committed offset, so it may read records twice.
-            let seen = records(&consumer);
-            if group.is_empty() { seen == all } else { seen.ends_with(&all) }
+            let consumed = records(&consumer);
+            if group.is_empty() { consumed == all } else { consumed.ends_with(&all) }
         };
-        wait_until("all records", LIMIT, came).with_context(|| consumer.tail())?;
+        wait_until("all records", TIMEOUT, all_arrived).with_context(|| consumer.tail())?;
         if round == 0 {
             node.kill9()?;
             let noticed = || consumer.output().contains("trying again");
-            wait_until("the outage to be noticed", LIMIT, noticed)?;
+            wait_until("the outage to be noticed", TIMEOUT, noticed)?;
             node.restart()?;
         }
     }
-    ensure!(consumer.ended().is_none(), "the consumer exited: {}", consumer.tail());
-    let said = consumer.output().matches("trying again").count();
-    ensure!(said == 1, "the outage must be reported once: {}", consumer.tail());
+    ensure!(consumer.exit_status().is_none(), "the consumer exited: {}", consumer.tail());
+    let report_count = consumer.output().matches("trying again").count();
+    ensure!(report_count == 1, "the outage must be reported once: {}", consumer.tail());
     Ok(())
 }
 
 #[test]
-fn a_consumer_goes_on_where_it_was() {
+fn consumer_resumes_at_its_position_after_broker_restart() {
     check_consumer(&[]).unwrap();
 }
 
 #[test]
-fn a_member_of_a_group_goes_on() {
+fn group_member_resumes_after_broker_restart() {
     check_consumer(&["--group", "g"]).unwrap();
 }
 
 /// An `ottla produce` process whose input is sent incrementally.
-struct Producing(Child);
+struct ProducerProcess(Child);
 
-impl Producing {
-    fn start(at: &str) -> Result<Self> {
-        let mut command = command(&["-b", at, "--timeout", "60", "produce", "t"]);
+impl ProducerProcess {
+    fn start(bootstrap: &str) -> Result<Self> {
+        let mut command = command(&["-b", bootstrap, "--timeout", "60", "produce", "t"]);
         Ok(Self(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?))
     }
 
@@ -86,20 +86,20 @@ impl Producing {
         Ok(stdin.flush()?)
     }
 
-    fn end(mut self) -> Result<()> {
+    fn finish(mut self) -> Result<()> {
         drop(self.0.stdin.take());
-        let ended = || self.0.try_wait().ok().flatten();
-        let status = wait_for("the producer to exit", LIMIT, ended)?;
-        let mut said = String::new();
+        let exit_status = || self.0.try_wait().ok().flatten();
+        let status = wait_for("the producer to exit", TIMEOUT, exit_status)?;
+        let mut error_output = String::new();
         if let Some(stderr) = &mut self.0.stderr {
-            std::io::Read::read_to_string(stderr, &mut said)?;
+            std::io::Read::read_to_string(stderr, &mut error_output)?;
         }
-        ensure!(status.success(), "{status}: {said}");
+        ensure!(status.success(), "{status}: {error_output}");
         Ok(())
     }
 }
 
-impl Drop for Producing {
+impl Drop for ProducerProcess {
     fn drop(&mut self) {
         self.0.kill().ok();
         self.0.wait().ok();
@@ -107,14 +107,14 @@ impl Drop for Producing {
 }
 
 #[test]
-fn a_producer_sends_again_what_was_not_acknowledged() {
-    let mut node = with_topic().unwrap();
-    let at = node.bootstrap().to_owned();
-    let consume = ["-b", &at, "consume", "t", "--from-beginning", "-e"];
-    let mut producer = Producing::start(&at).unwrap();
+fn producer_retries_unacknowledged_records() {
+    let mut node = node_with_topic().unwrap();
+    let bootstrap = node.bootstrap().to_owned();
+    let consume = ["-b", &bootstrap, "consume", "t", "--from-beginning", "-e"];
+    let mut producer = ProducerProcess::start(&bootstrap).unwrap();
     producer.send(&lines(0..100)).unwrap();
-    let written = || succeeds(&consume, "").is_ok_and(|seen| seen == lines(0..100));
-    wait_until("the first records", LIMIT, written).unwrap();
+    let written = || run_ok(&consume, "").is_ok_and(|consumed| consumed == lines(0..100));
+    wait_until("the first records", TIMEOUT, written).unwrap();
     node.kill9().unwrap();
     // At a limited rate, so that most records are sent after the first attempt has failed.
     for number in 100..300 {
@@ -122,6 +122,6 @@ fn a_producer_sends_again_what_was_not_acknowledged() {
         std::thread::park_timeout(Duration::from_millis(5));
     }
     node.restart().unwrap();
-    producer.end().unwrap();
-    assert_eq!(succeeds(&consume, "").unwrap(), lines(0..300));
+    producer.finish().unwrap();
+    assert_eq!(run_ok(&consume, "").unwrap(), lines(0..300));
 }

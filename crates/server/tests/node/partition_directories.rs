@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use ottla_testkit::{Node, NodeOptions, ottla_at};
 
-use crate::support::{ottla, running};
+use crate::support::{ottla, running_node};
 
 const RECORDS: &str = "one\ntwo\n";
 
 /// A stopped node with two records in `t-0`, and the path of that directory.
-fn stopped() -> Result<(Node, PathBuf)> {
-    let mut node = running(NodeOptions::default())?;
+fn stopped_node() -> Result<(Node, PathBuf)> {
+    let mut node = running_node(NodeOptions::default())?;
     ottla_at(node.bootstrap(), &["produce", "t"], RECORDS)?;
     node.stop()?;
-    let directory = node.data().join("t-0");
+    let directory = node.data_dir().join("t-0");
     Ok((node, directory))
 }
 
@@ -24,13 +24,14 @@ fn consume(node: &Node) -> Result<String> {
 
 #[test]
 fn a_symbolic_link_is_served_and_stays_while_its_target_is_missing() -> Result<()> {
-    let (mut node, directory) = stopped()?;
-    let [target, unmounted] = ["elsewhere", "unmounted"].map(|name| node.folder().join(name));
+    let (mut node, directory) = stopped_node()?;
+    let [target, unmounted] = ["elsewhere", "unmounted"].map(|name| node.dir().join(name));
     std::fs::rename(&directory, &unmounted)?;
     std::os::unix::fs::symlink(&target, &directory)?;
     node.restart()?;
-    let ran = ottla(&["-b", node.bootstrap(), "--timeout", "2", "consume", "t", "--exit-at-end"])?;
-    ensure!(ran.code != Some(0) && !target.exists(), "an empty log was created");
+    let result =
+        ottla(&["-b", node.bootstrap(), "--timeout", "2", "consume", "t", "--exit-at-end"])?;
+    ensure!(result.code != Some(0) && !target.exists(), "an empty log was created");
     node.stop()?;
 
     std::fs::rename(&unmounted, &target)?;
@@ -41,9 +42,9 @@ fn a_symbolic_link_is_served_and_stays_while_its_target_is_missing() -> Result<(
 }
 
 #[test]
-fn a_crashed_log_behind_a_dangling_link_is_neither_skipped_nor_taken_for_clean() -> Result<()> {
-    let (mut node, directory) = stopped()?;
-    let [target, unmounted] = ["elsewhere", "unmounted"].map(|name| node.folder().join(name));
+fn crashed_log_behind_a_dangling_link_is_neither_skipped_nor_marked_clean() -> Result<()> {
+    let (mut node, directory) = stopped_node()?;
+    let [target, unmounted] = ["elsewhere", "unmounted"].map(|name| node.dir().join(name));
     std::fs::rename(&directory, &target)?;
     std::os::unix::fs::symlink(&target, &directory)?;
     node.restart()?;
@@ -57,21 +58,21 @@ fn a_crashed_log_behind_a_dangling_link_is_neither_skipped_nor_taken_for_clean()
     std::fs::rename(&target, &unmounted)?;
     node.restart()?;
     node.stop()?;
-    ensure!(!node.data().join(".kafka_cleanshutdown").exists());
+    ensure!(!node.data_dir().join(".kafka_cleanshutdown").exists());
 
     std::fs::rename(&unmounted, &target)?;
     node.restart()?;
     ensure!(consume(&node)? == format!("{RECORDS}three\n"));
     node.stop()?;
-    ensure!(node.data().join(".kafka_cleanshutdown").exists());
+    ensure!(node.data_dir().join(".kafka_cleanshutdown").exists());
     Ok(())
 }
 
 #[test]
 fn a_new_topic_does_not_adopt_the_directory_of_a_deleted_one() -> Result<()> {
     for has_topic_id in [true, false] {
-        let (mut node, directory) = stopped()?;
-        let backup = node.folder().join("backup");
+        let (mut node, directory) = stopped_node()?;
+        let backup = node.dir().join("backup");
         ensure!(
             std::process::Command::new("cp")
                 .arg("-a")
@@ -90,7 +91,8 @@ fn a_new_topic_does_not_adopt_the_directory_of_a_deleted_one() -> Result<()> {
         std::fs::rename(&backup, &directory)?;
         ottla_at(node.bootstrap(), &["produce", "t"], "new\n")?;
         ensure!(consume(&node)? == "new\n");
-        let mut names = std::fs::read_dir(node.data())?.flatten().map(|entry| entry.file_name());
+        let mut names =
+            std::fs::read_dir(node.data_dir())?.flatten().map(|entry| entry.file_name());
         ensure!(
             names.any(|name| name.to_string_lossy().ends_with("-stray")),
             "the old records must be kept in a -stray directory"

@@ -2,10 +2,10 @@
 
 use ottla_testkit::NodeOptions;
 
-use crate::support::{running, succeeds};
+use crate::support::{run_ok, running_node};
 
 /// Text that higher levels compress better.
-fn text() -> String {
+fn compressible_text() -> String {
     let words = ["offset", "leader", "epoch", "replica", "segment", "batch", "group", "record"];
     let mut state = 7_u32;
     let mut word = || {
@@ -16,25 +16,25 @@ fn text() -> String {
 }
 
 #[test]
-fn levels_are_seen_in_the_size_of_what_is_stored() {
-    let node = running(NodeOptions::default()).unwrap();
-    let text = text();
-    let stored = |codec: &str, level: &str| {
+fn compression_level_affects_stored_size() {
+    let node = running_node(NodeOptions::default()).unwrap();
+    let text = compressible_text();
+    let stored_size = |codec: &str, level: &str| {
         let topic = format!("{codec}{level}");
         let (codec, level) =
             (format!("compression.type={codec}"), format!("compression.{codec}.level={level}"));
         let create = ["-b", node.bootstrap(), "topic", "create", &topic, "-p", "1"];
-        succeeds(&[&create[..], &["-c", &codec, "-c", &level]].concat(), "").unwrap();
-        succeeds(&["-b", node.bootstrap(), "produce", &topic, "--whole"], &text).unwrap();
+        run_ok(&[&create[..], &["-c", &codec, "-c", &level]].concat(), "").unwrap();
+        run_ok(&["-b", node.bootstrap(), "produce", &topic, "--whole"], &text).unwrap();
         let consume = ["-b", node.bootstrap(), "consume", &topic, "--from-beginning", "-e"];
-        assert_eq!(succeeds(&consume, "").unwrap().trim_end_matches('\n'), text);
-        let log = node.folder().join(format!("data/{topic}-0/00000000000000000000.log"));
+        assert_eq!(run_ok(&consume, "").unwrap().trim_end_matches('\n'), text);
+        let log = node.dir().join(format!("data/{topic}-0/00000000000000000000.log"));
         std::fs::metadata(log).unwrap().len()
     };
     for (codec, low, high) in [("gzip", "1", "9"), ("zstd", "1", "19")] {
-        let (fast, small) = (stored(codec, low), stored(codec, high));
+        let (fast, small) = (stored_size(codec, low), stored_size(codec, high));
         assert!(small < fast && fast < text.len() as u64, "{codec}: {fast} at {low}, {small}");
     }
     // As documented, lz4 has only one level.
-    assert_eq!(stored("lz4", "1"), stored("lz4", "17"));
+    assert_eq!(stored_size("lz4", "1"), stored_size("lz4", "17"));
 }

@@ -6,54 +6,70 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Kind, Node, NodeOptions, Process, Ran, free_port, run_bounded, wait_until};
+use ottla_testkit::{
+    Node, NodeKind, NodeOptions, Process, ProgramOutput, free_port, run_with_timeout, wait_until,
+};
 
-use crate::support::{binary, check_failure, command, formatted, properties, succeeds_with};
+use crate::support::{
+    binary, check_failure, command, formatted_node, properties_path, run_ok_with_config,
+};
 
-const LIMIT: Duration = Duration::from_secs(40);
-const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const TIMEOUT: Duration = Duration::from_secs(40);
+const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 
 /// A node with one secured client listener.
-pub(crate) struct Secured {
+pub(crate) struct SecuredNode {
     pub(crate) node: Node,
     pub(crate) process: Process,
     address: String,
 }
 
-impl Secured {
+impl SecuredNode {
     pub(crate) fn start(protocol: &str, options: NodeOptions) -> Result<Self> {
-        Self::with((protocol, "PLAINTEXT"), options)
+        Self::start_with_protocols((protocol, "PLAINTEXT"), options)
     }
 
-    fn with((protocol, controllers): (&str, &str), options: NodeOptions) -> Result<Self> {
+    fn start_with_protocols(
+        (protocol, controller_protocol): (&str, &str),
+        options: NodeOptions,
+    ) -> Result<Self> {
         let (port, controller) = (free_port()?, free_port()?);
         let listeners = format!("CLIENTS://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}");
-        let map = format!("CLIENTS:{protocol},CONTROLLER:{controllers}");
+        let map = format!("CLIENTS:{protocol},CONTROLLER:{controller_protocol}");
         let options = options
             .with("listeners", &listeners)
             .with("advertised.listeners", &format!("CLIENTS://127.0.0.1:{port}"))
             .with("listener.security.protocol.map", &map)
             .with("inter.broker.listener.name", "CLIENTS")
             .with("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
-        let node = formatted(options)?;
-        let arguments = ["server", &properties(&node)];
-        let process = Process::start(&mut command(&arguments), &node.folder().join("own.log"))?;
-        wait_until("the node to be ready", LIMIT, || process.output().contains(" ready"))
+        let node = formatted_node(options)?;
+        let arguments = ["server", &properties_path(&node)];
+        let process = Process::start(&mut command(&arguments), &node.dir().join("own.log"))?;
+        wait_until("the node to be ready", TIMEOUT, || process.output().contains(" ready"))
             .with_context(|| tail(&process.output()))?;
         Ok(Self { node, process, address: format!("127.0.0.1:{port}") })
     }
 
     /// Writes a client properties file.
-    pub(crate) fn client(&self, name: &str, settings: &[&str]) -> Result<PathBuf> {
-        let path = self.node.folder().join(name);
+    pub(crate) fn write_client_config(&self, name: &str, settings: &[&str]) -> Result<PathBuf> {
+        let path = self.node.dir().join(name);
         fs::write(&path, settings.join("\n"))?;
         Ok(path)
     }
 
     /// Runs a client command with this properties file.
-    pub(crate) fn run(&self, client: &PathBuf, arguments: &[&str], stdin: &str) -> Result<Ran> {
+    pub(crate) fn run(
+        &self,
+        client: &PathBuf,
+        arguments: &[&str],
+        stdin: &str,
+    ) -> Result<ProgramOutput> {
         let mut command = command(&["-b", &self.address, "--timeout", "10"]);
-        run_bounded(command.arg("--command-config").arg(client).args(arguments), stdin, LIMIT)
+        run_with_timeout(
+            command.arg("--command-config").arg(client).args(arguments),
+            stdin,
+            TIMEOUT,
+        )
     }
 }
 
@@ -64,27 +80,29 @@ fn tail(log: &str) -> String {
 }
 
 /// Client properties for authenticating with SASL/PLAIN.
-fn with_password(user: &str, password: &str) -> [String; 3] {
+fn plain_client_config(user: &str, password: &str) -> [String; 3] {
     [
         "security.protocol=SASL_PLAINTEXT".to_owned(),
         "sasl.mechanism=PLAIN".to_owned(),
-        format!("sasl.jaas.config={PLAIN} required username=\"{user}\" password=\"{password}\";"),
+        format!(
+            "sasl.jaas.config={PLAIN_LOGIN_MODULE} required username=\"{user}\" password=\"{password}\";"
+        ),
     ]
 }
 
 #[test]
-fn only_users_with_their_password_get_in() -> Result<()> {
+fn plain_authentication_requires_a_valid_password() -> Result<()> {
     let users = format!(
-        "{PLAIN} required username=\"admin\" password=\"admin's\" user_admin=\"admin's\" user_ada=\"hush\";"
+        "{PLAIN_LOGIN_MODULE} required username=\"admin\" password=\"admin's\" user_admin=\"admin's\" user_ada=\"hush\";"
     );
     let options = NodeOptions::default()
         .with("sasl.enabled.mechanisms", "PLAIN")
         .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
         .with("listener.name.clients.plain.sasl.jaas.config", &users);
-    let node = Secured::start("SASL_PLAINTEXT", options)?;
-    let settings = |user, password| with_password(user, password);
+    let node = SecuredNode::start("SASL_PLAINTEXT", options)?;
+    let settings = |user, password| plain_client_config(user, password);
     let client = |name: &str, settings: &[String]| {
-        node.client(name, &settings.iter().map(String::as_str).collect::<Vec<_>>())
+        node.write_client_config(name, &settings.iter().map(String::as_str).collect::<Vec<_>>())
     };
     let ada = client("ada", &settings("ada", "hush"))?;
     let produced = node.run(&ada, &["produce", "t"], "a\nb\n")?;
@@ -95,12 +113,12 @@ fn only_users_with_their_password_get_in() -> Result<()> {
     for (name, settings) in
         [("wrong", settings("ada", "hash")), ("unknown", settings("eve", "hush"))]
     {
-        let ran = node.run(&client(name, &settings)?, &["topic", "list"], "")?;
-        check_failure(name, &ran, 5, &["Invalid username or password"])?;
+        let result = node.run(&client(name, &settings)?, &["topic", "list"], "")?;
+        check_failure(name, &result, 5, &["Invalid username or password"])?;
     }
-    let open = node.client("open", &[])?;
-    let ran = node.run(&open, &["topic", "list"], "")?;
-    ensure!(ran.code != Some(0), "an unauthenticated client was served: {}", ran.stdout);
+    let anonymous = node.write_client_config("open", &[])?;
+    let result = node.run(&anonymous, &["topic", "list"], "")?;
+    ensure!(result.code != Some(0), "an unauthenticated client was served: {}", result.stdout);
     let log = node.process.output();
     ensure!(
         log.contains("authentication failed: the user is unknown or the password is wrong"),
@@ -111,38 +129,40 @@ fn only_users_with_their_password_get_in() -> Result<()> {
 }
 
 #[test]
-fn tools_take_their_login_from_a_jaas_file_or_a_config_provider() -> Result<()> {
+fn tools_read_credentials_from_a_jaas_file_or_config_provider() -> Result<()> {
     let options = NodeOptions::default()
         .with("sasl.enabled.mechanisms", "PLAIN")
         .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
         .with(
             "sasl.jaas.config",
-            &format!("{PLAIN} required username=ada password=hush user_ada=hush;"),
+            &format!("{PLAIN_LOGIN_MODULE} required username=ada password=hush user_ada=hush;"),
         );
-    let node = Secured::start("SASL_PLAINTEXT", options)?;
-    let [protocol, mechanism, jaas] = with_password("ada", "${env:WORD}");
-    let file = node.client(
+    let node = SecuredNode::start("SASL_PLAINTEXT", options)?;
+    let [protocol, mechanism, jaas] = plain_client_config("ada", "${env:WORD}");
+    let file = node.write_client_config(
         "jaas",
-        &[&format!("KafkaClient {{ {PLAIN} required username=ada password=\"${{word}}\"; }};")],
+        &[&format!(
+            "KafkaClient {{ {PLAIN_LOGIN_MODULE} required username=ada password=\"${{word}}\"; }};"
+        )],
     )?;
     let java = format!("-Djava.security.auth.login.config={} -Dword=hush", file.display());
     for (settings, variable, value) in [
         (&[&*protocol, &mechanism][..], "KAFKA_OPTS", &*java),
         (&[&protocol, &mechanism, &jaas], "WORD", "hush"),
     ] {
-        let client = node.client("client", settings)?;
-        for (name, words) in [
+        let client = node.write_client_config("client", settings)?;
+        for (name, args) in [
             ("ottla", &["topic", "list", "-b"][..]),
             ("kafka-topics", &["--list", "--bootstrap-server"]),
         ] {
-            let mut command = command(words);
+            let mut command = command(args);
             command
                 .arg0(name)
                 .args([&node.address, "--command-config"])
                 .arg(&client)
                 .env(variable, value);
-            let ran = run_bounded(&mut command, "", LIMIT)?;
-            ensure!(ran.code == Some(0), "{name} with {variable}: {ran:?}");
+            let result = run_with_timeout(&mut command, "", TIMEOUT)?;
+            ensure!(result.code == Some(0), "{name} with {variable}: {result:?}");
         }
     }
     Ok(())
@@ -150,25 +170,25 @@ fn tools_take_their_login_from_a_jaas_file_or_a_config_provider() -> Result<()> 
 
 /// The path of a key store or trust store in the `tls` crate, whose README explains how it was created. Every password
 /// is `secret`.
-fn store(name: &str) -> String {
+fn store_path(name: &str) -> String {
     format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 #[test]
-fn certificates_open_an_encrypted_listener() -> Result<()> {
+fn mutual_tls_listener_requires_trusted_certificates() -> Result<()> {
     let options = NodeOptions::default()
-        .with("ssl.keystore.location", &store("server.jks"))
+        .with("ssl.keystore.location", &store_path("server.jks"))
         .with("ssl.keystore.password", "secret")
         .with("ssl.key.password", "key-secret")
-        .with("ssl.truststore.location", &store("trust.jks"))
+        .with("ssl.truststore.location", &store_path("trust.jks"))
         .with("ssl.truststore.password", "secret")
         .with("ssl.client.auth", "required");
-    let node = Secured::start("SSL", options)?;
-    let trust = format!("ssl.truststore.location={}", store("trust.p12"));
-    let own = format!("ssl.keystore.location={}", store("client.p12"));
+    let node = SecuredNode::start("SSL", options)?;
+    let trust = format!("ssl.truststore.location={}", store_path("trust.p12"));
+    let keystore = format!("ssl.keystore.location={}", store_path("client.p12"));
     let passwords = ["ssl.truststore.password=secret", "ssl.keystore.password=secret"];
-    let known = ["security.protocol=SSL", &trust, &own, passwords[0], passwords[1]];
-    let client = node.client("known", &known)?;
+    let client_settings = ["security.protocol=SSL", &trust, &keystore, passwords[0], passwords[1]];
+    let client = node.write_client_config("known", &client_settings)?;
     let lines: String = (0..20_000).map(|n| format!("{n} of many lines\n")).collect();
     let produced = node.run(&client, &["produce", "t"], &lines)?;
     ensure!(produced.code == Some(0), "{}", produced.stderr);
@@ -180,90 +200,103 @@ fn certificates_open_an_encrypted_listener() -> Result<()> {
         node.run(&client, &["config", "alter", "broker", "1", "--set", &set], "")
     };
     check_failure("a missing key store", &change("/there/is/none.jks")?, 1, &["none.jks"])?;
-    let ran = change(&store("../stores/server.jks"))?;
-    ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
-    let says = "new certificates are in use";
-    wait_until(says, LIMIT, || node.process.output().contains(says))?;
+    let result = change(&store_path("../stores/server.jks"))?;
+    ensure!(result.code == Some(0), "{}{}", result.stdout, result.stderr);
+    let expected = "new certificates are in use";
+    wait_until(expected, TIMEOUT, || node.process.output().contains(expected))?;
 
-    let unknown = node.client("unknown", &[known[0], known[1], known[3]])?;
-    let ran = node.run(&unknown, &["topic", "list"], "")?;
-    ensure!(ran.code != Some(0), "a client without a certificate was served: {}", ran.stdout);
-    let other = format!("ssl.truststore.location={}", store("self-signed.pem"));
-    let distrusting =
-        node.client("distrusting", &[known[0], &other, "ssl.truststore.type=PEM", &own, known[4]])?;
-    let ran = node.run(&distrusting, &["topic", "list"], "")?;
-    check_failure("a client that trusts a different CA", &ran, 4, &["certificate"])
+    let unknown = node.write_client_config(
+        "unknown",
+        &[client_settings[0], client_settings[1], client_settings[3]],
+    )?;
+    let result = node.run(&unknown, &["topic", "list"], "")?;
+    ensure!(result.code != Some(0), "a client without a certificate was served: {}", result.stdout);
+    let other = format!("ssl.truststore.location={}", store_path("self-signed.pem"));
+    let distrusting = node.write_client_config(
+        "distrusting",
+        &[client_settings[0], &other, "ssl.truststore.type=PEM", &keystore, client_settings[4]],
+    )?;
+    let result = node.run(&distrusting, &["topic", "list"], "")?;
+    check_failure("a client that trusts a different CA", &result, 4, &["certificate"])
 }
 
 #[test]
-fn scram_users_are_there_from_the_first_start() -> Result<()> {
+fn scram_users_added_by_format_exist_at_first_startup() -> Result<()> {
     let mut options = NodeOptions::default()
         .with("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512")
         .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
         .with(
             "listener.name.clients.plain.sasl.jaas.config",
-            &format!("{PLAIN} required username=\"broker\" password=\"b\" user_broker=\"b\";"),
+            &format!("{PLAIN_LOGIN_MODULE} required username=\"broker\" password=\"b\" user_broker=\"b\";"),
         );
     options.format_arguments =
         ["--add-scram", "SCRAM-SHA-512=[name=ada,password=hush]"].map(str::to_owned).into();
-    let node = Secured::start("SASL_PLAINTEXT", options)?;
+    let node = SecuredNode::start("SASL_PLAINTEXT", options)?;
     let client = |name: &str, password: &str| {
-        let login = format!(
+        let jaas_config = format!(
             "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
              username=\"ada\" password=\"{password}\";"
         );
-        let settings = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-512", &login];
-        node.client(name, &settings)
+        let settings =
+            ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-512", &jaas_config];
+        node.write_client_config(name, &settings)
     };
-    let ran = node.run(&client("right", "hush")?, &["topic", "create", "t"], "")?;
-    ensure!(ran.code == Some(0), "{}", ran.stderr);
-    let ran = node.run(&client("wrong", "hash")?, &["topic", "list"], "")?;
+    let result = node.run(&client("right", "hush")?, &["topic", "create", "t"], "")?;
+    ensure!(result.code == Some(0), "{}", result.stderr);
+    let result = node.run(&client("wrong", "hash")?, &["topic", "list"], "")?;
     check_failure(
         "a wrong password",
-        &ran,
+        &result,
         5,
         &["invalid credentials with SASL mechanism SCRAM-SHA-512"],
     )
 }
 
 /// A properties block from `docs/security.md`, using the stores in the `tls` crate.
-fn documented(at: usize) -> Vec<(String, String)> {
-    let page = include_str!("../../../../docs/security.md").replace("/etc/ottla/", &store(""));
-    let block = page.split("```properties\n").nth(at).unwrap().split("```").next().unwrap();
+fn documented_properties(index: usize) -> Vec<(String, String)> {
+    let page = include_str!("../../../../docs/security.md").replace("/etc/ottla/", &store_path(""));
+    let block = page.split("```properties\n").nth(index).unwrap().split("```").next().unwrap();
     let pair = |line: &str| line.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
     block.lines().filter_map(pair).collect()
 }
 
 #[test]
-fn the_page_leads_to_users_with_rights() -> Result<()> {
-    let mut options = NodeOptions { properties: documented(1), ..NodeOptions::default() };
+fn documented_setup_enforces_acls() -> Result<()> {
+    let mut options =
+        NodeOptions { properties: documented_properties(1), ..NodeOptions::default() };
     options.format_arguments =
         ["--add-scram", "SCRAM-SHA-512=[name=admin,password=first]"].map(str::to_owned).into();
-    let node = Secured::with(("SASL_SSL", "SASL_SSL"), options)?;
-    let settings: Vec<String> = documented(2).iter().map(|(k, v)| format!("{k}={v}")).collect();
+    let node = SecuredNode::start_with_protocols(("SASL_SSL", "SASL_SSL"), options)?;
+    let settings: Vec<String> =
+        documented_properties(2).iter().map(|(k, v)| format!("{k}={v}")).collect();
     let client = |name: &str, settings: &[String]| {
-        node.client(name, &settings.iter().map(String::as_str).collect::<Vec<_>>())
+        node.write_client_config(name, &settings.iter().map(String::as_str).collect::<Vec<_>>())
     };
     let admin = client("admin", &settings)?;
     let user = |text: &String| text.replace("admin", "ada").replace("first", "hush");
     let ada = client("ada", &settings.iter().map(user).collect::<Vec<_>>())?;
     let succeeds = |client, arguments: &[&str], stdin: &str| -> Result<String> {
-        let ran = node.run(client, arguments, stdin)?;
-        ensure!(ran.code == Some(0), "{arguments:?}: {}", ran.stderr);
-        Ok(ran.stdout)
+        let result = node.run(client, arguments, stdin)?;
+        ensure!(result.code == Some(0), "{arguments:?}: {}", result.stderr);
+        Ok(result.stdout)
     };
     succeeds(&admin, &["user", "add", "ada"], "hush\n")?;
     succeeds(&admin, &["produce", "orders"], "one\n")?;
     let read = ["consume", "orders", "--from-beginning", "--exit-at-end"];
-    let ran = node.run(&ada, &read, "")?;
-    ensure!(ran.code != Some(0) && !ran.stdout.contains("one"), "{}{}", ran.stdout, ran.stderr);
+    let result = node.run(&ada, &read, "")?;
+    ensure!(
+        result.code != Some(0) && !result.stdout.contains("one"),
+        "{}{}",
+        result.stdout,
+        result.stderr
+    );
     succeeds(&admin, &["acl", "grant", "ada", "read", "describe", "--topic", "orders"], "")?;
     succeeds(&admin, &["acl", "grant", "ada", "read", "--group", "billing"], "")?;
     let listed = succeeds(&admin, &["acl", "list"], "")?;
     ensure!(listed.contains("orders") && listed.contains("billing"), "{listed}");
     ensure!(succeeds(&ada, &read, "")? == "one\n", "ada must be able to read after the grant");
-    let ran = node.run(&ada, &["produce", "orders"], "two\n")?;
-    check_failure("ada may not write", &ran, 5, &["topic orders"])?;
+    let result = node.run(&ada, &["produce", "orders"], "two\n")?;
+    check_failure("ada may not write", &result, 5, &["topic orders"])?;
     check_failure(
         "deleting the current user",
         &node.run(&admin, &["user", "delete", "admin"], "")?,
@@ -278,9 +311,9 @@ fn the_page_leads_to_users_with_rights() -> Result<()> {
 
 /// Each connection between the nodes is encrypted and authenticated, and must re-authenticate every second.
 #[test]
-fn nodes_that_log_in_at_each_other_are_a_cluster() -> Result<()> {
+fn nodes_form_a_cluster_over_sasl_ssl_with_reauthentication() -> Result<()> {
     let users = format!(
-        "{PLAIN} required username=\"node\" password=\"n\" user_node=\"n\" user_ada=\"hush\";"
+        "{PLAIN_LOGIN_MODULE} required username=\"node\" password=\"n\" user_node=\"n\" user_ada=\"hush\";"
     );
     let options = NodeOptions::default()
         .with("listener.security.protocol.map", "PLAINTEXT:SASL_SSL,CONTROLLER:SASL_SSL")
@@ -289,40 +322,41 @@ fn nodes_that_log_in_at_each_other_are_a_cluster() -> Result<()> {
         .with("sasl.mechanism.controller.protocol", "PLAIN")
         .with("sasl.jaas.config", &users)
         .with("connections.max.reauth.ms", "1000")
-        .with("ssl.keystore.location", &store("server.jks"))
+        .with("ssl.keystore.location", &store_path("server.jks"))
         .with("ssl.keystore.password", "secret")
         .with("ssl.key.password", "key-secret")
-        .with("ssl.truststore.location", &store("trust.jks"))
+        .with("ssl.truststore.location", &store_path("trust.jks"))
         .with("ssl.truststore.password", "secret")
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .with("super.users", "User:node;User:ada")
         .with("broker.session.timeout.ms", "3000")
         .with("broker.heartbeat.interval.ms", "500");
     binary();
-    let nodes = Node::prepare_together(3, &options)?;
+    let nodes = Node::prepare_quorum(3, &options)?;
     let start = |node: &Node| {
-        node.format(Kind::Ottla)?;
-        let log = node.folder().join("own.log");
-        Process::start(&mut command(&["server", &properties(node)]), &log)
+        node.format(NodeKind::Ottla)?;
+        let log = node.dir().join("own.log");
+        Process::start(&mut command(&["server", &properties_path(node)]), &log)
     };
     let mut processes = nodes.iter().map(start).collect::<Result<Vec<_>>>()?;
     for process in &processes {
-        wait_until("all nodes to be ready", LIMIT, || process.output().contains(" ready"))
+        wait_until("all nodes to be ready", TIMEOUT, || process.output().contains(" ready"))
             .with_context(|| tail(&process.output()))?;
     }
-    let client = nodes[0].folder().join("ada");
-    let [_, mechanism, login] = with_password("ada", "hush");
-    let trust = format!("ssl.truststore.location={}", store("trust.jks"));
+    let client = nodes[0].dir().join("ada");
+    let [_, mechanism, jaas_config] = plain_client_config("ada", "hush");
+    let trust = format!("ssl.truststore.location={}", store_path("trust.jks"));
     let settings = [
         "security.protocol=SASL_SSL",
         &mechanism,
-        &login,
+        &jaas_config,
         &trust,
         "ssl.truststore.password=secret",
     ];
     fs::write(&client, settings.join("\n"))?;
-    let at = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
-    let succeeds = |arguments: &[&str], stdin: &str| succeeds_with(&client, &at, arguments, stdin);
+    let bootstrap = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+    let succeeds =
+        |arguments: &[&str], stdin: &str| run_ok_with_config(&client, &bootstrap, arguments, stdin);
     succeeds(&["topic", "create", "t", "-r", "3", "--config", "min.insync.replicas=2"], "")?;
     let mut sent = String::new();
     for round in 0..5 {

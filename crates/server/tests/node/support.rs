@@ -7,11 +7,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, Kind, Node, NodeOptions, Ran, run_bounded, use_binary};
+use ottla_testkit::{
+    Cluster, Node, NodeKind, NodeOptions, ProgramOutput, run_with_timeout, use_binary,
+};
 use serde_json::Value;
 
 /// Timeout of a command, long enough for a loaded machine.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The binary built with these tests.
 pub(crate) fn binary() -> PathBuf {
@@ -28,68 +30,78 @@ pub(crate) fn command(arguments: &[&str]) -> Command {
 }
 
 /// Runs a command to completion.
-pub(crate) fn ottla(arguments: &[&str]) -> Result<Ran> {
-    ottla_with(arguments, "")
+pub(crate) fn ottla(arguments: &[&str]) -> Result<ProgramOutput> {
+    ottla_with_input(arguments, "")
 }
 
 /// Runs a command with the given standard input.
-pub(crate) fn ottla_with(arguments: &[&str], stdin: &str) -> Result<Ran> {
-    run_bounded(&mut command(arguments), stdin, LIMIT)
+pub(crate) fn ottla_with_input(arguments: &[&str], stdin: &str) -> Result<ProgramOutput> {
+    run_with_timeout(&mut command(arguments), stdin, TIMEOUT)
 }
 
 /// Runs a command that must succeed, and returns its standard output.
-pub(crate) fn succeeds(arguments: &[&str], stdin: &str) -> Result<String> {
-    let ran = ottla_with(arguments, stdin)?;
-    ensure!(ran.code == Some(0), "{arguments:?} exited with {:?}: {}", ran.code, ran.stderr);
-    Ok(ran.stdout)
+pub(crate) fn run_ok(arguments: &[&str], stdin: &str) -> Result<String> {
+    let result = ottla_with_input(arguments, stdin)?;
+    ensure!(
+        result.code == Some(0),
+        "{arguments:?} exited with {:?}: {}",
+        result.code,
+        result.stderr
+    );
+    Ok(result.stdout)
 }
 
-/// As [`succeeds`], with these bootstrap servers and this client properties file.
-pub(crate) fn succeeds_with(
+/// As [`run_ok`], with these bootstrap servers and this client properties file.
+pub(crate) fn run_ok_with_config(
     settings: &Path,
     brokers: &str,
     arguments: &[&str],
     stdin: &str,
 ) -> Result<String> {
     let settings = settings.to_str().context("path")?;
-    let at = ["-b", brokers, "--timeout", "30", "--command-config", settings];
-    succeeds(&[&at, arguments].concat(), stdin)
+    let connection_args = ["-b", brokers, "--timeout", "30", "--command-config", settings];
+    run_ok(&[&connection_args, arguments].concat(), stdin)
 }
 
 /// Runs a command that must succeed, and parses its JSON.
-pub(crate) fn json(arguments: &[&str]) -> Result<Value> {
-    let text = succeeds(&[arguments, &["-o", "json"]].concat(), "")?;
+pub(crate) fn run_json(arguments: &[&str]) -> Result<Value> {
+    let text = run_ok(&[arguments, &["-o", "json"]].concat(), "")?;
     serde_json::from_str(&text).with_context(|| text)
 }
 
 /// A formatted node that is not started.
-pub(crate) fn formatted(options: NodeOptions) -> Result<Node> {
+pub(crate) fn formatted_node(options: NodeOptions) -> Result<Node> {
     binary();
     let node = Node::prepare(options)?;
-    node.format(Kind::Ottla)?;
+    node.format(NodeKind::Ottla)?;
     Ok(node)
 }
 
 /// A running node.
-pub(crate) fn running(options: NodeOptions) -> Result<Node> {
-    let mut node = formatted(options)?;
-    node.start_as(Kind::Ottla)?;
+pub(crate) fn running_node(options: NodeOptions) -> Result<Node> {
+    let mut node = formatted_node(options)?;
+    node.start_as(NodeKind::Ottla)?;
     Ok(node)
 }
 
 /// The path of a node's `server.properties`, as a command-line argument.
-pub(crate) fn properties(node: &Node) -> String {
+pub(crate) fn properties_path(node: &Node) -> String {
     node.properties_file().display().to_string()
 }
 
 /// Checks the exit code and the standard error of a command that has failed.
-pub(crate) fn check_failure(what: &str, ran: &Ran, code: i32, says: &[&str]) -> Result<()> {
-    ensure!(ran.code == Some(code), "{what} exited with {:?}: {}", ran.code, ran.stderr);
-    for text in says {
+pub(crate) fn check_failure(
+    case: &str,
+    result: &ProgramOutput,
+    code: i32,
+    expected: &[&str],
+) -> Result<()> {
+    ensure!(result.code == Some(code), "{case} exited with {:?}: {}", result.code, result.stderr);
+    for text in expected {
         ensure!(
-            ran.stderr.contains(text),
-            "{what}: stderr does not contain {text:?}: {}",
-            ran.stderr
+            result.stderr.contains(text),
+            "{case}: stderr does not contain {text:?}: {}",
+            result.stderr
         );
     }
     Ok(())
@@ -98,18 +110,18 @@ pub(crate) fn check_failure(what: &str, ran: &Ran, code: i32, says: &[&str]) -> 
 /// Status and body of an HTTP GET.
 pub(crate) fn http_get(address: &str, path: &str) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(LIMIT))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no end of the HTTP headers")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").context("no end of the HTTP headers")?;
     let status = head.split(' ').nth(1).context("no status")?.parse()?;
     Ok((status, body.to_owned()))
 }
 
 /// The value of a node's metric, selected by name and labels.
 pub(crate) fn metric(cluster: &Cluster, node: u64, series: &str) -> Option<f64> {
-    let (_, text) = http_get(cluster.of(node)["http"].as_str()?, "/metrics").ok()?;
+    let (_, text) = http_get(cluster.node_info(node)["http"].as_str()?, "/metrics").ok()?;
     let value = |line: &str| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok();
     text.lines().find_map(value)
 }

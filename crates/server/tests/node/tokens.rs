@@ -6,17 +6,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Folder, IdentityProvider, Kind, Node, NodeOptions, Process, Ran, wait_until};
+use ottla_testkit::{
+    IdentityProvider, Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir, wait_until,
+};
 use serde_json::json;
 
-use crate::security::Secured;
-use crate::support::{binary, check_failure, command, properties, succeeds_with};
+use crate::security::SecuredNode;
+use crate::support::{binary, check_failure, command, properties_path, run_ok_with_config};
 
-const LIMIT: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
 /// Options for a node that validates this provider's tokens, and obtains its own tokens from it.
-fn trusting(provider: &IdentityProvider) -> NodeOptions {
+fn oauth_node_options(provider: &IdentityProvider) -> NodeOptions {
     let module = format!("{PACKAGE}.OAuthBearerLoginModule required;");
     let handler = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
     NodeOptions::default()
@@ -34,7 +36,7 @@ fn trusting(provider: &IdentityProvider) -> NodeOptions {
 }
 
 /// Properties for a client that requests tokens from the provider.
-fn asking(provider: &IdentityProvider, name: &str, password: &str) -> [String; 4] {
+fn oauth_client_config(provider: &IdentityProvider, name: &str, password: &str) -> [String; 4] {
     [
         "security.protocol=SASL_PLAINTEXT".to_owned(),
         "sasl.mechanism=OAUTHBEARER".to_owned(),
@@ -47,28 +49,28 @@ fn asking(provider: &IdentityProvider, name: &str, password: &str) -> [String; 4
 }
 
 /// A node, with helpers that run clients against it with a given token.
-struct Bench {
-    node: Secured,
-    number: usize,
+struct Fixture {
+    node: SecuredNode,
+    client_count: usize,
 }
 
-impl Bench {
+impl Fixture {
     fn client(&mut self, settings: &[String]) -> Result<PathBuf> {
-        self.number += 1;
+        self.client_count += 1;
         let lines: Vec<&str> = settings.iter().map(String::as_str).collect();
-        self.node.client(&format!("client-{}", self.number), &lines)
+        self.node.write_client_config(&format!("client-{}", self.client_count), &lines)
     }
 
-    fn list(&mut self, settings: &[String]) -> Result<Ran> {
+    fn list_topics(&mut self, settings: &[String]) -> Result<ProgramOutput> {
         let client = self.client(settings)?;
         self.node.run(&client, &["topic", "list"], "")
     }
 
     /// Lists topics with a token from a file.
-    fn show(&mut self, token: &str) -> Result<Ran> {
-        let file = self.node.node.folder().join("token");
+    fn list_topics_with_token(&mut self, token: &str) -> Result<ProgramOutput> {
+        let file = self.node.node.dir().join("token");
         fs::write(&file, format!("{token}\n"))?;
-        self.list(&[
+        self.list_topics(&[
             "security.protocol=SASL_PLAINTEXT".to_owned(),
             "sasl.mechanism=OAUTHBEARER".to_owned(),
             format!("sasl.oauthbearer.token.endpoint.url=file://{}", file.display()),
@@ -82,91 +84,106 @@ impl Bench {
 }
 
 #[test]
-fn only_tokens_of_the_provider_open_a_listener() -> Result<()> {
+fn listener_accepts_only_valid_tokens_from_the_provider() -> Result<()> {
     let provider = IdentityProvider::start(&[("ada", "hush")])?;
-    let stranger = IdentityProvider::start(&[])?;
+    let other_provider = IdentityProvider::start(&[])?;
     // A node starts while its provider is down, and authenticates clients as soon as the provider is back.
     provider.set_down(true);
-    let node = Secured::start("SASL_PLAINTEXT", trusting(&provider))?;
-    let mut bench = Bench { node, number: 0 };
-    let early = bench.show(&provider.token("ada", &json!({}))?)?;
+    let node = SecuredNode::start("SASL_PLAINTEXT", oauth_node_options(&provider))?;
+    let mut fixture = Fixture { node, client_count: 0 };
+    let early = fixture.list_topics_with_token(&provider.token("ada", &json!({}))?)?;
     check_failure("a token before the JWKS is loaded", &early, 5, &["invalid_token"])?;
-    let says = "keys of the identity provider cannot be fetched; no client can log in";
-    ensure!(bench.log().contains(says), "{}", bench.log());
+    let expected = "keys of the identity provider cannot be fetched; no client can log in";
+    ensure!(fixture.log().contains(expected), "{}", fixture.log());
     provider.set_down(false);
-    let ada = bench.client(&asking(&provider, "ada", "hush"))?;
-    let asked = provider.requests("/token");
-    let produced = bench.node.run(&ada, &["produce", "t"], "a\n")?;
+    let ada = fixture.client(&oauth_client_config(&provider, "ada", "hush"))?;
+    let token_requests = provider.requests("/token");
+    let produced = fixture.node.run(&ada, &["produce", "t"], "a\n")?;
     ensure!(produced.code == Some(0), "{}", produced.stderr);
     ensure!(
-        provider.requests("/token") == asked + 1,
+        provider.requests("/token") == token_requests + 1,
         "one token must be reused for all connections"
     );
-    let ran = bench.list(&asking(&provider, "ada", "hash"))?;
-    check_failure("a wrong password", &ran, 1, &["no token from http://", "401 (invalid_client)"])?;
+    let result = fixture.list_topics(&oauth_client_config(&provider, "ada", "hash"))?;
+    check_failure(
+        "a wrong password",
+        &result,
+        1,
+        &["no token from http://", "401 (invalid_client)"],
+    )?;
 
     for (token, cause) in [
-        (stranger.token("ada", &json!({}))?, "its signature is wrong"),
+        (other_provider.token("ada", &json!({}))?, "its signature is wrong"),
         (provider.token("ada", &json!({"iat": 1, "exp": 1_000_000}))?, "it has expired"),
         (provider.token("ada", &json!({"aud": "mail"}))?, "it is for [\"mail\"]"),
         (provider.token("ada", &json!({"iss": "other"}))?, "its issuer is another"),
     ] {
-        let ran = bench.show(&token)?;
-        check_failure(cause, &ran, 5, &["invalid_token"])?;
-        ensure!(bench.log().contains(cause), "{cause}: {}", bench.log());
-        ensure!(!bench.log().contains(&token), "a token is in the log");
+        let result = fixture.list_topics_with_token(&token)?;
+        check_failure(cause, &result, 5, &["invalid_token"])?;
+        ensure!(fixture.log().contains(cause), "{cause}: {}", fixture.log());
+        ensure!(!fixture.log().contains(&token), "a token is in the log");
     }
     Ok(())
 }
 
 #[test]
-fn keys_may_change_and_the_provider_may_go_away() -> Result<()> {
+fn key_rotation_and_provider_outage_are_tolerated() -> Result<()> {
     let provider = IdentityProvider::start(&[])?;
-    let stranger = IdentityProvider::start(&[])?;
-    let node = Secured::start("SASL_PLAINTEXT", trusting(&provider))?;
-    let mut bench = Bench { node, number: 0 };
+    let other_provider = IdentityProvider::start(&[])?;
+    let node = SecuredNode::start("SASL_PLAINTEXT", oauth_node_options(&provider))?;
+    let mut fixture = Fixture { node, client_count: 0 };
     let old = provider.token("ada", &json!({}))?;
     ensure!(
-        bench.show(&old)?.code == Some(0),
+        fixture.list_topics_with_token(&old)?.code == Some(0),
         "a token signed with the first key must be accepted"
     );
-    provider.change_key()?;
+    provider.rotate_key()?;
     let new = provider.token("ada", &json!({}))?;
-    let ran = bench.show(&new)?;
-    ensure!(ran.code == Some(0), "a new key must be fetched on its first use: {}", ran.stderr);
-    check_failure("a retired key", &bench.show(&old)?, 5, &["invalid_token"])?;
+    let result = fixture.list_topics_with_token(&new)?;
+    ensure!(
+        result.code == Some(0),
+        "a new key must be fetched on its first use: {}",
+        result.stderr
+    );
+    check_failure("a retired key", &fixture.list_topics_with_token(&old)?, 5, &["invalid_token"])?;
 
     let fetched = provider.requests("/keys");
     for _ in 0..8 {
         // The provider has never published these keys.
-        (0..3).try_for_each(|_| stranger.change_key())?;
-        check_failure("an unknown key", &bench.show(&stranger.token("eve", &json!({}))?)?, 5, &[])?;
+        (0..3).try_for_each(|_| other_provider.rotate_key())?;
+        check_failure(
+            "an unknown key",
+            &fixture.list_topics_with_token(&other_provider.token("eve", &json!({}))?)?,
+            5,
+            &[],
+        )?;
     }
-    let more = provider.requests("/keys") - fetched;
-    ensure!(more <= 4, "unknown keys caused {more} JWKS fetches");
+    let extra_fetches = provider.requests("/keys") - fetched;
+    ensure!(extra_fetches <= 4, "unknown keys caused {extra_fetches} JWKS fetches");
     provider.set_down(true);
-    let ran = bench.show(&new)?;
+    let result = fixture.list_topics_with_token(&new)?;
     ensure!(
-        ran.code == Some(0),
+        result.code == Some(0),
         "cached keys must work while the provider is down: {}",
-        ran.stderr
+        result.stderr
     );
     Ok(())
 }
 
 #[test]
-fn keys_may_be_in_a_file() -> Result<()> {
+fn jwks_can_be_read_from_a_file() -> Result<()> {
     let provider = IdentityProvider::start(&[])?;
-    let folder = Folder::new("keys")?;
-    let file = folder.path().join("keys.json");
+    let dir = TempDir::new("keys")?;
+    let file = dir.path().join("keys.json");
     fs::write(&file, provider.keys())?;
     let url = format!("file://{}", file.display());
-    let options = trusting(&provider).with("sasl.oauthbearer.jwks.endpoint.url", &url);
-    let mut bench = Bench { node: Secured::start("SASL_PLAINTEXT", options)?, number: 0 };
+    let options = oauth_node_options(&provider).with("sasl.oauthbearer.jwks.endpoint.url", &url);
+    let mut fixture =
+        Fixture { node: SecuredNode::start("SASL_PLAINTEXT", options)?, client_count: 0 };
     for _ in 0..2 {
-        let ran = bench.show(&provider.token("ada", &json!({}))?)?;
-        ensure!(ran.code == Some(0), "{}", ran.stderr);
-        provider.change_key()?;
+        let result = fixture.list_topics_with_token(&provider.token("ada", &json!({}))?)?;
+        ensure!(result.code == Some(0), "{}", result.stderr);
+        provider.rotate_key()?;
         fs::write(&file, provider.keys())?;
     }
     ensure!(provider.requests("/keys") == 0, "the JWKS must be read only from the file");
@@ -174,31 +191,32 @@ fn keys_may_be_in_a_file() -> Result<()> {
 }
 
 #[test]
-fn nodes_log_in_at_each_other_with_tokens() -> Result<()> {
+fn nodes_authenticate_to_each_other_with_tokens() -> Result<()> {
     let provider = IdentityProvider::start(&[("node", "node's"), ("ada", "hush")])?;
-    provider.set_life(Duration::from_secs(10));
-    let options = trusting(&provider)
+    provider.set_token_lifetime(Duration::from_secs(10));
+    let options = oauth_node_options(&provider)
         .with(
             "listener.security.protocol.map",
             "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
         )
         .with("connections.max.reauth.ms", "2000");
     binary();
-    let nodes = Node::prepare_together(3, &options)?;
+    let nodes = Node::prepare_quorum(3, &options)?;
     let start = |node: &Node| {
-        node.format(Kind::Ottla)?;
-        let log = node.folder().join("own.log");
-        Process::start(&mut command(&["server", &properties(node)]), &log)
+        node.format(NodeKind::Ottla)?;
+        let log = node.dir().join("own.log");
+        Process::start(&mut command(&["server", &properties_path(node)]), &log)
     };
     let processes = nodes.iter().map(start).collect::<Result<Vec<_>>>()?;
     for process in &processes {
-        wait_until("all nodes to be ready", LIMIT, || process.output().contains(" ready"))
+        wait_until("all nodes to be ready", TIMEOUT, || process.output().contains(" ready"))
             .with_context(|| process.tail())?;
     }
-    let client = nodes[0].folder().join("ada");
-    fs::write(&client, asking(&provider, "ada", "hush").join("\n"))?;
-    let at = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
-    let succeeds = |arguments: &[&str], stdin: &str| succeeds_with(&client, &at, arguments, stdin);
+    let client = nodes[0].dir().join("ada");
+    fs::write(&client, oauth_client_config(&provider, "ada", "hush").join("\n"))?;
+    let bootstrap = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+    let succeeds =
+        |arguments: &[&str], stdin: &str| run_ok_with_config(&client, &bootstrap, arguments, stdin);
     succeeds(&["topic", "create", "t", "-r", "3", "--config", "min.insync.replicas=3"], "")?;
     let mut sent = String::new();
     // Run for longer than a token's lifetime.

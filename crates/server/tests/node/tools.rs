@@ -8,23 +8,23 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Folder, NodeOptions, Process, Signal, run_bounded, wait_until};
+use ottla_testkit::{NodeOptions, Process, Signal, TempDir, run_with_timeout, wait_until};
 
-use crate::support::{binary, running, succeeds};
+use crate::support::{binary, run_ok, running_node};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn tool(folder: &Folder, name: &str) -> Result<Command> {
-    let link = folder.path().join(name);
+fn tool_command(dir: &TempDir, name: &str) -> Result<Command> {
+    let link = dir.path().join(name);
     std::os::unix::fs::symlink(binary(), &link)?;
     Ok(Command::new(link))
 }
 
 #[test]
-fn a_producer_that_is_told_to_end_sends_what_it_has_read() -> Result<()> {
-    let node = running(NodeOptions::default())?;
-    let folder = Folder::new("tools")?;
-    let mut command = tool(&folder, "kafka-console-producer.sh")?;
+fn console_producer_flushes_its_input_on_sigterm() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+    let dir = TempDir::new("tools")?;
+    let mut command = tool_command(&dir, "kafka-console-producer.sh")?;
     // Without the signal the producer would run for a minute.
     command.args([
         "--bootstrap-server",
@@ -34,37 +34,38 @@ fn a_producer_that_is_told_to_end_sends_what_it_has_read() -> Result<()> {
         "--timeout",
         "60000",
     ]);
-    let (mut process, mut input) = Process::start_fed(&mut command, &folder.path().join("log"))?;
+    let (mut process, mut input) =
+        Process::start_with_stdin(&mut command, &dir.path().join("log"))?;
     input.write_all(b"one\n")?;
     // The first record creates its topic.
     let list = ["-b", node.bootstrap(), "topic", "list"];
-    let made = || succeeds(&list, "").is_ok_and(|topics| topics.contains("typed"));
-    wait_until("the topic", LIMIT, made)?;
+    let topic_exists = || run_ok(&list, "").is_ok_and(|topics| topics.contains("typed"));
+    wait_until("the topic", TIMEOUT, topic_exists)?;
     process.terminate()?;
-    let ended = process.wait(LIMIT)?;
-    ensure!(ended.code() == Some(143), "{ended:?} {}", process.output());
+    let status = process.wait(TIMEOUT)?;
+    ensure!(status.code() == Some(143), "{status:?} {}", process.output());
     let consume = ["-b", node.bootstrap(), "consume", "typed", "--from-beginning", "--exit-at-end"];
-    ensure!(succeeds(&consume, "")? == "one\n");
+    ensure!(run_ok(&consume, "")? == "one\n");
     Ok(())
 }
 
 #[test]
-fn a_member_that_is_told_to_end_leaves_its_group_with_its_offsets() -> Result<()> {
-    let node = running(NodeOptions::default())?;
-    succeeds(&["-b", node.bootstrap(), "produce", "read"], "one\ntwo\n")?;
+fn console_consumer_commits_and_leaves_its_group_on_signal() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+    run_ok(&["-b", node.bootstrap(), "produce", "read"], "one\ntwo\n")?;
     for (group, signal, code) in [("a", Signal::INT, 130), ("b", Signal::TERM, 143)] {
-        let folder = Folder::new("tools")?;
-        let mut command = tool(&folder, "kafka-console-consumer.sh")?;
+        let dir = TempDir::new("tools")?;
+        let mut command = tool_command(&dir, "kafka-console-consumer.sh")?;
         let topic = ["--bootstrap-server", node.bootstrap(), "--topic", "read"];
         command.args(topic).args(["--group", group, "--from-beginning"]);
-        let mut process = Process::start(&mut command, &folder.path().join("log"))?;
-        wait_until("the records", LIMIT, || process.output().contains("two"))?;
+        let mut process = Process::start(&mut command, &dir.path().join("log"))?;
+        wait_until("the records", TIMEOUT, || process.output().contains("two"))?;
         process.signal(signal)?;
-        let ended = process.wait(LIMIT)?;
+        let status = process.wait(TIMEOUT)?;
         let output = process.output();
-        ensure!(ended.code() == Some(code), "{ended:?} {output}");
+        ensure!(status.code() == Some(code), "{status:?} {output}");
         ensure!(output.contains("Processed a total of 2 messages"), "{output}");
-        let described = succeeds(&["-b", node.bootstrap(), "group", "describe", group], "")?;
+        let described = run_ok(&["-b", node.bootstrap(), "group", "describe", group], "")?;
         ensure!(
             described.contains("Empty") && described.contains("lag             0"),
             "{described}"
@@ -74,12 +75,12 @@ fn a_member_that_is_told_to_end_leaves_its_group_with_its_offsets() -> Result<()
 }
 
 #[test]
-fn a_script_that_is_not_there_is_told_from_ottlas_own_commands() -> Result<()> {
-    let folder = Folder::new("tools")?;
-    let mut command = tool(&folder, "kafka-verifiable-producer")?;
+fn unimplemented_kafka_script_is_not_parsed_as_an_ottla_command() -> Result<()> {
+    let dir = TempDir::new("tools")?;
+    let mut command = tool_command(&dir, "kafka-verifiable-producer")?;
     command.args(["--bootstrap-server", "127.0.0.1:1", "--describe"]);
-    let ran = run_bounded(&mut command, "", LIMIT)?;
-    ensure!(ran.code == Some(1) && ran.stdout.is_empty(), "{:?}", ran.code);
-    ensure!(ran.stderr.contains("Apache Kafka's own works"), "{}", ran.stderr);
+    let result = run_with_timeout(&mut command, "", TIMEOUT)?;
+    ensure!(result.code == Some(1) && result.stdout.is_empty(), "{:?}", result.code);
+    ensure!(result.stderr.contains("Apache Kafka's own works"), "{}", result.stderr);
     Ok(())
 }

@@ -17,7 +17,7 @@ use ottla_share::{
     Ack, Ask, Member, Mode, Redundant, Revision, Rules, ShardConfig, ShareKey, SharePartition,
     ShareShard, StateEpoch,
 };
-use ottla_testkit::{Random, Replay, cases, seed};
+use ottla_testkit::{Random, ReplayHint, cases, seed};
 use ottla_types::{
     AppendFailure, LeaderEpoch, MonoTime, Now, Offset, PartitionIndex, TopicId, WallTime,
 };
@@ -30,7 +30,7 @@ struct StateLog {
     batches: Vec<(Offset, Bytes)>,
     start: Offset,
     committed: Offset,
-    fails: bool,
+    fail_appends: bool,
 }
 
 impl StateLog {
@@ -46,7 +46,7 @@ impl Log for StateLog {
         writer: Writer,
         records: &[Record],
     ) -> Result<Offset, AppendFailure> {
-        if self.fails {
+        if self.fail_appends {
             return Err(AppendFailure::Unavailable);
         }
         let mut batch =
@@ -65,13 +65,13 @@ impl Log for StateLog {
 type Caller = (LeaderEpoch, Option<Revision>);
 
 #[derive(Clone, Default)]
-struct Seen {
+struct RecordHistory {
     deliveries: u16,
     /// The member, leader epoch and expiry of the last lock.
     lock: Option<(usize, LeaderEpoch, MonoTime)>,
-    is_ended_by_a_member: bool,
+    is_accepted_or_rejected: bool,
     is_accepted: bool,
-    has_letter: bool,
+    is_dead_lettered: bool,
     is_confirmed: bool,
 }
 
@@ -86,7 +86,7 @@ struct World {
     leader: Option<SharePartition>,
     held: [Vec<Range<Offset>>; 4],
     unconfirmed: BTreeMap<Revision, Vec<Range<Offset>>>,
-    seen: Vec<Seen>,
+    history: Vec<RecordHistory>,
 }
 
 fn shard() -> ShareShard {
@@ -104,7 +104,7 @@ fn member(number: usize) -> Member {
     number.to_string().as_str().into()
 }
 
-fn places(offsets: &Range<Offset>) -> Range<usize> {
+fn indexes(offsets: &Range<Offset>) -> Range<usize> {
     offsets.start.0.try_into().unwrap()..offsets.end.0.try_into().unwrap()
 }
 
@@ -123,7 +123,7 @@ impl World {
             leader: None,
             held: Default::default(),
             unconfirmed: BTreeMap::new(),
-            seen: vec![Seen::default(); places(&(Offset(0)..Offset(RECORDS))).end],
+            history: vec![RecordHistory::default(); indexes(&(Offset(0)..Offset(RECORDS))).end],
         };
         world.replace_coordinator();
         world.coordinator.handle(
@@ -172,8 +172,8 @@ impl World {
                     self.leader.as_mut().unwrap().saved(revision);
                     for (_, all) in self.unconfirmed.extract_if(..=revision, |_, _| true) {
                         all.iter()
-                            .flat_map(places)
-                            .for_each(|at| self.seen[at].is_confirmed = true);
+                            .flat_map(indexes)
+                            .for_each(|at| self.history[at].is_confirmed = true);
                     }
                 }
                 Output::Reply { .. } => {}
@@ -190,37 +190,39 @@ impl World {
         };
         let end = Offset(wanted.end.0.next_multiple_of(5).min(RECORDS));
         let mode = *self.random.choose(&[Mode::BatchOptimized, Mode::RecordLimit]);
-        let got = leader.acquire(self.now.mono, &self.rules, &member(number), mode, wanted, end);
+        let acquired =
+            leader.acquire(self.now.mono, &self.rules, &member(number), mode, wanted, end);
         assert!(
             mode != Mode::RecordLimit
-                || got.iter().flat_map(|it| places(&it.offsets)).count() <= records as usize
+                || acquired.iter().flat_map(|it| indexes(&it.offsets)).count() <= records as usize
         );
-        for one in got {
-            for seen in &mut self.seen[places(&one.offsets)] {
+        for range in acquired {
+            for history in &mut self.history[indexes(&range.offsets)] {
                 assert!(
-                    !seen.is_confirmed && !seen.has_letter,
-                    "{one:?} was redelivered after it was complete"
+                    !history.is_confirmed && !history.is_dead_lettered,
+                    "{range:?} was redelivered after it was complete"
                 );
                 assert!(
-                    seen.deliveries <= one.deliveries,
-                    "the delivery count of {one:?} decreased from {}",
-                    seen.deliveries
+                    history.deliveries <= range.deliveries,
+                    "the delivery count of {range:?} decreased from {}",
+                    history.deliveries
                 );
                 assert!(
-                    one.deliveries <= self.rules.deliveries_max,
-                    "{one:?} exceeds the delivery count limit"
+                    range.deliveries <= self.rules.deliveries_max,
+                    "{range:?} exceeds the delivery count limit"
                 );
                 assert!(
-                    seen.lock
+                    history
+                        .lock
                         .is_none_or(|(_, epoch, end)| epoch < self.epoch || end <= self.now.mono),
-                    "{one:?} was delivered while it was still locked"
+                    "{range:?} was delivered while it was still locked"
                 );
-                (seen.deliveries, seen.lock) = (
-                    one.deliveries,
+                (history.deliveries, history.lock) = (
+                    range.deliveries,
                     Some((number, self.epoch, self.now.mono.after(self.rules.lock))),
                 );
             }
-            self.held[number].push(one.offsets);
+            self.held[number].push(range.offsets);
         }
     }
 
@@ -245,14 +247,14 @@ impl World {
         else {
             return;
         };
-        for seen in &mut self.seen[places(&offsets)] {
+        for history in &mut self.history[indexes(&offsets)] {
             // Acknowledging a record that is already below the start offset succeeds, regardless of which member
             // acquired it.
-            let was_held = seen.lock.take_if(|lock| lock.0 == number).is_some();
-            seen.is_ended_by_a_member |= was_held && matches!(ack, Ack::Accept | Ack::Reject);
-            seen.is_accepted |= was_held && ack == Ack::Accept;
+            let was_held = history.lock.take_if(|lock| lock.0 == number).is_some();
+            history.is_accepted_or_rejected |= was_held && matches!(ack, Ack::Accept | Ack::Reject);
+            history.is_accepted |= was_held && ack == Ack::Accept;
             if was_held && ack == Ack::Renew {
-                seen.lock = Some((number, self.epoch, self.now.mono.after(self.rules.lock)));
+                history.lock = Some((number, self.epoch, self.now.mono.after(self.rules.lock)));
             }
         }
         match ack {
@@ -277,12 +279,12 @@ impl World {
     }
 
     /// Writes the due dead letters. The leader may crash before it learns that one was written.
-    fn write_letters(&mut self) {
+    fn write_dead_letters(&mut self) {
         let Some(leader) = &mut self.leader else { return };
         for letters in leader.dead_letters(&self.rules) {
-            self.seen[places(&letters.records.offsets)]
+            self.history[indexes(&letters.records.offsets)]
                 .iter_mut()
-                .for_each(|it| it.has_letter = true);
+                .for_each(|it| it.is_dead_lettered = true);
             if self.random.once_in(2) {
                 leader.archive(letters.records.offsets);
             }
@@ -295,10 +297,11 @@ impl World {
             0..20 => self.fetch(number),
             20..45 => self.acknowledge(number),
             45..57 => self.send(),
-            57..60 => self.write_letters(),
+            57..60 => self.write_dead_letters(),
             60..76 if !self.network.is_empty() => {
-                let (caller, ask) = self.network.swap_remove(self.random.index(self.network.len()));
-                self.coordinator.handle(self.now, (key(), ask), caller);
+                let (caller, request) =
+                    self.network.swap_remove(self.random.index(self.network.len()));
+                self.coordinator.handle(self.now, (key(), request), caller);
             }
             76..86 => self.log.committed = self.log.end(),
             86..94 => {
@@ -320,12 +323,12 @@ impl World {
                 self.leader
                     .iter_mut()
                     .for_each(|it| _ = it.release_all(&self.rules, &member(number)));
-                self.seen.iter_mut().for_each(|it| _ = it.lock.take_if(|lock| lock.0 == number));
+                self.history.iter_mut().for_each(|it| _ = it.lock.take_if(|lock| lock.0 == number));
                 self.held[number].clear();
             }
             _ => {}
         }
-        self.log.fails = has_faults && self.random.once_in(20);
+        self.log.fail_appends = has_faults && self.random.once_in(20);
         self.drive();
     }
 
@@ -337,24 +340,24 @@ impl World {
 }
 
 #[test]
-fn nothing_is_lost_and_nothing_confirmed_comes_again() {
+fn no_record_is_lost_or_redelivered_after_confirmation() {
     let (first, mut pruned) = (seed(1), 0);
     for seed in first..first + cases(300) {
-        let _again = Replay::with(format!(
+        let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES=1 cargo test -p ottla-share --test it"
         ));
         let mut world = World::new(seed);
         (0..1500).for_each(|_| world.step(true));
-        let ends = (0..100_000).any(|_| {
+        let finished = (0..100_000).any(|_| {
             world.step(false);
             world.is_done()
         });
-        assert!(ends, "the share-partition has stalled");
-        let lost = |it: &Seen| match world.rules.dead_letters {
-            true => !it.is_accepted && !it.has_letter,
-            false => !it.is_ended_by_a_member && it.deliveries < world.rules.deliveries_max,
+        assert!(finished, "the share-partition has stalled");
+        let lost = |it: &RecordHistory| match world.rules.dead_letters {
+            true => !it.is_accepted && !it.is_dead_lettered,
+            false => !it.is_accepted_or_rejected && it.deliveries < world.rules.deliveries_max,
         };
-        assert_eq!(world.seen.iter().position(lost), None, "a record was lost");
+        assert_eq!(world.history.iter().position(lost), None, "a record was lost");
         pruned += world.log.start.0;
     }
     assert!(0 < pruned, "old state was never pruned");

@@ -16,19 +16,19 @@ use ottla_testkit::Random;
 use ottla_types::{MonoTime, Offset, Timestamp};
 
 use super::broker::Broker;
-use super::copier::{Answer, Copier};
-use super::groups::{OFFSETS, leader_of};
+use super::copier::{Copier, CopierResponse};
+use super::groups::{OFFSETS_TOPIC, leader_of};
 use super::member::Member;
-use super::replica::{NewBatch, Waiting};
-use super::share::{DEAD_LETTERS, SHARE_STATE};
-use super::transactions::TRANSACTIONS;
-use super::{About, Ask, Message, Out, Step, Terms};
+use super::replica::{DelayedProduce, NewBatch};
+use super::share::{DEAD_LETTER_TOPIC, SHARE_STATE_TOPIC};
+use super::transactions::TRANSACTION_STATE_TOPIC;
+use super::{CallPurpose, ClusterSettings, ControllerCall, Message, Step, StepOutput};
 use crate::event::{BrokerEvent, Event, Partition};
 
 /// The topic that producers write to.
-pub(crate) const DATA: &str = "data";
+pub(crate) const DATA_TOPIC: &str = "data";
 /// The topic that copiers write to.
-pub(crate) const OUTPUT: &str = "output";
+pub(crate) const OUTPUT_TOPIC: &str = "output";
 const PARTITIONS: i32 = 2;
 /// With share and streams groups, the data topic grows to this many partitions.
 const PARTITIONS_MAX: usize = 4;
@@ -39,11 +39,11 @@ const PRODUCERS: usize = 3;
 const CONSUMERS: usize = 2;
 const MEMBERS: usize = 3;
 const COPIERS: usize = 4;
-const STABLE_CONSUMERS: usize = 2;
+const READ_COMMITTED_CONSUMERS: usize = 2;
 
 const FIRST_MEMBER: usize = 1 + PRODUCERS + CONSUMERS;
 const FIRST_COPIER: usize = FIRST_MEMBER + MEMBERS;
-const FIRST_STABLE: usize = FIRST_COPIER + COPIERS;
+const FIRST_READ_COMMITTED: usize = FIRST_COPIER + COPIERS;
 
 /// The maximum size of one consumer read, in bytes.
 const READ_BYTES: usize = 4_000;
@@ -56,61 +56,70 @@ pub(crate) struct Clients {
     copiers: Vec<Copier>,
     /// Whether the faults have stopped. From then on copiers take no long pauses, and the data topic gets no new
     /// partitions.
-    stays: bool,
+    faults_stopped: bool,
 }
 
 /// The brokers, the committed metadata and the cluster settings.
-type Known<'a> = (&'a mut [Broker], &'a ClusterImage, Terms);
+type ClusterState<'a> = (&'a mut [Broker], &'a ClusterImage, ClusterSettings);
 
 impl Clients {
-    pub(super) fn new(nodes: usize, terms: Terms) -> Self {
+    pub(super) fn new(nodes: usize, settings: ClusterSettings) -> Self {
         let members = (0..MEMBERS).map(Member::new).collect();
         let copier = |client| {
             Copier::new(client, u32::try_from(client % 2).expect("the input number is 0 or 1"))
         };
         let copiers =
-            if terms.transactions { (0..COPIERS).map(copier).collect() } else { Vec::new() };
-        Self { nodes, positions: BTreeMap::new(), members, copiers, stays: false }
+            if settings.has_transactions { (0..COPIERS).map(copier).collect() } else { Vec::new() };
+        Self { nodes, positions: BTreeMap::new(), members, copiers, faults_stopped: false }
     }
 
     pub(super) fn len(&self) -> usize {
-        if self.copiers.is_empty() { FIRST_COPIER } else { FIRST_STABLE + STABLE_CONSUMERS }
+        if self.copiers.is_empty() {
+            FIRST_COPIER
+        } else {
+            FIRST_READ_COMMITTED + READ_COMMITTED_CONSUMERS
+        }
     }
 
     /// The copy position of each input.
-    pub(super) fn copied(&self) -> Vec<u64> {
+    pub(super) fn copy_positions(&self) -> Vec<u64> {
         let inputs = self.copiers.len() / 2;
-        let (some, others) = self.copiers.split_at(inputs);
-        some.iter().zip(others).map(|(one, other)| one.copied.max(other.copied)).collect()
+        let (first_half, second_half) = self.copiers.split_at(inputs);
+        first_half
+            .iter()
+            .zip(second_half)
+            .map(|(one, other)| one.position.max(other.position))
+            .collect()
     }
 
     /// Stops the copiers' long pauses. Otherwise two copiers that share a transactional id could keep running into each
     /// other's stale transactions for the whole recovery phase.
-    pub(super) fn stay(&mut self) {
-        self.stays = true;
+    pub(super) fn stop_faults(&mut self) {
+        self.faults_stopped = true;
     }
 
-    pub(super) fn act(
+    pub(super) fn step(
         &mut self,
         client: usize,
-        (brokers, truth, terms): Known<'_>,
+        (brokers, committed_image, settings): ClusterState<'_>,
         now: Now,
         random: &mut Random,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
         let pause = match client {
             0 => {
-                create_topics(truth, terms, out);
+                create_topics(committed_image, settings, out);
                 // After the faults stop, a deletion would hide a stuck share-partition.
-                let deletes = terms.groups.is_none_or(|it| it.deletes_records && !self.stays);
+                let deletes =
+                    settings.groups.is_none_or(|it| it.deletes_records && !self.faults_stopped);
                 if deletes && random.once_in(20) {
                     delete_records(brokers, random, now, out);
                 }
-                if terms.groups.is_some() && !self.stays && random.once_in(100) {
-                    add_partition(truth, out);
+                if settings.groups.is_some() && !self.faults_stopped && random.once_in(100) {
+                    add_partition(committed_image, out);
                 }
-                if terms.moves && random.once_in(10) {
-                    reassign(truth, terms, random, out);
+                if settings.has_reassignments && random.once_in(10) {
+                    reassign(committed_image, settings, random, out);
                 }
                 2_000
             }
@@ -118,17 +127,21 @@ impl Clients {
                 self.produce(client, brokers, now, random, out);
                 100 + random.below(1_500)
             }
-            FIRST_STABLE.. => {
-                self.consume_stable(client, brokers, random, out);
+            FIRST_READ_COMMITTED.. => {
+                self.consume_committed(client, brokers, random, out);
                 500 + random.below(3_000)
             }
             FIRST_COPIER.. => {
-                self.copy(client, brokers, now.mono, random, out);
+                self.step_copier(client, brokers, now.mono, random, out);
                 // Occasionally pause for longer than the transaction timeout.
-                if random.once_in(100) && !self.stays { 15_000 } else { 50 + random.below(900) }
+                if random.once_in(100) && !self.faults_stopped {
+                    15_000
+                } else {
+                    50 + random.below(900)
+                }
             }
             FIRST_MEMBER.. => {
-                self.take_part(client, brokers, now, random, out);
+                self.step_member(client, brokers, now, random, out);
                 // Occasionally pause for longer than the session timeout.
                 if random.once_in(100) { 20_000 } else { 300 + random.below(1_500) }
             }
@@ -137,7 +150,7 @@ impl Clients {
                 1_000 + random.below(3_000)
             }
         };
-        out.step(Duration::from_millis(pause), Step::Client { client });
+        out.schedule(Duration::from_millis(pause), Step::Client { client });
     }
 
     /// Sends a batch to the partition leader, according to a random broker's metadata.
@@ -147,14 +160,17 @@ impl Clients {
         brokers: &[Broker],
         now: Now,
         random: &mut Random,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
-        let asked = brokers[random.index(brokers.len())].process.as_ref();
-        let Some(topic) = asked.and_then(|process| process.image.topic(DATA)) else { return };
+        let metadata_source = brokers[random.index(brokers.len())].process.as_ref();
+        let Some(topic) = metadata_source.and_then(|process| process.image.topic(DATA_TOPIC))
+        else {
+            return;
+        };
         let partitions: Vec<_> = topic.partitions.iter().collect();
         let (index, state) = *random.choose(&partitions);
         let Some(leader) = state.leader else { return };
-        let to = super::place(leader);
+        let to = super::broker_index(leader);
         let mut batch = BatchBuilder::new(Compression::None);
         for _ in 0..1 + random.below(4) {
             let value = random.bits().to_be_bytes();
@@ -163,68 +179,74 @@ impl Clients {
         let records = batch.build().expect("the batch is small");
         let partition = Partition(topic.id, *index);
         // The last producer uses acks=1.
-        let message = Message::Produce { partition, records, all: client != PRODUCERS };
+        let message = Message::Produce { partition, records, acks_all: client != PRODUCERS };
         out.send(self.nodes + client, to, message);
     }
 
     /// Sends a group member's next request to the coordinator, according to a random broker's metadata.
-    fn take_part(
+    fn step_member(
         &mut self,
         client: usize,
         brokers: &[Broker],
         now: Now,
         random: &mut Random,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
-        let asked = brokers[random.index(brokers.len())].process.as_ref();
-        let to = asked.and_then(|process| leader_of(&process.image, OFFSETS));
+        let metadata_source = brokers[random.index(brokers.len())].process.as_ref();
+        let to = metadata_source.and_then(|process| leader_of(&process.image, OFFSETS_TOPIC));
         let (Some(to), Some(member)) = (to, self.members.get_mut(client - FIRST_MEMBER)) else {
             return;
         };
-        if let Some((number, request)) = member.next(now.mono, random) {
+        if let Some((request_id, request)) = member.poll_request(now.mono, random) {
             let (from, request) = (self.nodes + client, Box::new(request));
-            let message = Message::Group { client: from, number, sent: now.mono, request };
-            out.send(from, super::place(to), message);
+            let message =
+                Message::GroupRequest { client: from, request_id, sent_at: now.mono, request };
+            out.send(from, super::broker_index(to), message);
         }
     }
 
     /// Sends a copier's next requests, routed by a random broker's metadata.
-    fn copy(
+    fn step_copier(
         &mut self,
         client: usize,
         brokers: &[Broker],
         now: MonoTime,
         random: &mut Random,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
-        let asked = brokers[random.index(brokers.len())].process.as_ref();
-        let Some(process) = asked else { return };
+        let metadata_source = brokers[random.index(brokers.len())].process.as_ref();
+        let Some(process) = metadata_source else { return };
         let (from, copier) = (self.nodes + client, &mut self.copiers[client - FIRST_COPIER]);
-        let sends = copier.next(from, now, &process.image, random);
-        if let Some(attempt) = copier.commits().filter(|_| !sends.is_empty()) {
-            out.events.push(Event::CommitAsked { attempt });
+        let requests = copier.poll_requests(from, now, &process.image, random);
+        if let Some(attempt) = copier.committing_attempt().filter(|_| !requests.is_empty()) {
+            out.events.push(Event::CommitRequested { attempt });
         }
-        for (to, message) in sends {
-            out.send(from, super::place(to), message);
+        for (to, message) in requests {
+            out.send(from, super::broker_index(to), message);
         }
     }
 
     /// Passes a response to a group member or a copier.
-    pub(super) fn answered(
+    pub(super) fn handle_response(
         &mut self,
         to: usize,
-        number: u64,
-        answer: Answer,
+        request_id: u64,
+        copier_response: CopierResponse,
         now: Now,
         random: &mut Random,
     ) {
         let client = to - self.nodes;
-        match answer {
-            Answer::Group(response) if client < FIRST_COPIER => {
-                self.members[client - FIRST_MEMBER].answered(number, response);
+        match copier_response {
+            CopierResponse::Group(response) if client < FIRST_COPIER => {
+                self.members[client - FIRST_MEMBER].handle_response(request_id, response);
             }
-            answer => {
-                self.copiers[client - FIRST_COPIER].answered(number, answer, now.mono, random);
+            copier_response => {
+                self.copiers[client - FIRST_COPIER].handle_response(
+                    request_id,
+                    copier_response,
+                    now.mono,
+                    random,
+                );
             }
         }
     }
@@ -235,11 +257,11 @@ impl Clients {
         client: usize,
         brokers: &mut [Broker],
         random: &mut Random,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
-        let at = random.index(brokers.len());
-        let node = brokers[at].node.0;
-        let Some(process) = &mut brokers[at].process else { return };
+        let node_index = random.index(brokers.len());
+        let node = brokers[node_index].node.0;
+        let Some(process) = &mut brokers[node_index].process else { return };
         for (partition, replica) in &mut process.replicas {
             let position = self.positions.entry((client, *partition)).or_default();
             let from = (*position).max(replica.log().log_start_offset());
@@ -248,7 +270,7 @@ impl Clients {
                 continue;
             }
             let read = replica.log_mut().read_bytes(from, READ_BYTES, to);
-            let batches = super::replica::identities(&read.expect("the disk can be read"));
+            let batches = super::replica::batch_ids(&read.expect("the disk can be read"));
             let Some(last) = batches.last() else { continue };
             *position = Offset(last.end);
             let broker_event = BrokerEvent::Read(batches);
@@ -259,59 +281,70 @@ impl Clients {
 
 impl Clients {
     /// Reads the next batches from a random broker with `isolation.level=read_committed`.
-    fn consume_stable(
+    fn consume_committed(
         &mut self,
         client: usize,
         brokers: &mut [Broker],
         random: &mut Random,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
-        let at = random.index(brokers.len());
-        let node = brokers[at].node.0;
-        let Some(process) = &mut brokers[at].process else { return };
-        let Some(topic) = process.image.topic(OUTPUT).map(|topic| topic.id) else { return };
+        let node_index = random.index(brokers.len());
+        let node = brokers[node_index].node.0;
+        let Some(process) = &mut brokers[node_index].process else { return };
+        let Some(topic) = process.image.topic(OUTPUT_TOPIC).map(|topic| topic.id) else { return };
         for (partition, replica) in process.replicas.iter_mut().filter(|(id, _)| id.0 == topic) {
             let position = self.positions.entry((client, *partition)).or_default();
             let stable = replica.last_stable_offset();
             if stable <= *position {
                 continue;
             }
-            let (next, batches) = replica.read_stable(*position);
+            let (next, batches) = replica.read_committed(*position);
             *position = next;
             let (high_watermark, stable) = (replica.high_watermark().0, stable.0);
-            let broker_event =
-                BrokerEvent::ReadStable { reader: client, stable, high_watermark, batches };
+            let broker_event = BrokerEvent::ReadCommitted {
+                reader: client,
+                last_stable_offset: stable,
+                high_watermark,
+                batches,
+            };
             out.events.push(Event::Replica { node, partition: *partition, broker_event });
         }
     }
 }
 
 /// Deletes committed records on the partitions that a random broker leads.
-fn delete_records(brokers: &mut [Broker], random: &mut Random, now: Now, out: &mut Out) {
-    let at = random.index(brokers.len());
-    let Some(process) = &mut brokers[at].process else { return };
-    let Some(topic) = process.image.topic(DATA).map(|topic| topic.id) else { return };
+fn delete_records(brokers: &mut [Broker], random: &mut Random, now: Now, out: &mut StepOutput) {
+    let node_index = random.index(brokers.len());
+    let Some(process) = &mut brokers[node_index].process else { return };
+    let Some(topic) = process.image.topic(DATA_TOPIC).map(|topic| topic.id) else { return };
     for (_, replica) in process.replicas.iter_mut().filter(|(id, _)| id.0 == topic) {
         if replica.leader().is_some() {
             let start = replica.log().log_start_offset();
-            let most = replica.high_watermark().since(start);
-            let before = start.plus(random.below(most + 1));
-            replica.broker_events.push(BrokerEvent::DeletionAsked { before: before.0 });
-            replica.delete(before);
+            let max_count = replica.high_watermark().since(start);
+            let before = start.plus(random.below(max_count + 1));
+            replica.broker_events.push(BrokerEvent::DeletionRequested { before: before.0 });
+            replica.delete_records_before(before);
         }
     }
-    brokers[at].after(now, out);
+    brokers[node_index].process_outputs(now, out);
 }
 
 /// Reassigns a random partition. A removed replica is deleted, and a later reassignment may add it back.
-fn reassign(truth: &ClusterImage, terms: Terms, random: &mut Random, out: &mut Out) {
-    let name = match terms.transactions {
-        true => *random.choose(&[DATA, OUTPUT, OFFSETS, TRANSACTIONS]),
-        false if terms.groups.is_some() => *random.choose(&[DATA, DATA, OFFSETS, SHARE_STATE]),
-        false if random.once_in(4) => OFFSETS,
-        false => DATA,
+fn reassign(
+    committed_image: &ClusterImage,
+    settings: ClusterSettings,
+    random: &mut Random,
+    out: &mut StepOutput,
+) {
+    let name = match settings.has_transactions {
+        true => *random.choose(&[DATA_TOPIC, OUTPUT_TOPIC, OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC]),
+        false if settings.groups.is_some() => {
+            *random.choose(&[DATA_TOPIC, DATA_TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC])
+        }
+        false if random.once_in(4) => OFFSETS_TOPIC,
+        false => DATA_TOPIC,
     };
-    let Some(topic) = truth.topic(name) else { return };
+    let Some(topic) = committed_image.topic(name) else { return };
     let partitions: Vec<_> = topic.partitions.keys().collect();
     let mut replicas = vec![1, 2, 3];
     random.shuffle(&mut replicas);
@@ -320,20 +353,30 @@ fn reassign(truth: &ClusterImage, terms: Terms, random: &mut Random, out: &mut O
     let topics = vec![(name.to_owned(), vec![target])];
     let request = AlterReassignments { topics, factor_may_change: true };
     let request = Request::AlterReassignments(request);
-    out.ask(Ask { from: 0, life: 0, about: About::Nothing, request });
+    out.call_controller(ControllerCall {
+        from: 0,
+        generation: 0,
+        purpose: CallPurpose::FireAndForget,
+        request,
+    });
 }
 
-fn add_partition(truth: &ClusterImage, out: &mut Out) {
-    let count = truth.topic(DATA).map(|topic| topic.partitions.len() + 1);
+fn add_partition(committed_image: &ClusterImage, out: &mut StepOutput) {
+    let count = committed_image.topic(DATA_TOPIC).map(|topic| topic.partitions.len() + 1);
     let Some(count) = count.filter(|count| *count <= PARTITIONS_MAX) else { return };
     let count = i32::try_from(count).expect("the partition count is small");
-    let topics = vec![MorePartitions { name: DATA.to_owned(), count, assignments: None }];
+    let topics = vec![MorePartitions { name: DATA_TOPIC.to_owned(), count, assignments: None }];
     let request = Request::CreatePartitions(CreatePartitions { topics, validate_only: false });
-    out.ask(Ask { from: 0, life: 0, about: About::Nothing, request });
+    out.call_controller(ControllerCall {
+        from: 0,
+        generation: 0,
+        purpose: CallPurpose::FireAndForget,
+        request,
+    });
 }
 
-fn create_topics(truth: &ClusterImage, terms: Terms, out: &mut Out) {
-    let min_isr = terms.rules.min_isr.to_string();
+fn create_topics(committed_image: &ClusterImage, settings: ClusterSettings, out: &mut StepOutput) {
+    let min_isr = settings.rules.min_isr.to_string();
     let topic = |(name, partitions): (&str, i32)| NewTopic {
         name: name.to_owned(),
         partitions,
@@ -341,31 +384,36 @@ fn create_topics(truth: &ClusterImage, terms: Terms, out: &mut Out) {
         configs: vec![("min.insync.replicas".to_owned(), Some(min_isr.clone()))],
         ..NewTopic::default()
     };
-    let mut wanted = vec![(DATA, PARTITIONS), (OFFSETS, 1)];
-    if terms.transactions {
-        wanted.extend([(OUTPUT, PARTITIONS), (TRANSACTIONS, 1)]);
+    let mut required = vec![(DATA_TOPIC, PARTITIONS), (OFFSETS_TOPIC, 1)];
+    if settings.has_transactions {
+        required.extend([(OUTPUT_TOPIC, PARTITIONS), (TRANSACTION_STATE_TOPIC, 1)]);
     }
-    if terms.groups.is_some() {
-        wanted.extend([(SHARE_STATE, 1), (DEAD_LETTERS, 1)]);
+    if settings.groups.is_some() {
+        required.extend([(SHARE_STATE_TOPIC, 1), (DEAD_LETTER_TOPIC, 1)]);
     }
-    let missing = wanted.into_iter().filter(|(name, _)| truth.topic(name).is_none());
+    let missing = required.into_iter().filter(|(name, _)| committed_image.topic(name).is_none());
     let topics: Vec<NewTopic> = missing.map(topic).collect();
     if topics.is_empty() {
         return;
     }
     let request = Request::CreateTopics(CreateTopics { topics, validate_only: false });
-    out.ask(Ask { from: 0, life: 0, about: About::Nothing, request });
+    out.call_controller(ControllerCall {
+        from: 0,
+        generation: 0,
+        purpose: CallPurpose::FireAndForget,
+        request,
+    });
 }
 
 impl Broker {
     /// Handles a produce request. With acks=all, the response is sent once the batch is committed.
-    pub(super) fn produce(
+    pub(super) fn handle_produce(
         &mut self,
         partition: Partition,
         records: Bytes,
-        all: bool,
+        acks_all: bool,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
         let Some(process) = &mut self.process else { return };
         // A fenced broker does not respond; its clients retry.
@@ -374,12 +422,17 @@ impl Broker {
         }
         let Some(replica) = process.replicas.get_mut(&partition) else { return };
         let (origin, admission) = (AppendOrigin::Client, Admission::default());
-        if let Ok(batch) = replica.append(NewBatch { records, origin, admission }, all, now.wall)
-            && all
+        if let Ok(batch) =
+            replica.append(NewBatch { records, origin, admission }, acks_all, now.wall)
+            && acks_all
         {
             assert!(replica.leader().is_some(), "only a leader appends");
-            replica.waiting.push(Waiting { end: Offset(batch.end), batch, reply: None });
+            replica.delayed_produces.push(DelayedProduce {
+                end: Offset(batch.end),
+                batch,
+                reply_to: None,
+            });
         }
-        self.after(now, out);
+        self.process_outputs(now, out);
     }
 }

@@ -9,8 +9,8 @@ use ottla_group::Request;
 use ottla_metadata::ClusterImage;
 use ottla_types::MonoTime;
 
-use super::groups::{OFFSETS, leader_of};
-use super::{Message, Out, place};
+use super::groups::{OFFSETS_TOPIC, leader_of};
+use super::{Message, StepOutput, broker_index};
 
 /// `request.timeout.ms`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct CoordinatorConnection {
     /// The member's address on the network.
     address: usize,
-    last_request: u64,
+    last_request_id: u64,
     /// When the request in flight times out; `None` if there is none.
     deadline: Option<MonoTime>,
     delivered: bool,
@@ -28,7 +28,7 @@ pub(super) struct CoordinatorConnection {
 
 impl CoordinatorConnection {
     pub(super) fn new(address: usize) -> Self {
-        Self { address, last_request: 0, deadline: None, delivered: false }
+        Self { address, last_request_id: 0, deadline: None, delivered: false }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -51,29 +51,29 @@ impl CoordinatorConnection {
         request: Request,
         image: &ClusterImage,
         now: MonoTime,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) -> u64 {
-        self.last_request += 1;
+        self.last_request_id += 1;
         (self.deadline, self.delivered) = (Some(now.after(REQUEST_TIMEOUT)), false);
-        let (client, number, request) = (self.address, self.last_request, Box::new(request));
-        if let Some(coordinator) = leader_of(image, OFFSETS) {
-            let message = Message::Group { client, number, sent: now, request };
-            out.send(client, place(coordinator), message);
+        let (client, request_id, request) = (self.address, self.last_request_id, Box::new(request));
+        if let Some(coordinator) = leader_of(image, OFFSETS_TOPIC) {
+            let message = Message::GroupRequest { client, request_id, sent_at: now, request };
+            out.send(client, broker_index(coordinator), message);
         }
-        number
+        request_id
     }
 
     /// Whether a request that reaches a broker is the first copy of the one in flight.
-    pub(super) fn admit_request(&mut self, number: u64) -> bool {
-        self.awaits(number) && !std::mem::replace(&mut self.delivered, true)
+    pub(super) fn admit_request(&mut self, request_id: u64) -> bool {
+        self.awaits(request_id) && !std::mem::replace(&mut self.delivered, true)
     }
 
     /// Completes the request in flight; returns false if the response is a duplicate or arrives too late.
-    pub(super) fn admit_response(&mut self, number: u64) -> bool {
-        self.awaits(number) && self.deadline.take().is_some()
+    pub(super) fn admit_response(&mut self, request_id: u64) -> bool {
+        self.awaits(request_id) && self.deadline.take().is_some()
     }
 
-    fn awaits(&self, number: u64) -> bool {
-        self.deadline.is_some() && number == self.last_request
+    fn awaits(&self, request_id: u64) -> bool {
+        self.deadline.is_some() && request_id == self.last_request_id
     }
 }

@@ -10,23 +10,29 @@ use ottla_record::Compression;
 use ottla_types::{AppendFailure, LeaderEpoch, MonoTime, NodeId, Now, Offset};
 
 use super::replica::{NewBatch, Replica};
-use super::{Message, Out, Terms, place};
+use super::{ClusterSettings, Message, StepOutput, broker_index};
 use crate::event::{BrokerEvent, Event, Partition};
 
 /// The simulation's hooks for a coordinator state machine.
-pub(super) trait Kind: Machine<Request: Clone> {
+pub(super) trait SimCoordinator: Machine<Request: Clone> {
     /// The single-partition topic that stores its records.
     const TOPIC: &'static str;
 
     /// Creates a state machine that is not loaded yet.
-    fn create(terms: Terms) -> Self;
+    fn create(settings: ClusterSettings) -> Self;
 
     /// Converts a response into a message for the client and events for the invariants.
-    fn answer(caller: &Caller<Self>, response: Self::Response) -> (Message, Vec<BrokerEvent>);
+    fn to_message(caller: &Caller<Self>, response: Self::Response) -> (Message, Vec<BrokerEvent>);
 
     /// Emits the events and broker work that a response triggers. The tuple holds the broker's index and the current
     /// time.
-    fn observe_response(_: &Caller<Self>, _: &Self::Response, _: (usize, MonoTime), _: &mut Out) {}
+    fn observe_response(
+        _: &Caller<Self>,
+        _: &Self::Response,
+        _: (usize, MonoTime),
+        _: &mut StepOutput,
+    ) {
+    }
 
     /// The event for an appended record, if any.
     fn observe_record(_: &Record) -> Option<Event> {
@@ -37,80 +43,91 @@ pub(super) trait Kind: Machine<Request: Clone> {
 /// A request that waits for its response.
 pub(super) struct Caller<M: Machine> {
     pub(super) from: usize,
-    pub(super) number: u64,
+    pub(super) request_id: u64,
     pub(super) request: M::Request,
     /// The coordinator's leader epoch.
     pub(super) epoch: LeaderEpoch,
 }
 
 /// The coordinator for one partition of a coordinator topic.
-pub(super) struct Coordinator<M: Kind> {
+pub(super) struct Coordinator<M: SimCoordinator> {
     pub(super) driver: Driver<M, Caller<M>>,
     pub(super) partition: Partition,
     /// Whether the last request may begin a transaction.
     admission: Admission,
-    armed: Option<MonoTime>,
+    scheduled_deadline: Option<MonoTime>,
 }
 
-impl<M: Kind> Coordinator<M> {
-    fn load(partition: Partition, epoch: LeaderEpoch, replica: &mut Replica, terms: Terms) -> Self {
-        let mut machine = M::create(terms);
+impl<M: SimCoordinator> Coordinator<M> {
+    fn load(
+        partition: Partition,
+        epoch: LeaderEpoch,
+        replica: &mut Replica,
+        settings: ClusterSettings,
+    ) -> Self {
+        let mut machine = M::create(settings);
         let (mut next, end) = (replica.log().log_start_offset(), replica.log().end_offset());
         while next < end {
             let bytes =
                 replica.log_mut().read_bytes(next, 1 << 20, end).expect("the disk can be read");
             next = replay(&mut machine, next, bytes).expect("the log holds valid batches");
         }
-        let mut driver = Driver::new(M::create(terms), epoch);
+        let mut driver = Driver::new(M::create(settings), epoch);
         driver.replayed(machine, end);
-        Self { driver, partition, admission: Admission::default(), armed: None }
+        Self { driver, partition, admission: Admission::default(), scheduled_deadline: None }
     }
 
     /// Loads or unloads the coordinator as new metadata requires; returns true if `slot` was replaced or cleared.
-    pub(super) fn follow(
+    pub(super) fn apply_metadata(
         slot: &mut Option<Self>,
-        (node, terms): (NodeId, Terms),
+        (node, settings): (NodeId, ClusterSettings),
         delta: &ImageDelta,
         replicas: &mut BTreeMap<Partition, Replica>,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) -> bool {
-        let mut anew = false;
+        let mut has_changed = false;
         for changed in delta.partitions.iter().filter(|changed| &*changed.topic.name == M::TOPIC) {
             let partition = Partition(changed.topic.id, changed.partition);
-            let leads = |state: &&PartitionState| state.leader == Some(node);
-            let state = changed.state.new.as_deref().filter(leads);
+            let is_leader = |state: &&PartitionState| state.leader == Some(node);
+            let state = changed.state.new.as_deref().filter(is_leader);
             let epoch = state.map(|state| state.leader_epoch);
-            let known = slot.as_mut().zip(epoch);
-            if known.is_some_and(|(known, epoch)| known.driver.leads_in(epoch)) {
+            let current = slot.as_mut().zip(epoch);
+            if current.is_some_and(|(current, epoch)| current.driver.leads_in(epoch)) {
                 continue;
             }
-            if let Some(mut lost) = slot.take() {
-                lost.driver.close(now);
-                lost.drive(place(node), replicas, now, out);
+            if let Some(mut unloaded) = slot.take() {
+                unloaded.driver.close(now);
+                unloaded.drive(broker_index(node), replicas, now, out);
             }
             let replica = epoch.zip(replicas.get_mut(&partition));
-            *slot = replica.map(|(epoch, replica)| Self::load(partition, epoch, replica, terms));
-            anew = true;
+            *slot = replica.map(|(epoch, replica)| Self::load(partition, epoch, replica, settings));
+            has_changed = true;
         }
-        anew
+        has_changed
     }
 
-    pub(super) fn ask(&mut self, from: usize, number: u64, request: M::Request, now: Now) {
-        self.ask_admitted(from, number, request, Admission::default(), now);
-    }
-
-    /// Like [`Self::ask`], for a request that may begin a transaction.
-    pub(super) fn ask_admitted(
+    pub(super) fn handle_request(
         &mut self,
         from: usize,
-        number: u64,
+        request_id: u64,
+        request: M::Request,
+        now: Now,
+    ) {
+        self.handle_admitted_request(from, request_id, request, Admission::default(), now);
+    }
+
+    /// Like [`Self::handle_request`], for a request that may begin a transaction.
+    pub(super) fn handle_admitted_request(
+        &mut self,
+        from: usize,
+        request_id: u64,
         request: M::Request,
         admission: Admission,
         now: Now,
     ) {
         let epoch = self.driver.epoch();
-        let caller = Caller { from, number, request: request.clone(), epoch };
+        let caller = Caller { from, request_id, request: request.clone(), epoch };
         self.admission = admission;
         self.driver.handle(now, request, caller);
     }
@@ -119,10 +136,10 @@ impl<M: Kind> Coordinator<M> {
     /// that has changed.
     pub(super) fn drive(
         &mut self,
-        at: usize,
+        node_index: usize,
         replicas: &mut BTreeMap<Partition, Replica>,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) -> (Vec<M::Effect>, Option<MonoTime>) {
         let mut effects = Vec::new();
         let Some(replica) = replicas.get_mut(&self.partition) else { return (effects, None) };
@@ -134,18 +151,18 @@ impl<M: Kind> Coordinator<M> {
         while let Some(output) = self.driver.poll(now, &mut log) {
             match output {
                 Output::Reply { caller, response } => {
-                    M::observe_response(&caller, &response, (at, now.mono), log.out);
-                    let (message, broker_events) = M::answer(&caller, response);
+                    M::observe_response(&caller, &response, (node_index, now.mono), log.out);
+                    let (message, broker_events) = M::to_message(&caller, response);
                     log.replica.broker_events.extend(broker_events);
-                    log.out.send(at, caller.from, message);
+                    log.out.send(node_index, caller.from, message);
                 }
                 Output::Effect(effect) => effects.push(effect),
             }
         }
         let next = self.driver.poll_timeout();
-        let news = next.filter(|_| next != self.armed);
-        self.armed = next;
-        (effects, news)
+        let new_deadline = next.filter(|_| next != self.scheduled_deadline);
+        self.scheduled_deadline = next;
+        (effects, new_deadline)
     }
 }
 
@@ -154,7 +171,7 @@ struct ReplicaLog<'a> {
     replica: &'a mut Replica,
     admission: Admission,
     observe_record: fn(&Record) -> Option<Event>,
-    out: &'a mut Out,
+    out: &'a mut StepOutput,
 }
 
 impl Log for ReplicaLog<'_> {

@@ -22,16 +22,16 @@ use ottla_txn::{
 use ottla_types::{ErrorCode, MonoTime, NodeId, PartitionIndex, Sequence, Timestamp, TopicId};
 
 use super::Message;
-use super::admission::{What, Write};
-use super::clients::{DATA, OUTPUT};
-use super::groups::{OFFSETS, leader_of};
-use super::transactions::{TIMEOUT_MS, TRANSACTIONS};
-use crate::event::{Copied, Partition};
+use super::clients::{DATA_TOPIC, OUTPUT_TOPIC};
+use super::groups::{OFFSETS_TOPIC, leader_of};
+use super::transactions::{TRANSACTION_STATE_TOPIC, TRANSACTION_TIMEOUT_MS};
+use super::txn_write::{TxnPayload, TxnWrite};
+use crate::event::{CopiedRecord, Partition};
 
 /// A request that gets no response within this time is retried on a new connection.
-const PATIENCE_MS: u128 = 2_000;
+const REQUEST_TIMEOUT_MS: u128 = 2_000;
 /// The maximum count of numbers per transaction, which equals the limit on batches in flight.
-const MOST: u64 = 5;
+const NUMBERS_MAX: u64 = 5;
 /// Input positions are committed as offsets of nonexistent partitions, starting at this index.
 const FIRST_INPUT: u32 = 100;
 
@@ -39,15 +39,15 @@ const FIRST_INPUT: u32 = 100;
 #[derive(Debug)]
 enum Stage {
     /// Initializing the transactional id, which fences the other copier.
-    Begins,
+    InitProducerId,
     /// Fetching the committed input position.
-    Looks,
+    FetchPosition,
     /// Producing one batch per number and partition; `None` marks an acknowledged batch.
-    Writes { next: u64, batches: Vec<Option<(Partition, Sequence, Bytes)>> },
+    Produce { next: u64, batches: Vec<Option<(Partition, Sequence, Bytes)>> },
     /// Committing the input position within the transaction.
-    Notes { next: u64 },
+    CommitPosition { next: u64 },
     /// Committing or aborting the transaction.
-    Ends { outcome: Outcome, next: u64 },
+    EndTxn { outcome: Outcome, next: u64 },
 }
 
 /// A transactional copy client.
@@ -59,28 +59,28 @@ pub(crate) struct Copier {
     producer: Option<Credentials>,
     stage: Stage,
     /// The id and send time of the latest request for each part of the current stage.
-    asked: BTreeMap<usize, (u64, MonoTime)>,
-    requests: u64,
+    in_flight: BTreeMap<usize, (u64, MonoTime)>,
+    last_request_id: u64,
     attempts: u64,
-    rests_until: MonoTime,
+    paused_until: MonoTime,
     /// The highest input position that this copier knows to be committed.
-    pub(super) copied: u64,
+    pub(super) position: u64,
 }
 
 /// A response to a copier.
-pub(super) enum Answer {
+pub(super) enum CopierResponse {
     Coordinator(Response),
     Group(GroupResponse),
     Leader(Result<(), ErrorCode>),
 }
 
 /// The stage transition that a response causes.
-enum Then {
-    Goes(Stage),
+enum Transition {
+    Advance(Stage),
     /// Stay in the current stage.
-    Again,
+    Stay,
     /// Another process has taken over the transactional id, or the transaction no longer exists.
-    StartsOver,
+    Restart,
 }
 
 impl Copier {
@@ -90,19 +90,19 @@ impl Copier {
             input,
             id: format!("copy{input}").into(),
             producer: None,
-            stage: Stage::Begins,
-            asked: BTreeMap::new(),
-            requests: 0,
+            stage: Stage::InitProducerId,
+            in_flight: BTreeMap::new(),
+            last_request_id: 0,
             attempts: 0,
-            rests_until: MonoTime::ZERO,
-            copied: 0,
+            paused_until: MonoTime::ZERO,
+            position: 0,
         }
     }
 
     /// The id of the current transaction, if it is about to be committed.
-    pub(super) fn commits(&self) -> Option<u64> {
-        let commits = matches!(self.stage, Stage::Ends { outcome: Outcome::Commit, .. });
-        commits.then(|| self.attempt())
+    pub(super) fn committing_attempt(&self) -> Option<u64> {
+        let is_committing = matches!(self.stage, Stage::EndTxn { outcome: Outcome::Commit, .. });
+        is_committing.then(|| self.attempt())
     }
 
     fn attempt(&self) -> u64 {
@@ -110,66 +110,70 @@ impl Copier {
     }
 
     /// Returns the requests that are due now, each with its destination according to `image`.
-    pub(super) fn next(
+    pub(super) fn poll_requests(
         &mut self,
         from: usize,
         now: MonoTime,
         image: &ClusterImage,
         random: &mut Random,
     ) -> Vec<(NodeId, Message)> {
-        if now < self.rests_until {
+        if now < self.paused_until {
             return Vec::new();
         }
-        if matches!(self.stage, Stage::Notes { .. }) && random.once_in(8) && self.asked.is_empty() {
-            self.stage = Stage::Ends { outcome: Outcome::Abort, next: 0 };
+        if matches!(self.stage, Stage::CommitPosition { .. })
+            && random.once_in(8)
+            && self.in_flight.is_empty()
+        {
+            self.stage = Stage::EndTxn { outcome: Outcome::Abort, next: 0 };
         }
-        if let Stage::Writes { next, batches } = &mut self.stage
+        if let Stage::Produce { next, batches } = &mut self.stage
             && batches.is_empty()
         {
-            let numbers = *next..*next + 1 + random.below(MOST);
+            let numbers = *next..*next + 1 + random.below(NUMBERS_MAX);
             *next = numbers.end;
             self.attempts += 1;
             let attempt = self.attempt();
-            self.stage = match self.batches(attempt, numbers.clone(), image) {
-                Some(batches) => Stage::Writes { next: numbers.end, batches },
-                None => Stage::Looks,
+            self.stage = match self.build_batches(attempt, numbers.clone(), image) {
+                Some(batches) => Stage::Produce { next: numbers.end, batches },
+                None => Stage::FetchPosition,
             };
         }
         let parts = match &self.stage {
-            Stage::Writes { batches, .. } => {
+            Stage::Produce { batches, .. } => {
                 (0..batches.len()).filter(|part| batches[*part].is_some()).collect()
             }
             _ => vec![0],
         };
-        let mut sends = Vec::new();
+        let mut requests = Vec::new();
         for part in parts {
-            let waits = |(_, since): &(u64, MonoTime)| now.since(*since).as_millis() < PATIENCE_MS;
-            if self.asked.get(&part).is_some_and(waits) {
+            let is_in_flight =
+                |(_, since): &(u64, MonoTime)| now.since(*since).as_millis() < REQUEST_TIMEOUT_MS;
+            if self.in_flight.get(&part).is_some_and(is_in_flight) {
                 continue;
             }
-            let number = self.requests + 1;
-            if let Some(send) = self.request(part, (from, number), now, image) {
-                self.requests = number;
-                self.asked.insert(part, (number, now));
-                sends.push(send);
+            let request_id = self.last_request_id + 1;
+            if let Some(routed) = self.build_request(part, (from, request_id), now, image) {
+                self.last_request_id = request_id;
+                self.in_flight.insert(part, (request_id, now));
+                requests.push(routed);
             }
         }
-        sends
+        requests
     }
 
     /// Builds one batch per number and partition.
-    fn batches(
+    fn build_batches(
         &self,
         attempt: u64,
         numbers: std::ops::Range<u64>,
         image: &ClusterImage,
     ) -> Option<Vec<Option<(Partition, Sequence, Bytes)>>> {
-        let (topic, producer) = (image.topic(OUTPUT)?, self.producer?);
+        let (topic, producer) = (image.topic(OUTPUT_TOPIC)?, self.producer?);
         let mut batches = Vec::new();
         for partition in topic.partitions.keys() {
             for (number, sequence) in numbers.clone().zip(0..) {
                 let sequence = Sequence(sequence);
-                let copy = Copied { attempt, input: self.input, number };
+                let copy = CopiedRecord { attempt, input: self.input, number };
                 let batch = BatchBuilder::new(Compression::None);
                 let mut batch = batch.producer(producer.0, producer.1, sequence).transactional();
                 batch.push_pair(Timestamp(0), None, Some(&copy.to_bytes()));
@@ -180,46 +184,57 @@ impl Copier {
         Some(batches)
     }
 
-    fn request(
+    fn build_request(
         &self,
         part: usize,
-        (from, number): (usize, u64),
+        (from, request_id): (usize, u64),
         now: MonoTime,
         image: &ClusterImage,
     ) -> Option<(NodeId, Message)> {
-        let coordinate = |request| {
+        let to_coordinator = |request| {
             let request = Box::new(request);
-            Some((leader_of(image, TRANSACTIONS)?, Message::Coordinate { from, number, request }))
+            Some((
+                leader_of(image, TRANSACTION_STATE_TOPIC)?,
+                Message::TxnRequest { from, request_id, request },
+            ))
         };
-        let write = |to: NodeId, producer, first, what| {
+        let write = |to: NodeId, producer, first, payload| {
             let id = self.id.clone();
-            let write = Write { from, number, id, producer, first, what };
-            Some((to, Message::Write(Box::new(write))))
+            let write = TxnWrite {
+                from,
+                request_id,
+                transactional_id: id,
+                producer,
+                first_sequence: first,
+                payload,
+            };
+            Some((to, Message::TxnWrite(Box::new(write))))
         };
         let version = TransactionVersion::V2;
         match (&self.stage, self.producer) {
-            (Stage::Writes { batches, .. }, Some(producer)) => {
+            (Stage::Produce { batches, .. }, Some(producer)) => {
                 let (partition, first, records) = batches.get(part)?.clone()?;
                 let topic = image.topic_by_id(partition.0)?;
                 let leader = topic.partitions.get(&partition.1)?.leader?;
-                write(leader, producer, first, What::Records(partition, records))
+                write(leader, producer, first, TxnPayload::Records(partition, records))
             }
-            (Stage::Looks, _) => {
-                let request = Box::new(self.look());
-                let message = Message::Group { client: from, number, sent: now, request };
-                Some((leader_of(image, OFFSETS)?, message))
+            (Stage::FetchPosition, _) => {
+                let request = Box::new(self.offset_fetch_request());
+                let message =
+                    Message::GroupRequest { client: from, request_id, sent_at: now, request };
+                Some((leader_of(image, OFFSETS_TOPIC)?, message))
             }
-            (Stage::Notes { next }, Some(producer)) => {
-                let offsets = What::Offsets(self.note(*next, producer));
-                write(leader_of(image, OFFSETS)?, producer, Sequence::ZERO, offsets)
+            (Stage::CommitPosition { next }, Some(producer)) => {
+                let offsets = TxnPayload::Offsets(self.offset_commit_request(*next, producer));
+                write(leader_of(image, OFFSETS_TOPIC)?, producer, Sequence::ZERO, offsets)
             }
-            (Stage::Ends { outcome, .. }, Some(producer)) => {
+            (Stage::EndTxn { outcome, .. }, Some(producer)) => {
                 let (id, outcome) = (self.id.clone(), *outcome);
-                coordinate(Request::EndTxn(EndTxn { id, producer, outcome, version }))
+                to_coordinator(Request::EndTxn(EndTxn { id, producer, outcome, version }))
             }
-            _ => coordinate(Request::InitProducerId(InitProducerId {
+            _ => to_coordinator(Request::InitProducerId(InitProducerId {
                 id: self.id.clone(),
-                timeout_ms: TIMEOUT_MS,
+                timeout_ms: TRANSACTION_TIMEOUT_MS,
                 expected: None,
                 two_phase_commit: false,
                 keep_prepared: false,
@@ -227,9 +242,9 @@ impl Copier {
         }
     }
 
-    fn look(&self) -> GroupRequest {
+    fn offset_fetch_request(&self) -> GroupRequest {
         let topic = OffsetFetchTopic {
-            topic: Topic::from(DATA),
+            topic: Topic::from(DATA_TOPIC),
             topic_id: TopicId::default(),
             partitions: vec![PartitionIndex(FIRST_INPUT + self.input)],
         };
@@ -243,7 +258,7 @@ impl Copier {
         })
     }
 
-    fn note(&self, next: u64, producer: Credentials) -> TxnOffsetCommit {
+    fn offset_commit_request(&self, next: u64, producer: Credentials) -> TxnOffsetCommit {
         let partition = OffsetCommitPartition {
             partition: PartitionIndex(FIRST_INPUT + self.input),
             offset: CommittedOffset(i64::try_from(next).expect("small")),
@@ -251,8 +266,11 @@ impl Copier {
             metadata: String::new(),
         };
         let partitions = vec![partition];
-        let topic =
-            OffsetCommitTopic { topic: DATA.into(), topic_id: TopicId::default(), partitions };
+        let topic = OffsetCommitTopic {
+            topic: DATA_TOPIC.into(),
+            topic_id: TopicId::default(),
+            partitions,
+        };
         let commit = OffsetCommit {
             group: "copies".into(),
             generation: None,
@@ -269,85 +287,102 @@ impl Copier {
     }
 
     /// Handles a response; ignores it if the request has been superseded.
-    pub(super) fn answered(
+    pub(super) fn handle_response(
         &mut self,
-        number: u64,
-        answer: Answer,
+        request_id: u64,
+        response: CopierResponse,
         now: MonoTime,
         random: &mut Random,
     ) {
-        let part =
-            self.asked.iter().find(|(_, (asked, _))| *asked == number).map(|(part, _)| *part);
+        let part = self
+            .in_flight
+            .iter()
+            .find(|(_, (sent_id, _))| *sent_id == request_id)
+            .map(|(part, _)| *part);
         let Some(part) = part else { return };
-        self.asked.remove(&part);
-        match self.then(part, answer) {
-            Then::Again => {}
-            Then::Goes(stage) => {
+        self.in_flight.remove(&part);
+        match self.transition(part, response) {
+            Transition::Stay => {}
+            Transition::Advance(stage) => {
                 self.stage = stage;
-                self.asked.clear();
+                self.in_flight.clear();
             }
-            Then::StartsOver => {
-                (self.producer, self.stage) = (None, Stage::Begins);
-                self.asked.clear();
+            Transition::Restart => {
+                (self.producer, self.stage) = (None, Stage::InitProducerId);
+                self.in_flight.clear();
                 let pause = std::time::Duration::from_millis(1_000 + random.below(14_000));
-                self.rests_until = now.after(pause);
+                self.paused_until = now.after(pause);
             }
         }
     }
 
-    fn then(&mut self, part: usize, answer: Answer) -> Then {
-        match (&mut self.stage, answer) {
-            (Stage::Begins, Answer::Coordinator(Response::InitProducerId(Ok(producer)))) => {
+    fn transition(&mut self, part: usize, response: CopierResponse) -> Transition {
+        match (&mut self.stage, response) {
+            (
+                Stage::InitProducerId,
+                CopierResponse::Coordinator(Response::InitProducerId(Ok(producer))),
+            ) => {
                 self.producer = Some(producer);
-                Then::Goes(Stage::Looks)
+                Transition::Advance(Stage::FetchPosition)
             }
-            (Stage::Looks, Answer::Group(GroupResponse::OffsetFetch(Ok(topics)))) => {
-                match &topics[0].partitions[0].1 {
-                    Ok(found) => {
-                        let next = found.as_ref().map_or(0, |found| found.offset.0.unsigned_abs());
-                        self.copied = self.copied.max(next);
-                        Then::Goes(Stage::Writes { next, batches: Vec::new() })
-                    }
-                    Err(_) => Then::Again,
+            (
+                Stage::FetchPosition,
+                CopierResponse::Group(GroupResponse::OffsetFetch(Ok(topics))),
+            ) => match &topics[0].partitions[0].1 {
+                Ok(found) => {
+                    let next = found.as_ref().map_or(0, |found| found.offset.0.unsigned_abs());
+                    self.position = self.position.max(next);
+                    Transition::Advance(Stage::Produce { next, batches: Vec::new() })
                 }
-            }
-            (Stage::Writes { next, batches }, Answer::Leader(Ok(()))) => {
+                Err(_) => Transition::Stay,
+            },
+            (Stage::Produce { next, batches }, CopierResponse::Leader(Ok(()))) => {
                 batches[part] = None;
                 let done = batches.iter().all(Option::is_none);
-                if done { Then::Goes(Stage::Notes { next: *next }) } else { Then::Again }
-            }
-            (Stage::Notes { next }, Answer::Group(GroupResponse::OffsetCommit(topics))) => {
-                match topics[0].partitions[0].1 {
-                    Ok(()) => Then::Goes(Stage::Ends { outcome: Outcome::Commit, next: *next }),
-                    Err(GroupError::InvalidProducerEpoch | GroupError::InvalidTxnState) => {
-                        Then::StartsOver
-                    }
-                    Err(_) => Then::Again,
-                }
-            }
-            (Stage::Ends { outcome, next }, Answer::Coordinator(Response::EndTxn(result))) => {
-                match result {
-                    Ok(producer) => {
-                        self.producer = Some(producer);
-                        if *outcome == Outcome::Abort {
-                            return Then::Goes(Stage::Looks);
-                        }
-                        self.copied = self.copied.max(*next);
-                        Then::Goes(Stage::Writes { next: *next, batches: Vec::new() })
-                    }
-                    Err(
-                        TxnError::ProducerFenced
-                        | TxnError::InvalidProducerIdMapping
-                        | TxnError::InvalidTxnState,
-                    ) => Then::StartsOver,
-                    Err(_) => Then::Again,
+                if done {
+                    Transition::Advance(Stage::CommitPosition { next: *next })
+                } else {
+                    Transition::Stay
                 }
             }
             (
+                Stage::CommitPosition { next },
+                CopierResponse::Group(GroupResponse::OffsetCommit(topics)),
+            ) => match topics[0].partitions[0].1 {
+                Ok(()) => {
+                    Transition::Advance(Stage::EndTxn { outcome: Outcome::Commit, next: *next })
+                }
+                Err(GroupError::InvalidProducerEpoch | GroupError::InvalidTxnState) => {
+                    Transition::Restart
+                }
+                Err(_) => Transition::Stay,
+            },
+            (
+                Stage::EndTxn { outcome, next },
+                CopierResponse::Coordinator(Response::EndTxn(result)),
+            ) => match result {
+                Ok(producer) => {
+                    self.producer = Some(producer);
+                    if *outcome == Outcome::Abort {
+                        return Transition::Advance(Stage::FetchPosition);
+                    }
+                    self.position = self.position.max(*next);
+                    Transition::Advance(Stage::Produce { next: *next, batches: Vec::new() })
+                }
+                Err(
+                    TxnError::ProducerFenced
+                    | TxnError::InvalidProducerIdMapping
+                    | TxnError::InvalidTxnState,
+                ) => Transition::Restart,
+                Err(_) => Transition::Stay,
+            },
+            (
                 _,
-                Answer::Leader(Err(ErrorCode::InvalidProducerEpoch | ErrorCode::InvalidTxnState)),
-            ) => Then::StartsOver,
-            _ => Then::Again,
+                CopierResponse::Leader(Err(
+                    ErrorCode::InvalidProducerEpoch | ErrorCode::InvalidTxnState,
+                )),
+            ) => Transition::Restart,
+            _ => Transition::Stay,
         }
     }
 }

@@ -9,11 +9,11 @@ use ottla_testkit::Random;
 use ottla_types::{MonoTime, Offset};
 
 use super::broker::Broker;
-use super::clients::DATA;
+use super::clients::DATA_TOPIC;
 use super::connection::CoordinatorConnection;
 use super::share::{Lifetime, ShareConsumer, ShareFetchResponse};
 use super::streams::{self, StreamsMember};
-use super::{Cluster, Out, Step};
+use super::{Cluster, Step, StepOutput};
 use crate::event::{Event, Partition};
 use crate::group_event::{ShareEvent, StreamsEvent};
 use crate::world::{Action, Violation, World};
@@ -39,7 +39,7 @@ pub(super) struct ClientContext<'a> {
     pub(super) image: &'a ClusterImage,
     pub(super) has_faults: bool,
     pub(super) random: &'a mut Random,
-    pub(super) out: &'a mut Out,
+    pub(super) out: &'a mut StepOutput,
 }
 
 impl ClientContext<'_> {
@@ -87,7 +87,7 @@ impl GroupClients {
         brokers: &[Broker],
         now: MonoTime,
         random: &mut Random,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
         let mut pause_ms = 200;
         if let Some(process) = &brokers[random.index(brokers.len())].process {
@@ -98,22 +98,22 @@ impl GroupClients {
                 GroupClient::Streams(member) => member.step(&mut cx),
             };
         }
-        out.step(Duration::from_millis(pause_ms), Step::GroupClient { address });
+        out.schedule(Duration::from_millis(pause_ms), Step::GroupClient { address });
     }
 
     /// Whether the group coordinator should handle an arriving request. Always true for clients outside this module.
-    pub(super) fn admit_request(&mut self, address: usize, number: u64) -> bool {
-        address < FIRST_ADDRESS || self.connection(address).admit_request(number)
+    pub(super) fn admit_request(&mut self, address: usize, request_id: u64) -> bool {
+        address < FIRST_ADDRESS || self.connection(address).admit_request(request_id)
     }
 
     pub(super) fn handle_group_response(
         &mut self,
         address: usize,
-        number: u64,
+        request_id: u64,
         response: Response,
         now: MonoTime,
     ) {
-        if self.connection(address).admit_response(number) {
+        if self.connection(address).admit_response(request_id) {
             match &mut self.clients[address - FIRST_ADDRESS] {
                 GroupClient::Share(consumer) => consumer.handle_heartbeat_response(response, now),
                 GroupClient::Streams(member) => member.handle_response(response, now),
@@ -138,7 +138,7 @@ impl GroupClients {
 impl Cluster {
     /// The high watermark of each partition of the data topic.
     fn data_high_watermarks(&self) -> Vec<(Partition, Offset)> {
-        let Some(topic) = self.truth.topic(DATA) else { return Vec::new() };
+        let Some(topic) = self.committed_image.topic(DATA_TOPIC) else { return Vec::new() };
         let partitions = topic.partitions.keys().map(|index| Partition(topic.id, *index));
         let with_high_watermark = |partition| {
             let processes = self.brokers.iter().filter_map(|broker| broker.process.as_ref());
@@ -158,7 +158,7 @@ impl Cluster {
             GroupClient::Streams(member) => Some(member.task_owner()),
             GroupClient::Share(_) => None,
         });
-        let (tasks, owners) = (streams::all_tasks(&self.truth), owners.collect());
+        let (tasks, owners) = (streams::all_tasks(&self.committed_image), owners.collect());
         shares.chain([Event::Streams(StreamsEvent::RunEnded { tasks, owners })]).collect()
     }
 }
@@ -168,14 +168,14 @@ impl World {
         let count = self.cluster.as_ref().map_or(0, |it| it.group_clients.clients.len());
         for address in FIRST_ADDRESS..FIRST_ADDRESS + count {
             let wait = self.random.below(2_000_000_000);
-            self.later(wait, Action::Cluster(Step::GroupClient { address }));
+            self.schedule(wait, Action::Cluster(Step::GroupClient { address }));
         }
     }
 
     /// Gives the share and streams groups time to catch up in the recovered cluster, then has the invariants check that
     /// they did.
     pub(crate) fn check_groups_catch_up(&mut self, until: Option<u64>) -> Result<(), Violation> {
-        let cluster = self.cluster.as_ref().filter(|cluster| cluster.terms.groups.is_some());
+        let cluster = self.cluster.as_ref().filter(|cluster| cluster.settings.groups.is_some());
         let Some(targets) = cluster.map(Cluster::data_high_watermarks) else { return Ok(()) };
         self.run(CATCH_UP_MS, until)?;
         let cluster = self.cluster.as_ref().filter(|_| until.is_none_or(|it| self.steps() < it));

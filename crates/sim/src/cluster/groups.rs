@@ -10,17 +10,17 @@ use ottla_metadata::ClusterImage;
 use ottla_types::{ErrorCode, MonoTime, NodeId, Now, PartitionIndex, TopicId};
 
 use super::broker::Broker;
-use super::coordinator::{Caller, Kind};
-use super::{Message, Out, Terms, share, streams};
+use super::coordinator::{Caller, SimCoordinator};
+use super::{ClusterSettings, Message, StepOutput, share, streams};
 use crate::event::{BrokerEvent, Event};
 
 /// The single-partition topic that stores the coordinator's records.
-pub(crate) const OFFSETS: &str = "__consumer_offsets";
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-impl Kind for GroupShard {
-    const TOPIC: &'static str = OFFSETS;
+impl SimCoordinator for GroupShard {
+    const TOPIC: &'static str = OFFSETS_TOPIC;
 
-    fn create(terms: Terms) -> Self {
+    fn create(cluster_settings: ClusterSettings) -> Self {
         let mut config = GroupConfig::default();
         config.consumer = ConsumerTimes {
             session_timeout: Duration::from_secs(10),
@@ -29,34 +29,34 @@ impl Kind for GroupShard {
         };
         // Offsets must not expire when wall clocks jump.
         config.offsets_retention = Duration::from_secs(100 * 365 * 24 * 3600);
-        terms.groups.iter().for_each(|settings| settings.apply_to(&mut config));
+        cluster_settings.groups.iter().for_each(|settings| settings.apply_to(&mut config));
         Self::new(config)
     }
 
-    fn answer(caller: &Caller<Self>, response: Response) -> (Message, Vec<BrokerEvent>) {
-        let number = caller.number;
+    fn to_message(caller: &Caller<Self>, response: Response) -> (Message, Vec<BrokerEvent>) {
+        let request_id = caller.request_id;
         if let Response::EndTransaction(result) = response {
             let result = result.map_err(|error| match error {
                 GroupError::InvalidProducerEpoch => ErrorCode::InvalidProducerEpoch,
                 _ => ErrorCode::NotLeaderOrFollower,
             });
-            return (Message::Written { number, result }, Vec::new());
+            return (Message::WriteResponse { request_id, result }, Vec::new());
         }
-        let broker_events = promised(caller, &response);
-        (Message::GroupAnswer { number, response: Box::new(response) }, broker_events)
+        let broker_events = offset_events(caller, &response);
+        (Message::GroupResponse { request_id, response: Box::new(response) }, broker_events)
     }
 
     fn observe_response(
         caller: &Caller<Self>,
         response: &Response,
-        (at, now): (usize, MonoTime),
-        out: &mut Out,
+        (node_index, now): (usize, MonoTime),
+        out: &mut StepOutput,
     ) {
         match (&caller.request, response) {
             (Request::Share(group, _), Response::Share(Ok(response))) => {
-                share::observe_heartbeat(group, response, (at, now), out);
+                share::observe_heartbeat(group, response, (node_index, now), out);
             }
-            _ => streams::observe_response(caller, response, at, out),
+            _ => streams::observe_response(caller, response, node_index, out),
         }
     }
 
@@ -67,40 +67,41 @@ impl Kind for GroupShard {
 
 impl Broker {
     /// Passes a client's request to the group coordinator, if this broker has one.
-    pub(super) fn ask_groups(
+    pub(super) fn handle_group_request(
         &mut self,
-        (client, number): (usize, u64),
+        (client, request_id): (usize, u64),
         request: Request,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
         let Some(process) = self.process.as_mut().filter(|process| !process.fenced) else { return };
-        if process.is_out_of_touch(now.mono) && matches!(request, Request::OffsetFetch(_)) {
+        if process.is_session_expired(now.mono) && matches!(request, Request::OffsetFetch(_)) {
             // A real broker responds with NOT_COORDINATOR, and the client rediscovers the coordinator.
             return;
         }
         let Some(groups) = &mut process.groups else { return };
-        groups.ask(client, number, request, now);
-        self.after(now, out);
+        groups.handle_request(client, request_id, request, now);
+        self.process_outputs(now, out);
     }
 }
 
 /// The offset commit and offset fetch events that a response guarantees to the member.
-fn promised(caller: &Caller<GroupShard>, response: &Response) -> Vec<BrokerEvent> {
+fn offset_events(caller: &Caller<GroupShard>, response: &Response) -> Vec<BrokerEvent> {
     let (client, leader_epoch) = (caller.from, caller.epoch.0);
     let mut broker_events = Vec::new();
     match (&caller.request, response) {
         (Request::OffsetCommit(commit), Response::OffsetCommit(topics))
             if commit.group.as_str() != streams::GROUP =>
         {
-            let asked = commit.topics.iter().flat_map(|topic| &topic.partitions);
-            let done = topics.iter().flat_map(|topic| &topic.partitions);
+            let requested = commit.topics.iter().flat_map(|topic| &topic.partitions);
+            let results = topics.iter().flat_map(|topic| &topic.partitions);
             let epoch = commit.generation.map_or(0, |generation| generation.0);
-            for (asked, (partition, result)) in asked.zip(done) {
+            for (requested, (partition, result)) in requested.zip(results) {
                 if result.is_ok() {
-                    let (of, offset) = (partition.0, asked.offset.0.unsigned_abs());
+                    let (partition_index, offset) =
+                        (partition.0, requested.offset.0.unsigned_abs());
                     broker_events.push(BrokerEvent::OffsetCommitted {
-                        of,
+                        partition_index,
                         offset,
                         client,
                         epoch,
@@ -114,7 +115,7 @@ fn promised(caller: &Caller<GroupShard>, response: &Response) -> Vec<BrokerEvent
                 let Ok(found) = found else { continue };
                 let offset = found.as_ref().map_or(0, |found| found.offset.0.unsigned_abs());
                 broker_events.push(BrokerEvent::OffsetFetched {
-                    of: partition.0,
+                    partition_index: partition.0,
                     offset,
                     leader_epoch,
                 });

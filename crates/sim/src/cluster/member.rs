@@ -11,11 +11,11 @@ use ottla_group::{
 use ottla_testkit::Random;
 use ottla_types::{Generation, MonoTime, PartitionIndex, TopicId};
 
-use super::clients::DATA;
+use super::clients::DATA_TOPIC;
 
 const GROUP: &str = "group";
 /// A request that gets no response within this time is abandoned, and the next one is sent on a new connection.
-pub(super) const PATIENCE_MS: u64 = 3_000;
+pub(super) const REQUEST_TIMEOUT_MS: u64 = 3_000;
 
 /// A consumer group member.
 #[derive(Debug)]
@@ -26,8 +26,8 @@ pub(crate) struct Member {
     owned: BTreeMap<PartitionIndex, Option<u64>>,
     topic: TopicId,
     /// The id and send time of the request in flight.
-    asked: Option<(u64, MonoTime)>,
-    requests: u64,
+    in_flight: Option<(u64, MonoTime)>,
+    last_request_id: u64,
     turn: u64,
 }
 
@@ -38,45 +38,52 @@ impl Member {
             epoch: None,
             owned: BTreeMap::new(),
             topic: TopicId::default(),
-            asked: None,
-            requests: 0,
+            in_flight: None,
+            last_request_id: 0,
             turn: 0,
         }
     }
 
     /// Returns the next request, unless one is in flight.
-    pub(super) fn next(&mut self, now: MonoTime, random: &mut Random) -> Option<(u64, Request)> {
-        if self.asked.is_some_and(|(_, since)| now.since(since).as_millis() < PATIENCE_MS.into()) {
+    pub(super) fn poll_request(
+        &mut self,
+        now: MonoTime,
+        random: &mut Random,
+    ) -> Option<(u64, Request)> {
+        if self
+            .in_flight
+            .is_some_and(|(_, since)| now.since(since).as_millis() < REQUEST_TIMEOUT_MS.into())
+        {
             return None;
         }
         self.turn += 1;
         let request = match self.epoch {
-            None => self.beat(Beat::Join),
+            None => self.heartbeat_request(Beat::Join),
             Some(_) if random.once_in(200) => {
-                let leaves = self.beat(Beat::Leave);
-                self.give_up();
-                leaves
+                let leave_request = self.heartbeat_request(Beat::Leave);
+                self.reset_membership();
+                leave_request
             }
-            Some(epoch) if self.turn.is_multiple_of(2) => self.beat(Beat::Stay(epoch)),
+            Some(epoch) if self.turn.is_multiple_of(2) => self.heartbeat_request(Beat::Stay(epoch)),
             Some(epoch) => self.fetch_or_commit(epoch, random)?,
         };
-        self.requests += 1;
-        self.asked = Some((self.requests, now));
-        Some((self.requests, request))
+        self.last_request_id += 1;
+        self.in_flight = Some((self.last_request_id, now));
+        Some((self.last_request_id, request))
     }
 
-    fn beat(&self, beat: Beat) -> Request {
-        let joins = beat == Beat::Join;
+    fn heartbeat_request(&self, kind: Beat) -> Request {
+        let is_joining = kind == Beat::Join;
         let owned = vec![(self.topic, self.owned.keys().copied().collect())];
         let owned = if self.owned.is_empty() { Vec::new() } else { owned };
         Request::ConsumerGroupHeartbeat(Box::new(ConsumerGroupHeartbeat {
             group: GROUP.into(),
             member: self.id.clone(),
-            beat,
+            beat: kind,
             instance: None,
             rack: None,
-            rebalance_timeout: joins.then_some(std::time::Duration::from_secs(20)),
-            topics: joins.then(|| vec![DATA.into()]),
+            rebalance_timeout: is_joining.then_some(std::time::Duration::from_secs(20)),
+            topics: is_joining.then(|| vec![DATA_TOPIC.into()]),
             regex: None,
             assignor: None,
             owned: Some(owned),
@@ -86,11 +93,12 @@ impl Member {
     }
 
     fn fetch_or_commit(&mut self, epoch: Epoch, random: &mut Random) -> Option<Request> {
-        let unknown = self.owned.iter().filter(|(_, at)| at.is_none()).map(|(of, _)| *of);
+        let unknown =
+            self.owned.iter().filter(|(_, position)| position.is_none()).map(|(index, _)| *index);
         let unknown: Vec<PartitionIndex> = unknown.collect();
         if !unknown.is_empty() {
             let topic = OffsetFetchTopic {
-                topic: Topic::from(DATA),
+                topic: Topic::from(DATA_TOPIC),
                 topic_id: self.topic,
                 partitions: unknown,
             };
@@ -103,9 +111,9 @@ impl Member {
             }));
         }
         let mut partitions = Vec::new();
-        for (partition, at) in &mut self.owned {
-            let next = at.unwrap_or_default() + random.below(10);
-            *at = Some(next);
+        for (partition, position) in &mut self.owned {
+            let next = position.unwrap_or_default() + random.below(10);
+            *position = Some(next);
             partitions.push(OffsetCommitPartition {
                 partition: *partition,
                 offset: CommittedOffset(i64::try_from(next).expect("small")),
@@ -116,7 +124,8 @@ impl Member {
         if partitions.is_empty() {
             return None;
         }
-        let topic = OffsetCommitTopic { topic: DATA.into(), topic_id: self.topic, partitions };
+        let topic =
+            OffsetCommitTopic { topic: DATA_TOPIC.into(), topic_id: self.topic, partitions };
         Some(Request::OffsetCommit(OffsetCommit {
             group: GROUP.into(),
             generation: Generation::from_wire(epoch.0),
@@ -129,42 +138,44 @@ impl Member {
     }
 
     /// Handles the response to the request in flight.
-    pub(super) fn answered(&mut self, number: u64, response: Response) {
-        if self.asked.is_none_or(|(asked, _)| asked != number) {
+    pub(super) fn handle_response(&mut self, request_id: u64, response: Response) {
+        if self.in_flight.is_none_or(|(sent_id, _)| sent_id != request_id) {
             return;
         }
-        self.asked = None;
+        self.in_flight = None;
         match response {
-            Response::ConsumerGroupHeartbeat(Ok(answer)) => {
-                if answer.epoch == Epoch::LEFT {
+            Response::ConsumerGroupHeartbeat(Ok(heartbeat)) => {
+                if heartbeat.epoch == Epoch::LEFT {
                     return;
                 }
-                self.epoch = Some(answer.epoch);
-                let Some(assigned) = answer.assignment else { return };
-                let known = std::mem::take(&mut self.owned);
+                self.epoch = Some(heartbeat.epoch);
+                let Some(assigned) = heartbeat.assignment else { return };
+                let previous = std::mem::take(&mut self.owned);
                 for (topic, partitions) in assigned {
                     self.topic = topic;
-                    let at = |of: PartitionIndex| (of, known.get(&of).copied().flatten());
-                    self.owned.extend(partitions.into_iter().map(at));
+                    let position =
+                        |index: PartitionIndex| (index, previous.get(&index).copied().flatten());
+                    self.owned.extend(partitions.into_iter().map(position));
                 }
             }
-            Response::ConsumerGroupHeartbeat(Err(refused)) => self.refused(refused.error),
+            Response::ConsumerGroupHeartbeat(Err(rejected)) => self.handle_error(rejected.error),
             Response::OffsetFetch(Ok(topics)) => {
                 for (partition, found) in topics.into_iter().flat_map(|topic| topic.partitions) {
                     match (found, self.owned.get_mut(&partition)) {
-                        (Ok(found), Some(at)) => {
-                            *at = Some(found.map_or(0, |found| found.offset.0.unsigned_abs()));
+                        (Ok(found), Some(position)) => {
+                            *position =
+                                Some(found.map_or(0, |found| found.offset.0.unsigned_abs()));
                         }
-                        (Err(error), _) => self.refused(error),
+                        (Err(error), _) => self.handle_error(error),
                         _ => {}
                     }
                 }
             }
-            Response::OffsetFetch(Err(error)) => self.refused(error),
+            Response::OffsetFetch(Err(error)) => self.handle_error(error),
             Response::OffsetCommit(topics) => {
                 for (_, result) in topics.into_iter().flat_map(|topic| topic.partitions) {
                     if let Err(error) = result {
-                        self.refused(error);
+                        self.handle_error(error);
                     }
                 }
             }
@@ -172,13 +183,13 @@ impl Member {
         }
     }
 
-    fn refused(&mut self, error: GroupError) {
+    fn handle_error(&mut self, error: GroupError) {
         if matches!(error, GroupError::FencedMemberEpoch | GroupError::UnknownMemberId) {
-            self.give_up();
+            self.reset_membership();
         }
     }
 
-    fn give_up(&mut self) {
+    fn reset_membership(&mut self) {
         self.epoch = None;
         self.owned.clear();
     }

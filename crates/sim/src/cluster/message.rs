@@ -5,92 +5,92 @@ use ottla_metadata::controller::{Request, Response};
 use ottla_replica::{IsrRequest, Position};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId};
 
-use super::admission::Write;
-use super::lead::FetchRequest;
-use super::replica::FetchAnswer;
+use super::leader::FetchRequest;
+use super::replica::PartitionResponse;
 use super::share::{ShareFetchResponse, ShareMessage};
+use super::txn_write::TxnWrite;
 use crate::event::Partition;
 
 /// A message on the network.
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
-    Ask(Ask),
-    Answer {
-        life: u64,
-        about: About,
+    ControllerRequest(ControllerCall),
+    ControllerResponse {
+        generation: u64,
+        purpose: CallPurpose,
         response: Response,
     },
     Fetch(FetchRequest),
-    Fetched {
-        life: u64,
+    FetchResponse {
+        generation: u64,
         leader: NodeId,
-        exchange: u64,
-        answers: Vec<(Partition, Position, FetchAnswer)>,
+        fetch_id: u64,
+        responses: Vec<(Partition, Position, PartitionResponse)>,
     },
     Produce {
         partition: Partition,
         records: Bytes,
-        all: bool,
+        acks_all: bool,
     },
     /// A group member's request; dropped if it arrives after the member has timed out and closed its connection.
-    Group {
+    GroupRequest {
         client: usize,
-        number: u64,
-        sent: MonoTime,
+        request_id: u64,
+        sent_at: MonoTime,
         request: Box<ottla_group::Request>,
     },
-    GroupAnswer {
-        number: u64,
+    GroupResponse {
+        request_id: u64,
         response: Box<ottla_group::Response>,
     },
     /// A request to the transaction coordinator.
-    Coordinate {
+    TxnRequest {
         from: usize,
-        number: u64,
+        request_id: u64,
         request: Box<ottla_txn::Request>,
     },
-    Coordinated {
-        number: u64,
+    TxnResponse {
+        request_id: u64,
         response: Box<ottla_txn::Response>,
     },
     /// A transactional write, sent to the partition leader.
-    Write(Box<Write>),
+    TxnWrite(Box<TxnWrite>),
     /// A transaction marker for one partition, from the coordinator with this leader epoch.
-    Mark {
+    WriteTxnMarker {
         from: usize,
-        number: u64,
+        request_id: u64,
         marker: Box<ottla_txn::Markers>,
         epoch: LeaderEpoch,
     },
     /// The result of a write or marker: committed, or an error code.
-    Written {
-        number: u64,
+    WriteResponse {
+        request_id: u64,
         result: Result<(), ErrorCode>,
     },
     Share(ShareMessage),
-    ShareFetched(ShareFetchResponse),
+    ShareFetchResponse(ShareFetchResponse),
 }
 
 /// A request to the controller.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct ControllerCall {
     pub(crate) from: usize,
-    pub(crate) life: u64,
-    pub(crate) about: About,
+    pub(crate) generation: u64,
+    pub(crate) purpose: CallPurpose,
     pub(crate) request: Request,
 }
 
 /// The purpose of a request to the controller.
 #[derive(Clone, Debug)]
-pub(crate) enum About {
+pub(crate) enum CallPurpose {
     /// A registration or heartbeat, with its send time.
     Lifecycle(MonoTime),
-    Isr {
-        number: u64,
+    AlterPartition {
+        request_id: u64,
         partition: Partition,
-        wanted: IsrRequest,
+        isr_request: IsrRequest,
     },
     ProducerId,
     /// The response is ignored.
-    Nothing,
+    FireAndForget,
 }

@@ -21,40 +21,40 @@ const FETCH_BYTES: usize = 2_000;
 
 /// A leader's response for one partition of a follower's fetch.
 #[derive(Clone, Debug)]
-pub(crate) enum FetchAnswer {
+pub(crate) enum PartitionResponse {
     Records { high_watermark: Offset, log_start: Offset, records: Bytes },
-    Parted(EpochEnd),
-    Outside { start: Offset, end: Offset },
-    Refused,
+    Diverging(EpochEnd),
+    OutOfRange { start: Offset, end: Offset },
+    Rejected,
 }
 
 /// The outcome of applying a fetch response on a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
-    Nothing,
-    Grown,
-    Moved,
+pub(crate) enum FetchOutcome {
+    Unchanged,
+    Appended,
+    Stale,
     Failed,
     /// The log must be truncated first.
-    Cut(Cut),
+    Truncate(Truncation),
     /// The log must be truncated fully and restarted at this offset before the response can be applied.
-    Begins(Offset),
+    RestartAt(Offset),
 }
 
 /// How to truncate a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Truncation {
     To(Offset),
-    StartOver(Offset),
+    FullyAndStartAt(Offset),
 }
 
 /// A produce request that waits for its records to be committed.
 #[derive(Clone, Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct DelayedProduce {
     pub(crate) end: Offset,
     pub(crate) batch: BatchId,
     /// The address that receives the response, and the request id.
-    pub(crate) reply: Option<(usize, u64)>,
+    pub(crate) reply_to: Option<(usize, u64)>,
 }
 
 /// A batch for the leader to append.
@@ -71,7 +71,7 @@ pub(crate) struct Replica {
     core: Core,
     /// The sync in progress.
     pub(crate) sync: Option<FlushJob<SimStorage>>,
-    pub(crate) waiting: Vec<Waiting>,
+    pub(crate) delayed_produces: Vec<DelayedProduce>,
     /// The events since they were last collected.
     pub(crate) broker_events: Vec<BrokerEvent>,
 }
@@ -99,12 +99,17 @@ impl Replica {
         now: MonoTime,
     ) -> Self {
         let core = Core::new(log, replication, settings, Some(checkpoint), now);
-        let mut replica = Self { core, sync: None, waiting: Vec::new(), broker_events: Vec::new() };
+        let mut replica =
+            Self { core, sync: None, delayed_produces: Vec::new(), broker_events: Vec::new() };
         let (start, end) = (replica.log().log_start_offset(), replica.log().end_offset());
-        let batches = replica.batches(start, end);
+        let batches = replica.read_batch_ids(start, end);
         let synced = replica.log().flushed_to().0;
-        replica.broker_events.push(BrokerEvent::Opened { start: start.0, synced, batches });
-        replica.note_role();
+        replica.broker_events.push(BrokerEvent::Opened {
+            start: start.0,
+            synced_to: synced,
+            batches,
+        });
+        replica.record_role();
         replica
     }
 
@@ -113,32 +118,36 @@ impl Replica {
         self.core.into_log()
     }
 
-    fn note_role(&mut self) {
+    fn record_role(&mut self) {
         if let Some(leader) = self.core.leader() {
-            self.broker_events.push(BrokerEvent::Leads { epoch: leader.epoch().0 });
+            self.broker_events.push(BrokerEvent::BecameLeader { epoch: leader.epoch().0 });
         }
     }
 
     /// Records changes as events; returns true if an ISR change must be requested.
-    fn note(&mut self, changes: &Changes) -> bool {
+    fn record_changes(&mut self, changes: &Changes) -> bool {
         if let Some(to) = changes.committed {
-            let leads = self.core.leader().map(|leader| leader.epoch().0);
+            let leader_epoch = self.core.leader().map(|leader| leader.epoch().0);
             let synced = self.settings().durability == Durability::Fsync;
-            self.broker_events.push(BrokerEvent::Committed { to: to.0, leads, synced });
+            self.broker_events.push(BrokerEvent::Committed {
+                to: to.0,
+                leader_epoch,
+                requires_sync: synced,
+            });
         }
         if let Some(start) = changes.log_start {
-            self.broker_events.push(BrokerEvent::Deleted { start: start.0 });
+            self.broker_events.push(BrokerEvent::LogStartAdvanced { start: start.0 });
         }
         changes.isr_wanted
     }
 
     /// Reads the ids of the batches between two offsets from the log.
-    fn batches(&mut self, from: Offset, to: Offset) -> Vec<BatchId> {
+    fn read_batch_ids(&mut self, from: Offset, to: Offset) -> Vec<BatchId> {
         let mut found = Vec::new();
         let mut next = from;
         while next < to {
             let bytes = self.log_mut().read_bytes(next, 1 << 20, to).expect("the disk can be read");
-            found.extend(identities(&bytes));
+            found.extend(batch_ids(&bytes));
             let last = found.last().expect("a read makes progress");
             next = Offset(last.end);
         }
@@ -146,26 +155,26 @@ impl Replica {
     }
 
     /// Applies new metadata; returns true if an ISR change must be requested.
-    pub(crate) fn follow_metadata(&mut self, new: &Replication, now: MonoTime) -> bool {
-        let (turn, changes) = self.core.follow(new, now);
-        match turn {
+    pub(crate) fn apply_metadata(&mut self, new: &Replication, now: MonoTime) -> bool {
+        let (transition, changes) = self.core.follow(new, now);
+        match transition {
             Turn::LeadsOn => {}
-            Turn::Leads => self.note_role(),
+            Turn::Leads => self.record_role(),
             // A real broker responds to them with NOT_LEADER_OR_FOLLOWER.
-            Turn::Follows { .. } => self.waiting.clear(),
+            Turn::Follows { .. } => self.delayed_produces.clear(),
         }
-        self.note(&changes)
+        self.record_changes(&changes)
     }
 
     /// Appends a batch and returns its id in the log. For a duplicate, returns the id of the original batch.
     pub(crate) fn append(
         &mut self,
         batch: NewBatch,
-        all: bool,
+        acks_all: bool,
         now: WallTime,
     ) -> Result<BatchId, ErrorCode> {
         let NewBatch { records, origin, admission } = batch;
-        if all {
+        if acks_all {
             self.core.check_min_isr().map_err(|_| ErrorCode::NotEnoughReplicas)?;
         }
         let config = Arc::clone(self.log().config());
@@ -175,22 +184,23 @@ impl Replica {
         let info = results
             .pop()
             .expect("there is one result per batch")
-            .map_err(|error| refusal(&error))?;
-        let appended = self.batches(info.base_offset, info.last_offset.next());
+            .map_err(|error| append_error_code(&error))?;
+        let appended = self.read_batch_ids(info.base_offset, info.last_offset.next());
         let batch = *appended.last().expect("the appended batch is in the log");
         if changes.grown {
             self.broker_events.push(BrokerEvent::Appended(appended));
         }
-        self.note(&changes);
+        self.record_changes(&changes);
         Ok(batch)
     }
 
     /// Removes and returns the produce requests whose records are committed.
-    pub(crate) fn answered(&mut self) -> Vec<Waiting> {
+    pub(crate) fn take_committed_produces(&mut self) -> Vec<DelayedProduce> {
         let committed = self.high_watermark();
-        let covered = |waiting: &Waiting| waiting.end <= committed;
-        let (done, waiting) = std::mem::take(&mut self.waiting).into_iter().partition(covered);
-        self.waiting = waiting;
+        let is_committed = |waiting: &DelayedProduce| waiting.end <= committed;
+        let (done, waiting) =
+            std::mem::take(&mut self.delayed_produces).into_iter().partition(is_committed);
+        self.delayed_produces = waiting;
         done
     }
 
@@ -198,86 +208,106 @@ impl Replica {
     /// served again. Also returns true if an ISR change must be requested.
     pub(crate) fn serve(
         &mut self,
-        at: &Position,
-        says: Option<&Fetched>,
+        position: &Position,
+        follower_state: Option<&Fetched>,
         now: MonoTime,
-    ) -> (FetchAnswer, bool) {
-        let refused = (FetchAnswer::Refused, false);
-        let Some(leader) = self.core.leader() else { return refused };
-        if check_epoch(leader.epoch(), Some(at.leader_epoch)).is_err() {
-            return refused;
+    ) -> (PartitionResponse, bool) {
+        let rejected = (PartitionResponse::Rejected, false);
+        let Some(leader) = self.core.leader() else { return rejected };
+        if check_epoch(leader.epoch(), Some(position.leader_epoch)).is_err() {
+            return rejected;
         }
         let (start, end) = (self.log().log_start_offset(), self.log().end_offset());
-        match self.core.standing(at.offset, at.last_epoch) {
+        match self.core.standing(position.offset, position.last_epoch) {
             Standing::Within => {}
-            Standing::Diverging(known) => return (FetchAnswer::Parted(known), false),
-            Standing::Outside => return (FetchAnswer::Outside { start, end }, false),
+            Standing::Diverging(epoch_end) => {
+                return (PartitionResponse::Diverging(epoch_end), false);
+            }
+            Standing::Outside => return (PartitionResponse::OutOfRange { start, end }, false),
         }
-        let mut asks = false;
-        if let Some(says) = says {
-            let Ok(changes) = self.core.fetched(says, now) else { return refused };
-            asks = self.note(&changes);
+        let mut needs_isr_change = false;
+        if let Some(follower_state) = follower_state {
+            let Ok(changes) = self.core.fetched(follower_state, now) else { return rejected };
+            needs_isr_change = self.record_changes(&changes);
         }
-        let read = |log: &mut PartitionLog<_>| log.read_bytes(at.offset, FETCH_BYTES, end);
-        let records = match at.offset < end {
+        let read = |log: &mut PartitionLog<_>| log.read_bytes(position.offset, FETCH_BYTES, end);
+        let records = match position.offset < end {
             true => read(self.log_mut()).expect("the disk can be read"),
             false => Bytes::new(),
         };
         let high_watermark = self.high_watermark();
-        (FetchAnswer::Records { high_watermark, log_start: start, records }, asks)
+        (PartitionResponse::Records { high_watermark, log_start: start, records }, needs_isr_change)
     }
 
     /// Applies a leader's fetch response.
-    pub(crate) fn take(&mut self, sent: &Position, answer: FetchAnswer, now: WallTime) -> Taken {
-        match answer {
-            FetchAnswer::Records { high_watermark, log_start, records } => {
+    pub(crate) fn apply_fetch_response(
+        &mut self,
+        sent: &Position,
+        response: PartitionResponse,
+        now: WallTime,
+    ) -> FetchOutcome {
+        match response {
+            PartitionResponse::Records { high_watermark, log_start, records } => {
                 let (high_watermark, log_start) = (Some(high_watermark), Some(log_start));
-                self.take_records(sent, FromLeader { high_watermark, log_start, records }, now)
+                self.append_fetched_records(
+                    sent,
+                    FromLeader { high_watermark, log_start, records },
+                    now,
+                )
             }
-            FetchAnswer::Parted(leaders) => {
-                Taken::Cut(Cut::To(self.core.truncation_point(leaders)))
+            PartitionResponse::Diverging(epoch_end) => {
+                FetchOutcome::Truncate(Truncation::To(self.core.truncation_point(epoch_end)))
             }
-            FetchAnswer::Outside { end, .. } if end < sent.offset => Taken::Cut(Cut::To(end)),
-            FetchAnswer::Outside { start, .. } if sent.offset < start => {
-                Taken::Cut(Cut::StartOver(start))
+            PartitionResponse::OutOfRange { end, .. } if end < sent.offset => {
+                FetchOutcome::Truncate(Truncation::To(end))
             }
-            FetchAnswer::Outside { .. } | FetchAnswer::Refused => Taken::Failed,
+            PartitionResponse::OutOfRange { start, .. } if sent.offset < start => {
+                FetchOutcome::Truncate(Truncation::FullyAndStartAt(start))
+            }
+            PartitionResponse::OutOfRange { .. } | PartitionResponse::Rejected => {
+                FetchOutcome::Failed
+            }
         }
     }
 
-    fn take_records(&mut self, sent: &Position, fetched: FromLeader, now: WallTime) -> Taken {
+    fn append_fetched_records(
+        &mut self,
+        sent: &Position,
+        fetched: FromLeader,
+        now: WallTime,
+    ) -> FetchOutcome {
         let before = self.log().end_offset();
         match self.core.append_from_leader(sent, fetched, now) {
             Ok(changes) => {
                 if changes.grown {
                     // The leader may have deleted part of the first batch.
                     let from = before.max(self.log().log_start_offset());
-                    let appended = self.batches(from, self.log().end_offset());
+                    let appended = self.read_batch_ids(from, self.log().end_offset());
                     self.broker_events.push(BrokerEvent::Appended(appended));
                 }
-                self.note(&changes);
-                if changes.grown { Taken::Grown } else { Taken::Nothing }
+                self.record_changes(&changes);
+                if changes.grown { FetchOutcome::Appended } else { FetchOutcome::Unchanged }
             }
-            Err(FollowError::Moved) => Taken::Moved,
-            Err(FollowError::Begins(first)) => Taken::Begins(first),
+            Err(FollowError::Moved) => FetchOutcome::Stale,
+            Err(FollowError::Begins(first)) => FetchOutcome::RestartAt(first),
             Err(FollowError::Refused(AppendError::Disk { .. }) | FollowError::Failed) => {
                 panic!("the simulated disk does not fail")
             }
-            Err(FollowError::Refused(_)) => Taken::Failed,
+            Err(FollowError::Refused(_)) => FetchOutcome::Failed,
         }
     }
 
     /// Deletes records before an offset, at most up to the high watermark.
-    pub(crate) fn delete(&mut self, before: Offset) {
+    pub(crate) fn delete_records_before(&mut self, before: Offset) {
         if self.log().log_start_offset() < before {
             let start = self.core.delete_records(before);
             let start = start.expect("committed records can be deleted");
-            self.broker_events.push(BrokerEvent::Deleted { start: start.0 });
+            self.broker_events.push(BrokerEvent::LogStartAdvanced { start: start.0 });
         }
     }
 
     /// Finds the segments that contain only deleted records.
-    pub(crate) fn expire(&mut self, now: WallTime) -> Option<Expiry> {
+    pub(crate) fn find_expired(&mut self, now: WallTime) -> Option<Expiry> {
         let committed = self.high_watermark();
         self.log_mut().expire(now, committed).expect("the simulated disk does not fail")
     }
@@ -291,60 +321,64 @@ impl Replica {
     }
 
     /// Truncates a follower's log.
-    pub(crate) fn cut(&mut self, sent: &Position, cut: Cut, now: WallTime) {
-        let cut = match cut {
-            Cut::To(to) => self.core.truncate(sent, to, now),
-            Cut::StartOver(start) => self.core.start_over(sent, start, now),
+    pub(crate) fn truncate(&mut self, sent: &Position, truncation: Truncation, now: WallTime) {
+        let truncation = match truncation {
+            Truncation::To(to) => self.core.truncate(sent, to, now),
+            Truncation::FullyAndStartAt(start) => self.core.start_over(sent, start, now),
         };
-        match cut {
-            Ok(cut) => {
-                self.broker_events.push(BrokerEvent::Cut { start: cut.start.0, end: cut.end.0 })
-            }
+        match truncation {
+            Ok(truncation) => self
+                .broker_events
+                .push(BrokerEvent::Truncated { start: truncation.start.0, end: truncation.end.0 }),
             Err(CutError::Moved) => {}
             Err(CutError::Log(error)) => panic!("the simulated disk does not fail: {error}"),
         }
     }
 
     /// Completes the sync in progress.
-    pub(crate) fn synced(&mut self) {
+    pub(crate) fn complete_sync(&mut self) {
         let Some(job) = self.sync.take() else { return };
         let outcome = job.run();
         let changes = self.core.complete_flush(job, outcome);
         let changes = changes.expect("the simulated disk does not fail");
         self.broker_events.push(BrokerEvent::Synced { to: self.log().flushed_to().0 });
-        self.note(&changes);
+        self.record_changes(&changes);
     }
 
     /// Syncs and closes the log for a clean shutdown.
     pub(crate) fn close(&mut self) {
         // First complete the sync in progress, as the broker's flusher does: closing the log does not write data that a
         // flush job has already taken over.
-        self.synced();
+        self.complete_sync();
         let changes = self.core.close().expect("the simulated disk does not fail");
-        self.note(&changes);
+        self.record_changes(&changes);
     }
 
     /// Checks for lagging followers; returns true if an ISR shrink must be requested.
     pub(crate) fn check_followers(&mut self, now: MonoTime) -> bool {
         let changes = self.core.check_followers(now);
-        self.note(&changes)
+        self.record_changes(&changes)
     }
 
     /// Handles a broker that was fenced or removed.
-    pub(crate) fn broker_left(&mut self, node: NodeId) {
+    pub(crate) fn handle_broker_gone(&mut self, node: NodeId) {
         let changes = self.core.broker_left(node);
-        self.note(&changes);
+        self.record_changes(&changes);
     }
 
     /// Applies the controller's AlterPartition response; returns true if another request is needed.
-    pub(crate) fn isr_answered(&mut self, request: &IsrRequest, answer: IsrAnswer) -> bool {
-        let changes = self.core.isr_answered(request, answer);
-        self.note(&changes)
+    pub(crate) fn handle_isr_response(
+        &mut self,
+        request: &IsrRequest,
+        response: IsrAnswer,
+    ) -> bool {
+        let changes = self.core.isr_answered(request, response);
+        self.record_changes(&changes)
     }
 }
 
 /// The error code to return to a producer or coordinator.
-fn refusal(error: &AppendError) -> ErrorCode {
+fn append_error_code(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
         AppendError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
@@ -355,7 +389,7 @@ fn refusal(error: &AppendError) -> ErrorCode {
 }
 
 /// The ids of the batches in `records`.
-pub(super) fn identities(records: &Bytes) -> Vec<BatchId> {
-    let whole = |batch: Result<Batch, _>| batch.expect("the log holds valid batches");
-    Batches::new(records.clone()).map(|batch| BatchId::of(whole(batch).bytes())).collect()
+pub(super) fn batch_ids(records: &Bytes) -> Vec<BatchId> {
+    let unwrap_batch = |batch: Result<Batch, _>| batch.expect("the log holds valid batches");
+    Batches::new(records.clone()).map(|batch| BatchId::of(unwrap_batch(batch).bytes())).collect()
 }

@@ -1,6 +1,6 @@
 //! Share groups (KIP-932) on a broker: its share coordinator, its share-partition leaders and its share sessions.
 //!
-//! The state machines are the real ones from crate `share`. The code around them mirrors `ottla_coordinators::share`
+//! The state machines are the real ones from crate `share`. The code around them mirrors `ottla_coordinator_service::share`
 //! and the ShareFetch handler, with messages and deadlines instead of tasks. Fetches do not wait for records.
 
 mod consumer;
@@ -24,12 +24,12 @@ use ottla_types::{ErrorCode, MonoTime, NodeId, Now};
 use super::broker::Broker;
 use super::coordinator::Coordinator;
 use super::replica::{NewBatch, Replica};
-use super::{GroupSettings, Message, Out, Step, Terms};
+use super::{ClusterSettings, GroupSettings, Message, Step, StepOutput};
 use crate::event::{Event, Partition};
 use crate::group_event::ShareEvent;
 pub(super) use consumer::{Lifetime, ShareConsumer};
-pub(super) use coordinator::SHARE_STATE;
-pub(super) use dead_letters::DEAD_LETTERS;
+pub(super) use coordinator::SHARE_STATE_TOPIC;
+pub(super) use dead_letters::DEAD_LETTER_TOPIC;
 use fetch::{DelayedResponse, FetchRequest, FetchResponse, Session};
 use initializer::Initializer;
 pub(super) use initializer::observe_heartbeat;
@@ -43,11 +43,11 @@ pub(crate) enum ShareMessage {
     /// The connection with this id is closed.
     Disconnected(u64),
     /// A request to the share coordinator.
-    StateRequest { from: usize, number: u64, key: ShareKey, ask: Ask },
+    StateRequest { from: usize, request_id: u64, key: ShareKey, state_request: Ask },
     /// The share coordinator's response.
-    StateResponse { number: u64, result: Result<Stored, ShareError> },
+    StateResponse { request_id: u64, result: Result<Stored, ShareError> },
     /// A produce request to the dead-letter topic, with acks=all.
-    DeadLetters { from: usize, number: u64, partition: Partition, records: Bytes },
+    DeadLetters { from: usize, request_id: u64, partition: Partition, records: Bytes },
 }
 
 /// The response to a ShareFetch, with its request id.
@@ -62,30 +62,30 @@ pub(super) struct ShareBroker {
     delayed: Vec<DelayedResponse>,
     initializers: Vec<Initializer>,
     /// The deadline for which a step is scheduled.
-    armed: Option<MonoTime>,
+    scheduled_deadline: Option<MonoTime>,
 }
 
 /// The parts of a broker that the share group code uses during one step.
 struct Context<'a> {
-    at: usize,
+    node_index: usize,
     now: Now,
     settings: GroupSettings,
     image: &'a ClusterImage,
     replicas: &'a mut BTreeMap<Partition, Replica>,
     groups: Option<&'a mut Coordinator<GroupShard>>,
-    numbers: &'a mut u64,
-    out: &'a mut Out,
+    last_request_id: &'a mut u64,
+    out: &'a mut StepOutput,
 }
 
 impl Context<'_> {
     /// Returns a request id that this broker has never used.
-    fn next_number(&mut self) -> u64 {
-        *self.numbers += 1;
-        *self.numbers
+    fn next_request_id(&mut self) -> u64 {
+        *self.last_request_id += 1;
+        *self.last_request_id
     }
 
     fn send(&mut self, to: usize, message: ShareMessage) {
-        self.out.send(self.at, to, Message::Share(message));
+        self.out.send(self.node_index, to, Message::Share(message));
     }
 
     fn emit(&mut self, key: &ShareKey, event: ShareEvent) {
@@ -108,7 +108,7 @@ impl ShareBroker {
             sessions: BTreeMap::new(),
             delayed: Vec::new(),
             initializers: Vec::new(),
-            armed: None,
+            scheduled_deadline: None,
         }
     }
 
@@ -127,14 +127,14 @@ impl ShareBroker {
         match message {
             ShareMessage::Fetch(request) => self.handle_fetch(&request, cx),
             ShareMessage::Disconnected(connection) => self.close_connection(connection, cx),
-            ShareMessage::StateRequest { from, number, key, ask } => {
-                self.handle_state_request((from, number), key, ask, cx);
+            ShareMessage::StateRequest { from, request_id, key, state_request } => {
+                self.handle_state_request((from, request_id), key, state_request, cx);
             }
-            ShareMessage::StateResponse { number, result } => {
+            ShareMessage::StateResponse { request_id, result } => {
                 self.leaders
-                    .retain(|_, leader| leader.handle_response(number, &result, cx).is_ok());
+                    .retain(|_, leader| leader.handle_response(request_id, &result, cx).is_ok());
                 for initializer in &mut self.initializers {
-                    initializer.handle_response(number, &result, cx.now.mono);
+                    initializer.handle_response(request_id, &result, cx.now.mono);
                 }
             }
             ShareMessage::DeadLetters { .. } => {
@@ -163,19 +163,19 @@ impl Broker {
     fn with_shares(
         &mut self,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
         action: impl FnOnce(&mut ShareBroker, &mut Context<'_>),
     ) {
         let Some(process) = &mut self.process else { return };
         let Some(shares) = &mut process.shares else { return };
         let mut cx = Context {
-            at: self.at,
+            node_index: self.node_index,
             now,
             settings: shares.settings,
             image: &process.image,
             replicas: &mut process.replicas,
             groups: process.groups.as_mut(),
-            numbers: &mut self.numbers,
+            last_request_id: &mut self.last_request_id,
             out,
         };
         action(shares, &mut cx);
@@ -185,18 +185,25 @@ impl Broker {
     pub(super) fn apply_share_metadata(
         &mut self,
         delta: &ImageDelta,
-        terms: Terms,
+        cluster_settings: ClusterSettings,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
-        let (Some(process), Some(settings)) = (&mut self.process, terms.groups) else { return };
+        let (Some(process), Some(settings)) = (&mut self.process, cluster_settings.groups) else {
+            return;
+        };
         let shares = process.shares.get_or_insert_with(|| ShareBroker::new(settings));
         let (slot, replicas) = (&mut shares.coordinator, &mut process.replicas);
-        Coordinator::follow(slot, (self.node, terms), delta, replicas, now, out);
+        Coordinator::apply_metadata(slot, (self.node, cluster_settings), delta, replicas, now, out);
         shares.drop_deposed_leaders(self.node, &process.image);
     }
 
-    pub(super) fn handle_share_message(&mut self, message: ShareMessage, now: Now, out: &mut Out) {
+    pub(super) fn handle_share_message(
+        &mut self,
+        message: ShareMessage,
+        now: Now,
+        out: &mut StepOutput,
+    ) {
         let is_request =
             !matches!(message, ShareMessage::StateResponse { .. } | ShareMessage::Disconnected(_));
         // A fenced broker does not respond; its clients retry.
@@ -204,28 +211,28 @@ impl Broker {
             return;
         }
         match message {
-            ShareMessage::DeadLetters { from, number, partition, records } => {
+            ShareMessage::DeadLetters { from, request_id, partition, records } => {
                 let (origin, admission) = (AppendOrigin::Client, Admission::default());
                 let batch = NewBatch { records, origin, admission };
-                self.append_for((from, number), partition, batch, now, out);
+                self.append_and_respond((from, request_id), partition, batch, now, out);
             }
             message => self.with_shares(now, out, |shares, cx| shares.handle(message, cx)),
         }
-        self.after(now, out);
+        self.process_outputs(now, out);
     }
 
     /// Handles a produce response, which may be for dead letters.
     pub(super) fn handle_dead_letter_response(
         &mut self,
-        number: u64,
+        request_id: u64,
         result: Result<(), ErrorCode>,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
         // After an error, the write is retried when it times out.
         if result.is_ok() {
             self.with_shares(now, out, |shares, cx| {
-                shares.leaders.values_mut().for_each(|it| it.complete_dead_letters(number, cx));
+                shares.leaders.values_mut().for_each(|it| it.complete_dead_letters(request_id, cx));
             });
         }
     }
@@ -236,29 +243,34 @@ impl Broker {
         group: GroupId,
         work: StateWork,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
         self.with_shares(now, out, |shares, _| {
             shares.initializers.push(Initializer::new(group, work, now.mono));
         });
-        self.after(now, out);
+        self.process_outputs(now, out);
     }
 
     /// Does all share group work that is due, and schedules a step for the next deadline.
-    pub(super) fn drive_shares(&mut self, now: Now, out: &mut Out) {
-        let (at, life) = (self.at, self.life);
+    pub(super) fn drive_shares(&mut self, now: Now, out: &mut StepOutput) {
+        let (node_index, generation) = (self.node_index, self.generation);
         self.with_shares(now, out, |shares, cx| {
             let coordinator_deadline = shares.drive_coordinator(cx);
-            shares.armed.take_if(|armed| *armed <= now.mono);
-            let next = shares.poll(cx).filter(|next| shares.armed.is_none_or(|it| *next < it));
+            shares.scheduled_deadline.take_if(|scheduled_deadline| *scheduled_deadline <= now.mono);
+            let next = shares
+                .poll(cx)
+                .filter(|next| shares.scheduled_deadline.is_none_or(|it| *next < it));
             // Otherwise the run would loop without advancing its clock.
             assert!(
                 next.is_none_or(|next| now.mono < next),
                 "a deadline that is already due was not handled"
             );
-            shares.armed = next.or(shares.armed);
+            shares.scheduled_deadline = next.or(shares.scheduled_deadline);
             for due in next.into_iter().chain(coordinator_deadline) {
-                cx.out.step(due.since(now.mono), Step::Coordinators { at, life });
+                cx.out.schedule(
+                    due.since(now.mono),
+                    Step::PollCoordinators { node_index, generation },
+                );
             }
         });
     }

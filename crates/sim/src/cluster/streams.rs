@@ -17,9 +17,9 @@ use ottla_group::{
 use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::{CreateTopics, NewTopic, Request as ControllerRequest};
 
-use super::clients::DATA;
+use super::clients::DATA_TOPIC;
 use super::coordinator::Caller;
-use super::{About, Ask, Out};
+use super::{CallPurpose, ControllerCall, StepOutput};
 use crate::event::Event;
 use crate::group_event::StreamsEvent;
 pub(super) use member::StreamsMember;
@@ -45,7 +45,7 @@ fn topology() -> StreamsGroupTopologyValue {
     };
     let stateless = Subtopology {
         subtopology_id: STATELESS.into(),
-        source_topics: vec![DATA.into()],
+        source_topics: vec![DATA_TOPIC.into()],
         repartition_sink_topics: vec![REPARTITION.into()],
         ..Default::default()
     };
@@ -60,36 +60,36 @@ fn topology() -> StreamsGroupTopologyValue {
 
 /// All tasks of the topology, and whether each is stateful.
 pub(super) fn all_tasks(image: &ClusterImage) -> Vec<(Task, bool)> {
-    let inputs = image.topic(DATA).into_iter().flat_map(|topic| topic.partitions.keys());
-    let stateless = inputs.map(|index| (task_reading(DATA, index.to_wire()), false));
+    let inputs = image.topic(DATA_TOPIC).into_iter().flat_map(|topic| topic.partitions.keys());
+    let stateless = inputs.map(|index| (task_reading(DATA_TOPIC, index.to_wire()), false));
     stateless.chain((0..STATEFUL_TASKS).map(|it| (task_reading(REPARTITION, it), true))).collect()
 }
 
 fn task_reading(topic: &str, partition: i32) -> Task {
-    Task { subtopology: if topic == DATA { STATELESS } else { STATEFUL }.into(), partition }
+    Task { subtopology: if topic == DATA_TOPIC { STATELESS } else { STATEFUL }.into(), partition }
 }
 
 fn input_topic(task: &Task) -> &'static str {
-    if task.subtopology.as_str() == STATELESS { DATA } else { REPARTITION }
+    if task.subtopology.as_str() == STATELESS { DATA_TOPIC } else { REPARTITION }
 }
 
 /// Reports assignments and offset commits, and creates the internal topics that a response lists as missing.
 pub(super) fn observe_response(
     caller: &Caller<GroupShard>,
     response: &Response,
-    at: usize,
-    out: &mut Out,
+    node_index: usize,
+    out: &mut StepOutput,
 ) {
     match (&caller.request, response) {
         (
             Request::Streams(_, StreamsRequest::Heartbeat(heartbeat)),
             Response::Streams(Ok(StreamsResponse::Heartbeat(assignment))),
         ) => {
-            create_internal_topics(assignment, at, out);
+            create_internal_topics(assignment, node_index, out);
             let Some(tasks) = assignment.tasks.clone() else { return };
             out.events.push(Event::Streams(StreamsEvent::Assigned {
                 member: heartbeat.member.clone(),
-                request: caller.number,
+                request: caller.request_id,
                 tasks,
                 coordinator_epoch: caller.epoch,
             }));
@@ -110,7 +110,7 @@ pub(super) fn observe_response(
     }
 }
 
-fn create_internal_topics(assignment: &StreamsAssignment, at: usize, out: &mut Out) {
+fn create_internal_topics(assignment: &StreamsAssignment, node_index: usize, out: &mut StepOutput) {
     let topics = Vec::from_iter(assignment.missing_topics.iter().map(|topic| NewTopic {
         name: topic.name.to_string(),
         partitions: topic.partitions,
@@ -121,7 +121,12 @@ fn create_internal_topics(assignment: &StreamsAssignment, at: usize, out: &mut O
     if !topics.is_empty() {
         let request =
             ControllerRequest::CreateTopics(CreateTopics { topics, validate_only: false });
-        out.ask(Ask { from: at, life: 0, about: About::Nothing, request });
+        out.call_controller(ControllerCall {
+            from: node_index,
+            generation: 0,
+            purpose: CallPurpose::FireAndForget,
+            request,
+        });
     }
 }
 

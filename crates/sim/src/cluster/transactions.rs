@@ -9,22 +9,22 @@ use ottla_txn::{Effect, Markers, Request, Response, TxnConfig, TxnShard};
 use ottla_types::{ErrorCode, Now, ProducerId, TopicPartition};
 
 use super::broker::Broker;
-use super::coordinator::{Caller, Kind};
-use super::{About, Ask, Message, Out, Step, Terms};
+use super::coordinator::{Caller, SimCoordinator};
+use super::{CallPurpose, ClusterSettings, ControllerCall, Message, Step, StepOutput};
 use crate::event::BrokerEvent;
 
 /// The single-partition topic that stores the coordinator's records.
-pub(crate) const TRANSACTIONS: &str = "__transaction_state";
+pub(crate) const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 
 /// The transaction timeout.
-pub(super) const TIMEOUT_MS: i32 = 10_000;
+pub(super) const TRANSACTION_TIMEOUT_MS: i32 = 10_000;
 /// A request that gets no response within this time is retried.
-const RETRY: Duration = Duration::from_millis(400);
+const RETRY_INTERVAL: Duration = Duration::from_millis(400);
 
-impl Kind for TxnShard {
-    const TOPIC: &'static str = TRANSACTIONS;
+impl SimCoordinator for TxnShard {
+    const TOPIC: &'static str = TRANSACTION_STATE_TOPIC;
 
-    fn create(_: Terms) -> Self {
+    fn create(_: ClusterSettings) -> Self {
         let mut config = TxnConfig::default();
         config.timeout_check_interval = Duration::from_secs(2);
         config.commit_timeout = Duration::from_secs(5);
@@ -33,7 +33,7 @@ impl Kind for TxnShard {
         Self::new(config)
     }
 
-    fn answer(caller: &Caller<Self>, response: Response) -> (Message, Vec<BrokerEvent>) {
+    fn to_message(caller: &Caller<Self>, response: Response) -> (Message, Vec<BrokerEvent>) {
         // This producer now owns the id and epoch exclusively: all transactions of older epochs have ended.
         let current = match (&caller.request, &response) {
             (Request::InitProducerId(_), Response::InitProducerId(Ok(current))) => Some(*current),
@@ -42,135 +42,151 @@ impl Kind for TxnShard {
         };
         let broker_event =
             current.map(|(id, epoch)| BrokerEvent::Fenced { producer: id.0, epoch: epoch.0 });
-        let (number, response) = (caller.number, Box::new(response));
-        (Message::Coordinated { number, response }, broker_event.into_iter().collect())
+        let (request_id, response) = (caller.request_id, Box::new(response));
+        (Message::TxnResponse { request_id, response }, broker_event.into_iter().collect())
     }
 }
 
 /// The transaction coordinator's requests in flight.
 #[derive(Debug, Default)]
-pub(crate) struct Outgoing {
+pub(crate) struct TxnRequests {
     /// The markers by request id, each for one partition.
     markers: BTreeMap<u64, Markers>,
-    wants_id: bool,
-    armed: bool,
+    needs_producer_id: bool,
+    is_retry_scheduled: bool,
 }
 
 impl Broker {
     /// Executes the transaction coordinator's effects by sending the corresponding requests.
-    pub(super) fn carry_out(&mut self, effects: Vec<Effect>, out: &mut Out) {
+    pub(super) fn execute_txn_effects(&mut self, effects: Vec<Effect>, out: &mut StepOutput) {
         for effect in effects {
             match effect {
                 Effect::WantProducerId => {
                     let Some(process) = &mut self.process else { return };
-                    process.outgoing.wants_id = true;
-                    self.ask_for_producer_id(out);
+                    process.txn_requests.needs_producer_id = true;
+                    self.request_producer_id(out);
                 }
                 Effect::Mark(markers) => {
                     for partition in &markers.partitions {
                         let partitions = [partition.clone()].into();
                         let marker = Markers { partitions, ..markers.clone() };
-                        self.numbers += 1;
-                        self.send_marker(self.numbers, &marker, out);
+                        self.last_request_id += 1;
+                        self.send_marker(self.last_request_id, &marker, out);
                         let Some(process) = &mut self.process else { return };
-                        process.outgoing.markers.insert(self.numbers, marker);
+                        process.txn_requests.markers.insert(self.last_request_id, marker);
                     }
                 }
             }
         }
-        self.arm(out);
+        self.schedule_retry(out);
     }
 
-    fn arm(&mut self, out: &mut Out) {
+    fn schedule_retry(&mut self, out: &mut StepOutput) {
         let Some(process) = &mut self.process else { return };
-        let Outgoing { markers, wants_id, armed } = &mut process.outgoing;
-        if (*wants_id || !markers.is_empty()) && !std::mem::replace(armed, true) {
-            out.step(RETRY, Step::Outgoing { at: self.at, life: self.life });
+        let TxnRequests { markers, needs_producer_id, is_retry_scheduled } =
+            &mut process.txn_requests;
+        if (*needs_producer_id || !markers.is_empty())
+            && !std::mem::replace(is_retry_scheduled, true)
+        {
+            out.schedule(
+                RETRY_INTERVAL,
+                Step::RetryTxnRequests { node_index: self.node_index, generation: self.generation },
+            );
         }
     }
 
     /// Retries the requests that have no response yet.
-    pub(super) fn repeat_outgoing(&mut self, out: &mut Out) {
+    pub(super) fn retry_txn_requests(&mut self, out: &mut StepOutput) {
         let Some(process) = &mut self.process else { return };
-        process.outgoing.armed = false;
-        if process.outgoing.wants_id {
-            self.ask_for_producer_id(out);
+        process.txn_requests.is_retry_scheduled = false;
+        if process.txn_requests.needs_producer_id {
+            self.request_producer_id(out);
         }
         let Some(process) = &self.process else { return };
-        for (number, marker) in &process.outgoing.markers {
-            self.send_marker(*number, marker, out);
+        for (request_id, marker) in &process.txn_requests.markers {
+            self.send_marker(*request_id, marker, out);
         }
-        self.arm(out);
+        self.schedule_retry(out);
     }
 
-    fn ask_for_producer_id(&self, out: &mut Out) {
+    fn request_producer_id(&self, out: &mut StepOutput) {
         let epoch = self.process.as_ref().and_then(|process| process.epoch);
         if let Some(epoch) = epoch {
             let request = ControllerRequest::AllocateProducerIds { broker: self.node, epoch };
-            let about = About::ProducerId;
-            out.ask(Ask { from: self.at, life: self.life, about, request });
+            let purpose = CallPurpose::ProducerId;
+            out.call_controller(ControllerCall {
+                from: self.node_index,
+                generation: self.generation,
+                purpose,
+                request,
+            });
         }
     }
 
     /// Passes the first producer id of a newly allocated block to the coordinator; the rest of the block is unused.
-    pub(super) fn take_producer_id(&mut self, first: ProducerId, now: Now, out: &mut Out) {
+    pub(super) fn handle_producer_id_block(
+        &mut self,
+        first: ProducerId,
+        now: Now,
+        out: &mut StepOutput,
+    ) {
         let Some(process) = &mut self.process else { return };
         // The network may duplicate a response, in which case the id is already in use.
         if process.producer_id.is_some_and(|last| first <= last) {
             return;
         }
         process.producer_id = Some(first);
-        if std::mem::take(&mut process.outgoing.wants_id)
+        if std::mem::take(&mut process.txn_requests.needs_producer_id)
             && let Some(transactions) = &mut process.transactions
         {
             transactions.driver.tell(|shard| shard.producer_id(now, first));
         }
-        self.after(now, out);
+        self.process_outputs(now, out);
     }
 
-    fn send_marker(&self, number: u64, marker: &Markers, out: &mut Out) {
+    fn send_marker(&self, request_id: u64, marker: &Markers, out: &mut StepOutput) {
         let Some(process) = &self.process else { return };
         let Some(epoch) = process.transactions.as_ref().map(|it| it.driver.epoch()) else { return };
-        let leader = only(marker).and_then(|of| {
-            let topic = process.image.topic(&of.topic)?;
-            topic.partitions.get(&of.partition)?.leader
+        let leader = marker_partition(marker).and_then(|target| {
+            let topic = process.image.topic(&target.topic)?;
+            topic.partitions.get(&target.partition)?.leader
         });
         if let Some(leader) = leader {
-            let (from, marker) = (self.at, Box::new(marker.clone()));
-            let message = Message::Mark { from, number, marker, epoch };
-            out.send(self.at, super::place(leader), message);
+            let (from, marker) = (self.node_index, Box::new(marker.clone()));
+            let message = Message::WriteTxnMarker { from, request_id, marker, epoch };
+            out.send(self.node_index, super::broker_index(leader), message);
         }
     }
 
     /// Handles a partition leader's response to a marker.
-    pub(super) fn marked(
+    pub(super) fn handle_marker_response(
         &mut self,
-        number: u64,
+        request_id: u64,
         result: Result<(), ErrorCode>,
         now: Now,
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
         let Some(process) = &mut self.process else { return };
-        let markers = &mut process.outgoing.markers;
-        let done = match result {
+        let markers = &mut process.txn_requests.markers;
+        let completed = match result {
             // `InvalidProducerEpoch`: a newer epoch has written to the partition, so this transaction's marker is
             // already there.
-            Ok(()) | Err(ErrorCode::InvalidProducerEpoch) => markers.remove(&number),
+            Ok(()) | Err(ErrorCode::InvalidProducerEpoch) => markers.remove(&request_id),
             Err(ErrorCode::TransactionCoordinatorFenced) => {
-                markers.remove(&number);
+                markers.remove(&request_id);
                 None
             }
             Err(_) => None,
         };
-        if let (Some(done), Some(transactions)) = (done, &mut process.transactions) {
-            let Markers { id, producer, partitions, .. } = &done;
+        if let (Some(completed), Some(transactions)) = (completed, &mut process.transactions) {
+            let Markers { id, producer, partitions, .. } = &completed;
             transactions.driver.tell(|shard| shard.marked(now, id, *producer, partitions));
         }
-        self.after(now, out);
+        self.process_outputs(now, out);
     }
 }
 
 /// The partition of a marker; every marker is sent for exactly one partition.
-pub(super) fn only(marker: &Markers) -> Option<&TopicPartition> {
+pub(super) fn marker_partition(marker: &Markers) -> Option<&TopicPartition> {
     marker.partitions.first()
 }

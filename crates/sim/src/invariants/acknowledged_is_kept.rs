@@ -66,16 +66,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_leader_without_acknowledged_batch() {
         let check = |events: &[Event]| feed(AcknowledgedIsKept::default(), events);
         let acknowledged = Event::Acknowledged { batch: batch(0, 2, 1) };
-        let led = Event::BecameLeader { disk: disk(2), epoch: 2, end: 2 };
-        assert!(check(&[started(2, &[]), acknowledged.clone(), led.clone()]).is_some());
+        let elected = Event::BecameLeader { disk: disk(2), epoch: 2, end: 2 };
+        assert!(check(&[started(2, &[]), acknowledged.clone(), elected.clone()]).is_some());
         let other = appended(2, batch(0, 2, 9));
-        assert!(check(&[started(2, &[]), acknowledged.clone(), other, led.clone()]).is_some());
+        assert!(check(&[started(2, &[]), acknowledged.clone(), other, elected.clone()]).is_some());
         let same = appended(2, batch(0, 2, 1));
-        assert_eq!(check(&[started(2, &[]), acknowledged.clone(), same, led.clone()]), None);
+        assert_eq!(check(&[started(2, &[]), acknowledged.clone(), same, elected.clone()]), None);
         let installed = Event::Installed { disk: disk(2), end: 2, state: 0 };
-        assert_eq!(check(&[acknowledged, installed, led]), None);
+        assert_eq!(check(&[acknowledged, installed, elected]), None);
     }
 }

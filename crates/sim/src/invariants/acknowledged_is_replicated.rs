@@ -22,14 +22,15 @@ impl Invariant for AcknowledgedIsReplicated {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let Some((node, partition, broker_event)) = self.logs.observe(event) else { return Ok(()) };
-        let BrokerEvent::Acknowledged { batch, copies, synced } = broker_event else {
+        let BrokerEvent::Acknowledged { batch, min_isr, requires_sync } = broker_event else {
             return Ok(());
         };
-        let holds = |log: &&Log| log.holds(batch) && (!synced || batch.end <= log.synced);
-        let found = self.logs.of(partition).filter(holds).count();
-        if found < *copies {
+        let has_batch =
+            |log: &&Log| log.contains(batch) && (!requires_sync || batch.end <= log.synced);
+        let replica_count = self.logs.replicas_of(partition).filter(has_batch).count();
+        if replica_count < *min_isr {
             return Err(format!(
-                "broker {node} acknowledged {batch:?} of {partition:?}, but only {found} replicas have it"
+                "broker {node} acknowledged {batch:?} of {partition:?}, but only {replica_count} replicas have it"
             ));
         }
         Ok(())
@@ -42,12 +43,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_under_replicated_acknowledgement() {
         let check = |events: &[Event]| feed(AcknowledgedIsReplicated::default(), events);
         let written = |node| replica(node, BrokerEvent::Appended(vec![batch(0, 2, 1)]));
         let synced = |node| replica(node, BrokerEvent::Synced { to: 2 });
-        let done = |synced| BrokerEvent::Acknowledged { batch: batch(0, 2, 1), copies: 2, synced };
-        let (lax, strict) = (replica(1, done(false)), replica(1, done(true)));
+        let acknowledged = |synced| BrokerEvent::Acknowledged {
+            batch: batch(0, 2, 1),
+            min_isr: 2,
+            requires_sync: synced,
+        };
+        let (lax, strict) = (replica(1, acknowledged(false)), replica(1, acknowledged(true)));
         assert!(check(&[written(1), lax.clone()]).is_some());
         assert_eq!(check(&[written(1), written(2), lax]), None);
         assert!(check(&[written(1), written(2), synced(1), strict.clone()]).is_some());

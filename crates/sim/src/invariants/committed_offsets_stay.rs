@@ -26,14 +26,15 @@ impl Invariant for CommittedOffsetsStay {
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let Event::Replica { node, broker_event, .. } = event else { return Ok(()) };
         match broker_event {
-            BrokerEvent::OffsetCommitted { of, offset, leader_epoch, .. } => {
-                self.committed.insert(*of, (*offset, *leader_epoch));
+            BrokerEvent::OffsetCommitted { partition_index, offset, leader_epoch, .. } => {
+                self.committed.insert(*partition_index, (*offset, *leader_epoch));
             }
-            BrokerEvent::OffsetFetched { of, offset, leader_epoch } => {
-                let (known, since) = self.committed.get(of).copied().unwrap_or_default();
-                if *offset < known && since <= *leader_epoch {
+            BrokerEvent::OffsetFetched { partition_index, offset, leader_epoch } => {
+                let (committed_offset, commit_epoch) =
+                    self.committed.get(partition_index).copied().unwrap_or_default();
+                if *offset < committed_offset && commit_epoch <= *leader_epoch {
                     return Err(format!(
-                        "broker {node} returned offset {offset} for partition {of}, but {known} was committed"
+                        "broker {node} returned offset {offset} for partition {partition_index}, but {committed_offset} was committed"
                     ));
                 }
             }
@@ -49,14 +50,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_fetch_below_committed_offset() {
         let check = |events: &[Event]| feed(CommittedOffsetsStay::default(), events);
         let committed = |offset| {
-            let (of, client, epoch, leader_epoch) = (0, 1, 1, 3);
-            replica(1, BrokerEvent::OffsetCommitted { of, offset, client, epoch, leader_epoch })
+            let (partition_index, client, epoch, leader_epoch) = (0, 1, 1, 3);
+            replica(
+                1,
+                BrokerEvent::OffsetCommitted {
+                    partition_index,
+                    offset,
+                    client,
+                    epoch,
+                    leader_epoch,
+                },
+            )
         };
         let fetched = |offset, leader_epoch| {
-            replica(2, BrokerEvent::OffsetFetched { of: 0, offset, leader_epoch })
+            replica(2, BrokerEvent::OffsetFetched { partition_index: 0, offset, leader_epoch })
         };
         assert!(check(&[committed(5), fetched(4, 4)]).is_some());
         assert_eq!(check(&[committed(5), fetched(4, 2), fetched(5, 4), committed(6)]), None);

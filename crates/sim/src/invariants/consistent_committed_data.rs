@@ -18,13 +18,13 @@ pub struct ConsistentCommittedData {
 }
 
 impl ConsistentCommittedData {
-    fn batch(&mut self, who: &Event, batch: BatchId) -> Result<(), String> {
-        let known = *self.batches.entry(batch.base).or_insert(batch);
+    fn check_batch(&mut self, event: &Event, batch: BatchId) -> Result<(), String> {
+        let existing = *self.batches.entry(batch.base).or_insert(batch);
         // A batch must not begin inside another batch.
         let before = self.batches.range(..batch.base).next_back();
         let overlaps = before.is_some_and(|(_, before)| before.end > batch.base);
-        if known != batch || overlaps {
-            return Err(format!("{known:?} and {batch:?} are both committed ({who:?})"));
+        if existing != batch || overlaps {
+            return Err(format!("{existing:?} and {batch:?} are both committed ({event:?})"));
         }
         Ok(())
     }
@@ -37,8 +37,8 @@ impl Invariant for ConsistentCommittedData {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         match event {
-            Event::Started { log, .. } => log.iter().try_for_each(|b| self.batch(event, *b)),
-            Event::Appended { batch, .. } => self.batch(event, *batch),
+            Event::Started { log, .. } => log.iter().try_for_each(|b| self.check_batch(event, *b)),
+            Event::Appended { batch, .. } => self.check_batch(event, *batch),
             _ => Ok(()),
         }
     }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_conflicting_committed_batches() {
         let check = |events: &[Event]| feed(ConsistentCommittedData::default(), events);
         let (one, other) = (appended(1, batch(0, 2, 1)), appended(2, batch(0, 2, 2)));
         assert!(check(&[one.clone(), other]).is_some());

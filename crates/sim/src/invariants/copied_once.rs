@@ -28,17 +28,17 @@ impl Invariant for CopiedOnce {
         let Event::Replica {
             node,
             partition,
-            broker_event: BrokerEvent::ReadStable { reader, batches, .. },
+            broker_event: BrokerEvent::ReadCommitted { reader, batches, .. },
         } = event
         else {
             return Ok(());
         };
-        for batch in batches.iter().filter(|batch| batch.counts) {
-            for copied in &batch.copied {
-                let next = self.next.entry((*reader, *partition, copied.input)).or_default();
-                if copied.number != *next {
+        for batch in batches.iter().filter(|batch| batch.is_committed) {
+            for record in &batch.records {
+                let next = self.next.entry((*reader, *partition, record.input)).or_default();
+                if record.number != *next {
                     return Err(format!(
-                        "broker {node} returned {copied:?} at offset {} of {partition:?}, expected number {next}",
+                        "broker {node} returned {record:?} at offset {} of {partition:?}, expected number {next}",
                         batch.base
                     ));
                 }
@@ -53,18 +53,22 @@ impl Invariant for CopiedOnce {
 mod tests {
     use super::super::testing::{feed, replica};
     use super::*;
-    use crate::event::{Copied, InTransaction};
+    use crate::event::{CopiedRecord, TxnBatch};
 
     #[test]
-    fn it_bites() {
+    fn detects_missing_and_duplicate_numbers() {
         let read = |numbers: &[(u64, bool)]| {
-            let batch = |(number, counts): &(u64, bool)| {
-                let copied = vec![Copied { attempt: 1, input: 0, number: *number }];
-                InTransaction { base: 0, producer: 1, epoch: 0, counts: *counts, copied }
+            let batch = |(number, is_committed): &(u64, bool)| {
+                let records = vec![CopiedRecord { attempt: 1, input: 0, number: *number }];
+                TxnBatch { base: 0, producer: 1, epoch: 0, is_committed: *is_committed, records }
             };
             let batches = numbers.iter().map(batch).collect();
-            let broker_event =
-                BrokerEvent::ReadStable { reader: 1, stable: 9, high_watermark: 9, batches };
+            let broker_event = BrokerEvent::ReadCommitted {
+                reader: 1,
+                last_stable_offset: 9,
+                high_watermark: 9,
+                batches,
+            };
             feed(CopiedOnce::default(), &[replica(1, broker_event)])
         };
         assert_eq!(read(&[(0, true), (1, false), (1, true), (2, true)]), None);

@@ -30,9 +30,11 @@ impl Invariant for EqualStates {
             }
             _ => return Ok(()),
         };
-        let known = *self.states.entry(end).or_insert(state);
-        if known != state {
-            return Err(format!("state digests differ at offset {end}: {known:x} and {state:x}"));
+        let expected = *self.states.entry(end).or_insert(state);
+        if expected != state {
+            return Err(format!(
+                "state digests differ at offset {end}: {expected:x} and {state:x}"
+            ));
         }
         Ok(())
     }
@@ -44,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_diverging_states() {
         let check = |event| feed(EqualStates::default(), &[appended(1, batch(0, 2, 1)), event]);
         let installed = |state| Event::Installed { disk: disk(3), end: 2, state };
         let replayed = |state| Event::Replayed { disk: disk(1), end: 2, state };

@@ -17,11 +17,11 @@ impl Invariant for FencedAreOutOfSync {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         match event {
-            Event::Metadata { partition, state, away }
-                if state.isr.len() > 1 && !away.is_empty() =>
+            Event::Metadata { partition, state, inactive }
+                if state.isr.len() > 1 && !inactive.is_empty() =>
             {
                 Err(format!(
-                    "inactive brokers {away:?} are in the ISR of {partition:?}: {:?}",
+                    "inactive brokers {inactive:?} are in the ISR of {partition:?}: {:?}",
                     state.isr
                 ))
             }
@@ -38,11 +38,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
-        let check = |isr: &[u32], gone: &[u32]| {
+    fn detects_fenced_broker_in_isr() {
+        let check = |isr: &[u32], fenced: &[u32]| {
             let mut event = metadata(1, 1, isr);
-            if let Event::Metadata { away, .. } = &mut event {
-                *away = gone.iter().copied().map(NodeId).collect();
+            if let Event::Metadata { inactive, .. } = &mut event {
+                *inactive = fenced.iter().copied().map(NodeId).collect();
             }
             feed(FencedAreOutOfSync, &[event])
         };

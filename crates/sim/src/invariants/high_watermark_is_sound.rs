@@ -14,9 +14,9 @@ use crate::event::{BrokerEvent, Event, Partition};
 pub struct HighWatermarkIsSound {
     logs: Logs,
     /// The leader epoch and ISR according to the latest metadata.
-    in_sync: BTreeMap<Partition, (u32, Vec<u32>)>,
+    isrs: BTreeMap<Partition, (u32, Vec<u32>)>,
     /// The leader epoch and value of each replica's last high watermark advance as leader.
-    raised: BTreeMap<(u32, Partition), (u32, u64)>,
+    high_watermarks: BTreeMap<(u32, Partition), (u32, u64)>,
 }
 
 impl Invariant for HighWatermarkIsSound {
@@ -27,29 +27,34 @@ impl Invariant for HighWatermarkIsSound {
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         if let Event::Metadata { partition, state, .. } = event {
             let isr = state.isr.iter().map(|node| node.0).collect();
-            self.in_sync.insert(*partition, (state.leader_epoch.0, isr));
+            self.isrs.insert(*partition, (state.leader_epoch.0, isr));
         }
         let Some((node, partition, broker_event)) = self.logs.observe(event) else { return Ok(()) };
-        let BrokerEvent::Committed { to, leads: Some(epoch), synced } = broker_event else {
+        let BrokerEvent::Committed { to, leader_epoch: Some(epoch), requires_sync } = broker_event
+        else {
             return Ok(());
         };
-        let last = self.raised.insert((node, partition), (*epoch, *to));
-        if let Some((_, before)) = last.filter(|(of, before)| of == epoch && to < before) {
+        let last = self.high_watermarks.insert((node, partition), (*epoch, *to));
+        if let Some((_, before)) =
+            last.filter(|(known_epoch, before)| known_epoch == epoch && to < before)
+        {
             return Err(format!(
                 "broker {node} moved the high watermark of {partition:?} back from {before} to {to}"
             ));
         }
-        let Some((_, isr)) = self.in_sync.get(&partition).filter(|(of, _)| of == epoch) else {
+        let Some((_, isr)) =
+            self.isrs.get(&partition).filter(|(known_epoch, _)| known_epoch == epoch)
+        else {
             return Ok(());
         };
-        let has = |log: &Log| if *synced { log.synced } else { log.end() };
-        let end = |node: &u32| self.logs.get(partition, *node).map_or(0, has);
-        if let Some(behind) = isr.iter().find(|node| end(node) < *to) {
-            let what =
+        let replicated_end = |log: &Log| if *requires_sync { log.synced } else { log.end() };
+        let end = |node: &u32| self.logs.get(partition, *node).map_or(0, replicated_end);
+        if let Some(lagging) = isr.iter().find(|node| end(node) < *to) {
+            let context =
                 format!("broker {node} advanced the high watermark of {partition:?} to {to}");
             return Err(format!(
-                "{what}, but in-sync replica {behind} has only reached {}",
-                end(behind)
+                "{context}, but in-sync replica {lagging} has only reached {}",
+                end(lagging)
             ));
         }
         Ok(())
@@ -62,20 +67,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_high_watermark_that_regresses_or_passes_the_isr() {
         let check = |events: &[Event]| feed(HighWatermarkIsSound::default(), events);
         let written =
             |node| replica(node, BrokerEvent::Appended(vec![batch(0, 2, 1), batch(2, 4, 1)]));
-        let to = |to| replica(1, BrokerEvent::Committed { to, leads: Some(1), synced: false });
+        let to = |to| {
+            replica(1, BrokerEvent::Committed { to, leader_epoch: Some(1), requires_sync: false })
+        };
         assert!(check(&[metadata(1, 1, &[1, 2]), written(1), to(2)]).is_some());
         assert_eq!(check(&[metadata(1, 1, &[1, 2]), written(1), written(2), to(2)]), None);
         assert_eq!(check(&[metadata(1, 1, &[1]), written(1), to(2)]), None);
         assert!(check(&[written(1), to(4), to(2)]).is_some());
-        let promised = replica(1, BrokerEvent::Committed { to: 4, leads: Some(1), synced: true });
+        let durable_commit = replica(
+            1,
+            BrokerEvent::Committed { to: 4, leader_epoch: Some(1), requires_sync: true },
+        );
         let synced = |node| replica(node, BrokerEvent::Synced { to: 4 });
         let both = [metadata(1, 1, &[1, 2]), written(1), written(2), synced(1)];
         let with = |more: &[Event]| check(&[&both, more].concat());
-        assert!(with(std::slice::from_ref(&promised)).is_some());
-        assert_eq!(with(&[synced(2), promised]), None);
+        assert!(with(std::slice::from_ref(&durable_commit)).is_some());
+        assert_eq!(with(&[synced(2), durable_commit]), None);
     }
 }

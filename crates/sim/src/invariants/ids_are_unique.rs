@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::Uuid;
 
 use super::Invariant;
-use crate::event::{Answer, Event, Said};
+use crate::event::{AcknowledgedResult, Event, MachineEvent};
 
 /// Checks that topic ids, broker epochs and producer ids are never reused.
 #[derive(Debug, Default)]
@@ -28,12 +28,14 @@ impl Invariant for IdsAreUnique {
     }
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
-        let Event::Said { said: Said::Answered(answer), .. } = event else { return Ok(()) };
-        match answer {
-            Answer::TopicCreated(id) if !self.topics.insert(*id) => {
+        let Event::Machine { machine_event: MachineEvent::Acknowledged(result), .. } = event else {
+            return Ok(());
+        };
+        match result {
+            AcknowledgedResult::TopicCreated(id) if !self.topics.insert(*id) => {
                 Err(format!("two topics have the same id {id}"))
             }
-            Answer::Registered { node, epoch } => {
+            AcknowledgedResult::Registered { node, epoch } => {
                 // A process that registers again gets the same epoch.
                 let other = self.broker_epochs.insert(*epoch, *node);
                 match other.filter(|other| other != node) {
@@ -43,11 +45,13 @@ impl Invariant for IdsAreUnique {
                     None => Ok(()),
                 }
             }
-            Answer::ProducerIds { first, end } => {
+            AcknowledgedResult::ProducerIds { first, end } => {
                 let before = self.producer_ids.range(..end).next_back();
-                if let Some((_, taken)) = before.filter(|(_, taken)| first < *taken) {
+                if let Some((_, allocated_end)) =
+                    before.filter(|(_, allocated_end)| first < *allocated_end)
+                {
                     return Err(format!(
-                        "the producer id block starting at {first} overlaps an allocated block that ends at {taken}"
+                        "the producer id block starting at {first} overlaps an allocated block that ends at {allocated_end}"
                     ));
                 }
                 self.producer_ids.insert(*first, *end);
@@ -63,21 +67,21 @@ mod tests {
     use super::super::testing::{disk, feed};
     use super::*;
 
-    fn check(answers: &[Answer]) -> bool {
-        let said = |answer: &Answer| Said::Answered(answer.clone());
-        let event = |answer| Event::Said { disk: disk(1), said: said(answer) };
-        let events: Vec<_> = answers.iter().map(event).collect();
+    fn check(results: &[AcknowledgedResult]) -> bool {
+        let acknowledged = |result: &AcknowledgedResult| MachineEvent::Acknowledged(result.clone());
+        let event = |result| Event::Machine { disk: disk(1), machine_event: acknowledged(result) };
+        let events: Vec<_> = results.iter().map(event).collect();
         feed(IdsAreUnique::default(), &events).is_none()
     }
 
     #[test]
-    fn it_bites() {
-        let topic = |n| Answer::TopicCreated(Uuid([n; 16]));
+    fn detects_reused_ids_and_epochs() {
+        let topic = |n| AcknowledgedResult::TopicCreated(Uuid([n; 16]));
         assert!(check(&[topic(1), topic(2)]) && !check(&[topic(1), topic(1)]));
-        let broker = |node, epoch| Answer::Registered { node, epoch };
+        let broker = |node, epoch| AcknowledgedResult::Registered { node, epoch };
         assert!(check(&[broker(1, 5), broker(1, 5), broker(2, 6)]));
         assert!(!check(&[broker(1, 5), broker(2, 5)]));
-        let ids = |first, end| Answer::ProducerIds { first, end };
+        let ids = |first, end| AcknowledgedResult::ProducerIds { first, end };
         assert!(check(&[ids(0, 10), ids(20, 30), ids(10, 20)]));
         assert!(!check(&[ids(0, 10), ids(9, 20)]) && !check(&[ids(9, 20), ids(0, 10)]));
         assert!(!check(&[ids(0, 10), ids(0, 10)]) && !check(&[ids(0, 30), ids(10, 20)]));

@@ -22,16 +22,16 @@ impl Invariant for InSyncHaveAll {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         if let Some((_, partition, BrokerEvent::Committed { to, .. })) = self.logs.observe(event) {
-            let known = self.committed.entry(partition).or_default();
-            *known = (*known).max(*to);
+            let highest = self.committed.entry(partition).or_default();
+            *highest = (*highest).max(*to);
         }
         let Event::Metadata { partition, state, .. } = event else { return Ok(()) };
         let committed = self.committed.get(partition).copied().unwrap_or_default();
         let end = |node: u32| self.logs.get(*partition, node).map_or(0, |log| log.end());
-        if let Some(behind) = state.isr.iter().find(|node| end(node.0) < committed) {
-            let end = end(behind.0);
+        if let Some(lagging) = state.isr.iter().find(|node| end(node.0) < committed) {
+            let end = end(lagging.0);
             return Err(format!(
-                "broker {behind} is in the ISR of {partition:?} with log end offset {end}, below the high \
+                "broker {lagging} is in the ISR of {partition:?} with log end offset {end}, below the high \
                  watermark {committed}"
             ));
         }
@@ -45,10 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_lagging_replica_in_isr() {
         let check = |events: &[Event]| feed(InSyncHaveAll::default(), events);
         let written = |node| replica(node, BrokerEvent::Appended(vec![batch(0, 2, 1)]));
-        let committed = replica(1, BrokerEvent::Committed { to: 2, leads: Some(1), synced: false });
+        let committed = replica(
+            1,
+            BrokerEvent::Committed { to: 2, leader_epoch: Some(1), requires_sync: false },
+        );
         let first = [written(1), committed, metadata(1, 1, &[1])];
         let with = |more: &[Event]| check(&[&first, more].concat());
         assert!(with(&[metadata(1, 1, &[1, 2])]).is_some());

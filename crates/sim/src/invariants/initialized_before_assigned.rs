@@ -34,13 +34,13 @@ impl Invariant for InitializedBeforeAssigned {
             }
             ShareEvent::Assigned => drop(self.assigned.insert(key.clone())),
             ShareEvent::Initialized(epoch) => {
-                let known = self.state_epochs.entry(key.clone()).or_insert(*epoch);
-                if *known < *epoch && self.assigned.contains(key) {
+                let current = self.state_epochs.entry(key.clone()).or_insert(*epoch);
+                if *current < *epoch && self.assigned.contains(key) {
                     return Err(format!(
-                        "{key} is assigned with {known:?}, but was reinitialized with {epoch:?}"
+                        "{key} is assigned with {current:?}, but was reinitialized with {epoch:?}"
                     ));
                 }
-                *known = (*known).max(*epoch);
+                *current = (*current).max(*epoch);
             }
             _ => {}
         }

@@ -36,27 +36,29 @@ impl Invariant for LeadersHaveAll {
                 let epoch = self.epochs.get(&(node, partition)).copied().unwrap_or_default();
                 self.acknowledged.entry(partition).or_default().push((epoch, *batch));
             }
-            BrokerEvent::Committed { to, leads: Some(epoch), .. } => {
+            BrokerEvent::Committed { to, leader_epoch: Some(epoch), .. } => {
                 self.committed.entry(partition).or_default().insert(*epoch, *to);
             }
-            BrokerEvent::Leads { epoch } => {
+            BrokerEvent::BecameLeader { epoch } => {
                 self.epochs.insert((node, partition), *epoch);
                 let Some(log) = self.logs.get(partition, node) else { return Ok(()) };
                 let acknowledged = self.acknowledged.get(&partition).into_iter().flatten();
-                let mut before = acknowledged.filter(|(of, _)| of < epoch).map(|(_, batch)| batch);
-                if let Some(lost) = before.find(|batch| !log.holds(batch)) {
-                    let what =
+                let mut earlier =
+                    acknowledged.filter(|(ack_epoch, _)| ack_epoch < epoch).map(|(_, batch)| batch);
+                if let Some(lost) = earlier.find(|batch| !log.contains(batch)) {
+                    let context =
                         format!("broker {node} became leader of {partition:?} in epoch {epoch}");
-                    return Err(format!("{what} without acknowledged batch {lost:?}"));
+                    return Err(format!("{context} without acknowledged batch {lost:?}"));
                 }
-                let before = self.committed.get(&partition).map(|known| known.range(..epoch));
+                let earlier =
+                    self.committed.get(&partition).map(|by_epoch| by_epoch.range(..epoch));
                 let committed =
-                    before.and_then(|known| known.map(|(_, to)| *to).max()).unwrap_or(0);
+                    earlier.and_then(|by_epoch| by_epoch.map(|(_, to)| *to).max()).unwrap_or(0);
                 if log.end() < committed {
-                    let (what, end) =
+                    let (context, end) =
                         (format!("broker {node} became leader of {partition:?}"), log.end());
                     return Err(format!(
-                        "{what} with log end offset {end}, below the high watermark {committed}"
+                        "{context} with log end offset {end}, below the high watermark {committed}"
                     ));
                 }
             }
@@ -72,16 +74,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_new_leader_without_committed_records() {
         let check = |events: &[Event]| feed(LeadersHaveAll::default(), events);
         let written = |node, epoch| replica(node, BrokerEvent::Appended(vec![batch(0, 2, epoch)]));
-        let done = BrokerEvent::Acknowledged { batch: batch(0, 2, 1), copies: 2, synced: false };
-        let led = replica(1, BrokerEvent::Leads { epoch: 1 });
-        let (done, leads) = (replica(1, done), replica(2, BrokerEvent::Leads { epoch: 2 }));
-        assert!(check(&[led, written(1, 1), done.clone(), leads.clone()]).is_some());
-        assert!(check(&[written(1, 1), written(2, 9), done.clone(), leads.clone()]).is_some());
-        assert_eq!(check(&[written(1, 1), written(2, 1), done, leads.clone()]), None);
-        let committed = replica(1, BrokerEvent::Committed { to: 2, leads: Some(1), synced: false });
-        assert!(check(&[written(1, 1), committed, leads]).is_some());
+        let acknowledged =
+            BrokerEvent::Acknowledged { batch: batch(0, 2, 1), min_isr: 2, requires_sync: false };
+        let first_election = replica(1, BrokerEvent::BecameLeader { epoch: 1 });
+        let (acknowledged, second_election) =
+            (replica(1, acknowledged), replica(2, BrokerEvent::BecameLeader { epoch: 2 }));
+        assert!(
+            check(&[first_election, written(1, 1), acknowledged.clone(), second_election.clone()])
+                .is_some()
+        );
+        assert!(
+            check(&[written(1, 1), written(2, 9), acknowledged.clone(), second_election.clone()])
+                .is_some()
+        );
+        assert_eq!(
+            check(&[written(1, 1), written(2, 1), acknowledged, second_election.clone()]),
+            None
+        );
+        let committed = replica(
+            1,
+            BrokerEvent::Committed { to: 2, leader_epoch: Some(1), requires_sync: false },
+        );
+        assert!(check(&[written(1, 1), committed, second_election]).is_some());
     }
 }

@@ -23,8 +23,8 @@ impl Log {
     }
 
     /// Whether the log contains exactly this batch, or its offsets are below the log start offset.
-    pub(crate) fn holds(&self, batch: &BatchId) -> bool {
-        let found = self.batches.binary_search_by_key(&batch.base, |held| held.base);
+    pub(crate) fn contains(&self, batch: &BatchId) -> bool {
+        let found = self.batches.binary_search_by_key(&batch.base, |stored| stored.base);
         batch.end <= self.start || found.is_ok_and(|at| self.batches[at] == *batch)
     }
 }
@@ -42,7 +42,7 @@ impl Logs {
         let Event::Replica { node, partition, broker_event } = event else { return None };
         let log = self.0.entry(*partition).or_default().entry(*node).or_default();
         match broker_event {
-            BrokerEvent::Opened { start, synced, batches } => {
+            BrokerEvent::Opened { start, synced_to: synced, batches } => {
                 // Synced data is still on disk, even if the new process does not know that it was synced.
                 let synced = log.synced.max(*synced);
                 *log = Log { start: *start, batches: batches.clone(), synced };
@@ -50,11 +50,11 @@ impl Logs {
             }
             BrokerEvent::Removed => *log = Log::default(),
             BrokerEvent::Appended(batches) => log.batches.extend(batches),
-            BrokerEvent::Deleted { start } => {
+            BrokerEvent::LogStartAdvanced { start } => {
                 log.start = *start;
                 log.synced = log.synced.max(*start);
             }
-            BrokerEvent::Cut { start, end } => {
+            BrokerEvent::Truncated { start, end } => {
                 log.start = *start;
                 log.batches.truncate(log.batches.partition_point(|batch| batch.end <= *end));
                 if start == end {
@@ -75,7 +75,7 @@ impl Logs {
     }
 
     /// The logs of all replicas of a partition.
-    pub(crate) fn of(&self, partition: Partition) -> impl Iterator<Item = &Log> {
+    pub(crate) fn replicas_of(&self, partition: Partition) -> impl Iterator<Item = &Log> {
         self.0.get(&partition).into_iter().flat_map(BTreeMap::values)
     }
 }

@@ -16,7 +16,7 @@ use crate::event::{BatchId, BrokerEvent, Event, Partition};
 pub struct LogsMatch {
     logs: BTreeMap<(u32, Partition), Vec<BatchId>>,
     /// Each batch and its predecessor, keyed by partition, offset and epoch.
-    known: HashMap<(Partition, u64, u32), (BatchId, Option<BatchId>)>,
+    seen_batches: HashMap<(Partition, u64, u32), (BatchId, Option<BatchId>)>,
     /// The offset below which clients have requested the deletion of records.
     deleted: BTreeMap<Partition, u64>,
 }
@@ -27,23 +27,23 @@ impl LogsMatch {
         let log = self.logs.entry((node, partition)).or_default();
         let last = log.last().copied();
         log.push(*batch);
-        let follows = last.is_none_or(|last| {
-            let hole = last.end < batch.base && batch.base <= deleted;
-            (last.end == batch.base || hole) && last.epoch <= batch.epoch
+        let is_contiguous = last.is_none_or(|last| {
+            let is_allowed_gap = last.end < batch.base && batch.base <= deleted;
+            (last.end == batch.base || is_allowed_gap) && last.epoch <= batch.epoch
         });
-        if !follows {
+        if !is_contiguous {
             return Err(format!(
                 "broker {node} appended {batch:?} to {partition:?} after {last:?}"
             ));
         }
-        let before = last.filter(|last| deleted < last.end);
-        let place = (partition, batch.base, batch.epoch);
-        let (known, known_before) = *self.known.entry(place).or_insert((*batch, before));
-        let differs = before.zip(known_before).is_some_and(|(own, known)| own != known);
-        if known != *batch || (differs && deleted < batch.base) {
-            let others = format!("but another replica has {known:?} after {known_before:?}");
-            let own = format!("broker {node} appended {batch:?} to {partition:?} after {last:?}");
-            return Err(format!("{own}, {others}"));
+        let previous = last.filter(|last| deleted < last.end);
+        let key = (partition, batch.base, batch.epoch);
+        let (seen, seen_previous) = *self.seen_batches.entry(key).or_insert((*batch, previous));
+        let differs = previous.zip(seen_previous).is_some_and(|(local, seen)| local != seen);
+        if seen != *batch || (differs && deleted < batch.base) {
+            let others = format!("but another replica has {seen:?} after {seen_previous:?}");
+            let local = format!("broker {node} appended {batch:?} to {partition:?} after {last:?}");
+            return Err(format!("{local}, {others}"));
         }
         Ok(())
     }
@@ -64,13 +64,13 @@ impl Invariant for LogsMatch {
             BrokerEvent::Appended(batches) => {
                 batches.iter().try_for_each(|batch| self.append(*node, *partition, batch))
             }
-            BrokerEvent::Cut { start, end } => {
+            BrokerEvent::Truncated { start, end } => {
                 let log = self.logs.entry((*node, *partition)).or_default();
-                let stays = log.partition_point(|batch| batch.end <= *end);
-                log.truncate(if start == end { 0 } else { stays });
+                let retained = log.partition_point(|batch| batch.end <= *end);
+                log.truncate(if start == end { 0 } else { retained });
                 Ok(())
             }
-            BrokerEvent::DeletionAsked { before } => {
+            BrokerEvent::DeletionRequested { before } => {
                 let deleted = self.deleted.entry(*partition).or_default();
                 *deleted = (*deleted).max(*before);
                 Ok(())
@@ -86,13 +86,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_gaps_decreasing_epochs_and_diverging_logs() {
         let check = |events: &[Event]| feed(LogsMatch::default(), events);
         let written =
             |node, batches: &[BatchId]| replica(node, BrokerEvent::Appended(batches.to_vec()));
         let (first, other, second) = (batch(0, 2, 1), batch(0, 2, 2), batch(2, 3, 3));
-        let hole = written(1, &[first, batch(3, 4, 3)]);
-        assert!(check(std::slice::from_ref(&hole)).is_some());
+        let with_gap = written(1, &[first, batch(3, 4, 3)]);
+        assert!(check(std::slice::from_ref(&with_gap)).is_some());
         assert!(
             check(&[written(1, &[batch(0, 2, 4), second])]).is_some(),
             "a decreasing epoch must be detected"
@@ -100,8 +100,11 @@ mod tests {
         let one = written(1, &[first, second]);
         assert!(check(&[one.clone(), written(2, &[other, second])]).is_some());
         assert_eq!(check(&[one.clone(), written(2, &[first, second])]), None);
-        let cut = replica(2, BrokerEvent::Cut { start: 0, end: 0 });
+        let cut = replica(2, BrokerEvent::Truncated { start: 0, end: 0 });
         assert_eq!(check(&[one, written(2, &[other]), cut, written(2, &[first, second])]), None);
-        assert_eq!(check(&[replica(1, BrokerEvent::DeletionAsked { before: 3 }), hole]), None);
+        assert_eq!(
+            check(&[replica(1, BrokerEvent::DeletionRequested { before: 3 }), with_gap]),
+            None
+        );
     }
 }

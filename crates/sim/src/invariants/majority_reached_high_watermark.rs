@@ -19,15 +19,15 @@ pub struct MajorityReachedHighWatermark {
 }
 
 impl MajorityReachedHighWatermark {
-    fn has(&self, disk: DiskId, batch: &BatchId) -> bool {
+    fn has_batch(&self, disk: DiskId, batch: &BatchId) -> bool {
         let covered = self.covered.get(&disk).is_some_and(|end| *end >= batch.end);
         let stored = self.stored.get(&disk).and_then(|stored| stored.get(&batch.base));
         covered || stored == Some(batch)
     }
 
     fn has_majority(&self, voters: &[DiskId], batch: &BatchId) -> bool {
-        let have = voters.iter().filter(|disk| self.has(**disk, batch)).count();
-        have * 2 > voters.len()
+        let count = voters.iter().filter(|disk| self.has_batch(**disk, batch)).count();
+        count * 2 > voters.len()
     }
 }
 
@@ -38,9 +38,9 @@ impl Invariant for MajorityReachedHighWatermark {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         match event {
-            Event::Stored { disk, batches, anew } => {
+            Event::Stored { disk, batches, replaces_all } => {
                 let stored = self.stored.entry(*disk).or_default();
-                if *anew {
+                if *replaces_all {
                     stored.clear();
                 }
                 for batch in batches {
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     fn stored(n: u32, batch: BatchId) -> Event {
-        Event::Stored { disk: disk(n), batches: vec![batch], anew: false }
+        Event::Stored { disk: disk(n), batches: vec![batch], replaces_all: false }
     }
 
     fn committed(batch: BatchId) -> Event {
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn it_bites() {
+    fn detects_commit_without_majority() {
         let (b, other) = (batch(0, 2, 2), batch(0, 2, 1));
         let check = |events: &[Event]| feed(MajorityReachedHighWatermark::default(), events);
         assert!(check(&[stored(1, b), committed(b)]).is_some());
@@ -89,8 +89,8 @@ mod tests {
         assert!(check(&replaced).is_some());
         let outsider = [stored(1, b), stored(4, b), committed(b)];
         assert!(check(&outsider).is_some());
-        let void = Event::Stored { disk: disk(2), batches: Vec::new(), anew: true };
-        assert!(check(&[stored(1, b), stored(2, b), void, committed(b)]).is_some());
+        let cleared = Event::Stored { disk: disk(2), batches: Vec::new(), replaces_all: true };
+        assert!(check(&[stored(1, b), stored(2, b), cleared, committed(b)]).is_some());
         assert_eq!(check(&[stored(2, b), stored(3, b), committed(b)]), None);
         let covered = Event::Installed { disk: disk(3), end: 2, state: 0 };
         assert_eq!(check(&[stored(1, b), covered, committed(b)]), None);

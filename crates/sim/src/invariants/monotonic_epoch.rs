@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn it_bites() {
+    fn detects_decreasing_epoch() {
         assert!(feed(MonotonicEpoch::default(), &[seen(3), seen(2)]).is_some());
         assert!(feed(MonotonicEpoch::default(), &[stored(3), stored(2)]).is_some());
         let lost = [stored(3), started(1, &[]), seen(2)];
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_that_was_not_stored_may_be_seen_again() {
+    fn allows_losing_an_unpersisted_epoch_in_a_crash() {
         let crash = [stored(1), seen(3), started(1, &[]), seen(2)];
         assert_eq!(feed(MonotonicEpoch::default(), &crash), None);
     }

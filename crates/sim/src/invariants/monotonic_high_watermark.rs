@@ -66,26 +66,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_gaps_and_decreasing_high_watermark() {
         let gap = [started(1, &[]), appended(1, batch(0, 2, 1)), appended(1, batch(3, 4, 1))];
         assert!(feed(MonotonicHighWatermark::default(), &gap).is_some());
-        let again = [started(1, &[]), appended(1, batch(0, 2, 1)), appended(1, batch(0, 2, 1))];
-        assert!(feed(MonotonicHighWatermark::default(), &again).is_some());
+        let duplicate = [started(1, &[]), appended(1, batch(0, 2, 1)), appended(1, batch(0, 2, 1))];
+        assert!(feed(MonotonicHighWatermark::default(), &duplicate).is_some());
         let served = Event::Appended {
             disk: disk(1),
             batch: batch(0, 5, 1),
             state: 0,
             voters: Some([Vec::new(), Vec::new()]),
         };
-        let behind = Event::BecameLeader { disk: disk(2), epoch: 2, end: 4 };
-        assert!(feed(MonotonicHighWatermark::default(), &[served, behind]).is_some());
-        let back = Event::Installed { disk: disk(1), end: 1, state: 0 };
-        let back = [started(1, &[batch(0, 2, 1)]), back];
-        assert!(feed(MonotonicHighWatermark::default(), &back).is_some());
+        let lagging_leader = Event::BecameLeader { disk: disk(2), epoch: 2, end: 4 };
+        assert!(feed(MonotonicHighWatermark::default(), &[served, lagging_leader]).is_some());
+        let older_snapshot = Event::Installed { disk: disk(1), end: 1, state: 0 };
+        let older_snapshot = [started(1, &[batch(0, 2, 1)]), older_snapshot];
+        assert!(feed(MonotonicHighWatermark::default(), &older_snapshot).is_some());
     }
 
     #[test]
-    fn a_crash_may_shorten_a_log() {
+    fn allows_shorter_log_after_a_crash() {
         let crash = [
             started(1, &[]),
             appended(1, batch(0, 2, 1)),

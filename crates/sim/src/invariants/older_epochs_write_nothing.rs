@@ -35,7 +35,7 @@ impl Invariant for OlderEpochsWriteNothing {
                 let committed = || self.committed.clone();
                 self.fences.entry((*producer, *epoch)).or_insert_with(committed);
             }
-            BrokerEvent::ReadStable { batches, .. } => {
+            BrokerEvent::ReadCommitted { batches, .. } => {
                 for batch in batches {
                     let (producer, base) = (batch.producer, batch.base);
                     let mut newer =
@@ -60,17 +60,26 @@ impl Invariant for OlderEpochsWriteNothing {
 mod tests {
     use super::super::testing::{feed, replica};
     use super::*;
-    use crate::event::InTransaction;
+    use crate::event::TxnBatch;
 
     #[test]
-    fn it_bites() {
-        let committed =
-            |to| replica(1, BrokerEvent::Committed { to, leads: Some(0), synced: true });
+    fn detects_write_by_fenced_epoch() {
+        let committed = |to| {
+            replica(1, BrokerEvent::Committed { to, leader_epoch: Some(0), requires_sync: true })
+        };
         let fenced = |epoch| replica(1, BrokerEvent::Fenced { producer: 5, epoch });
         let read = |base, epoch| {
-            let copied = Vec::new();
-            let batches = vec![InTransaction { base, producer: 5, epoch, counts: false, copied }];
-            replica(1, BrokerEvent::ReadStable { reader: 1, stable: 9, high_watermark: 9, batches })
+            let records = Vec::new();
+            let batches = vec![TxnBatch { base, producer: 5, epoch, is_committed: false, records }];
+            replica(
+                1,
+                BrokerEvent::ReadCommitted {
+                    reader: 1,
+                    last_stable_offset: 9,
+                    high_watermark: 9,
+                    batches,
+                },
+            )
         };
         let check = |events: &[Event]| feed(OlderEpochsWriteNothing::default(), events);
         assert!(check(&[committed(3), fenced(2), read(3, 1)]).is_some());

@@ -31,10 +31,12 @@ impl OneHistory {
             committed.push(*batch);
             return Ok(());
         }
-        let found = committed.binary_search_by_key(&batch.base, |known| known.base);
+        let found = committed.binary_search_by_key(&batch.base, |expected| expected.base);
         match found.ok().and_then(|at| committed.get(at)) {
-            Some(known) if known == batch => Ok(()),
-            known => Err(format!("{partition:?} has {batch:?} where {known:?} was committed")),
+            Some(expected) if expected == batch => Ok(()),
+            expected => {
+                Err(format!("{partition:?} has {batch:?} where {expected:?} was committed"))
+            }
         }
     }
 }
@@ -49,26 +51,27 @@ impl Invariant for OneHistory {
         let compared = self.compared.entry((node, partition)).or_default();
         match broker_event {
             BrokerEvent::Opened { .. } => *compared = 0,
-            BrokerEvent::DeletionAsked { before } => {
+            BrokerEvent::DeletionRequested { before } => {
                 let deleted = self.deleted.entry(partition).or_default();
                 *deleted = (*deleted).max(*before);
             }
-            BrokerEvent::Cut { end, .. } => *compared = (*compared).min(*end),
+            BrokerEvent::Truncated { end, .. } => *compared = (*compared).min(*end),
             BrokerEvent::Committed { to, .. } => {
                 let from = std::mem::replace(compared, (*to).max(*compared));
                 let Some(log) = self.logs.get(partition, node) else { return Ok(()) };
                 let first = log.batches.partition_point(|batch| batch.base < from);
-                let news = log.batches[first..].iter().take_while(|batch| batch.end <= *to);
-                let news: Vec<BatchId> = news.copied().collect();
-                for batch in &news {
+                let newly_committed =
+                    log.batches[first..].iter().take_while(|batch| batch.end <= *to);
+                let newly_committed: Vec<BatchId> = newly_committed.copied().collect();
+                for batch in &newly_committed {
                     self.compare(partition, batch)
-                        .map_err(|what| format!("{what} (on broker {node})"))?;
+                        .map_err(|problem| format!("{problem} (on broker {node})"))?;
                 }
             }
             BrokerEvent::Read(batches) => {
                 for batch in batches {
                     self.compare(partition, batch)
-                        .map_err(|what| format!("{what} (read from broker {node})"))?;
+                        .map_err(|problem| format!("{problem} (read from broker {node})"))?;
                 }
             }
             _ => {}
@@ -83,11 +86,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_replaced_committed_batch() {
         let check = |events: &[Event]| feed(OneHistory::default(), events);
         let written = |node, epoch| replica(node, BrokerEvent::Appended(vec![batch(0, 2, epoch)]));
-        let committed =
-            |node| replica(node, BrokerEvent::Committed { to: 2, leads: None, synced: false });
+        let committed = |node| {
+            replica(
+                node,
+                BrokerEvent::Committed { to: 2, leader_epoch: None, requires_sync: false },
+            )
+        };
         let first = [written(1, 1), committed(1)];
         let with = |more: &[Event]| check(&[&first, more].concat());
         assert!(with(&[written(2, 2), committed(2)]).is_some());

@@ -15,7 +15,7 @@ use crate::event::{BrokerEvent, Event, Partition};
 #[derive(Debug, Default)]
 pub struct OneLeaderAnEpoch {
     /// How many times each replica has been opened.
-    lives: BTreeMap<(u32, Partition), u32>,
+    open_counts: BTreeMap<(u32, Partition), u32>,
     leaders: BTreeMap<(Partition, u32), (u32, u32)>,
 }
 
@@ -26,18 +26,18 @@ impl Invariant for OneLeaderAnEpoch {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let Event::Replica { node, partition, broker_event } = event else { return Ok(()) };
-        let life = self.lives.entry((*node, *partition)).or_default();
+        let open_count = self.open_counts.entry((*node, *partition)).or_default();
         match broker_event {
-            BrokerEvent::Opened { .. } => *life += 1,
-            BrokerEvent::Leads { epoch } => {
-                let own = (*node, *life);
-                let leader = *self.leaders.entry((*partition, *epoch)).or_insert(own);
-                if leader != own {
+            BrokerEvent::Opened { .. } => *open_count += 1,
+            BrokerEvent::BecameLeader { epoch } => {
+                let process = (*node, *open_count);
+                let leader = *self.leaders.entry((*partition, *epoch)).or_insert(process);
+                if leader != process {
                     let (other, _) = leader;
-                    let what =
+                    let context =
                         format!("broker {node} became leader of {partition:?} in epoch {epoch}");
                     return Err(format!(
-                        "{what}, but an earlier process of broker {other} already led that epoch"
+                        "{context}, but an earlier process of broker {other} already led that epoch"
                     ));
                 }
             }
@@ -53,11 +53,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_two_leaders_in_one_epoch() {
         let check = |events: &[Event]| feed(OneLeaderAnEpoch::default(), events);
-        let leads = |node, epoch| replica(node, BrokerEvent::Leads { epoch });
+        let leads = |node, epoch| replica(node, BrokerEvent::BecameLeader { epoch });
         let opened =
-            || replica(1, BrokerEvent::Opened { start: 0, synced: 0, batches: Vec::new() });
+            || replica(1, BrokerEvent::Opened { start: 0, synced_to: 0, batches: Vec::new() });
         assert!(check(&[leads(1, 1), leads(2, 1)]).is_some());
         assert!(check(&[opened(), leads(1, 1), opened(), leads(1, 1)]).is_some());
         assert_eq!(check(&[opened(), leads(1, 1), opened(), leads(1, 2), leads(2, 3)]), None);

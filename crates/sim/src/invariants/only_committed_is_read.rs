@@ -13,7 +13,7 @@ use crate::event::{BrokerEvent, Event};
 /// Checks that `read_committed` consumers see no uncommitted transactions.
 #[derive(Debug, Default)]
 pub struct OnlyCommittedIsRead {
-    asked: BTreeSet<u64>,
+    commit_requested: BTreeSet<u64>,
 }
 
 impl Invariant for OnlyCommittedIsRead {
@@ -23,19 +23,21 @@ impl Invariant for OnlyCommittedIsRead {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         match event {
-            Event::CommitAsked { attempt } => {
-                self.asked.insert(*attempt);
+            Event::CommitRequested { attempt } => {
+                self.commit_requested.insert(*attempt);
             }
             Event::Replica {
                 node,
                 partition,
-                broker_event: BrokerEvent::ReadStable { batches, .. },
+                broker_event: BrokerEvent::ReadCommitted { batches, .. },
             } => {
-                let read = batches.iter().filter(|batch| batch.counts);
-                let mut read = read.flat_map(|batch| &batch.copied);
-                if let Some(copied) = read.find(|copied| !self.asked.contains(&copied.attempt)) {
+                let read = batches.iter().filter(|batch| batch.is_committed);
+                let mut read = read.flat_map(|batch| &batch.records);
+                if let Some(record) =
+                    read.find(|record| !self.commit_requested.contains(&record.attempt))
+                {
                     return Err(format!(
-                        "broker {node} returned {copied:?} from {partition:?}, but no client committed that \
+                        "broker {node} returned {record:?} from {partition:?}, but no client committed that \
                          transaction"
                     ));
                 }
@@ -50,17 +52,25 @@ impl Invariant for OnlyCommittedIsRead {
 mod tests {
     use super::super::testing::{feed, replica};
     use super::*;
-    use crate::event::{Copied, InTransaction};
+    use crate::event::{CopiedRecord, TxnBatch};
 
     #[test]
-    fn it_bites() {
-        let read = |counts| {
-            let copied = vec![Copied { attempt: 7, input: 0, number: 0 }];
-            let batches = vec![InTransaction { base: 0, producer: 1, epoch: 0, counts, copied }];
-            replica(1, BrokerEvent::ReadStable { reader: 1, stable: 9, high_watermark: 9, batches })
+    fn detects_read_of_uncommitted_transaction() {
+        let read = |is_committed| {
+            let records = vec![CopiedRecord { attempt: 7, input: 0, number: 0 }];
+            let batches = vec![TxnBatch { base: 0, producer: 1, epoch: 0, is_committed, records }];
+            replica(
+                1,
+                BrokerEvent::ReadCommitted {
+                    reader: 1,
+                    last_stable_offset: 9,
+                    high_watermark: 9,
+                    batches,
+                },
+            )
         };
         let check = |events: &[Event]| feed(OnlyCommittedIsRead::default(), events);
         assert!(check(&[read(true)]).is_some());
-        assert_eq!(check(&[read(false), Event::CommitAsked { attempt: 7 }, read(true)]), None);
+        assert_eq!(check(&[read(false), Event::CommitRequested { attempt: 7 }, read(true)]), None);
     }
 }

@@ -11,7 +11,7 @@ use crate::event::{BrokerEvent, Event, Partition};
 /// Checks that records are deleted only on request.
 #[derive(Debug, Default)]
 pub struct OnlyDeletedIsGone {
-    asked: BTreeMap<Partition, u64>,
+    requested: BTreeMap<Partition, u64>,
     starts: BTreeMap<(u32, Partition), u64>,
 }
 
@@ -23,17 +23,17 @@ impl Invariant for OnlyDeletedIsGone {
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let Event::Replica { node, partition, broker_event } = event else { return Ok(()) };
         let start = match broker_event {
-            BrokerEvent::DeletionAsked { before } => {
-                let asked = self.asked.entry(*partition).or_default();
-                *asked = (*asked).max(*before);
+            BrokerEvent::DeletionRequested { before } => {
+                let requested = self.requested.entry(*partition).or_default();
+                *requested = (*requested).max(*before);
                 return Ok(());
             }
             // The log start offset is checkpointed only periodically, so a new process may begin with an older one.
-            BrokerEvent::Opened { start, .. } | BrokerEvent::Cut { start, .. } => {
+            BrokerEvent::Opened { start, .. } | BrokerEvent::Truncated { start, .. } => {
                 self.starts.insert((*node, *partition), *start);
                 *start
             }
-            BrokerEvent::Deleted { start } => *start,
+            BrokerEvent::LogStartAdvanced { start } => *start,
             _ => return Ok(()),
         };
         let before = self.starts.insert((*node, *partition), start).unwrap_or_default();
@@ -42,11 +42,11 @@ impl Invariant for OnlyDeletedIsGone {
                 "broker {node} moved the log start offset of {partition:?} back to {start}"
             ));
         }
-        let asked = self.asked.get(partition).copied().unwrap_or_default();
-        if asked < start {
+        let requested = self.requested.get(partition).copied().unwrap_or_default();
+        if requested < start {
             return Err(format!(
                 "{partition:?} has log start offset {start} on broker {node}, but deletion was requested only \
-                 up to {asked}"
+                 up to {requested}"
             ));
         }
         Ok(())
@@ -59,13 +59,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_unrequested_deletion_and_decreasing_log_start() {
         let check = |events: &[Event]| feed(OnlyDeletedIsGone::default(), events);
-        let asked = |before| replica(1, BrokerEvent::DeletionAsked { before });
-        let deleted = |start| replica(2, BrokerEvent::Deleted { start });
-        assert!(check(&[asked(5), deleted(6)]).is_some());
-        assert!(check(&[asked(5), deleted(5), deleted(4)]).is_some());
-        let opened = replica(2, BrokerEvent::Opened { start: 3, synced: 3, batches: Vec::new() });
-        assert_eq!(check(&[asked(5), deleted(5), opened, deleted(4)]), None);
+        let requested = |before| replica(1, BrokerEvent::DeletionRequested { before });
+        let deleted = |start| replica(2, BrokerEvent::LogStartAdvanced { start });
+        assert!(check(&[requested(5), deleted(6)]).is_some());
+        assert!(check(&[requested(5), deleted(5), deleted(4)]).is_some());
+        let opened =
+            replica(2, BrokerEvent::Opened { start: 3, synced_to: 3, batches: Vec::new() });
+        assert_eq!(check(&[requested(5), deleted(5), opened, deleted(4)]), None);
     }
 }

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use ottla_types::Uuid;
 
 use super::Invariant;
-use crate::event::{DiskId, Event, Said};
+use crate::event::{DiskId, Event, MachineEvent};
 
 /// Checks that leader epochs and partition epochs never decrease.
 #[derive(Debug, Default)]
@@ -30,16 +30,21 @@ impl Invariant for PartitionEpochsGrow {
                 self.seen.remove(disk);
                 return Ok(());
             }
-            Event::Said { disk, said: Said::Partition { topic, partition, epochs } } => {
-                (disk, topic, partition, epochs)
-            }
+            Event::Machine {
+                disk,
+                machine_event: MachineEvent::PartitionChanged { topic, partition, epochs },
+            } => (disk, topic, partition, epochs),
             _ => return Ok(()),
         };
         let seen = self.seen.entry(*disk).or_default();
         let Some(before) = seen.insert((*topic, *partition), *epochs) else { return Ok(()) };
-        let ([leader, own], [new_leader, new_own]) = (before, *epochs);
-        let grew = leader <= new_leader && own <= new_own;
-        if !grew || (leader < new_leader && own == new_own) {
+        let ([old_leader_epoch, old_partition_epoch], [new_leader_epoch, new_partition_epoch]) =
+            (before, *epochs);
+        let is_monotonic =
+            old_leader_epoch <= new_leader_epoch && old_partition_epoch <= new_partition_epoch;
+        if !is_monotonic
+            || (old_leader_epoch < new_leader_epoch && old_partition_epoch == new_partition_epoch)
+        {
             return Err(format!(
                 "the leader and partition epochs of {topic}-{partition} changed from {before:?} to {epochs:?}"
             ));
@@ -54,17 +59,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_decreasing_partition_epochs() {
         let event = |epochs| {
-            let said = Said::Partition { topic: Uuid([7; 16]), partition: 0, epochs };
-            Event::Said { disk: disk(1), said }
+            let machine_event =
+                MachineEvent::PartitionChanged { topic: Uuid([7; 16]), partition: 0, epochs };
+            Event::Machine { disk: disk(1), machine_event }
         };
         let check = |before, after| {
             feed(PartitionEpochsGrow::default(), &[event(before), event(after)]).is_none()
         };
         assert!(check([1, 5], [1, 6]) && check([1, 5], [2, 6]) && check([1, 5], [1, 5]));
         assert!(!check([2, 5], [1, 6]) && !check([1, 5], [1, 4]) && !check([1, 5], [2, 5]));
-        let again = [event([2, 5]), started(1, &[]), event([1, 4])];
-        assert_eq!(feed(PartitionEpochsGrow::default(), &again), None);
+        let replayed = [event([2, 5]), started(1, &[]), event([1, 4])];
+        assert_eq!(feed(PartitionEpochsGrow::default(), &replayed), None);
     }
 }

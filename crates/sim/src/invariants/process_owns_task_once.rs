@@ -26,7 +26,7 @@ impl Invariant for ProcessOwnsTaskOnce {
             return Ok(());
         };
         for (_, task) in &tasks {
-            let local = self.owners.of(task).filter(|(_, owner)| owner.process == process);
+            let local = self.owners.owners_of(task).filter(|(_, owner)| owner.process == process);
             let local = Vec::from_iter(local.map(|(role, owner)| (role, &owner.member)));
             if 1 < local.len() {
                 return Err(format!("process {process} owns {task:?} twice: {local:?}"));

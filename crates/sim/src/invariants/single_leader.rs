@@ -34,14 +34,24 @@ mod tests {
     use super::super::testing::{disk, feed};
     use super::*;
 
-    fn led(n: u32, epoch: u32) -> Event {
+    fn became_leader(n: u32, epoch: u32) -> Event {
         Event::BecameLeader { disk: disk(n), epoch, end: 0 }
     }
 
     #[test]
-    fn it_bites() {
-        assert!(feed(SingleLeader::default(), &[led(1, 4), led(2, 4)]).is_some());
-        assert!(feed(SingleLeader::default(), &[led(1, 4), led(1, 4)]).is_some());
-        assert_eq!(feed(SingleLeader::default(), &[led(1, 4), led(2, 5), led(1, 6)]), None);
+    fn detects_two_leaders_in_one_epoch() {
+        assert!(
+            feed(SingleLeader::default(), &[became_leader(1, 4), became_leader(2, 4)]).is_some()
+        );
+        assert!(
+            feed(SingleLeader::default(), &[became_leader(1, 4), became_leader(1, 4)]).is_some()
+        );
+        assert_eq!(
+            feed(
+                SingleLeader::default(),
+                &[became_leader(1, 4), became_leader(2, 5), became_leader(1, 6)]
+            ),
+            None
+        );
     }
 }

@@ -24,8 +24,8 @@ impl Invariant for SnapshotAtLogStart {
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let (disk, start) = match event {
             Event::SnapshotTaken { disk, end } | Event::Installed { disk, end, .. } => {
-                let known = self.snapshots.entry(*disk).or_insert(*end);
-                *known = (*known).max(*end);
+                let latest = self.snapshots.entry(*disk).or_insert(*end);
+                *latest = (*latest).max(*end);
                 return Ok(());
             }
             Event::Started { disk, start, snapshot, .. } => {
@@ -33,7 +33,7 @@ impl Invariant for SnapshotAtLogStart {
                 self.snapshots.extend(snapshot.map(|end| (*disk, end)));
                 (disk, start)
             }
-            Event::LogCut { disk, start } => (disk, start),
+            Event::LogPrefixDeleted { disk, start } => (disk, start),
             _ => return Ok(()),
         };
         let covered = self.snapshots.get(disk).copied().unwrap_or(0);
@@ -56,15 +56,15 @@ mod tests {
     }
 
     #[test]
-    fn it_bites() {
+    fn detects_log_start_beyond_snapshot() {
         let check = |events: &[Event]| feed(SnapshotAtLogStart::default(), events);
         assert!(check(&[started(5, None)]).is_some());
         assert!(check(&[started(5, Some(4))]).is_some());
         let taken = Event::SnapshotTaken { disk: disk(1), end: 5 };
-        let cut = |start| Event::LogCut { disk: disk(1), start };
-        assert!(check(&[started(0, None), taken.clone(), cut(6)]).is_some());
+        let prefix_deleted = |start| Event::LogPrefixDeleted { disk: disk(1), start };
+        assert!(check(&[started(0, None), taken.clone(), prefix_deleted(6)]).is_some());
         // A snapshot that did not survive the crash covers nothing.
         assert!(check(&[started(0, None), taken.clone(), started(3, None)]).is_some());
-        assert_eq!(check(&[started(0, None), taken, cut(5), started(5, Some(5))]), None);
+        assert_eq!(check(&[started(0, None), taken, prefix_deleted(5), started(5, Some(5))]), None);
     }
 }

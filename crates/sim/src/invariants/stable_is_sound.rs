@@ -12,7 +12,7 @@ use crate::event::{BrokerEvent, Event, Partition};
 #[derive(Debug, Default)]
 pub struct StableIsSound {
     /// The last stable offset and the high watermark of each replica at the last read.
-    known: BTreeMap<(u32, Partition), (u64, u64)>,
+    last_read: BTreeMap<(u32, Partition), (u64, u64)>,
 }
 
 impl Invariant for StableIsSound {
@@ -24,19 +24,21 @@ impl Invariant for StableIsSound {
         let Event::Replica { node, partition, broker_event } = event else { return Ok(()) };
         let replica = (*node, *partition);
         match broker_event {
-            BrokerEvent::Opened { .. } | BrokerEvent::Cut { .. } | BrokerEvent::Removed => {
-                self.known.remove(&replica);
+            BrokerEvent::Opened { .. } | BrokerEvent::Truncated { .. } | BrokerEvent::Removed => {
+                self.last_read.remove(&replica);
             }
-            BrokerEvent::ReadStable { stable, high_watermark, .. } => {
-                let (before, committed) = self.known.get(&replica).copied().unwrap_or_default();
-                let goes_back = *stable < before && committed <= *high_watermark;
-                if high_watermark < stable || goes_back {
+            BrokerEvent::ReadCommitted { last_stable_offset, high_watermark, .. } => {
+                let (previous_stable, previous_high_watermark) =
+                    self.last_read.get(&replica).copied().unwrap_or_default();
+                let has_regressed = *last_stable_offset < previous_stable
+                    && previous_high_watermark <= *high_watermark;
+                if high_watermark < last_stable_offset || has_regressed {
                     return Err(format!(
-                        "broker {node} has last stable offset {stable} and high watermark {high_watermark} for \
-                         {partition:?}; they were {before} and {committed}"
+                        "broker {node} has last stable offset {last_stable_offset} and high watermark {high_watermark} for \
+                         {partition:?}; they were {previous_stable} and {previous_high_watermark}"
                     ));
                 }
-                self.known.insert(replica, (*stable, *high_watermark));
+                self.last_read.insert(replica, (*last_stable_offset, *high_watermark));
             }
             _ => {}
         }
@@ -50,15 +52,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
-        let read = |stable, high_watermark| {
+    fn detects_last_stable_offset_that_regresses_or_exceeds_high_watermark() {
+        let read = |last_stable_offset, high_watermark| {
             let batches = Vec::new();
-            replica(1, BrokerEvent::ReadStable { reader: 1, stable, high_watermark, batches })
+            replica(
+                1,
+                BrokerEvent::ReadCommitted {
+                    reader: 1,
+                    last_stable_offset,
+                    high_watermark,
+                    batches,
+                },
+            )
         };
         let check = |events: &[Event]| feed(StableIsSound::default(), events);
         assert!(check(&[read(5, 4)]).is_some());
         assert!(check(&[read(5, 6), read(4, 6)]).is_some());
-        let cut = replica(1, BrokerEvent::Cut { start: 0, end: 2 });
-        assert_eq!(check(&[read(4, 6), read(5, 6), cut, read(2, 2)]), None);
+        let truncated = replica(1, BrokerEvent::Truncated { start: 0, end: 2 });
+        assert_eq!(check(&[read(4, 6), read(5, 6), truncated, read(2, 2)]), None);
     }
 }

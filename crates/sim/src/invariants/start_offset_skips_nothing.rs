@@ -101,7 +101,7 @@ impl Invariant for StartOffsetSkipsNothing {
             Event::Share { key, event, .. } => return self.observe_share(key, event),
             Event::Replica {
                 partition,
-                broker_event: BrokerEvent::DeletionAsked { before },
+                broker_event: BrokerEvent::DeletionRequested { before },
                 ..
             } => {
                 let deleted = self.deleted_before.entry(*partition).or_default();
@@ -133,7 +133,7 @@ mod tests {
         assert!(check(false, &[acknowledged(1, "a", 10..12, Ack::Release)]).is_some());
         assert!(check(false, &[acquired(1, "a", 10..12, 1)]).is_some());
         assert_eq!(check(false, &[acquired(1, "a", 10..12, 2)]), None);
-        let deleted = replica(1, BrokerEvent::DeletionAsked { before: 11 });
+        let deleted = replica(1, BrokerEvent::DeletionRequested { before: 11 });
         assert_eq!(check(false, &[deleted, acknowledged(1, "a", 11..12, Ack::Accept)]), None);
     }
 

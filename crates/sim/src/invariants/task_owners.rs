@@ -29,8 +29,9 @@ impl TaskOwners {
         match event {
             StreamsEvent::CoordinatorElected(epoch) => self.coordinator_epoch = *epoch,
             StreamsEvent::HeartbeatSent { owner, request } => {
-                let known = self.members.remove(&owner.member).map(|(known, _)| known.tasks);
-                let tasks = &known.unwrap_or_default() & &owner.tasks;
+                let previous =
+                    self.members.remove(&owner.member).map(|(previous, _)| previous.tasks);
+                let tasks = &previous.unwrap_or_default() & &owner.tasks;
                 let owner = TaskOwner { tasks, ..owner.clone() };
                 self.members.insert(owner.member.clone(), (owner, *request));
             }
@@ -49,7 +50,7 @@ impl TaskOwners {
     }
 
     /// The owners of a task, each with its role.
-    pub(super) fn of<'a>(
+    pub(super) fn owners_of<'a>(
         &'a self,
         task: &'a Task,
     ) -> impl Iterator<Item = (TaskRole, &'a TaskOwner)> {
@@ -65,7 +66,7 @@ impl TaskOwners {
         task: &'a Task,
         member: &MemberId,
     ) -> Option<&'a MemberId> {
-        let active = self.of(task).filter(|(role, _)| *role == TaskRole::Active);
+        let active = self.owners_of(task).filter(|(role, _)| *role == TaskRole::Active);
         active.map(|(_, owner)| &owner.member).find(|owner| *owner != member)
     }
 }

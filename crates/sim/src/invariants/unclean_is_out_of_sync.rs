@@ -30,9 +30,11 @@ impl Invariant for UncleanIsOutOfSync {
             }
             Event::Registered { node, clean: false } => {
                 let node = NodeId(*node);
-                let counts =
+                let is_in_isr_or_elr =
                     |state: &PartitionState| state.isr.contains(&node) || state.elr.contains(&node);
-                if let Some((partition, state)) = self.states.iter().find(|(_, s)| counts(s)) {
+                if let Some((partition, state)) =
+                    self.states.iter().find(|(_, s)| is_in_isr_or_elr(s))
+                {
                     let (isr, elr) = (&state.isr, &state.elr);
                     return Err(format!(
                         "broker {node} registered after an unclean shutdown, but {partition:?} has ISR {isr:?} \
@@ -52,11 +54,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_unclean_broker_in_isr() {
         let check = |events: &[Event]| feed(UncleanIsOutOfSync::default(), events);
-        let back = |clean| Event::Registered { node: 2, clean };
-        assert!(check(&[metadata(1, 1, &[1, 2]), back(false)]).is_some());
-        assert_eq!(check(&[metadata(1, 1, &[1, 2]), back(true)]), None);
-        assert_eq!(check(&[metadata(1, 1, &[1, 2]), metadata(1, 2, &[1]), back(false)]), None);
+        let registered = |clean| Event::Registered { node: 2, clean };
+        assert!(check(&[metadata(1, 1, &[1, 2]), registered(false)]).is_some());
+        assert_eq!(check(&[metadata(1, 1, &[1, 2]), registered(true)]), None);
+        assert_eq!(
+            check(&[metadata(1, 1, &[1, 2]), metadata(1, 2, &[1]), registered(false)]),
+            None
+        );
     }
 }

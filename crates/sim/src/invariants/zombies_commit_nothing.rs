@@ -25,14 +25,17 @@ impl Invariant for ZombiesCommitNothing {
 
     fn observe(&mut self, event: &Event) -> Result<(), String> {
         let Event::Replica { broker_event, .. } = event else { return Ok(()) };
-        let BrokerEvent::OffsetCommitted { of, client, epoch, .. } = broker_event else {
+        let BrokerEvent::OffsetCommitted { partition_index, client, epoch, .. } = broker_event
+        else {
             return Ok(());
         };
-        match self.last.insert(*of, (*client, *epoch)) {
-            Some((other, since)) if other != *client && *epoch <= since => Err(format!(
-                "client {client} committed for partition {of} in epoch {epoch}, after client {other} did in \
-                 epoch {since}"
-            )),
+        match self.last.insert(*partition_index, (*client, *epoch)) {
+            Some((other, other_epoch)) if other != *client && *epoch <= other_epoch => {
+                Err(format!(
+                    "client {client} committed for partition {partition_index} in epoch {epoch}, after client {other} did in \
+                 epoch {other_epoch}"
+                ))
+            }
             _ => Ok(()),
         }
     }
@@ -44,11 +47,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_bites() {
+    fn detects_commit_by_previous_owner() {
         let check = |events: &[Event]| feed(ZombiesCommitNothing::default(), events);
         let commits = |client, epoch| {
-            let (of, offset, leader_epoch) = (0, 5, 1);
-            replica(1, BrokerEvent::OffsetCommitted { of, offset, client, epoch, leader_epoch })
+            let (partition_index, offset, leader_epoch) = (0, 5, 1);
+            replica(
+                1,
+                BrokerEvent::OffsetCommitted {
+                    partition_index,
+                    offset,
+                    client,
+                    epoch,
+                    leader_epoch,
+                },
+            )
         };
         assert!(check(&[commits(1, 3), commits(2, 4), commits(1, 3)]).is_some());
         assert!(check(&[commits(1, 3), commits(2, 3)]).is_some());

@@ -11,7 +11,7 @@ const CHAOS_MS: u64 = 600_000;
 const HOURS: u64 = 20;
 
 #[test]
-fn clusters_keep_what_they_promise_for_twenty_hours() {
+fn cluster_invariants_hold_for_twenty_simulated_hours() {
     let first = seed(1);
     for seed in first..first + cases(HOURS * 3_600_000 / CHAOS_MS) {
         run_plan(seed, CHAOS_MS, cluster_plan(seed));
@@ -20,7 +20,7 @@ fn clusters_keep_what_they_promise_for_twenty_hours() {
 
 // Each of these seeds has exposed a bug.
 #[test]
-fn clusters_that_failed_once() {
+fn cluster_regression_seeds_pass() {
     // 12: a follower reported unsynced records to its next leader. 3219: a follower kept uncommitted records below
     // offsets that its leader had deleted. 9481: a leader lost power and the other nodes crashed right afterwards,
     // which is more than `ottla.durability=os` tolerates. 9786: a clean shutdown skipped the sync that should have

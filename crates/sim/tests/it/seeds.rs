@@ -1,13 +1,13 @@
 //! Randomized runs with all kinds of faults; the invariants are checked after each step.
 
 use ottla_sim::{
-    Plan, World, adoption_plan, cluster_plan, controller_plan, group_plan, plan, run_seed,
-    transaction_plan,
+    RunPlan, World, adoption_plan, cluster_plan, controller_plan, group_plan, quorum_plan,
+    run_seed, transaction_plan,
 };
-use ottla_testkit::{Replay, cases, seed};
+use ottla_testkit::{ReplayHint, cases, seed};
 
 fn run(seed: u64, chaos_ms: u64) -> World {
-    run_plan(seed, chaos_ms, plan(seed))
+    run_plan(seed, chaos_ms, quorum_plan(seed))
 }
 
 fn run_controller(seed: u64, chaos_ms: u64) -> World {
@@ -30,10 +30,10 @@ fn run_groups(seed: u64, chaos_ms: u64) -> World {
     run_plan(seed, chaos_ms, group_plan(seed))
 }
 
-pub(crate) fn run_plan(seed: u64, chaos_ms: u64, plan: Plan) -> World {
+pub(crate) fn run_plan(seed: u64, chaos_ms: u64, plan: RunPlan) -> World {
     let flags = plan.arguments;
     let command = format!("cargo xtask sim -- --seed {seed} --chaos-ms {chaos_ms}{flags}");
-    let _replay = Replay::with(command);
+    let _replay = ReplayHint::new(command);
     let mut world = World::new(seed, plan);
     if let Err(violation) = run_seed(&mut world, chaos_ms, None) {
         panic!("{}{violation}", world.trace.text());
@@ -42,7 +42,7 @@ pub(crate) fn run_plan(seed: u64, chaos_ms: u64, plan: Plan) -> World {
 }
 
 #[test]
-fn clusters_survive_chaos() {
+fn quorum_invariants_hold_under_faults() {
     let first = seed(1);
     for seed in first..first + cases(40) {
         run(seed, 30_000);
@@ -50,7 +50,7 @@ fn clusters_survive_chaos() {
 }
 
 #[test]
-fn controllers_survive_chaos() {
+fn controller_invariants_hold_under_faults() {
     let first = seed(1);
     for seed in first..first + cases(12) {
         run_controller(seed, 30_000);
@@ -58,7 +58,7 @@ fn controllers_survive_chaos() {
 }
 
 #[test]
-fn directories_survive_take_overs() {
+fn invariants_hold_across_kafka_takeovers() {
     let first = seed(1);
     for seed in first..first + cases(16) {
         run_adoption(seed, 60_000);
@@ -66,7 +66,7 @@ fn directories_survive_take_overs() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn same_seed_produces_the_same_run() {
     for run in [run, run_controller, run_adoption, run_cluster, run_transactions, run_groups] {
         for seed in [2, 3, 7] {
             let (one, other) = (run(seed, 10_000), run(seed, 10_000));
@@ -79,7 +79,7 @@ fn the_same_seed_is_the_same_run() {
 
 // Each of these seeds has exposed a bug.
 #[test]
-fn seeds_that_failed_once() {
+fn quorum_regression_seeds_pass() {
     // 9: a snapshot offer and its response repeated endlessly. 94: an election happened during a snapshot installation.
     // 417: there were two snapshots beyond the log end. 6: a log that its snapshot had emptied was mistaken for another
     // implementation's.

@@ -9,7 +9,7 @@ const CHAOS_MS: u64 = 600_000;
 
 // Each of these seeds has exposed a bug.
 #[test]
-fn seeds_that_failed_once() {
+fn transaction_regression_seeds_pass() {
     // 30119: some segments reappeared while they were being deleted. 51272: a deposed coordinator returned a copier's
     // position from before the last transaction.
     for seed in [30_119, 51_272] {
@@ -21,7 +21,7 @@ fn seeds_that_failed_once() {
 const HOURS: u64 = 10;
 
 #[test]
-fn transactions_keep_what_they_promise_for_ten_hours() {
+fn transaction_invariants_hold_for_ten_simulated_hours() {
     let first = seed(1);
     for seed in first..first + cases(HOURS * 3_600_000 / CHAOS_MS) {
         run_plan(seed, CHAOS_MS, transaction_plan(seed));

@@ -1,10 +1,10 @@
 //! A short run of the storage simulation.
 
 use ottla_storage_sim::{Counts, run_seed};
-use ottla_testkit::{Replay, cases, seed};
+use ottla_testkit::{ReplayHint, cases, seed};
 
 /// Events that the default seeds must exercise; otherwise they would pass regardless of what the storage code does.
-const EXERCISED: [&str; 25] = [
+const REQUIRED_EVENTS: [&str; 25] = [
     "batches rejected by a shortage",
     "bytes restored from journals",
     "fault CleanRestart",
@@ -37,15 +37,15 @@ const SEEDS: u64 = 150;
 fn random_operations_and_faults_violate_no_invariant() {
     let (first, count, mut counts) = (seed(1), cases(SEEDS), Counts::new());
     for seed in first..first + count {
-        let _replay = Replay::with(format!("cargo xtask storage-sim --seed {seed} --log"));
+        let _replay = ReplayHint::new(format!("cargo xtask storage-sim --seed {seed} --log"));
         let report = run_seed(seed);
         assert_eq!(report.violation, None, "seed {seed}");
-        for (what, count) in report.counts {
-            *counts.entry(what).or_default() += count;
+        for (event, count) in report.counts {
+            *counts.entry(event).or_default() += count;
         }
     }
-    for what in EXERCISED.iter().filter(|_| SEEDS <= count) {
-        assert!(counts.get(*what).is_some_and(|count| 0 < *count), "no {what}: {counts:#?}");
+    for event in REQUIRED_EVENTS.iter().filter(|_| SEEDS <= count) {
+        assert!(counts.get(*event).is_some_and(|count| 0 < *count), "no {event}: {counts:#?}");
     }
 }
 
@@ -53,7 +53,7 @@ fn random_operations_and_faults_violate_no_invariant() {
 fn a_seed_reproduces_its_run() {
     let reports: Vec<_> = (1..=8).map(run_seed).collect();
     // Another thread has different hash keys and addresses.
-    let again = std::thread::spawn(|| (1..=8).map(run_seed).collect::<Vec<_>>());
-    assert_eq!(Some(&reports), again.join().ok().as_ref());
+    let rerun = std::thread::spawn(|| (1..=8).map(run_seed).collect::<Vec<_>>());
+    assert_eq!(Some(&reports), rerun.join().ok().as_ref());
     assert!(reports.windows(2).all(|pair| pair[0].digest != pair[1].digest));
 }

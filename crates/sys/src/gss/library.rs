@@ -4,7 +4,7 @@ use std::ffi::{CStr, c_char, c_int, c_void};
 use std::sync::OnceLock;
 
 /// `OM_uint32`: status codes, flags and other integers.
-pub(super) type Number = u32;
+pub(super) type OmUint32 = u32;
 /// An opaque pointer owned by the library.
 pub(super) type Handle = *mut c_void;
 
@@ -18,7 +18,7 @@ pub(super) struct Buffer {
 /// `gss_OID_desc`.
 #[repr(C)]
 pub(super) struct Oid {
-    pub(super) length: Number,
+    pub(super) length: OmUint32,
     pub(super) elements: *mut c_void,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct KeyValue {
 /// `gss_key_value_set_desc`.
 #[repr(C)]
 pub(super) struct KeyValues {
-    pub(super) count: Number,
+    pub(super) count: OmUint32,
     pub(super) elements: *mut KeyValue,
 }
 
@@ -47,7 +47,7 @@ macro_rules! functions {
     ($($name:ident: $symbol:literal ($($argument:ty),* $(,)?);)*) => {
         /// The functions that Ottla uses, named without the `gss_` prefix.
         pub(super) struct Functions {
-            $(pub(super) $name: unsafe extern "C" fn(*mut Number, $($argument),*) -> Number,)*
+            $(pub(super) $name: unsafe extern "C" fn(*mut OmUint32, $($argument),*) -> OmUint32,)*
         }
 
         impl Functions {
@@ -60,7 +60,7 @@ macro_rules! functions {
                         unsafe {
                             std::mem::transmute::<
                                 Handle,
-                                unsafe extern "C" fn(*mut Number, $($argument),*) -> Number,
+                                unsafe extern "C" fn(*mut OmUint32, $($argument),*) -> OmUint32,
                             >(found)
                         }
                     },)*
@@ -76,29 +76,29 @@ functions! {
     display_name: c"gss_display_name" (Handle, *mut Buffer, *mut *mut Oid);
     release_name: c"gss_release_name" (*mut Handle);
     acquire_cred_from: c"gss_acquire_cred_from" (
-        Handle, Number, *mut OidSet, c_int, *const KeyValues, *mut Handle, *mut *mut OidSet, *mut Number,
+        Handle, OmUint32, *mut OidSet, c_int, *const KeyValues, *mut Handle, *mut *mut OidSet, *mut OmUint32,
     );
-    inquire_cred: c"gss_inquire_cred" (Handle, *mut Handle, *mut Number, *mut c_int, *mut *mut OidSet);
+    inquire_cred: c"gss_inquire_cred" (Handle, *mut Handle, *mut OmUint32, *mut c_int, *mut *mut OidSet);
     release_cred: c"gss_release_cred" (*mut Handle);
     accept_sec_context: c"gss_accept_sec_context" (
-        *mut Handle, Handle, *mut Buffer, Handle, *mut Handle, *mut *mut Oid, *mut Buffer, *mut Number,
-        *mut Number, *mut Handle,
+        *mut Handle, Handle, *mut Buffer, Handle, *mut Handle, *mut *mut Oid, *mut Buffer, *mut OmUint32,
+        *mut OmUint32, *mut Handle,
     );
     init_sec_context: c"gss_init_sec_context" (
-        Handle, *mut Handle, Handle, *mut Oid, Number, Number, Handle, *mut Buffer, *mut *mut Oid,
-        *mut Buffer, *mut Number, *mut Number,
+        Handle, *mut Handle, Handle, *mut Oid, OmUint32, OmUint32, Handle, *mut Buffer, *mut *mut Oid,
+        *mut Buffer, *mut OmUint32, *mut OmUint32,
     );
     delete_sec_context: c"gss_delete_sec_context" (*mut Handle, *mut Buffer);
-    wrap: c"gss_wrap" (Handle, c_int, Number, *mut Buffer, *mut c_int, *mut Buffer);
-    unwrap: c"gss_unwrap" (Handle, *mut Buffer, *mut Buffer, *mut c_int, *mut Number);
+    wrap: c"gss_wrap" (Handle, c_int, OmUint32, *mut Buffer, *mut c_int, *mut Buffer);
+    unwrap: c"gss_unwrap" (Handle, *mut Buffer, *mut Buffer, *mut c_int, *mut OmUint32);
     release_buffer: c"gss_release_buffer" (*mut Buffer);
-    display_status: c"gss_display_status" (Number, c_int, *mut Oid, *mut Number, *mut Buffer);
+    display_status: c"gss_display_status" (OmUint32, c_int, *mut Oid, *mut OmUint32, *mut Buffer);
 }
 
 /// The library's functions, or the reason why loading failed.
 pub(super) fn functions() -> Result<&'static Functions, &'static str> {
-    static FOUND: OnceLock<Result<Functions, String>> = OnceLock::new();
-    FOUND.get_or_init(|| open().and_then(Functions::find)).as_ref().map_err(String::as_str)
+    static FUNCTIONS: OnceLock<Result<Functions, String>> = OnceLock::new();
+    FUNCTIONS.get_or_init(|| open().and_then(Functions::find)).as_ref().map_err(String::as_str)
 }
 
 #[cfg(target_os = "linux")]

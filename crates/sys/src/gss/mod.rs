@@ -11,7 +11,7 @@ use std::fmt;
 use std::path::Path;
 use std::ptr::{null, null_mut};
 
-use library::{Buffer, Functions, Handle, KeyValue, KeyValues, Number, Oid, OidSet};
+use library::{Buffer, Functions, Handle, KeyValue, KeyValues, Oid, OidSet, OmUint32};
 
 /// A Kerberos failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,23 +104,23 @@ impl GssCredential {
         principal: Option<&str>,
         usage: c_int,
         store: &[(&str, &str)],
-        doing: &'static str,
+        operation: &'static str,
     ) -> Result<Self, GssError> {
         let library = Library::get()?;
-        let name = principal.map(|name| library.name(name, KERBEROS_NAME)).transpose()?;
-        let texts: Vec<(CString, CString)> = store
+        let name = principal.map(|name| library.import_name(name, KERBEROS_NAME)).transpose()?;
+        let c_strings: Vec<(CString, CString)> = store
             .iter()
-            .map(|(key, value)| Ok((text(key)?, text(value)?)))
+            .map(|(key, value)| Ok((c_string(key)?, c_string(value)?)))
             .collect::<Result<_, GssError>>()?;
-        let mut elements: Vec<KeyValue> = texts
+        let mut elements: Vec<KeyValue> = c_strings
             .iter()
             .map(|(key, value)| KeyValue { key: key.as_ptr(), value: value.as_ptr() })
             .collect();
-        let count = Number::try_from(elements.len()).unwrap_or(0);
+        let count = OmUint32::try_from(elements.len()).unwrap_or(0);
         let store = KeyValues { count, elements: elements.as_mut_ptr() };
         let store = if count == 0 { null() } else { &raw const store };
         let mut mechanism = oid(KERBEROS);
-        let mut wanted = OidSet { count: 1, elements: &raw mut mechanism };
+        let mut mechanisms = OidSet { count: 1, elements: &raw mut mechanism };
         let (mut raw, mut minor) = (null_mut(), 0);
         let name = name.as_ref().map_or(null_mut(), |name| name.raw);
         // SAFETY: every pointer is either null where the API allows it, or points to a local that outlives the call.
@@ -129,8 +129,8 @@ impl GssCredential {
             (library.0.acquire_cred_from)(
                 &raw mut minor,
                 name,
-                FOREVER,
-                &raw mut wanted,
+                INDEFINITE,
+                &raw mut mechanisms,
                 usage,
                 store,
                 &raw mut raw,
@@ -138,9 +138,9 @@ impl GssCredential {
                 null_mut(),
             )
         };
-        library.check(status, minor, doing)?;
+        library.check(status, minor, operation)?;
         let mut credential = Self { raw, user: String::new() };
-        credential.user = library.owner(&credential)?;
+        credential.user = library.credential_principal(&credential)?;
         Ok(credential)
     }
 
@@ -203,7 +203,7 @@ impl GssContext {
         message: &[u8],
     ) -> Result<GssStep, GssError> {
         let library = Library::get()?;
-        let (mut input, mut output) = (Buffer::over(message), Buffer::EMPTY);
+        let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
         let (mut client, mut minor) = (Name { raw: null_mut() }, 0);
         // SAFETY: as in `acquire`; the context is null or was created by the library, and the message is only read.
         let status = unsafe {
@@ -221,11 +221,11 @@ impl GssContext {
                 null_mut(),
             )
         };
-        let message = library.take(output);
+        let message = library.take_buffer(output);
         library.check(status, minor, "accept the client's ticket")?;
-        let is_done = status & CONTINUE == 0;
+        let is_done = status & CONTINUE_NEEDED == 0;
         if is_done {
-            self.peer = Some(library.text_of(&client)?);
+            self.peer = Some(library.principal_name(&client)?);
         }
         Ok(GssStep { message, is_done })
     }
@@ -242,10 +242,10 @@ impl GssContext {
         message: &[u8],
     ) -> Result<GssStep, GssError> {
         /// Mutual authentication, replay detection, sequence checking and integrity.
-        const FLAGS: Number = 2 | 4 | 8 | 32;
+        const FLAGS: OmUint32 = 2 | 4 | 8 | 32;
         let library = Library::get()?;
-        let name = library.name(service, SERVICE_NAME)?;
-        let (mut input, mut output) = (Buffer::over(message), Buffer::EMPTY);
+        let name = library.import_name(service, SERVICE_NAME)?;
+        let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
         let (mut mechanism, mut minor) = (oid(KERBEROS), 0);
         // SAFETY: as in `accept`.
         let status = unsafe {
@@ -265,9 +265,9 @@ impl GssContext {
                 null_mut(),
             )
         };
-        let message = library.take(output);
+        let message = library.take_buffer(output);
         library.check(status, minor, "obtain a service ticket")?;
-        Ok(GssStep { message, is_done: status & CONTINUE == 0 })
+        Ok(GssStep { message, is_done: status & CONTINUE_NEEDED == 0 })
     }
 
     /// The client's principal name including the realm, such as `ada@EXAMPLE.COM`, once it has authenticated.
@@ -281,8 +281,8 @@ impl GssContext {
     /// The context is not established yet.
     pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = Library::get()?;
-        self.established()?;
-        let (mut input, mut output) = (Buffer::over(message), Buffer::EMPTY);
+        self.ensure_established()?;
+        let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
         let mut minor = 0;
         // SAFETY: the library created the context; otherwise as in `accept`.
         let status = unsafe {
@@ -296,7 +296,7 @@ impl GssContext {
                 &raw mut output,
             )
         };
-        let message = library.take(output);
+        let message = library.take_buffer(output);
         library.check(status, minor, "wrap a message").map(|()| message)
     }
 
@@ -306,8 +306,8 @@ impl GssContext {
     /// The message was not wrapped by the peer for this context.
     pub fn unwrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = Library::get()?;
-        self.established()?;
-        let (mut input, mut output) = (Buffer::over(message), Buffer::EMPTY);
+        self.ensure_established()?;
+        let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
         let mut minor = 0;
         // SAFETY: as in `wrap`.
         let status = unsafe {
@@ -320,12 +320,12 @@ impl GssContext {
                 null_mut(),
             )
         };
-        let message = library.take(output);
+        let message = library.take_buffer(output);
         library.check(status, minor, "unwrap a message").map(|()| message)
     }
 
     /// Rejects a null context, which the library would dereference or report with a less clear error.
-    fn established(&self) -> Result<(), GssError> {
+    fn ensure_established(&self) -> Result<(), GssError> {
         if self.raw.is_null() {
             let reason = "the security context is not established".to_owned();
             return Err(GssError::Refused { doing: "wrap or unwrap a message", reason });
@@ -352,17 +352,17 @@ impl Drop for GssContext {
 /// The library is missing, or no default realm is configured.
 pub fn gss_default_realm() -> Result<String, GssError> {
     let library = Library::get()?;
-    let name = library.name("ottla", KERBEROS_NAME)?;
-    let text = library.text_of(&name)?;
+    let name = library.import_name("ottla", KERBEROS_NAME)?;
+    let text = library.principal_name(&name)?;
     Ok(text.rsplit_once('@').map(|(_, realm)| realm.to_owned()).unwrap_or_default())
 }
 
 /// `GSS_C_INDEFINITE`: an unlimited lifetime.
-const FOREVER: Number = Number::MAX;
+const INDEFINITE: OmUint32 = OmUint32::MAX;
 /// `GSS_S_CONTINUE_NEEDED`: the status bit that requests another token.
-const CONTINUE: Number = 1;
+const CONTINUE_NEEDED: OmUint32 = 1;
 /// The status bits that indicate errors rather than supplementary information.
-const ERRORS: Number = 0xffff_0000;
+const ERROR_MASK: OmUint32 = 0xffff_0000;
 /// 1.2.840.113554.1.2.2
 const KERBEROS: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
 /// 1.2.840.113554.1.2.2.1: a Kerberos principal name.
@@ -372,12 +372,12 @@ const SERVICE_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
 /// The library only reads the bytes, despite the mutable pointer.
 fn oid(bytes: &'static [u8]) -> Oid {
-    let length = Number::try_from(bytes.len()).unwrap_or(0);
+    let length = OmUint32::try_from(bytes.len()).unwrap_or(0);
     Oid { length, elements: bytes.as_ptr().cast::<c_void>().cast_mut() }
 }
 
-fn text(text: &str) -> Result<CString, GssError> {
-    CString::new(text).map_err(|_| GssError::Refused {
+fn c_string(c_string: &str) -> Result<CString, GssError> {
+    CString::new(c_string).map_err(|_| GssError::Refused {
         doing: "read its configuration",
         reason: "a path contains a NUL byte".to_owned(),
     })
@@ -387,7 +387,7 @@ impl Buffer {
     const EMPTY: Self = Self { length: 0, value: null_mut() };
 
     /// Borrows `bytes` for calls that only read the buffer.
-    fn over(bytes: &[u8]) -> Self {
+    fn from_slice(bytes: &[u8]) -> Self {
         Self { length: bytes.len(), value: bytes.as_ptr().cast::<c_void>().cast_mut() }
     }
 }
@@ -416,9 +416,9 @@ impl Library {
         found.map(Self).map_err(|reason| GssError::Unavailable(reason.to_owned()))
     }
 
-    fn name(self, text: &str, kind: &'static [u8]) -> Result<Name, GssError> {
+    fn import_name(self, text: &str, kind: &'static [u8]) -> Result<Name, GssError> {
         let (mut name, mut minor) = (Name { raw: null_mut() }, 0);
-        let (mut input, mut kind) = (Buffer::over(text.as_bytes()), oid(kind));
+        let (mut input, mut kind) = (Buffer::from_slice(text.as_bytes()), oid(kind));
         // SAFETY: the name and its type are only read, and outlive the call.
         let status = unsafe {
             (self.0.import_name)(&raw mut minor, &raw mut input, &raw mut kind, &raw mut name.raw)
@@ -427,8 +427,8 @@ impl Library {
     }
 
     /// Formats a name as a Kerberos principal, including the realm.
-    fn text_of(self, name: &Name) -> Result<String, GssError> {
-        let (mut full, mut minor) = (Name { raw: null_mut() }, 0);
+    fn principal_name(self, name: &Name) -> Result<String, GssError> {
+        let (mut canonical, mut minor) = (Name { raw: null_mut() }, 0);
         let mut mechanism = oid(KERBEROS);
         // SAFETY: the library created the name, and the other arguments outlive the calls.
         let status = unsafe {
@@ -436,20 +436,21 @@ impl Library {
                 &raw mut minor,
                 name.raw,
                 &raw mut mechanism,
-                &raw mut full.raw,
+                &raw mut canonical.raw,
             )
         };
         self.check(status, minor, "canonicalize a principal name")?;
         let mut output = Buffer::EMPTY;
         // SAFETY: as above.
-        let status =
-            unsafe { (self.0.display_name)(&raw mut minor, full.raw, &raw mut output, null_mut()) };
-        let text = self.take(output);
+        let status = unsafe {
+            (self.0.display_name)(&raw mut minor, canonical.raw, &raw mut output, null_mut())
+        };
+        let text = self.take_buffer(output);
         self.check(status, minor, "format a principal name")?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    fn owner(self, credential: &GssCredential) -> Result<String, GssError> {
+    fn credential_principal(self, credential: &GssCredential) -> Result<String, GssError> {
         let (mut name, mut minor) = (Name { raw: null_mut() }, 0);
         // SAFETY: the library created the credential; unused outputs are null.
         let status = unsafe {
@@ -463,11 +464,11 @@ impl Library {
             )
         };
         self.check(status, minor, "read the credential's principal")?;
-        self.text_of(&name)
+        self.principal_name(&name)
     }
 
     /// Copies a buffer that the library allocated, and releases it.
-    fn take(self, mut buffer: Buffer) -> Vec<u8> {
+    fn take_buffer(self, mut buffer: Buffer) -> Vec<u8> {
         if buffer.value.is_null() {
             return Vec::new();
         }
@@ -480,37 +481,44 @@ impl Library {
         bytes
     }
 
-    fn check(self, status: Number, minor: Number, doing: &'static str) -> Result<(), GssError> {
-        const GENERAL: c_int = 1;
-        const OF_KERBEROS: c_int = 2;
-        if status & ERRORS == 0 {
+    fn check(
+        self,
+        status: OmUint32,
+        minor: OmUint32,
+        operation: &'static str,
+    ) -> Result<(), GssError> {
+        const GSS_CODE: c_int = 1;
+        const MECH_CODE: c_int = 2;
+        if status & ERROR_MASK == 0 {
             return Ok(());
         }
-        let special = self.status(minor, OF_KERBEROS).filter(|text| !text.is_empty());
-        let reason = special.or_else(|| self.status(status, GENERAL)).unwrap_or_default();
-        Err(GssError::Refused { doing, reason })
+        let mechanism_message =
+            self.status_message(minor, MECH_CODE).filter(|text| !text.is_empty());
+        let reason =
+            mechanism_message.or_else(|| self.status_message(status, GSS_CODE)).unwrap_or_default();
+        Err(GssError::Refused { doing: operation, reason })
     }
 
     /// The first message for a status code, which names the cause.
-    fn status(self, status: Number, kind: c_int) -> Option<String> {
+    fn status_message(self, status: OmUint32, kind: c_int) -> Option<String> {
         if status == 0 {
             return None;
         }
-        let (mut more, mut minor, mut output) = (0, 0, Buffer::EMPTY);
+        let (mut message_context, mut minor, mut output) = (0, 0, Buffer::EMPTY);
         let mut mechanism = oid(KERBEROS);
         // SAFETY: all arguments outlive the call.
-        let shown = unsafe {
+        let result = unsafe {
             (self.0.display_status)(
                 &raw mut minor,
                 status,
                 kind,
                 &raw mut mechanism,
-                &raw mut more,
+                &raw mut message_context,
                 &raw mut output,
             )
         };
-        let text = self.take(output);
-        (shown & ERRORS == 0).then(|| String::from_utf8_lossy(&text).into_owned())
+        let text = self.take_buffer(output);
+        (result & ERROR_MASK == 0).then(|| String::from_utf8_lossy(&text).into_owned())
     }
 }
 

@@ -99,7 +99,7 @@ pub struct Thread(Handle);
 enum Handle {
     System(std::thread::JoinHandle<()>),
     #[cfg(feature = "simulation")]
-    Simulated(scheduler::Ended),
+    Simulated(scheduler::FinishedFlag),
 }
 
 impl Thread {
@@ -120,7 +120,7 @@ impl Thread {
         match &self.0 {
             Handle::System(thread) => thread.is_finished(),
             #[cfg(feature = "simulation")]
-            Handle::Simulated(ended) => ended.is_set(),
+            Handle::Simulated(finished) => finished.is_set(),
         }
     }
 
@@ -130,7 +130,7 @@ impl Thread {
         match self.0 {
             Handle::System(thread) => thread.join().is_ok(),
             #[cfg(feature = "simulation")]
-            Handle::Simulated(ended) => ended.wait(),
+            Handle::Simulated(finished) => finished.wait(),
         }
     }
 }
@@ -141,18 +141,18 @@ pub fn with_helpers<T: Send>(
     name: &str,
     items: impl Iterator<Item = T>,
     work: impl Fn(T) + Sync,
-    own: impl FnOnce(),
+    main_work: impl FnOnce(),
 ) {
     #[cfg(feature = "simulation")]
     if installed().is_some() {
-        return own();
+        return main_work();
     }
     std::thread::scope(|scope| {
         for item in items {
             let helper = std::thread::Builder::new().name(name.to_owned());
             drop(helper.spawn_scoped(scope, || work(item)));
         }
-        own();
+        main_work();
     });
 }
 

@@ -20,7 +20,7 @@ pub trait Scheduler {
     /// Suspends this thread until [`Scheduler::wake`] is called with `key`; returns whether it timed out first.
     fn block(&self, key: usize, timeout: Option<Duration>) -> bool;
     /// Resumes up to `max_threads` threads that are blocked on `key`.
-    fn wake(&self, key: usize, most: usize);
+    fn wake(&self, key: usize, max_threads: usize);
     /// The virtual monotonic clock.
     fn now(&self) -> Instant;
     /// The virtual wall clock.
@@ -65,9 +65,9 @@ pub(super) fn wait_on<T>(
 
 /// A flag that is set when a simulated thread has finished.
 #[derive(Debug)]
-pub(super) struct Ended(Arc<AtomicBool>);
+pub(super) struct FinishedFlag(Arc<AtomicBool>);
 
-impl Ended {
+impl FinishedFlag {
     pub(super) fn is_set(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
@@ -85,16 +85,16 @@ pub(super) fn spawn(
     scheduler: &dyn Scheduler,
     name: String,
     work: impl FnOnce() + Send + 'static,
-) -> Ended {
-    let ended = Arc::new(AtomicBool::new(false));
-    let theirs = Arc::clone(&ended);
+) -> FinishedFlag {
+    let finished = Arc::new(AtomicBool::new(false));
+    let thread_flag = Arc::clone(&finished);
     let run = move || {
         work();
-        theirs.store(true, Ordering::Release);
+        thread_flag.store(true, Ordering::Release);
         if let Some(scheduler) = installed() {
-            scheduler.wake(Arc::as_ptr(&theirs).addr(), usize::MAX);
+            scheduler.wake(Arc::as_ptr(&thread_flag).addr(), usize::MAX);
         }
     };
     scheduler.spawn(name, Box::new(run));
-    Ended(ended)
+    FinishedFlag(finished)
 }

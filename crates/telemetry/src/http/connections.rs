@@ -13,18 +13,18 @@ use tokio::task::{AbortHandle, JoinSet};
 
 /// Maximum number of concurrent handshakes. A further one aborts the oldest, so that idle connections cannot lock out
 /// health probes.
-const HANDSHAKES_MAX: usize = 64;
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const MAX_HANDSHAKES: usize = 64;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Adapts a `net` crate listener for axum. Like the Kafka listeners, it accepts both IPv4 and IPv6.
-pub(super) struct Connections {
+pub(super) struct HttpAcceptor {
     listener: BoundListener,
     tls: Option<Arc<ServerTls>>,
     /// TLS handshakes in progress.
-    shaking: JoinSet<Option<(Stream, SocketAddr)>>,
+    handshakes: JoinSet<Option<(Stream, SocketAddr)>>,
     /// The handshake tasks, oldest first.
-    order: VecDeque<AbortHandle>,
+    handshake_order: VecDeque<AbortHandle>,
 }
 
 /// A connection with or without TLS.
@@ -34,20 +34,20 @@ pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> ReadWrite for S {}
 
-impl Connections {
+impl HttpAcceptor {
     pub(super) fn new(listener: BoundListener, tls: Option<Arc<ServerTls>>) -> Self {
-        Self { listener, tls, shaking: JoinSet::new(), order: VecDeque::new() }
+        Self { listener, tls, handshakes: JoinSet::new(), handshake_order: VecDeque::new() }
     }
 }
 
-impl axum::serve::Listener for Connections {
+impl axum::serve::Listener for HttpAcceptor {
     type Io = Stream;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Stream, SocketAddr) {
         loop {
             let accepted = tokio::select! {
-                Some(done) = self.shaking.join_next() => match done {
+                Some(done) = self.handshakes.join_next() => match done {
                     Ok(Some(ready)) => return ready,
                     _ => continue,
                 },
@@ -56,13 +56,13 @@ impl axum::serve::Listener for Connections {
             match (accepted, &self.tls) {
                 (Ok((stream, peer)), None) => return (Box::new(stream), peer),
                 (Ok((stream, peer)), Some(tls)) => {
-                    self.order.retain(|task| !task.is_finished());
-                    if HANDSHAKES_MAX <= self.order.len() {
-                        self.order.pop_front().inspect(AbortHandle::abort);
+                    self.handshake_order.retain(|task| !task.is_finished());
+                    if MAX_HANDSHAKES <= self.handshake_order.len() {
+                        self.handshake_order.pop_front().inspect(AbortHandle::abort);
                     }
                     let tls = tls.clone();
-                    let task = self.shaking.spawn(async move {
-                        match TlsStream::accept(stream, &tls, HANDSHAKE_MAX).await {
+                    let task = self.handshakes.spawn(async move {
+                        match TlsStream::accept(stream, &tls, HANDSHAKE_TIMEOUT).await {
                             Ok(stream) => Some((Box::new(stream) as Stream, peer)),
                             Err(reason) => {
                                 tracing::info!(%peer, %reason, "TLS handshake failed on the HTTP listener");
@@ -70,13 +70,13 @@ impl axum::serve::Listener for Connections {
                             }
                         }
                     });
-                    self.order.push_back(task);
+                    self.handshake_order.push_back(task);
                 }
                 // Accept fails if the connection is already closed or no file descriptor is available; retrying
                 // immediately would spin.
                 (Err(error), _) => {
                     tracing::debug!(%error, "failed to accept a connection on the HTTP listener");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }

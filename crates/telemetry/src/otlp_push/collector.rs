@@ -11,37 +11,37 @@ use hyper_util::rt::TokioExecutor;
 use tokio::time::Instant;
 
 use super::Part;
-use super::answer::{self, Answer};
+use super::response::{self, CollectorResponse};
 
 /// Request timeout.
-const LIMIT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial retry backoff if the collector specifies no delay; doubles with each retry.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum number of response bytes to read.
-const ANSWER_MAX: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 pub(super) struct Collector {
     client: Client<HttpConnector, Full<Bytes>>,
     uri: String,
-    takes_gzip: bool,
+    accepts_gzip: bool,
     /// Earliest time for the next push, if the collector has requested a backoff.
     not_before: Instant,
 }
 
 /// The outcome of a push.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
-    Taken,
+pub(super) enum PushOutcome {
+    Accepted,
     /// The first error: why a part was rejected, or why the collector is busy.
-    Not(String),
+    Failed(String),
     TooLarge,
 }
 
-impl Outcome {
-    pub(super) fn complaint(&self) -> Option<&str> {
+impl PushOutcome {
+    pub(super) fn error_message(&self) -> Option<&str> {
         match self {
-            Self::Taken => None,
-            Self::Not(why) => Some(why),
+            Self::Accepted => None,
+            Self::Failed(reason) => Some(reason),
             Self::TooLarge => Some("the request is too large for the collector"),
         }
     }
@@ -50,11 +50,11 @@ impl Outcome {
 impl Collector {
     pub(super) fn new(uri: String) -> Self {
         let client = Client::builder(TokioExecutor::new()).build_http();
-        Self { client, uri, takes_gzip: true, not_before: Instant::now() }
+        Self { client, uri, accepts_gzip: true, not_before: Instant::now() }
     }
 
-    pub(super) fn takes_gzip(&self) -> bool {
-        self.takes_gzip
+    pub(super) fn accepts_gzip(&self) -> bool {
+        self.accepts_gzip
     }
 
     pub(super) fn not_before(&self) -> Instant {
@@ -62,76 +62,78 @@ impl Collector {
     }
 
     /// Sends all parts, continuing after a rejected one. Stops retrying when the next push is due.
-    pub(super) async fn push(&mut self, parts: Vec<Part>, due: Instant) -> Outcome {
-        let mut outcome = Outcome::Taken;
+    pub(super) async fn push(&mut self, parts: Vec<Part>, deadline: Instant) -> PushOutcome {
+        let mut outcome = PushOutcome::Accepted;
         for part in parts {
-            let (uri, body) = (format!("{}/{}", self.uri, part.what), Bytes::from(part.body));
-            let mut pause = PAUSE_FIRST;
-            let complaint = loop {
-                let (wait, why) = match self.send(&uri, body.clone(), part.is_compressed).await {
-                    Answer::Taken(complaint) => break complaint,
-                    Answer::Refused(why) => break Some(why),
-                    Answer::TooLarge => return Outcome::TooLarge,
-                    Answer::Plain if part.is_compressed => {
+            let (uri, body) = (format!("{}/{}", self.uri, part.signal), Bytes::from(part.body));
+            let mut backoff = INITIAL_BACKOFF;
+            let error_message = loop {
+                let (wait, reason) = match self.send(&uri, body.clone(), part.is_compressed).await {
+                    CollectorResponse::Accepted(error_message) => break error_message,
+                    CollectorResponse::Rejected(reason) => break Some(reason),
+                    CollectorResponse::TooLarge => return PushOutcome::TooLarge,
+                    CollectorResponse::UnsupportedMediaType if part.is_compressed => {
                         // Pushes are uncompressed from now on.
-                        self.takes_gzip = false;
-                        return Outcome::Not("the collector does not accept gzip".to_owned());
+                        self.accepts_gzip = false;
+                        return PushOutcome::Failed(
+                            "the collector does not accept gzip".to_owned(),
+                        );
                     }
-                    Answer::Plain => {
+                    CollectorResponse::UnsupportedMediaType => {
                         break Some("the collector does not accept protobuf".to_owned());
                     }
-                    Answer::Later(wait, why) => (wait, why),
+                    CollectorResponse::Retry(wait, reason) => (wait, reason),
                 };
-                let again = Instant::now() + wait.unwrap_or_else(|| with_jitter(pause));
-                pause *= 2;
+                let retry_at = Instant::now() + wait.unwrap_or_else(|| with_jitter(backoff));
+                backoff *= 2;
                 if wait.is_some() {
-                    self.not_before = again;
+                    self.not_before = retry_at;
                 }
-                if due <= again {
-                    return Outcome::Not(why);
+                if deadline <= retry_at {
+                    return PushOutcome::Failed(reason);
                 }
-                tokio::time::sleep_until(again).await;
+                tokio::time::sleep_until(retry_at).await;
             };
-            if let (Outcome::Taken, Some(why)) = (&outcome, complaint) {
-                outcome = Outcome::Not(why);
+            if let (PushOutcome::Accepted, Some(reason)) = (&outcome, error_message) {
+                outcome = PushOutcome::Failed(reason);
             }
         }
         outcome
     }
 
-    async fn send(&self, uri: &str, body: Bytes, is_compressed: bool) -> Answer {
+    async fn send(&self, uri: &str, body: Bytes, is_compressed: bool) -> CollectorResponse {
         let mut request = Request::post(uri).header(header::CONTENT_TYPE, "application/x-protobuf");
         if is_compressed {
             request = request.header(header::CONTENT_ENCODING, "gzip");
         }
         let request = match request.body(Full::new(body)) {
             Ok(request) => request,
-            Err(error) => return Answer::Refused(error.to_string()),
+            Err(error) => return CollectorResponse::Rejected(error.to_string()),
         };
         let exchange = async {
-            let answer = self.client.request(request).await.map_err(|error| error.to_string())?;
-            let (head, body) = answer.into_parts();
+            let response = self.client.request(request).await.map_err(|error| error.to_string())?;
+            let (head, body) = response.into_parts();
             // The body may explain the status; it is ignored if it cannot be read.
-            let body = Limited::new(body, ANSWER_MAX).collect().await;
+            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
             let body = body.map(|body| body.to_bytes()).unwrap_or_default();
             let retry_after = head.headers.get(header::RETRY_AFTER);
             let retry_after = retry_after.and_then(|value| value.to_str().ok());
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            Ok::<_, String>(answer::read(head.status, retry_after, &body, now))
+            Ok::<_, String>(response::parse(head.status, retry_after, &body, now))
         };
-        match tokio::time::timeout(LIMIT, exchange).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(why)) => Answer::Later(None, why),
-            Err(_) => Answer::Later(None, "the request timed out".to_owned()),
+        match tokio::time::timeout(REQUEST_TIMEOUT, exchange).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(reason)) => CollectorResponse::Retry(None, reason),
+            Err(_) => CollectorResponse::Retry(None, "the request timed out".to_owned()),
         }
     }
 }
 
 /// A random duration between half the backoff and the full backoff, so that nodes whose pushes failed together do not
 /// retry together.
-fn with_jitter(pause: Duration) -> Duration {
-    let [chance] = ottla_sys::random_bytes::<1>();
-    pause / 2 + pause / 2 * u32::from(chance) / u32::from(u8::MAX)
+fn with_jitter(backoff: Duration) -> Duration {
+    let [random] = ottla_sys::random_bytes::<1>();
+    backoff / 2 + backoff / 2 * u32::from(random) / u32::from(u8::MAX)
 }
 
 #[cfg(test)]
@@ -142,48 +144,48 @@ mod tests {
     use super::*;
 
     /// Reads a request, responds to it, and returns the request.
-    async fn answers(stream: &mut TcpStream, answer: &str) -> String {
-        let mut read = Vec::new();
-        while !read.ends_with(b"END") {
-            read.push(stream.read_u8().await.unwrap());
+    async fn respond(stream: &mut TcpStream, response: &str) -> String {
+        let mut received = Vec::new();
+        while !received.ends_with(b"END") {
+            received.push(stream.read_u8().await.unwrap());
         }
-        let answer = format!("HTTP/1.1 {answer}\r\ncontent-length: 0\r\n\r\n");
-        stream.write_all(answer.as_bytes()).await.unwrap();
-        String::from_utf8(read).unwrap()
+        let response = format!("HTTP/1.1 {response}\r\ncontent-length: 0\r\n\r\n");
+        stream.write_all(response.as_bytes()).await.unwrap();
+        String::from_utf8(received).unwrap()
     }
 
     #[tokio::test]
-    async fn a_busy_collector_is_asked_again_when_it_says_and_a_refused_part_is_left_out() {
+    async fn push_honors_retry_after_and_skips_rejected_part() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = format!("http://{}/v1", listener.local_addr().unwrap());
         let mut collector = Collector::new(uri);
         let parts = || {
             let part = |body: &str, is_compressed| Part {
-                what: "metrics",
+                signal: "metrics",
                 body: body.as_bytes().to_vec(),
                 is_compressed,
             };
             vec![part("one END", true), part("two END", false)]
         };
-        let talk = async {
+        let server = async {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let first = answers(&mut stream, "429 Busy\r\nretry-after: 0").await;
+            let first = respond(&mut stream, "429 Busy\r\nretry-after: 0").await;
             assert!(first.contains("content-encoding: gzip") && first.ends_with("one END"));
-            assert!(answers(&mut stream, "400 Bad").await.ends_with("one END"));
-            let second = answers(&mut stream, "200 OK").await;
+            assert!(respond(&mut stream, "400 Bad").await.ends_with("one END"));
+            let second = respond(&mut stream, "200 OK").await;
             assert!(!second.contains("content-encoding") && second.ends_with("two END"));
             assert!(
-                answers(&mut stream, "503 Busy\r\nretry-after: 600").await.ends_with("one END")
+                respond(&mut stream, "503 Busy\r\nretry-after: 600").await.ends_with("one END")
             );
         };
         let pushes = async {
-            let due = Instant::now() + Duration::from_secs(60);
-            let refused = collector.push(parts(), due).await;
-            assert_eq!(refused, Outcome::Not("400 Bad Request".to_owned()));
-            let busy = collector.push(parts(), due).await;
-            assert_eq!(busy, Outcome::Not("503 Service Unavailable".to_owned()));
-            assert!(due < collector.not_before());
+            let deadline = Instant::now() + Duration::from_secs(60);
+            let rejected = collector.push(parts(), deadline).await;
+            assert_eq!(rejected, PushOutcome::Failed("400 Bad Request".to_owned()));
+            let busy = collector.push(parts(), deadline).await;
+            assert_eq!(busy, PushOutcome::Failed("503 Service Unavailable".to_owned()));
+            assert!(deadline < collector.not_before());
         };
-        tokio::join!(talk, pushes);
+        tokio::join!(server, pushes);
     }
 }

@@ -7,11 +7,11 @@ use ottla_tls::rustls::{
 };
 use ottla_tls::{StoreType, TlsSettings, handshake_error_text};
 
-use crate::shared::stores;
+use crate::shared::store_path;
 
 /// Adds a PEM trust store to the settings.
-pub(crate) fn trusting(mut settings: TlsSettings, name: &str) -> TlsSettings {
-    settings.trust_store = Some(stores(name));
+pub(crate) fn with_trust_store(mut settings: TlsSettings, name: &str) -> TlsSettings {
+    settings.trust_store = Some(store_path(name));
     settings.trust_store_type = StoreType::Pem;
     settings
 }
@@ -26,14 +26,14 @@ pub(crate) fn connect(
     let mut client = Connection::from(ClientConnection::new(client, name).unwrap());
     let mut server = Connection::from(ServerConnection::new(server).unwrap());
     while client.wants_write() || server.wants_write() {
-        carry(&mut client, &mut server)?;
-        carry(&mut server, &mut client)?;
+        transfer(&mut client, &mut server)?;
+        transfer(&mut server, &mut client)?;
     }
     assert!(!server.is_handshaking() && !client.is_handshaking());
     Ok(server)
 }
 
-fn carry(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
+fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
     let mut bytes = Vec::new();
     while from.wants_write() {
         from.write_tls(&mut bytes).unwrap();
@@ -46,7 +46,7 @@ fn carry(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn outcome(
+pub(crate) fn handshake(
     server: &TlsSettings,
     client: &TlsSettings,
     host: &str,

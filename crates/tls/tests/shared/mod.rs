@@ -9,14 +9,14 @@ use ottla_types::WallTime;
 pub(crate) const NOW: WallTime = WallTime::from_millis(1_798_761_600_000);
 
 /// The path of a store.
-pub(crate) fn stores(name: &str) -> PathBuf {
+pub(crate) fn store_path(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/stores").join(name)
 }
 
 /// Settings with a PEM key store.
-pub(crate) fn pem_keys(name: &str) -> TlsSettings {
+pub(crate) fn pem_key_store(name: &str) -> TlsSettings {
     let mut settings = TlsSettings::default();
-    settings.key_store = Some(stores(name));
+    settings.key_store = Some(store_path(name));
     settings.key_store_type = StoreType::Pem;
     settings
 }

@@ -13,28 +13,28 @@ use crate::transaction::Stage;
 impl TxnShard {
     /// Writes the next state of a transactional id; no other change to that id is allowed until the record is
     /// committed.
-    pub(super) fn change(
+    pub(super) fn write_change(
         &mut self,
         id: &TransactionalId,
         next: Option<Stage>,
         reply: Option<(Token, Response)>,
     ) {
-        self.change_through(id, None, next, reply);
+        self.write_change_via(id, None, next, reply);
     }
 
-    /// As [`Self::change`], but first writes a record for the intermediate state `passed`, which never takes effect.
-    fn change_through(
+    /// As [`Self::write_change`], but first writes a record for the intermediate state `intermediate`, which never takes effect.
+    fn write_change_via(
         &mut self,
         id: &TransactionalId,
-        passed: Option<&Stage>,
+        intermediate: Option<&Stage>,
         next: Option<Stage>,
         reply: Option<(Token, Response)>,
     ) {
         let entry = self.ids.entry(id.clone()).or_default();
-        assert!(!entry.changing, "the transactional id already has a pending change");
-        entry.changing = true;
-        let stages = passed.map(Some).into_iter().chain([next.as_ref()]);
-        let records = stages.map(|stage| records::write(id, stage, self.config.version)).collect();
+        assert!(!entry.has_pending_change, "the transactional id already has a pending change");
+        entry.has_pending_change = true;
+        let stages = intermediate.map(Some).into_iter().chain([next.as_ref()]);
+        let records = stages.map(|stage| records::encode(id, stage, self.config.version)).collect();
         let (change, target) = (Change { id: id.clone(), next }, self.config.append_bytes_target);
         self.journal.push(Writer::Coordinator, records, [change], reply, target);
     }
@@ -46,7 +46,7 @@ impl TxnShard {
     /// If no append is outstanding, or the outstanding append has a different id.
     pub fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
         self.journal.appended(id, end, now.mono, self.config.commit_timeout);
-        self.release(now);
+        self.apply_committed(now);
     }
 
     /// Reports the high watermark of the partition.
@@ -54,7 +54,7 @@ impl TxnShard {
         // A new leader may report a stale high watermark.
         if self.high_watermark < high_watermark {
             self.high_watermark = high_watermark;
-            self.release(now);
+            self.apply_committed(now);
         }
     }
 
@@ -65,29 +65,29 @@ impl TxnShard {
     pub fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
         let error = TxnError::from(failure);
         let failed = self.journal.failed(id);
-        let refused = failed.waiting.into_iter();
-        self.replies.extend(refused.map(|(token, response)| (token, response.fail(error))));
+        let rejected = failed.waiting.into_iter();
+        self.replies.extend(rejected.map(|(token, response)| (token, response.fail(error))));
         for Change { id, next } in failed.changes {
             self.failed_appends += 1;
             let Some(entry) = self.ids.get_mut(&id) else { continue };
-            entry.changing = false;
+            entry.has_pending_change = false;
             match (&entry.stage, next) {
                 (None, _) => {
                     self.ids.remove(&id);
                 }
                 // The markers are already written, so this record must be written too: retry indefinitely.
                 (Some(Stage::Ending(_)), Some(Stage::Idle(_) | Stage::Open(_))) => {
-                    self.unfinished.insert(id.clone());
+                    self.completion_retries.insert(id.clone());
                     let at = now.mono.after(self.config.retry_backoff);
-                    self.alarms.retry.get_or_insert(at);
+                    self.timers.retry.get_or_insert(at);
                 }
                 _ => {}
             }
-            self.resume(now, &id);
+            self.resume_waiting(now, &id);
         }
     }
 
-    fn release(&mut self, now: Now) {
+    fn apply_committed(&mut self, now: Now) {
         while let Some(committed) = self.journal.next_committed(self.high_watermark) {
             let Change { id, next } = match committed {
                 Committed::Change(change) => change,
@@ -102,17 +102,17 @@ impl TxnShard {
                 }
                 Some(stage) => {
                     let entry = self.ids.entry(id.clone()).or_default();
-                    entry.changing = false;
+                    entry.has_pending_change = false;
                     entry.stage = Some(stage);
                 }
             }
-            self.follow(now, &id);
-            self.resume(now, &id);
+            self.on_state_committed(now, &id);
+            self.resume_waiting(now, &id);
         }
     }
 
     /// Starts the work that a newly committed state requires, such as writing markers.
-    pub(super) fn follow(&mut self, now: Now, id: &TransactionalId) {
+    pub(super) fn on_state_committed(&mut self, now: Now, id: &TransactionalId) {
         self.open.remove(id);
         match self.ids.get(id).and_then(|entry| entry.stage.as_ref()) {
             Some(Stage::Open(_)) => {
@@ -130,7 +130,7 @@ impl TxnShard {
             Some(Stage::Ending(_)) => self.complete(now, id),
             Some(Stage::Idle(_)) | None => {}
         }
-        self.set_alarms(now);
+        self.arm_timers(now);
     }
 
     /// Reports partitions that now have the marker requested by [`crate::Output::Mark`], or that were deleted. Stale
@@ -142,7 +142,9 @@ impl TxnShard {
         producer: Credentials,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) {
-        let Some(entry) = self.ids.get_mut(id).filter(|entry| !entry.changing) else { return };
+        let Some(entry) = self.ids.get_mut(id).filter(|entry| !entry.has_pending_change) else {
+            return;
+        };
         let Some(Stage::Ending(ending)) = &mut entry.stage else { return };
         if (ending.producer.id, ending.producer.epoch) != producer {
             return;
@@ -150,7 +152,7 @@ impl TxnShard {
         for partition in partitions {
             ending.state.partitions.remove(partition);
         }
-        if ending.state.partitions.is_empty() && !self.unfinished.contains(id) {
+        if ending.state.partitions.is_empty() && !self.completion_retries.contains(id) {
             self.complete(now, id);
         }
     }
@@ -160,14 +162,14 @@ impl TxnShard {
     pub(super) fn complete(&mut self, now: Now, id: &TransactionalId) {
         let stage = self.ids.get(id).and_then(|entry| entry.stage.as_ref());
         let Some(Stage::Ending(ending)) = stage else { return };
-        let done = ending.complete(now.wall);
+        let completed = ending.complete(now.wall);
         let Some((token, add)) =
-            self.waiting.take_first(id, (done.producer.id, done.producer.epoch))
+            self.waiting.take_first(id, (completed.producer.id, completed.producer.epoch))
         else {
-            return self.change(id, Some(Stage::Idle(done)), None);
+            return self.write_change(id, Some(Stage::Idle(completed)), None);
         };
-        let next = Stage::Open(done.begin(add.partitions, add.version, now.wall));
+        let next = Stage::Open(completed.begin(add.partitions, add.version, now.wall));
         let reply = (token, Response::AddPartitions(Ok(())));
-        self.change_through(id, Some(&Stage::Idle(done)), Some(next), Some(reply));
+        self.write_change_via(id, Some(&Stage::Idle(completed)), Some(next), Some(reply));
     }
 }

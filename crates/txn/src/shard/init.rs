@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Step, TxnShard};
+use super::{RequestOutcome, TxnShard};
 use crate::api::{Credentials, InitProducerId, Response, TxnError};
 use crate::names::Now;
 use crate::transaction::{NEVER, Stage, Transaction};
@@ -12,48 +12,52 @@ impl TxnShard {
         &mut self,
         now: Now,
         request: &InitProducerId,
-    ) -> Result<Step, TxnError> {
-        let timeout = self.check_request(request)?;
+    ) -> Result<RequestOutcome, TxnError> {
+        let timeout = self.validate_request(request)?;
         let Self { ids, spare, config, .. } = self;
         let Some(entry) = ids.get(&request.id) else {
-            let Some(id) = spare.take() else { return Ok(Step::WantProducerId) };
-            return Ok(initialised(Stage::Idle(Transaction::first(id, timeout, now.wall))));
+            let Some(id) = spare.take() else { return Ok(RequestOutcome::WantProducerId) };
+            return Ok(init_outcome(Stage::Idle(Transaction::first(id, timeout, now.wall))));
         };
-        let stage = entry.settled()?;
+        let stage = entry.stable_stage()?;
         let producer = stage.producer();
-        if request.expected.is_some_and(|(id, epoch)| !producer.was(id, epoch)) {
+        if request
+            .expected
+            .is_some_and(|(id, epoch)| !producer.matches_current_or_previous(id, epoch))
+        {
             return Err(TxnError::ProducerFenced);
         }
         match stage {
             Stage::Idle(idle) => {
                 let expected = request.expected.map(|(_, epoch)| epoch);
-                let fresh = if idle.needs_id(expected) {
-                    let Some(id) = spare.take() else { return Ok(Step::WantProducerId) };
+                let new_id = if idle.needs_id(expected) {
+                    let Some(id) = spare.take() else { return Ok(RequestOutcome::WantProducerId) };
                     Some(id)
                 } else {
                     None
                 };
-                let next = idle.initialise(expected, fresh, timeout, now.wall);
-                next.map(|next| initialised(Stage::Idle(next))).ok_or(TxnError::ProducerFenced)
+                let next = idle.initialise(expected, new_id, timeout, now.wall);
+                next.map(|next| init_outcome(Stage::Idle(next))).ok_or(TxnError::ProducerFenced)
             }
             Stage::Open(open) => {
-                let fresh = if producer.is_exhausted() {
-                    let Some(id) = spare.take() else { return Ok(Step::WantProducerId) };
+                let new_id = if producer.is_exhausted() {
+                    let Some(id) = spare.take() else { return Ok(RequestOutcome::WantProducerId) };
                     Some(id)
                 } else {
                     None
                 };
-                let next = Stage::Ending(open.fence(config.version, fresh, now.wall));
+                let next = Stage::Ending(open.fence(config.version, new_id, now.wall));
                 // The client retries until the transaction has ended.
-                let wait = Response::InitProducerId(Err(TxnError::ConcurrentTransactions));
-                Ok(Step::Change(next, wait))
+                let retry_response =
+                    Response::InitProducerId(Err(TxnError::ConcurrentTransactions));
+                Ok(RequestOutcome::Change(next, retry_response))
             }
             Stage::Ending(_) => Err(TxnError::ConcurrentTransactions),
         }
     }
 
     /// Performs the stateless validation, in the same order as Kafka; returns the transaction timeout.
-    fn check_request(&self, request: &InitProducerId) -> Result<Duration, TxnError> {
+    fn validate_request(&self, request: &InitProducerId) -> Result<Duration, TxnError> {
         if request.id.is_empty() {
             return Err(TxnError::InvalidRequest);
         }
@@ -73,13 +77,13 @@ impl TxnShard {
     }
 }
 
-fn initialised(stage: Stage) -> Step {
-    let credentials = credentials(&stage);
-    Step::Change(stage, Response::InitProducerId(Ok(credentials)))
+fn init_outcome(stage: Stage) -> RequestOutcome {
+    let credentials = producer_id_and_epoch(&stage);
+    RequestOutcome::Change(stage, Response::InitProducerId(Ok(credentials)))
 }
 
 /// The producer id and epoch to return to a client.
-pub(super) fn credentials(stage: &Stage) -> Credentials {
+pub(super) fn producer_id_and_epoch(stage: &Stage) -> Credentials {
     let producer = stage.producer();
     (producer.id, producer.epoch)
 }

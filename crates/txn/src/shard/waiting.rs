@@ -16,15 +16,16 @@ pub(super) struct WaitingRequests(BTreeMap<TransactionalId, Vec<(MonoTime, Token
 
 /// Whether a request should wait instead of being rejected. Requests from clients never wait: clients have their own
 /// retry backoff.
-pub(super) fn waits(request: &Request, now: Now, give_up_at: MonoTime) -> bool {
-    let leader = matches!(request, Request::AddPartitions(add) if add.version.bumps_epochs());
-    leader && now.mono < give_up_at
+pub(super) fn should_wait(request: &Request, now: Now, deadline: MonoTime) -> bool {
+    let is_from_leader =
+        matches!(request, Request::AddPartitions(add) if add.version.bumps_epochs());
+    is_from_leader && now.mono < deadline
 }
 
 impl WaitingRequests {
-    pub(super) fn push(&mut self, give_up_at: MonoTime, token: Token, request: Request) {
+    pub(super) fn push(&mut self, deadline: MonoTime, token: Token, request: Request) {
         let id = request.id().cloned().unwrap_or_default();
-        self.0.entry(id).or_default().push((give_up_at, token, request));
+        self.0.entry(id).or_default().push((deadline, token, request));
     }
 
     /// Removes and returns the first waiting request for a transactional id, if it belongs to this producer.
@@ -46,33 +47,33 @@ impl WaitingRequests {
     }
 
     /// The earliest deadline of any waiting request.
-    pub(super) fn give_up_at(&self) -> Option<MonoTime> {
+    pub(super) fn next_deadline(&self) -> Option<MonoTime> {
         self.0.values().flatten().map(|(at, ..)| *at).min()
     }
 
-    fn take_late(&mut self, now: MonoTime) -> Vec<(Token, Request)> {
-        let mut late = Vec::new();
+    fn take_expired(&mut self, now: MonoTime) -> Vec<(Token, Request)> {
+        let mut expired = Vec::new();
         self.0.retain(|_, waiting| {
             let due = waiting.extract_if(.., |(at, ..)| *at <= now);
-            late.extend(due.map(|(_, token, request)| (token, request)));
+            expired.extend(due.map(|(_, token, request)| (token, request)));
             !waiting.is_empty()
         });
-        late
+        expired
     }
 }
 
 impl TxnShard {
     /// Retries the waiting requests after a change to the transactional id has completed.
-    pub(super) fn resume(&mut self, now: Now, id: &TransactionalId) {
-        for (give_up_at, token, request) in self.waiting.0.remove(id).unwrap_or_default() {
-            self.handle_until(now, request, token, give_up_at);
+    pub(super) fn resume_waiting(&mut self, now: Now, id: &TransactionalId) {
+        for (deadline, token, request) in self.waiting.0.remove(id).unwrap_or_default() {
+            self.handle_with_deadline(now, request, token, deadline);
         }
     }
 
     /// Rejects the requests that have waited too long.
-    pub(super) fn refuse_late(&mut self, now: Now) {
-        for (token, request) in self.waiting.take_late(now.mono) {
-            let response = request.refuse(self.busy(now, request.id()));
+    pub(super) fn reject_expired(&mut self, now: Now) {
+        for (token, request) in self.waiting.take_expired(now.mono) {
+            let response = request.refuse(self.busy_error(now, request.id()));
             self.replies.push_back((token, response));
         }
     }

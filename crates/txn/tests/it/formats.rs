@@ -1,18 +1,18 @@
 //! Checks the example in `docs/formats/transactions.md`: the record of an open transaction.
 
-use ottla_testkit::{Form, check_example, hex_dump};
+use ottla_testkit::{FieldEncoding, check_example, hex_dump};
 use ottla_txn::{TransactionVersion, TxnConfig};
 
-use crate::machine::{Machine, add};
+use crate::harness::{Harness, add};
 
-use Form::{CompactString, Int, String, Uvarint};
+use FieldEncoding::{CompactString, Int, String, Uvarint};
 
 #[test]
-fn the_page_shows_an_open_transaction() {
-    let mut machine = Machine::new(TxnConfig::default());
-    let producer = machine.start();
-    machine.ask(add(producer, &["orders-0"], TransactionVersion::V2));
-    let record = machine.records.last().expect("a record");
+fn documented_example_matches_an_open_transaction_record() {
+    let mut harness = Harness::new(TxnConfig::default());
+    let producer = harness.init_producer();
+    harness.call(add(producer, &["orders-0"], TransactionVersion::V2));
+    let record = harness.records.last().expect("a record");
     let key = hex_dump(&record.key, &[("version", Int(2)), ("transactional.id", String)]);
     let fields = [
         ("version", Int(2)),

@@ -1,7 +1,7 @@
 //! Tests of the shard through its public interface: all entries of Kafka's decision tables, and
 //! failures.
 
+mod failures;
 mod formats;
-mod life;
-mod machine;
+mod harness;
 mod tables;

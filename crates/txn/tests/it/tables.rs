@@ -3,7 +3,7 @@
 use ottla_txn::{Credentials, Outcome, Response, Status, TransactionVersion, TxnConfig, TxnError};
 use ottla_types::{ProducerEpoch, ProducerId};
 
-use crate::machine::{Machine, add, end, later, verify};
+use crate::harness::{Harness, add, end, shift_epoch, verify};
 
 use Outcome::{Abort, Commit};
 use Status::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
@@ -11,42 +11,46 @@ use TransactionVersion::{V0, V2};
 use TxnError as E;
 
 /// Drives the transactional id into a state; returns the producer id and epoch that its client holds.
-fn bring(machine: &mut Machine, status: Status, version: TransactionVersion) -> Credentials {
-    let producer = machine.start();
+fn drive_to_state(
+    harness: &mut Harness,
+    status: Status,
+    version: TransactionVersion,
+) -> Credentials {
+    let producer = harness.init_producer();
     if status == Empty {
         return producer;
     }
-    machine.ask(add(producer, &["a-0"], version));
+    harness.call(add(producer, &["a-0"], version));
     let outcome = match status {
         PrepareCommit | CompleteCommit => Commit,
         PrepareAbort | CompleteAbort => Abort,
         _ => return producer,
     };
-    machine.marks = matches!(status, CompleteCommit | CompleteAbort);
-    match machine.ask(end(producer, outcome, version)) {
+    harness.writes_markers = matches!(status, CompleteCommit | CompleteAbort);
+    match harness.call(end(producer, outcome, version)) {
         Response::EndTxn(Ok(next)) => next,
         other => panic!("{other:?}"),
     }
 }
 
-fn status(machine: &mut Machine) -> Status {
-    let id = crate::machine::ID.into();
-    match machine.ask(ottla_txn::Request::Describe(id)) {
+fn status(harness: &mut Harness) -> Status {
+    let id = crate::harness::ID.into();
+    match harness.call(ottla_txn::Request::Describe(id)) {
         Response::Describe(Ok(described)) => described.status,
         other => panic!("{other:?}"),
     }
 }
 
 /// Result of EndTxn: an error, or the difference between the returned epoch and the one sent.
-type Ended = Result<i32, TxnError>;
+type EndTxnResult = Result<i32, TxnError>;
 
 #[test]
-fn end_txn_answers_as_kafkas_table_says() {
+fn end_txn_follows_kafkas_decision_table() {
     // Kafka marks a transaction that is being ended as pending at once, so the entries for
     // PrepareCommit and PrepareAbort are never used: the client is always told to retry.
-    let wait: Ended = Err(E::ConcurrentTransactions);
+    let wait: EndTxnResult = Err(E::ConcurrentTransactions);
     #[rustfmt::skip]
-    let table: [(Status, [Ended; 4]); 6] = [
+    let table: [(Status, [EndTxnResult; 4]); 6] = [
         // state           abort again             abort                   commit again            commit
         (Empty,          [Err(E::ProducerFenced),  Ok(1),                  Err(E::ProducerFenced), Err(E::InvalidTxnState)]),
         (CompleteAbort,  [Ok(1),                   Ok(1),                  Err(E::InvalidTxnState), Err(E::InvalidTxnState)]),
@@ -58,22 +62,22 @@ fn end_txn_answers_as_kafkas_table_says() {
     for (state, row) in table {
         let requests = [(Abort, -1), (Abort, 0), (Commit, -1), (Commit, 0)];
         for (expected, (outcome, epochs)) in row.into_iter().zip(requests) {
-            let mut machine = Machine::new(TxnConfig::default());
-            machine.start();
-            let current = bring(&mut machine, state, V2);
-            assert_eq!(status(&mut machine), state);
-            let sent = later(current, epochs);
-            let answer = machine.ask(end(sent, outcome, V2));
-            let expected = expected.map(|ahead| later(sent, ahead));
-            assert_eq!(answer, Response::EndTxn(expected), "{state:?} {outcome:?} {epochs}");
+            let mut harness = Harness::new(TxnConfig::default());
+            harness.init_producer();
+            let current = drive_to_state(&mut harness, state, V2);
+            assert_eq!(status(&mut harness), state);
+            let sent = shift_epoch(current, epochs);
+            let response = harness.call(end(sent, outcome, V2));
+            let expected = expected.map(|delta| shift_epoch(sent, delta));
+            assert_eq!(response, Response::EndTxn(expected), "{state:?} {outcome:?} {epochs}");
         }
     }
 }
 
 #[test]
-fn end_txn_of_older_clients_keeps_the_epoch() {
+fn end_txn_from_older_clients_keeps_the_epoch() {
     #[rustfmt::skip]
-    let table: [(Status, [Ended; 4]); 6] = [
+    let table: [(Status, [EndTxnResult; 4]); 6] = [
         // state           abort, old epoch        abort                    commit, old epoch       commit
         (Empty,          [Err(E::ProducerFenced), Err(E::InvalidTxnState), Err(E::ProducerFenced), Err(E::InvalidTxnState)]),
         (CompleteAbort,  [Err(E::ProducerFenced), Ok(0),                   Err(E::ProducerFenced), Err(E::InvalidTxnState)]),
@@ -85,30 +89,30 @@ fn end_txn_of_older_clients_keeps_the_epoch() {
     for (state, row) in table {
         let requests = [(Abort, -1), (Abort, 0), (Commit, -1), (Commit, 0)];
         for (expected, (outcome, epochs)) in row.into_iter().zip(requests) {
-            let mut machine = Machine::new(TxnConfig::default());
-            machine.start();
-            let current = bring(&mut machine, state, V0);
-            let answer = machine.ask(end(later(current, epochs), outcome, V0));
-            let expected = expected.map(|ahead| later(current, ahead));
-            assert_eq!(answer, Response::EndTxn(expected), "{state:?} {outcome:?} {epochs}");
+            let mut harness = Harness::new(TxnConfig::default());
+            harness.init_producer();
+            let current = drive_to_state(&mut harness, state, V0);
+            let response = harness.call(end(shift_epoch(current, epochs), outcome, V0));
+            let expected = expected.map(|delta| shift_epoch(current, delta));
+            assert_eq!(response, Response::EndTxn(expected), "{state:?} {outcome:?} {epochs}");
         }
     }
 }
 
 #[test]
-fn init_producer_id_fences_waits_or_goes_on() {
+fn init_producer_id_fences_retries_or_bumps_by_state() {
     // Differences from the current epoch: of the epoch that the client sends, and of the returned
     // one.
-    type Init = (Option<i32>, Result<i32, TxnError>);
+    type InitCase = (Option<i32>, Result<i32, TxnError>);
     let wait = Err(E::ConcurrentTransactions);
-    let idle: &[Init] = &[
+    let idle: &[InitCase] = &[
         (None, Ok(1)),
         (Some(0), Ok(1)),
         (Some(-2), Err(E::ProducerFenced)),
         (Some(1), Err(E::ProducerFenced)),
     ];
-    let busy: &[Init] = &[(None, wait), (Some(0), wait), (Some(-2), wait)];
-    let table: [(Status, &[Init]); 6] = [
+    let busy: &[InitCase] = &[(None, wait), (Some(0), wait), (Some(-2), wait)];
+    let table: [(Status, &[InitCase]); 6] = [
         (Empty, idle),
         (CompleteCommit, idle),
         (CompleteAbort, idle),
@@ -117,39 +121,39 @@ fn init_producer_id_fences_waits_or_goes_on() {
         (PrepareAbort, busy),
     ];
     for (state, cases) in table {
-        for (known, expected) in cases {
-            let mut machine = Machine::new(TxnConfig::default());
+        for (sent_delta, expected) in cases {
+            let mut harness = Harness::new(TxnConfig::default());
             for _ in 0..3 {
-                machine.start();
+                harness.init_producer();
             }
-            let current = bring(&mut machine, state, V2);
-            let answer = machine.init(known.map(|epochs| later(current, epochs)));
-            let expected = expected.map(|ahead| later(current, ahead));
-            assert_eq!(answer, Response::InitProducerId(expected), "{state:?} {known:?}");
+            let current = drive_to_state(&mut harness, state, V2);
+            let response = harness.init(sent_delta.map(|epochs| shift_epoch(current, epochs)));
+            let expected = expected.map(|delta| shift_epoch(current, delta));
+            assert_eq!(response, Response::InitProducerId(expected), "{state:?} {sent_delta:?}");
             if state == Ongoing {
                 // The open transaction is aborted, and the next try gets the epoch after that of
                 // the markers.
-                assert_eq!(machine.markers[0].producer, later(current, 1));
-                assert_eq!(machine.start(), later(current, 2));
+                assert_eq!(harness.markers[0].producer, shift_epoch(current, 1));
+                assert_eq!(harness.init_producer(), shift_epoch(current, 2));
             }
         }
     }
     // The client missed the response and repeats the request with its old epoch: no second epoch is
     // used.
-    let mut machine = Machine::new(TxnConfig::default());
-    let first = machine.start();
-    let second = later(first, 1);
-    assert_eq!(machine.init(Some(first)), Response::InitProducerId(Ok(second)));
-    assert_eq!(machine.init(Some(first)), Response::InitProducerId(Ok(second)));
+    let mut harness = Harness::new(TxnConfig::default());
+    let first = harness.init_producer();
+    let second = shift_epoch(first, 1);
+    assert_eq!(harness.init(Some(first)), Response::InitProducerId(Ok(second)));
+    assert_eq!(harness.init(Some(first)), Response::InitProducerId(Ok(second)));
     // A different producer id.
     let other = (ProducerId(7), ProducerEpoch(0));
-    assert_eq!(machine.init(Some(other)), Response::InitProducerId(Err(E::ProducerFenced)));
+    assert_eq!(harness.init(Some(other)), Response::InitProducerId(Err(E::ProducerFenced)));
 }
 
 #[test]
 fn partitions_are_added_and_verified_by_state() {
-    let missing = Ok(crate::machine::partitions(&["b-1"]));
-    let both = Ok(crate::machine::partitions(&["a-0", "b-1"]));
+    let missing = Ok(crate::harness::partitions(&["b-1"]));
+    let both = Ok(crate::harness::partitions(&["a-0", "b-1"]));
     let wait = Err(E::ConcurrentTransactions);
     let table = [
         (Empty, both.clone(), Ok(())),
@@ -160,28 +164,28 @@ fn partitions_are_added_and_verified_by_state() {
         (PrepareAbort, Err(E::ConcurrentTransactions), wait),
     ];
     for (state, verified, added) in table {
-        let mut machine = Machine::new(TxnConfig::default());
-        machine.start();
-        let current = bring(&mut machine, state, V2);
+        let mut harness = Harness::new(TxnConfig::default());
+        harness.init_producer();
+        let current = drive_to_state(&mut harness, state, V2);
         let names = &["a-0", "b-1"];
-        let old = later(current, -1);
+        let old = shift_epoch(current, -1);
         let other = (ProducerId(7), current.1);
         let fenced = if added.is_ok() { E::ProducerFenced } else { E::ConcurrentTransactions };
         let unknown =
             if added.is_ok() { E::InvalidProducerIdMapping } else { E::ConcurrentTransactions };
-        assert_eq!(machine.ask(add(old, names, V2)), Response::AddPartitions(Err(fenced)));
-        assert_eq!(machine.ask(add(other, names, V2)), Response::AddPartitions(Err(unknown)));
-        let refused = Response::VerifyPartitions(Err(E::ProducerFenced));
-        assert_eq!(machine.ask(verify(old, names)), refused);
-        assert_eq!(machine.ask(verify(current, names)), Response::VerifyPartitions(verified));
-        assert_eq!(machine.ask(add(current, names, V2)), Response::AddPartitions(added));
+        assert_eq!(harness.call(add(old, names, V2)), Response::AddPartitions(Err(fenced)));
+        assert_eq!(harness.call(add(other, names, V2)), Response::AddPartitions(Err(unknown)));
+        let rejected = Response::VerifyPartitions(Err(E::ProducerFenced));
+        assert_eq!(harness.call(verify(old, names)), rejected);
+        assert_eq!(harness.call(verify(current, names)), Response::VerifyPartitions(verified));
+        assert_eq!(harness.call(add(current, names, V2)), Response::AddPartitions(added));
         if added.is_ok() {
             let all = Response::VerifyPartitions(Ok(Default::default()));
-            assert_eq!(machine.ask(verify(current, names)), all, "{state:?}");
+            assert_eq!(harness.call(verify(current, names)), all, "{state:?}");
             // If no partition is new, nothing is written.
-            let end = machine.end();
-            machine.ask(add(current, names, V2));
-            assert_eq!(machine.end(), end);
+            let end = harness.log_end();
+            harness.call(add(current, names, V2));
+            assert_eq!(harness.log_end(), end);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Java, Kind, ottla_binary, run_bounded};
+use ottla_testkit::{Java, NodeKind, ottla_binary, run_with_timeout};
 use serde_json::{Value, json};
 
 use super::contestant::Contestant;
@@ -14,7 +14,7 @@ use super::table::{KAFKA, OTTLA, RECORDS, SETTINGS, rounded};
 const RDKAFKA: &str = "rdkafka_performance";
 
 pub(super) fn measure(rounds: u32) -> Result<Vec<Value>> {
-    let (broker, mut runs) = (Contestant::broker(&SETTINGS[0], Kind::Ottla)?, Vec::new());
+    let (broker, mut runs) = (Contestant::broker(&SETTINGS[0], NodeKind::Ottla)?, Vec::new());
     let mut names = vec![OTTLA, KAFKA];
     if crate::process::exists(RDKAFKA) {
         names.push("librdkafka");
@@ -78,7 +78,7 @@ fn timed(command: &Command) -> Result<[f64; 3]> {
         .args(["-c", "TIMEFORMAT='%R %U %S'; time \"$@\"", "bash"])
         .arg(command.get_program())
         .args(command.get_args());
-    let ran = run_bounded(&mut shell, "", Duration::from_secs(300))?;
+    let ran = run_with_timeout(&mut shell, "", Duration::from_secs(300))?;
     ensure!(ran.code == Some(0), "{}{}", ran.stdout, ran.stderr);
     let times: Vec<f64> = ran
         .stderr

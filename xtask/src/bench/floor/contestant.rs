@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{
-    Folder, Kind, Node, Process, Usage, free_port, ottla_at, ottla_binary, wait_until,
+    Node, NodeKind, Process, ResourceUsage, TempDir, free_port, ottla_at, ottla_binary, wait_until,
 };
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ pub(super) struct Contestant {
     pub(super) address: String,
     nodes: Vec<Node>,
     programs: Vec<Process>,
-    folder: Folder,
+    folder: TempDir,
 }
 
 impl Contestant {
@@ -34,7 +34,7 @@ impl Contestant {
             address: String::new(),
             nodes: Vec::new(),
             programs: Vec::new(),
-            folder: Folder::new("floor")?,
+            folder: TempDir::new("floor")?,
         })
     }
 
@@ -71,7 +71,7 @@ impl Contestant {
         Ok(other)
     }
 
-    pub(super) fn broker(setting: &Setting, kind: Kind) -> Result<Self> {
+    pub(super) fn broker(setting: &Setting, kind: NodeKind) -> Result<Self> {
         let (replicas, in_sync) = (setting.nodes.to_string(), setting.nodes.min(2).to_string());
         let mut properties = vec![
             ("ottla.durability", setting.durability),
@@ -81,18 +81,18 @@ impl Contestant {
             ("log.initial.task.delay.ms", "100"),
         ];
         properties.extend(
-            (kind == Kind::Kafka && setting.durability == "fsync")
+            (kind == NodeKind::Kafka && setting.durability == "fsync")
                 .then_some(("log.flush.interval.messages", "1")),
         );
         let mut nodes =
-            Node::prepare_together(setting.nodes, &options(&CONTESTANTS[0], &properties))?;
+            Node::prepare_quorum(setting.nodes, &options(&CONTESTANTS[0], &properties))?;
         // A node is ready only when a majority runs.
         std::thread::scope(|scope| {
             let starts: Vec<_> = nodes
                 .iter_mut()
                 .map(|node| {
                     scope.spawn(|| {
-                        node.format(kind).and_then(|()| node.start_within(kind, PATIENCE))
+                        node.format(kind).and_then(|()| node.start_with_timeout(kind, PATIENCE))
                     })
                 })
                 .collect();
@@ -101,13 +101,17 @@ impl Contestant {
                 .try_for_each(|start| start.join().ok().context("a start has panicked")?.map(drop))
         })?;
         let address = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
-        Ok(Self { address, nodes, ..Self::new(if kind == Kind::Kafka { KAFKA } else { OTTLA })? })
+        Ok(Self {
+            address,
+            nodes,
+            ..Self::new(if kind == NodeKind::Kafka { KAFKA } else { OTTLA })?
+        })
     }
 
     fn cpu(&self) -> Result<f64> {
         let all =
             self.nodes.iter().map(Node::usage).chain(self.programs.iter().map(Process::usage));
-        all.map(|usage| usage.map(|Usage { cpu, .. }| cpu.as_secs_f64())).sum()
+        all.map(|usage| usage.map(|ResourceUsage { cpu, .. }| cpu.as_secs_f64())).sum()
     }
 
     /// The summary of `ottla load`, with the contestant's processor time as `cpu`.
@@ -138,7 +142,7 @@ impl Contestant {
     /// Takes its large files out of the page cache.
     fn chill(&self) -> Result<()> {
         let folders: Vec<PathBuf> =
-            self.nodes.iter().map(Node::data).chain([self.folder.path().into()]).collect();
+            self.nodes.iter().map(Node::data_dir).chain([self.folder.path().into()]).collect();
         let each =
             "-type f -size +20M -exec sync {} ; -exec dd if={} iflag=nocache count=0 status=none ;";
         process::output(Command::new("find").args(folders).args(each.split(' '))).map(drop)

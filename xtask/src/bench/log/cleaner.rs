@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Java, Kind, Node, NodeOptions, wait_until};
+use ottla_testkit::{Java, Node, NodeKind, NodeOptions, wait_until};
 use serde_json::{Value, json};
 
 use crate::peers;
@@ -18,11 +18,11 @@ use crate::workspace::{self, Workspace};
 pub(super) const NAME: &str = "Kafka's cleaner";
 
 const PARTITIONS: usize = 4;
-const LIMIT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Has Kafka compact copies of the log in the directory `log`, and returns the rate of the fastest pass.
 pub(super) fn run(workspace: &Workspace, log: &Path) -> Result<Value> {
-    ottla_testkit::use_peers(workspace::peers_folder(workspace));
+    ottla_testkit::use_peers(workspace::peers_dir(workspace));
     eprintln!("{}", peers::table(&peers::prepare_all(workspace)));
     let java = Java::find().context("run `cargo xtask peers java` to fetch Kafka")?;
     let mut options = NodeOptions::default()
@@ -31,26 +31,32 @@ pub(super) fn run(workspace: &Workspace, log: &Path) -> Result<Value> {
         .with("log.cleaner.enable", "true");
     options.jvm = super::compare::KAFKA_FLAGS.split(' ').map(String::from).collect();
     let mut node = Node::prepare(options)?;
-    node.format(Kind::Kafka)?;
-    node.start_as(Kind::Kafka)?;
+    node.format(NodeKind::Kafka)?;
+    node.start_as(NodeKind::Kafka)?;
     let partitions = PARTITIONS.to_string();
     let create = ["--create", "--topic", "keyed", "--bootstrap-server", node.bootstrap()];
     let configs = ["cleanup.policy=compact", "segment.bytes=67108864", "retention.ms=-1"];
     let mut arguments = [&create[..], &["--partitions", &partitions]].concat();
     configs.iter().for_each(|config| arguments.extend(["--config", config]));
-    let ran = java.run("org.apache.kafka.tools.TopicCommand", &arguments, "", LIMIT)?;
-    ensure!(ran.code == Some(0), "failed to create the topic:\n{}{}", ran.stdout, ran.stderr);
+    let output = java.run("org.apache.kafka.tools.TopicCommand", &arguments, "", TIMEOUT)?;
+    ensure!(
+        output.code == Some(0),
+        "failed to create the topic:\n{}{}",
+        output.stdout,
+        output.stderr
+    );
     node.stop()?;
-    put_in_place(log, &node.data())?;
+    replace_segments(log, &node.data_dir())?;
 
-    let settings = node.folder().join("log4j2.properties");
-    let quiet = std::fs::read_to_string(&settings)?;
-    std::fs::write(settings, format!("{quiet}{CLEANER_TELLS}"))?;
-    node.start_as(Kind::Kafka)?;
-    let told = node.folder().join("log");
+    let log4j_config = node.dir().join("log4j2.properties");
+    let original = std::fs::read_to_string(&log4j_config)?;
+    std::fs::write(log4j_config, format!("{original}{CLEANER_LOGGING}"))?;
+    node.start_as(NodeKind::Kafka)?;
+    let log_file = node.dir().join("log");
     let mut rates = Vec::new();
-    wait_until("Kafka's cleaner", LIMIT, || {
-        rates = std::fs::read_to_string(&told).map(|text| rates_in(&text)).unwrap_or_default();
+    wait_until("Kafka's cleaner", TIMEOUT, || {
+        rates =
+            std::fs::read_to_string(&log_file).map(|text| parse_rates(&text)).unwrap_or_default();
         rates.len() >= PARTITIONS
     })
     .with_context(|| node.tail())?;
@@ -61,14 +67,14 @@ pub(super) fn run(workspace: &Workspace, log: &Path) -> Result<Value> {
         "unit": "MB/s"}))
 }
 
-const CLEANER_TELLS: &str = "\
+const CLEANER_LOGGING: &str = "\
 logger.cleaner.name=org.apache.kafka.storage.internals.log
 logger.cleaner.level=info
 logger.threads.name=kafka.log
 logger.threads.level=info
 ";
 
-fn put_in_place(log: &Path, data: &Path) -> Result<()> {
+fn replace_segments(log: &Path, data: &Path) -> Result<()> {
     for partition in 0..PARTITIONS {
         let dir = data.join(format!("keyed-{partition}"));
         for from in [dir.as_path(), log] {
@@ -92,7 +98,7 @@ fn put_in_place(log: &Path, data: &Path) -> Result<()> {
 }
 
 /// Returns the rate of each pass over more than 100 MiB of log, in decimal MB/s.
-fn rates_in(text: &str) -> Vec<f64> {
+fn parse_rates(text: &str) -> Vec<f64> {
     // "	488.3 MB of log processed in 3.1 seconds (157.5 MB/sec)."
     let rate = |line: &str| {
         let (size, rest) = line.trim().split_once(" MB of log processed in ")?;
@@ -109,10 +115,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kafkas_words_are_read() {
+    fn parses_rates_from_cleaner_output() {
         let text = "\tLog cleaner thread 0 cleaned log keyed-1 (dirty section = [0, 499600])\n\
             \t1,488.3 MB of log processed in 3.1 seconds (1,000.0 MB/sec).\n\
             \t0.1 MB of log processed in 0.0 seconds (5.0 MB/sec).\n";
-        assert_eq!(rates_in(text), [1048.576]);
+        assert_eq!(parse_rates(text), [1048.576]);
     }
 }

@@ -5,35 +5,35 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-pub(super) struct Syntax<'a> {
+pub(super) struct TypeRenderer<'a> {
     /// The rustdoc JSON of one crate.
     pub(super) json: &'a Value,
     /// The shortest public path of each of our items, keyed by its definition path.
-    pub(super) public: &'a BTreeMap<String, String>,
+    pub(super) public_paths: &'a BTreeMap<String, String>,
     /// The type that `Self` refers to.
-    pub(super) own: String,
+    pub(super) self_type: String,
 }
 
-pub(super) fn all(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn elements(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-pub(super) fn text(value: &Value) -> &str {
+pub(super) fn str_value(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
 /// Returns the name and content of an externally tagged enum value.
-pub(super) fn kind(value: &Value) -> (&str, &Value) {
+pub(super) fn variant(value: &Value) -> (&str, &Value) {
     let only = value.as_object().and_then(|object| object.iter().next());
     only.map_or(("", &Value::Null), |(name, inner)| (name, inner))
 }
 
 /// Renders the declared type and const parameters as a turbofish: `::<S, N>`.
-pub(super) fn arguments(generics: &Value) -> String {
-    let named = all(&generics["params"]).map(|one| text(&one["name"]));
-    let named: Vec<_> =
-        named.filter(|name| !name.starts_with('\'') && !name.starts_with("impl ")).collect();
-    enclosed("::<", &named, ">")
+pub(super) fn turbofish(generics: &Value) -> String {
+    let names = elements(&generics["params"]).map(|entry| str_value(&entry["name"]));
+    let names: Vec<_> =
+        names.filter(|name| !name.starts_with('\'') && !name.starts_with("impl ")).collect();
+    enclosed("::<", &names, ">")
 }
 
 pub(super) fn enclosed<T: std::borrow::Borrow<str>>(
@@ -44,56 +44,68 @@ pub(super) fn enclosed<T: std::borrow::Borrow<str>>(
     if parts.is_empty() { String::new() } else { format!("{open}{}{close}", parts.join(", ")) }
 }
 
-fn joined(list: &Value, between: &str, each: impl Fn(&Value) -> Option<String>) -> Option<String> {
-    Some(all(list).map(each).collect::<Option<Vec<_>>>()?.join(between))
+fn join_rendered(
+    list: &Value,
+    separator: &str,
+    render: impl Fn(&Value) -> Option<String>,
+) -> Option<String> {
+    Some(elements(list).map(render).collect::<Option<Vec<_>>>()?.join(separator))
 }
 
-impl<'a> Syntax<'a> {
+impl<'a> TypeRenderer<'a> {
     pub(super) fn item(&self, id: &Value) -> &'a Value {
         &self.json["index"][id.to_string()]
     }
 
     /// Renders a type annotation for `let`, or `_` if the type cannot be written there.
-    pub(super) fn inferred(&self, of: &Value) -> String {
-        self.of(of).filter(|text| !text.contains("impl ")).unwrap_or_else(|| "_".to_owned())
+    pub(super) fn let_annotation(&self, ty: &Value) -> String {
+        self.render_type(ty)
+            .filter(|text| !text.contains("impl "))
+            .unwrap_or_else(|| "_".to_owned())
     }
 
-    pub(super) fn of(&self, of: &Value) -> Option<String> {
-        let (what, it) = kind(of);
-        Some(match what {
+    pub(super) fn render_type(&self, ty: &Value) -> Option<String> {
+        let (type_kind, it) = variant(ty);
+        Some(match type_kind {
             "" => "()".to_owned(),
             "resolved_path" => self.path(it)?,
-            "generic" if it == "Self" => self.own.clone(),
-            "generic" | "primitive" => text(it).to_owned(),
-            "tuple" => format!("({})", joined(it, " ", |one| Some(self.of(one)? + ","))?),
-            "slice" => format!("[{}]", self.of(it)?),
-            "array" => format!("[{}; {}]", self.of(&it["type"])?, text(&it["len"])),
+            "generic" if it == "Self" => self.self_type.clone(),
+            "generic" | "primitive" => str_value(it).to_owned(),
+            "tuple" => format!(
+                "({})",
+                join_rendered(it, " ", |entry| Some(self.render_type(entry)? + ","))?
+            ),
+            "slice" => format!("[{}]", self.render_type(it)?),
+            "array" => format!("[{}; {}]", self.render_type(&it["type"])?, str_value(&it["len"])),
             "borrowed_ref" => {
-                let life =
+                let lifetime =
                     it["lifetime"].as_str().map(|name| format!("{name} ")).unwrap_or_default();
                 format!(
-                    "&{life}{}{}",
+                    "&{lifetime}{}{}",
                     if it["is_mutable"] == true { "mut " } else { "" },
-                    self.of(&it["type"])?
+                    self.render_type(&it["type"])?
                 )
             }
             "impl_trait" => format!("(impl {})", self.bounds(it)?),
             "dyn_trait" => {
-                format!("(dyn {})", joined(&it["traits"], " + ", |one| self.path(&one["trait"]))?)
+                format!(
+                    "(dyn {})",
+                    join_rendered(&it["traits"], " + ", |entry| self.path(&entry["trait"]))?
+                )
             }
             "qualified_path" => format!(
                 "<{} as {}>::{}",
-                self.of(&it["self_type"])?,
+                self.render_type(&it["self_type"])?,
                 self.path(&it["trait"])?,
-                text(&it["name"])
+                str_value(&it["name"])
             ),
             _ => return None,
         })
     }
 
     pub(super) fn path(&self, path: &Value) -> Option<String> {
-        let defined = &self.json["paths"][path["id"].to_string()]["path"];
-        let name = match all(defined).map(text).collect::<Vec<_>>()[..] {
+        let definition_path = &self.json["paths"][path["id"].to_string()]["path"];
+        let name = match elements(definition_path).map(str_value).collect::<Vec<_>>()[..] {
             ["std", "os", "fd", .., name] => format!("std::os::fd::{name}"),
             ["core", "sync", "atomic", name] => format!("std::sync::atomic::{name}"),
             [
@@ -103,33 +115,39 @@ impl<'a> Syntax<'a> {
             ] => name.to_owned(),
             ["std" | "core" | "alloc", module, .., name] => format!("std::{module}::{name}"),
             ["bytes", .., name] => format!("bytes::{name}"),
-            _ => self.public.get(&defined.to_string())?.clone(),
+            _ => self.public_paths.get(&definition_path.to_string())?.clone(),
         };
-        let (form, it) = kind(&path["args"]);
+        let (form, it) = variant(&path["args"]);
         if form == "parenthesized" {
             return Some(format!(
                 "{name}({}) -> {}",
-                joined(&it["inputs"], ", ", |one| self.of(one))?,
-                self.of(&it["output"])?
+                join_rendered(&it["inputs"], ", ", |entry| self.render_type(entry))?,
+                self.render_type(&it["output"])?
             ));
         }
-        let given = all(&it["args"]).map(|one| match kind(one) {
-            ("type", of) => self.of(of),
-            (_, other) => Some(text(other.get("expr").unwrap_or(other)).to_owned()),
+        let generic_arguments = elements(&it["args"]).map(|entry| match variant(entry) {
+            ("type", ty) => self.render_type(ty),
+            (_, other) => Some(str_value(other.get("expr").unwrap_or(other)).to_owned()),
         });
-        let fixed = all(&it["constraints"]).map(|one| {
+        let constraints = elements(&it["constraints"]).map(|entry| {
             Some(format!(
                 "{} = {}",
-                text(&one["name"]),
-                self.of(one["binding"]["equality"].get("type")?)?
+                str_value(&entry["name"]),
+                self.render_type(entry["binding"]["equality"].get("type")?)?
             ))
         });
-        Some(name + &enclosed("<", &given.chain(fixed).collect::<Option<Vec<_>>>()?, ">"))
+        Some(
+            name + &enclosed(
+                "<",
+                &generic_arguments.chain(constraints).collect::<Option<Vec<_>>>()?,
+                ">",
+            ),
+        )
     }
 
     fn bounds(&self, bounds: &Value) -> Option<String> {
-        joined(bounds, " + ", |one| match kind(one) {
-            ("outlives", life) => Some(text(life).to_owned()),
+        join_rendered(bounds, " + ", |entry| match variant(entry) {
+            ("outlives", lifetime) => Some(str_value(lifetime).to_owned()),
             (_, it) => Some(format!(
                 "{}{}",
                 if it["modifier"] == "maybe" { "?" } else { "" },
@@ -141,12 +159,12 @@ impl<'a> Syntax<'a> {
     /// Renders `<...>` and ` where ...` for these declarations combined.
     pub(super) fn generics(&self, declarations: &[&Value]) -> Option<(String, String)> {
         let mut parameters = Vec::new();
-        for one in declarations.iter().flat_map(|generics| all(&generics["params"])) {
-            let name = text(&one["name"]);
-            match kind(&one["kind"]) {
+        for entry in declarations.iter().flat_map(|generics| elements(&generics["params"])) {
+            let name = str_value(&entry["name"]);
+            match variant(&entry["kind"]) {
                 ("lifetime", _) => parameters.insert(0, name.to_owned()),
                 ("const", it) => {
-                    parameters.push(format!("const {name}: {}", self.of(&it["type"])?))
+                    parameters.push(format!("const {name}: {}", self.render_type(&it["type"])?))
                 }
                 (_, it) => {
                     let bounds = self.bounds(&it["bounds"])?;
@@ -157,10 +175,14 @@ impl<'a> Syntax<'a> {
         }
         let predicates = declarations
             .iter()
-            .flat_map(|generics| all(&generics["where_predicates"]))
-            .map(|one| {
-                let one = one.get("bound_predicate")?;
-                Some(format!("{}: {}", self.of(&one["type"])?, self.bounds(&one["bounds"])?))
+            .flat_map(|generics| elements(&generics["where_predicates"]))
+            .map(|entry| {
+                let entry = entry.get("bound_predicate")?;
+                Some(format!(
+                    "{}: {}",
+                    self.render_type(&entry["type"])?,
+                    self.bounds(&entry["bounds"])?
+                ))
             });
         Some((
             enclosed("<", &parameters, ">"),

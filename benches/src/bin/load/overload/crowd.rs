@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use ottla_codec::encode_to_bytes;
 use ottla_conformance::frame;
-use ottla_conformance::load::PRODUCE;
+use ottla_conformance::load::PRODUCE_VERSION;
 use ottla_protocol::ApiKey;
 use serde_json::{Value, json};
 
@@ -202,8 +202,8 @@ impl Load {
             }
             let correlation_id = i32::try_from(number & 0x7fff_ffff)?;
             let request = super::request(self.topic, self.partition, &value)?;
-            let body = encode_to_bytes(&request, PRODUCE)?;
-            let bytes = frame(ApiKey::Produce, PRODUCE, correlation_id, &body)?;
+            let body = encode_to_bytes(&request, PRODUCE_VERSION)?;
+            let bytes = frame(ApiKey::Produce, PRODUCE_VERSION, correlation_id, &body)?;
             window.update(|counts| counts.sent += 1);
             stream.write_all(&bytes).context("the broker closed a producer's connection")?;
             number += 1;

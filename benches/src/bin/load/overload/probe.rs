@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ottla_conformance::RawClient;
-use ottla_conformance::load::PRODUCE;
+use ottla_conformance::load::PRODUCE_VERSION;
 use ottla_protocol::ApiKey;
 
 use crate::client::{Percentiles, check, wait_for_due};
@@ -109,7 +109,7 @@ fn ask(
     while !done.load(Ordering::Acquire) {
         wait_for_due(begun, due);
         let request = super::request("probe", 0, &[b'p'; 100])?;
-        check(&client.call(ApiKey::Produce, PRODUCE, &request)?).context("the probe")?;
+        check(&client.call(ApiKey::Produce, PRODUCE_VERSION, &request)?).context("the probe")?;
         acknowledged += 1;
         let took = u64::try_from(begun.elapsed().saturating_sub(due).as_micros())?;
         if let Ok(mut samples) = samples.lock() {

@@ -14,53 +14,63 @@ use ottla_protocol::delete_acls_response::{
 };
 use ottla_types::ErrorCode;
 
-use super::{ask_audited, mismatched, outcome, right, told};
-use crate::authorization::{self, Rights};
-use crate::parts::Parts;
+use super::{authorize_cluster, error_fields, outcome, send_audited, unexpected_response};
+use crate::authorization::{self, Permissions};
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 /// Handles CreateAcls.
 pub(crate) fn create(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: &CreateAclsRequest,
 ) -> Reply<CreateAclsResponse> {
     let checks: Vec<Outcome> = request.creations.iter().map(check_name).collect();
     let valid = request.creations.iter().zip(&checks).filter(|(_, check)| check.is_ok());
-    let acls: Vec<Acl> = valid.map(|(creation, _)| acl(creation)).collect();
-    let (permitted, rights, asked) = (permitted(parts, ctx), ctx.rights.clone(), acls.clone());
-    ask_audited(permitted, parts.controller.as_ref(), Request::CreateAcls(acls), move |answer| {
-        let answer = match answer {
-            Ok(Response::AclsCreated(results)) => Ok(results),
-            other => Err(other.err().unwrap_or_else(mismatched)),
-        };
-        let created = answer.as_deref().unwrap_or_default().iter();
-        created.clone().zip(&asked).filter(|(result, _)| result.is_ok()).for_each(|(_, acl)| {
-            log(&rights, "created", acl);
-        });
-        let mut created = created;
-        let mut result = |check: &Outcome| match (&answer, check) {
-            (Err(error), _) | (_, Err(error)) => told(error),
-            (Ok(_), Ok(())) => created.next().map_or_else(|| told(&mismatched()), outcome),
-        };
-        let results = checks.iter().map(|check| {
-            let (error_code, error_message) = result(check);
-            AclCreationResult { error_code, error_message }
-        });
-        CreateAclsResponse { results: results.collect(), ..Default::default() }
-    })
+    let acls: Vec<Acl> = valid.map(|(creation, _)| to_acl(creation)).collect();
+    let (authorized, permissions, requested) =
+        (authorize(parts, ctx), ctx.permissions.clone(), acls.clone());
+    send_audited(
+        authorized,
+        parts.controller.as_ref(),
+        Request::CreateAcls(acls),
+        move |response| {
+            let response = match response {
+                Ok(Response::AclsCreated(results)) => Ok(results),
+                other => Err(other.err().unwrap_or_else(unexpected_response)),
+            };
+            let created = response.as_deref().unwrap_or_default().iter();
+            created.clone().zip(&requested).filter(|(result, _)| result.is_ok()).for_each(
+                |(_, acl)| {
+                    audit_change(&permissions, "created", acl);
+                },
+            );
+            let mut created = created;
+            let mut result = |check: &Outcome| match (&response, check) {
+                (Err(error), _) | (_, Err(error)) => error_fields(error),
+                (Ok(_), Ok(())) => {
+                    created.next().map_or_else(|| error_fields(&unexpected_response()), outcome)
+                }
+            };
+            let results = checks.iter().map(|check| {
+                let (error_code, error_message) = result(check);
+                AclCreationResult { error_code, error_message }
+            });
+            CreateAclsResponse { results: results.collect(), ..Default::default() }
+        },
+    )
 }
 
-fn log(rights: &Rights, done: &str, acl: &Acl) {
-    if let Some(acl) = authorization::acl_of(acl) {
-        rights.log_change(format_args!("{done} {acl}"));
+fn audit_change(permissions: &Permissions, action: &str, acl: &Acl) {
+    if let Some(acl) = authorization::parse_acl(acl) {
+        permissions.log_change(format_args!("{action} {acl}"));
     }
 }
 
 /// Checks that the client may alter ACLs and that an authorizer is configured.
-fn permitted(parts: &Parts, ctx: &RequestContext) -> Outcome {
-    right(ctx)?;
-    match parts.authorization.is_on() {
+fn authorize(parts: &NodeParts, ctx: &RequestContext) -> Outcome {
+    authorize_cluster(ctx)?;
+    match parts.authorization.is_enabled() {
         true => Ok(()),
         false => Err(ApiError::new(ErrorCode::SecurityDisabled, "No Authorizer is configured.")),
     }
@@ -79,7 +89,7 @@ fn check_name(creation: &AclCreation) -> Outcome {
     Ok(())
 }
 
-fn acl(creation: &AclCreation) -> Acl {
+fn to_acl(creation: &AclCreation) -> Acl {
     Acl {
         resource_type: creation.resource_type,
         resource_name: creation.resource_name.to_string(),
@@ -93,36 +103,45 @@ fn acl(creation: &AclCreation) -> Acl {
 
 /// Handles DeleteAcls.
 pub(crate) fn delete(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: &DeleteAclsRequest,
 ) -> Reply<DeleteAclsResponse> {
     let filters: Vec<AclFilter> = request.filters.iter().map(filter).collect();
-    let asked = filters.len();
-    let (permitted, rights) = (permitted(parts, ctx), ctx.rights.clone());
-    ask_audited(permitted, parts.controller.as_ref(), Request::DeleteAcls(filters), move |answer| {
-        let results = match answer {
-            Ok(Response::AclsDeleted(results)) => results,
-            other => vec![Err(other.err().unwrap_or_else(mismatched)); asked],
-        };
-        results.iter().flatten().flatten().for_each(|acl| log(&rights, "deleted", acl));
-        let filter_results = results.into_iter().map(|result| match result {
-            Ok(deleted) => DeleteAclsFilterResult {
-                error_message: None,
-                matching_acls: deleted.iter().map(|acl| matching(acl)).collect(),
-                ..Default::default()
-            },
-            Err(error) => {
-                let (error_code, error_message) = told(&error);
-                DeleteAclsFilterResult { error_code, error_message, ..Default::default() }
-            }
-        });
-        DeleteAclsResponse { filter_results: filter_results.collect(), ..Default::default() }
-    })
+    let filter_count = filters.len();
+    let (authorized, permissions) = (authorize(parts, ctx), ctx.permissions.clone());
+    send_audited(
+        authorized,
+        parts.controller.as_ref(),
+        Request::DeleteAcls(filters),
+        move |response| {
+            let results = match response {
+                Ok(Response::AclsDeleted(results)) => results,
+                other => vec![Err(other.err().unwrap_or_else(unexpected_response)); filter_count],
+            };
+            results
+                .iter()
+                .flatten()
+                .flatten()
+                .for_each(|acl| audit_change(&permissions, "deleted", acl));
+            let filter_results = results.into_iter().map(|result| match result {
+                Ok(deleted) => DeleteAclsFilterResult {
+                    error_message: None,
+                    matching_acls: deleted.iter().map(|acl| to_matching_acl(acl)).collect(),
+                    ..Default::default()
+                },
+                Err(error) => {
+                    let (error_code, error_message) = error_fields(&error);
+                    DeleteAclsFilterResult { error_code, error_message, ..Default::default() }
+                }
+            });
+            DeleteAclsResponse { filter_results: filter_results.collect(), ..Default::default() }
+        },
+    )
 }
 
 fn filter(filter: &DeleteAclsFilter) -> AclFilter {
-    let text = |wanted: &Option<Str>| wanted.as_ref().map(ToString::to_string);
+    let text = |value: &Option<Str>| value.as_ref().map(ToString::to_string);
     AclFilter {
         resource_type: filter.resource_type_filter,
         resource_name: text(&filter.resource_name_filter),
@@ -134,7 +153,7 @@ fn filter(filter: &DeleteAclsFilter) -> AclFilter {
     }
 }
 
-fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {
+fn to_matching_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl {
         error_code: 0,
         error_message: None,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use ottla_auth::Operation;
 use ottla_codec::Str;
-use ottla_controller::quorum::{ControllerHandle, QuorumHandle, VoterRequest};
-use ottla_links::{Controllers, NodeContext};
 use ottla_metadata::controller::{ApiError, Outcome, Request, Response, UpdateFeatures};
 use ottla_metadata::features::Feature;
+use ottla_metadata_service::quorum::{ControllerHandle, QuorumHandle, VoterRequest};
+use ottla_node_context::{ControllerView, NodeContext};
 use ottla_protocol::update_features_response::UpdatableFeatureResult;
 use ottla_protocol::{
     DescribeClusterRequest, DescribeClusterResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
@@ -15,19 +15,19 @@ use ottla_protocol::{
 use ottla_quorum::{KRaftVersion, VoterChangeError};
 use ottla_types::ErrorCode;
 
-use super::{decision, mismatched, right_to, told};
+use super::{authorize_cluster_operation, controller_response, error_fields, unexpected_response};
 use crate::api;
 use crate::error_code::voter_change_error;
 use crate::request::{Reply, RequestContext};
 
 /// Handles DescribeCluster. A controller requires a different ACL for it than a broker does.
 pub(crate) fn describe(
-    parts: (&Arc<NodeContext>, &QuorumHandle, &Arc<Controllers>),
+    parts: (&Arc<NodeContext>, &QuorumHandle, &Arc<ControllerView>),
     ctx: &RequestContext,
     request: DescribeClusterRequest,
 ) -> Reply<DescribeClusterResponse> {
-    if let Err(error) = right_to(ctx, Operation::Alter) {
-        let (error_code, error_message) = told(&error);
+    if let Err(error) = authorize_cluster_operation(ctx, Operation::Alter) {
+        let (error_code, error_message) = error_fields(&error);
         return Reply::Now(DescribeClusterResponse {
             error_code,
             error_message,
@@ -43,8 +43,8 @@ pub(crate) fn update_features(
     ctx: &RequestContext,
     request: UpdateFeaturesRequest,
 ) -> Reply<UpdateFeaturesResponse> {
-    if let Err(error) = right_to(ctx, Operation::Alter) {
-        let (error_code, error_message) = told(&error);
+    if let Err(error) = authorize_cluster_operation(ctx, Operation::Alter) {
+        let (error_code, error_message) = error_fields(&error);
         return Reply::Now(UpdateFeaturesResponse {
             error_code,
             error_message,
@@ -66,24 +66,24 @@ pub(crate) fn update_features(
         })
         .collect();
     let validate_only = request.validate_only;
-    let raises_kraft = raises_kraft(quorum, &updates);
+    let upgrades_kraft = upgrades_kraft(quorum, &updates);
     let updates = UpdateFeatures { updates, validate_only };
-    let decided = decision(controller, Request::UpdateFeatures(updates));
+    let pending = controller_response(controller, Request::UpdateFeatures(updates));
     let quorum = quorum.clone();
     Reply::later(async move {
         // Validate every update before applying any.
-        let mut outcome = if raises_kraft { upgrade_kraft(&quorum, true).await } else { Ok(()) };
+        let mut outcome = if upgrades_kraft { upgrade_kraft(&quorum, true).await } else { Ok(()) };
         if outcome.is_ok() {
-            outcome = match decided.await {
+            outcome = match pending.await {
                 Ok(Response::FeaturesUpdated(outcome)) => outcome,
-                Ok(_) => Err(mismatched()),
+                Ok(_) => Err(unexpected_response()),
                 Err(error) => Err(error),
             };
         }
-        if outcome.is_ok() && raises_kraft && !validate_only {
+        if outcome.is_ok() && upgrades_kraft && !validate_only {
             outcome = upgrade_kraft(&quorum, false).await;
         }
-        let (error_code, error_message) = outcome.map_or_else(|e| told(&e), |()| (0, None));
+        let (error_code, error_message) = outcome.map_or_else(|e| error_fields(&e), |()| (0, None));
         let mut response =
             UpdateFeaturesResponse { error_code, error_message, ..Default::default() };
         if version <= 1 && error_code == 0 {
@@ -96,13 +96,13 @@ pub(crate) fn update_features(
 
 /// Whether the request upgrades from static to dynamic voters. The controller rejects any other change to
 /// `kraft.version`.
-fn raises_kraft(quorum: &QuorumHandle, updates: &[(String, i16, i8)]) -> bool {
+fn upgrades_kraft(quorum: &QuorumHandle, updates: &[(String, i16, i8)]) -> bool {
     let current = quorum.kraft_version();
-    let raises = |(name, level, kind): &(String, i16, i8)| {
+    let is_upgrade = |(name, level, kind): &(String, i16, i8)| {
         let level = KRaftVersion::from_level(*level);
         name == Feature::Kraft.name() && level == Some(KRaftVersion::Dynamic) && *kind == UPGRADE
     };
-    current == KRaftVersion::Static.level() && updates.iter().any(raises)
+    current == KRaftVersion::Static.level() && updates.iter().any(is_upgrade)
 }
 
 async fn upgrade_kraft(quorum: &QuorumHandle, validate_only: bool) -> Outcome {

@@ -8,75 +8,84 @@ use std::sync::Arc;
 
 use ottla_auth::{CLUSTER_NAME, Operation, ResourceType};
 use ottla_codec::Str;
-use ottla_controller::quorum::ControllerHandle;
 use ottla_metadata::controller::{
     AlterConfigs, AlterQuotas, ApiError, ConfigOp, NameValues, Outcome, QuotaChange,
     ReplaceConfigs, Request, Response,
 };
 use ottla_metadata::{ConfigKind, ConfigResource};
+use ottla_metadata_service::quorum::ControllerHandle;
 use ottla_protocol::*;
 use ottla_types::ErrorCode;
 
-use super::{ask_audited, mismatched, outcome, right, right_to, told};
-use crate::api::alter_configs::{AlterRequest, Named, Verdict, changes_of, check_own_security};
+use super::{
+    authorize_cluster, authorize_cluster_operation, error_fields, outcome, send_audited,
+    unexpected_response,
+};
+use crate::api::alter_configs::{
+    AlterRequest, ResourceKey, ResourceResult, changes_of, check_own_security,
+};
 use crate::api::broker_loggers;
-use crate::authorization::Rights;
-use crate::parts::Parts;
+use crate::authorization::Permissions;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 /// Handles IncrementalAlterConfigs.
-pub(crate) fn incremental(
-    parts: &Arc<Parts>,
+pub(crate) fn incremental_alter(
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> Reply<IncrementalAlterConfigsResponse> {
     let (mut resources, controller) = (Vec::new(), parts.controller.as_ref());
-    if request.resources.iter().any(is_broken) {
-        return Reply::Now(broken(&request));
+    if request.resources.iter().any(is_malformed) {
+        return Reply::Now(malformed_response(&request));
     }
-    let mut refused = check_own_security(parts, ctx, &mut request);
+    let mut rejected = check_own_security(parts, ctx, &mut request);
     let mut loggers = Vec::new();
     for (at, resource) in request.resources.iter().enumerate() {
-        let raw = (resource.resource_type, resource.resource_name.detached());
-        match ConfigKind::from_code(raw.0) {
-            Some(ConfigKind::BrokerLogger) => loggers.push((at, raw)),
+        let resource_key = (resource.resource_type, resource.resource_name.detached());
+        match ConfigKind::from_code(resource_key.0) {
+            Some(ConfigKind::BrokerLogger) => loggers.push((at, resource_key)),
             Some(kind) => {
                 let ops = operations(resource).unwrap_or_default();
-                let resource = ConfigResource::new(kind, &*raw.1);
-                match check_right(ctx, &resource) {
+                let resource = ConfigResource::new(kind, &*resource_key.1);
+                match authorize_resource(ctx, &resource) {
                     Ok(()) => resources.push((resource, ops)),
-                    Err(error) => refused.push((raw, told(&error))),
+                    Err(error) => rejected.push((resource_key, error_fields(&error))),
                 }
             }
-            None => refused.push(unknown_kind(raw)),
+            None => rejected.push(unknown_type_result(resource_key)),
         }
     }
-    let logged: Vec<(Named, Verdict)> = loggers
+    let logger_results: Vec<(ResourceKey, ResourceResult)> = loggers
         .into_iter()
-        .filter_map(|(at, raw)| {
+        .filter_map(|(at, resource_key)| {
             let resource = request.resources.get(at)?;
             let alter = |()| alter_loggers(parts, ctx, resource, request.validate_only);
-            Some((raw, right_to(ctx, Operation::ClusterAction).map_or_else(|e| told(&e), alter)))
+            Some((
+                resource_key,
+                authorize_cluster_operation(ctx, Operation::ClusterAction)
+                    .map_or_else(|e| error_fields(&e), alter),
+            ))
         })
         .collect();
-    let decision = Request::AlterConfigs(AlterConfigs {
+    let controller_request = Request::AlterConfigs(AlterConfigs {
         resources: resources.clone(),
         validate_only: request.validate_only,
         forwarded: ctx.forwarded,
     });
     let names = |ops: Vec<(String, ConfigOp)>| ops.into_iter().map(|(name, _)| name).collect();
-    let changer = changer(ctx, request.validate_only);
-    let asked = resources.into_iter().map(|(resource, ops)| (resource, names(ops))).collect();
-    ask_audited(Ok(()), controller, decision, move |answer| {
-        let mut told = refused;
-        told.extend(results(answer, asked, changer.as_ref()));
-        told.extend(logged);
-        IncrementalAlterConfigsRequest::response(told.into_iter())
+    let subject = audit_subject(ctx, request.validate_only);
+    let requested = resources.into_iter().map(|(resource, ops)| (resource, names(ops))).collect();
+    send_audited(Ok(()), controller, controller_request, move |response| {
+        let mut all_results = rejected;
+        all_results.extend(resource_results(response, requested, subject.as_ref()));
+        all_results.extend(logger_results);
+        IncrementalAlterConfigsRequest::response(all_results.into_iter())
     })
 }
 
 /// Checks that the client may alter this resource's configs.
-fn check_right(ctx: &RequestContext, resource: &ConfigResource) -> Outcome {
+fn authorize_resource(ctx: &RequestContext, resource: &ConfigResource) -> Outcome {
     let name = resource.name.as_str();
     let (kind, name, code) = match resource.kind {
         ConfigKind::Topic => (ResourceType::Topic, name, ErrorCode::TopicAuthorizationFailed),
@@ -85,7 +94,7 @@ fn check_right(ctx: &RequestContext, resource: &ConfigResource) -> Outcome {
             (ResourceType::Cluster, CLUSTER_NAME, ErrorCode::ClusterAuthorizationFailed)
         }
     };
-    match ctx.rights.allow(Operation::AlterConfigs, kind, name) {
+    match ctx.permissions.allows(Operation::AlterConfigs, kind, name) {
         true => Ok(()),
         false => Err(code.into()),
     }
@@ -110,28 +119,28 @@ fn operations(
     resource.configs.iter().map(operation).collect()
 }
 
-fn is_broken(resource: &incremental_alter_configs_request::AlterConfigsResource) -> bool {
+fn is_malformed(resource: &incremental_alter_configs_request::AlterConfigsResource) -> bool {
     let kind = ConfigKind::from_code(resource.resource_type);
     kind.is_some_and(|kind| kind != ConfigKind::BrokerLogger) && operations(resource).is_none()
 }
 
 /// The response to a malformed request, on which Kafka's controller fails. No changes are applied.
-fn broken(request: &IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
+fn malformed_response(request: &IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let code = ErrorCode::UnknownServerError;
-    let told = request.resources.iter().map(|resource| {
-        let raw = (resource.resource_type, resource.resource_name.detached());
-        (raw, (code.code(), Some(Str::from_static(code.message()))))
+    let all_results = request.resources.iter().map(|resource| {
+        let resource_key = (resource.resource_type, resource.resource_name.detached());
+        (resource_key, (code.code(), Some(Str::from_static(code.message()))))
     });
-    IncrementalAlterConfigsRequest::response(told)
+    IncrementalAlterConfigsRequest::response(all_results)
 }
 
 /// Changes this process's log levels, which are not stored in the metadata.
 fn alter_loggers(
-    parts: &Parts,
+    parts: &NodeParts,
     ctx: &RequestContext,
     resource: &incremental_alter_configs_request::AlterConfigsResource,
     validate_only: bool,
-) -> Verdict {
+) -> ResourceResult {
     match broker_loggers::alter(
         parts,
         ctx,
@@ -140,33 +149,33 @@ fn alter_loggers(
         validate_only,
     ) {
         Ok(()) => (ErrorCode::None.code(), None),
-        Err(refusal) => (refusal.code.code(), refusal.text().map(Str::from)),
+        Err(rejection) => (rejection.code.code(), rejection.message().map(Str::from)),
     }
 }
 
-fn unknown_kind(raw: Named) -> (Named, Verdict) {
-    let text = format!("Unknown resource type {}.", raw.0);
-    (raw, (ErrorCode::UnsupportedVersion.code(), Some(Str::from(text))))
+fn unknown_type_result(resource_key: ResourceKey) -> (ResourceKey, ResourceResult) {
+    let text = format!("Unknown resource type {}.", resource_key.0);
+    (resource_key, (ErrorCode::UnsupportedVersion.code(), Some(Str::from(text))))
 }
 
 /// Handles AlterConfigs, which replaces all configs of a resource.
 pub(crate) fn replace(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     mut request: AlterConfigsRequest,
 ) -> Reply<AlterConfigsResponse> {
     let mut resources: Vec<(ConfigResource, NameValues)> = Vec::new();
     let controller = parts.controller.as_ref();
-    let mut refused = check_own_security(parts, ctx, &mut request);
+    let mut rejected = check_own_security(parts, ctx, &mut request);
     for resource in &request.resources {
-        let raw = (resource.resource_type, resource.resource_name.detached());
-        let Some(kind) = ConfigKind::from_code(raw.0) else {
-            refused.push(unknown_kind(raw));
+        let resource_key = (resource.resource_type, resource.resource_name.detached());
+        let Some(kind) = ConfigKind::from_code(resource_key.0) else {
+            rejected.push(unknown_type_result(resource_key));
             continue;
         };
-        let named = ConfigResource::new(kind, &*raw.1);
-        if let Err(error) = check_right(ctx, &named) {
-            refused.push((raw, told(&error)));
+        let config_resource = ConfigResource::new(kind, &*resource_key.1);
+        if let Err(error) = authorize_resource(ctx, &config_resource) {
+            rejected.push((resource_key, error_fields(&error)));
             continue;
         }
         // If a key repeats, the last value wins.
@@ -175,59 +184,69 @@ pub(crate) fn replace(
             .iter()
             .map(|config| (config.name.to_string(), config.value.as_ref().map(ToString::to_string)))
             .collect();
-        resources.push((named, configs.into_iter().collect()));
+        resources.push((config_resource, configs.into_iter().collect()));
     }
     let names = |configs: &NameValues| configs.iter().map(|(name, _)| name.clone()).collect();
-    let asked: Vec<(ConfigResource, Vec<String>)> =
+    let requested: Vec<(ConfigResource, Vec<String>)> =
         resources.iter().map(|(resource, configs)| (resource.clone(), names(configs))).collect();
-    let changer = changer(ctx, request.validate_only);
-    let decision = Request::ReplaceConfigs(ReplaceConfigs {
+    let subject = audit_subject(ctx, request.validate_only);
+    let controller_request = Request::ReplaceConfigs(ReplaceConfigs {
         resources,
         validate_only: request.validate_only,
         forwarded: ctx.forwarded,
     });
-    ask_audited(Ok(()), controller, decision, move |answer| {
-        let mut told = refused;
-        told.extend(results(answer, asked, changer.as_ref()));
-        AlterConfigsRequest::response(told.into_iter())
+    send_audited(Ok(()), controller, controller_request, move |response| {
+        let mut all_results = rejected;
+        all_results.extend(resource_results(response, requested, subject.as_ref()));
+        AlterConfigsRequest::response(all_results.into_iter())
     })
 }
 
 /// The client to attribute changes to in the audit log; `None` if there is nothing to audit.
-fn changer(ctx: &RequestContext, validate_only: bool) -> Option<Rights> {
-    (ctx.rights.are_limited() && !validate_only).then(|| ctx.rights.clone())
+fn audit_subject(ctx: &RequestContext, validate_only: bool) -> Option<Permissions> {
+    (ctx.permissions.has_authorizer() && !validate_only).then(|| ctx.permissions.clone())
 }
 
 /// Builds the per-resource results and writes successful changes to the audit log. `requested` lists each resource with
 /// its config names.
-fn results(
-    answer: Result<Response, ApiError>,
-    asked: Vec<(ConfigResource, Vec<String>)>,
-    changer: Option<&Rights>,
-) -> Vec<(Named, Verdict)> {
-    let raw = |resource: ConfigResource| (resource.kind.code(), Str::from(resource.name));
-    if let (Some(changer), Ok(Response::ConfigsAltered(altered))) = (changer, &answer) {
-        let done: BTreeSet<_> =
-            altered.iter().filter(|(_, result)| result.is_ok()).map(|(one, _)| one).collect();
-        for (resource, names) in asked.iter().filter(|(resource, _)| done.contains(resource)) {
+fn resource_results(
+    response: Result<Response, ApiError>,
+    requested: Vec<(ConfigResource, Vec<String>)>,
+    subject: Option<&Permissions>,
+) -> Vec<(ResourceKey, ResourceResult)> {
+    let to_key = |resource: ConfigResource| (resource.kind.code(), Str::from(resource.name));
+    if let (Some(subject), Ok(Response::ConfigsAltered(altered))) = (subject, &response) {
+        let succeeded: BTreeSet<_> = altered
+            .iter()
+            .filter(|(_, result)| result.is_ok())
+            .map(|(altered_resource, _)| altered_resource)
+            .collect();
+        for (resource, names) in
+            requested.iter().filter(|(resource, _)| succeeded.contains(resource))
+        {
             let (kind, name, names) = (resource.kind, &resource.name, names.join(", "));
-            changer.log_change(format_args!("changed configs of {kind:?} {name:?} ({names})"));
+            subject.log_change(format_args!("changed configs of {kind:?} {name:?} ({names})"));
         }
     }
-    match answer {
+    match response {
         Ok(Response::ConfigsAltered(altered)) => altered
             .into_iter()
-            .map(|(resource, result): (ConfigResource, Outcome)| (raw(resource), outcome(&result)))
+            .map(|(resource, result): (ConfigResource, Outcome)| {
+                (to_key(resource), outcome(&result))
+            })
             .collect(),
         other => {
-            let error = other.err().unwrap_or_else(mismatched);
-            asked.into_iter().map(|(resource, _)| (raw(resource), told(&error))).collect()
+            let error = other.err().unwrap_or_else(unexpected_response);
+            requested
+                .into_iter()
+                .map(|(resource, _)| (to_key(resource), error_fields(&error)))
+                .collect()
         }
     }
 }
 
 /// Handles AlterClientQuotas.
-pub(crate) fn quotas(
+pub(crate) fn alter_quotas(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,
     request: AlterClientQuotasRequest,
@@ -249,25 +268,25 @@ pub(crate) fn quotas(
                 .collect(),
         })
         .collect();
-    let asked: Vec<_> = entries.iter().map(|change| change.entity.clone()).collect();
+    let requested: Vec<_> = entries.iter().map(|change| change.entity.clone()).collect();
     let validate_only = request.validate_only;
-    let changer = changer(ctx, validate_only);
-    let decision = Request::AlterQuotas(AlterQuotas { entries, validate_only });
-    ask_audited(right(ctx), controller, decision, move |answer| {
+    let subject = audit_subject(ctx, validate_only);
+    let controller_request = Request::AlterQuotas(AlterQuotas { entries, validate_only });
+    send_audited(authorize_cluster(ctx), controller, controller_request, move |response| {
         use alter_client_quotas_response::{EntityData, EntryData};
-        let results: Vec<(NameValues, Verdict)> = match answer {
+        let results: Vec<(NameValues, ResourceResult)> = match response {
             Ok(Response::QuotasAltered(altered)) => altered
                 .into_iter()
                 .inspect(|(entity, result)| {
-                    if let (Some(changer), Ok(())) = (&changer, result) {
-                        changer.log_change(format_args!("changed the quotas of {entity}"));
+                    if let (Some(subject), Ok(())) = (&subject, result) {
+                        subject.log_change(format_args!("changed the quotas of {entity}"));
                     }
                 })
                 .map(|(entity, result)| (entity.0.into_iter().collect(), outcome(&result)))
                 .collect(),
             other => {
-                let error = other.err().unwrap_or_else(mismatched);
-                asked.into_iter().map(|entity| (entity, told(&error))).collect()
+                let error = other.err().unwrap_or_else(unexpected_response);
+                requested.into_iter().map(|entity| (entity, error_fields(&error))).collect()
             }
         };
         let entries = results

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_codec::{RecordData, Str};
-use ottla_controller::quorum::{QuorumHandle, Status, read_snapshot_part};
-use ottla_links::NodeContext;
+use ottla_metadata_service::quorum::{QuorumHandle, QuorumStatus, read_snapshot_part};
+use ottla_node_context::NodeContext;
 use ottla_partitions::{FsLog, METADATA_TOPIC};
 use ottla_protocol::fetch_request::{FetchPartition, FetchRequest};
 use ottla_protocol::fetch_response::{
@@ -26,79 +26,84 @@ use ottla_protocol::fetch_snapshot_response::{
 use ottla_quorum::{ReplicaKey, SnapshotId};
 use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
-use super::{leader_endpoint, right};
-use crate::api::fetch::replica;
-use crate::parts::Parts;
+use super::{authorize_cluster, leader_endpoint};
+use crate::api::fetch::replica_id;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 /// Handles Fetch.
 pub(crate) fn fetch(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: FetchRequest,
 ) -> Reply<FetchResponse> {
-    let refused = |code: ErrorCode| FetchResponse { error_code: code.code(), ..Default::default() };
-    if let Err(error) = right(ctx) {
-        return Reply::Now(refused(error.code));
+    let error_response =
+        |code: ErrorCode| FetchResponse { error_code: code.code(), ..Default::default() };
+    if let Err(error) = authorize_cluster(ctx) {
+        return Reply::Now(error_response(error.code));
     }
     let other_cluster =
         request.cluster_id.as_ref().is_some_and(|id| id.as_str() != parts.node.cluster_id());
     if other_cluster {
-        return Reply::Now(refused(ErrorCode::InconsistentClusterId));
+        return Reply::Now(error_response(ErrorCode::InconsistentClusterId));
     }
-    let Some(asked) = only_partition(&request, ctx.version) else {
-        return Reply::Now(refused(ErrorCode::InvalidRequest));
+    let Some(requested) = single_partition(&request, ctx.version) else {
+        return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
     let quorum = parts.quorum.clone();
-    let configured = parts.node.config.load().quorum.fetch_bytes_max;
-    let limit = u64::try_from(request.max_bytes).unwrap_or_default().min(configured);
-    let fetch = Fetch {
+    let configured_max = parts.node.config.load().quorum.fetch_bytes_max;
+    let limit = u64::try_from(request.max_bytes).unwrap_or_default().min(configured_max);
+    let fetch = ObserverFetch {
         parts: parts.clone(),
         quorum,
-        asked: asked.clone(),
-        observer: observer(&request, asked, ctx.version),
+        requested: requested.clone(),
+        observer: observer_key(&request, requested, ctx.version),
         version: ctx.version,
         limit: usize::try_from(limit).unwrap_or(usize::MAX),
         leader: leader_endpoint(&parts.node, &parts.quorum, &ctx.listener)
             .filter(|_| ctx.version >= 17),
     };
     let wait = u64::try_from(request.max_wait_ms).map(Duration::from_millis);
-    let (Ok(wait), true) = (wait, is_sound(asked)) else {
-        let mut data = fetch.empty();
+    let (Ok(wait), true) = (wait, is_valid_position(requested)) else {
+        let mut data = fetch.empty_partition();
         data.error_code = ErrorCode::InvalidRequest.code();
-        return Reply::Now(fetch.answer(data));
+        return Reply::Now(fetch.build_response(data));
     };
-    match fetch.look() {
-        Look::Nothing(data) if wait.is_zero() => Reply::Now(fetch.answer(data)),
-        Look::Nothing(_) => Reply::later(fetch.wait(wait)),
-        Look::Found(data) => Reply::Now(fetch.answer(data)),
+    match fetch.try_read() {
+        FetchAttempt::Empty(data) if wait.is_zero() => Reply::Now(fetch.build_response(data)),
+        FetchAttempt::Empty(_) => Reply::later(fetch.wait(wait)),
+        FetchAttempt::Ready(data) => Reply::Now(fetch.build_response(data)),
     }
 }
 
-fn only_partition(request: &FetchRequest, version: i16) -> Option<&FetchPartition> {
+fn single_partition(request: &FetchRequest, version: i16) -> Option<&FetchPartition> {
     let [topic] = request.topics.as_slice() else { return None };
     // Kafka checks the topic id here, which versions up to 12 do not carry.
-    let named = version >= 13 && topic.topic_id == Uuid::ONE;
+    let is_metadata_topic = version >= 13 && topic.topic_id == Uuid::ONE;
     match topic.partitions.as_slice() {
-        [partition] if named && partition.partition == 0 => Some(partition),
+        [partition] if is_metadata_topic && partition.partition == 0 => Some(partition),
         _ => None,
     }
 }
 
-fn is_sound(asked: &FetchPartition) -> bool {
-    let epochs = 0..=asked.current_leader_epoch;
-    asked.fetch_offset >= 0 && epochs.contains(&asked.last_fetched_epoch)
+fn is_valid_position(requested: &FetchPartition) -> bool {
+    let epochs = 0..=requested.current_leader_epoch;
+    requested.fetch_offset >= 0 && epochs.contains(&requested.last_fetched_epoch)
 }
 
-fn observer(request: &FetchRequest, asked: &FetchPartition, version: i16) -> Option<ReplicaKey> {
-    let directory = DirectoryId(asked.replica_directory_id);
-    replica(request, version).map(|node| ReplicaKey::new(node, directory))
+fn observer_key(
+    request: &FetchRequest,
+    requested: &FetchPartition,
+    version: i16,
+) -> Option<ReplicaKey> {
+    let directory = DirectoryId(requested.replica_directory_id);
+    replica_id(request, version).map(|node| ReplicaKey::new(node, directory))
 }
 
-struct Fetch {
-    parts: Arc<Parts>,
+struct ObserverFetch {
+    parts: Arc<NodeParts>,
     quorum: QuorumHandle,
-    asked: FetchPartition,
+    requested: FetchPartition,
     observer: Option<ReplicaKey>,
     version: i16,
     limit: usize,
@@ -106,15 +111,15 @@ struct Fetch {
     leader: Option<(i32, Str, u16)>,
 }
 
-enum Look {
+enum FetchAttempt {
     /// No new records yet. Holds the response to send if the wait times out.
-    Nothing(PartitionData),
-    Found(PartitionData),
+    Empty(PartitionData),
+    Ready(PartitionData),
 }
 
-impl Fetch {
+impl ObserverFetch {
     /// A partition response with no records, high watermark or error.
-    fn empty(&self) -> PartitionData {
+    fn empty_partition(&self) -> PartitionData {
         let status = self.quorum.status();
         PartitionData {
             high_watermark: -1,
@@ -128,28 +133,29 @@ impl Fetch {
         }
     }
 
-    fn look(&self) -> Look {
-        let mut data = self.empty();
+    fn try_read(&self) -> FetchAttempt {
+        let mut data = self.empty_partition();
         let status = self.quorum.status();
-        if let Err(code) = check_epoch(&status, self.asked.current_leader_epoch) {
+        if let Err(code) = check_epoch(&status, self.requested.current_leader_epoch) {
             data.error_code = code.code();
-            return Look::Found(data);
+            return FetchAttempt::Ready(data);
         }
         data.high_watermark = status.high_watermark.to_wire();
-        let offset = Offset::from_wire(self.asked.fetch_offset).unwrap_or_default();
-        let last = LeaderEpoch::from_wire(self.asked.last_fetched_epoch).unwrap_or_default();
+        let offset = Offset::from_wire(self.requested.fetch_offset).unwrap_or_default();
+        let last_epoch =
+            LeaderEpoch::from_wire(self.requested.last_fetched_epoch).unwrap_or_default();
         let mut log = self.quorum.log().lock();
-        match position(&log, &status, offset, last) {
-            Position::Valid => {}
-            Position::Snapshot(id) => {
+        match validate_position(&log, &status, offset, last_epoch) {
+            PositionStatus::Valid => {}
+            PositionStatus::Snapshot(id) => {
                 let (end_offset, epoch) = (id.end.to_wire(), id.epoch.to_wire());
                 data.snapshot_id = WireSnapshotId { end_offset, epoch };
-                return Look::Found(data);
+                return FetchAttempt::Ready(data);
             }
-            Position::Diverging { epoch, end } => {
+            PositionStatus::Diverging { epoch, end } => {
                 let (epoch, end_offset) = (epoch.to_wire(), end.to_wire());
                 data.diverging_epoch = EpochEndOffset { epoch, end_offset };
-                return Look::Found(data);
+                return FetchAttempt::Ready(data);
             }
         }
         if let Some(observer) = self.observer {
@@ -157,9 +163,9 @@ impl Fetch {
         }
         if status.high_watermark <= offset {
             // A follower with a stale high watermark gets the new one immediately (KIP-1166).
-            return match self.asked.high_watermark < data.high_watermark {
-                true => Look::Found(data),
-                false => Look::Nothing(data),
+            return match self.requested.high_watermark < data.high_watermark {
+                true => FetchAttempt::Ready(data),
+                false => FetchAttempt::Empty(data),
             };
         }
         match log.read(offset, self.limit, status.high_watermark, true) {
@@ -169,23 +175,23 @@ impl Fetch {
             }
             Err(error) => data.error_code = ottla_partitions::read_error(&error).code(),
         }
-        Look::Found(data)
+        FetchAttempt::Ready(data)
     }
 
-    async fn wait(self, patience: Duration) -> FetchResponse {
+    async fn wait(self, timeout: Duration) -> FetchResponse {
         let mut high_watermark = self.parts.controllers.committed();
-        let from = Offset::from_wire(self.asked.fetch_offset).unwrap_or_default();
-        let moved = tokio::time::timeout(patience, high_watermark.wait_for(|end| from < *end));
+        let from = Offset::from_wire(self.requested.fetch_offset).unwrap_or_default();
+        let advanced = tokio::time::timeout(timeout, high_watermark.wait_for(|end| from < *end));
         // A timeout is a normal outcome here. Shutdown also ends the wait.
         tokio::select! {
-            _ = moved => {}
+            _ = advanced => {}
             () = self.parts.stopped() => {}
         }
-        let (Look::Nothing(data) | Look::Found(data)) = self.look();
-        self.answer(data)
+        let (FetchAttempt::Empty(data) | FetchAttempt::Ready(data)) = self.try_read();
+        self.build_response(data)
     }
 
-    fn answer(&self, data: PartitionData) -> FetchResponse {
+    fn build_response(&self, data: PartitionData) -> FetchResponse {
         let (topic, topic_id) = match self.version {
             13.. => (Str::default(), Uuid::ONE),
             _ => (Str::from_static(METADATA_TOPIC), Uuid::ZERO),
@@ -203,8 +209,8 @@ impl Fetch {
 }
 
 /// Checks that this node is the quorum leader in the request's epoch.
-pub(super) fn check_epoch(status: &Status, theirs: i32) -> Result<(), ErrorCode> {
-    match theirs.cmp(&status.epoch.to_wire()) {
+pub(super) fn check_epoch(status: &QuorumStatus, request_epoch: i32) -> Result<(), ErrorCode> {
+    match request_epoch.cmp(&status.epoch.to_wire()) {
         Ordering::Less => Err(ErrorCode::FencedLeaderEpoch),
         Ordering::Greater => Err(ErrorCode::UnknownLeaderEpoch),
         Ordering::Equal if !status.active => Err(ErrorCode::NotLeaderOrFollower),
@@ -213,7 +219,7 @@ pub(super) fn check_epoch(status: &Status, theirs: i32) -> Result<(), ErrorCode>
 }
 
 /// How a follower's fetch position relates to this log.
-enum Position {
+enum PositionStatus {
     /// The follower can continue from its position.
     Valid,
     /// The follower needs a snapshot, because its position was deleted or a snapshot is faster.
@@ -223,27 +229,32 @@ enum Position {
 }
 
 /// Validates a fetch position against this log, like Kafka's `RaftLog.validateOffsetAndEpoch`.
-fn position(log: &FsLog, status: &Status, offset: Offset, last: LeaderEpoch) -> Position {
+fn validate_position(
+    log: &FsLog,
+    status: &QuorumStatus,
+    offset: Offset,
+    last_epoch: LeaderEpoch,
+) -> PositionStatus {
     let start = log.log_start_offset();
     // The bootstrap checkpoint is local to this node and is never served.
     let newest = status.snapshot.filter(|id| *id != SnapshotId::BOOTSTRAP);
     if let Some(newest) = newest {
         let oldest = status.oldest_snapshot.unwrap_or(newest);
-        let gone = offset < start || (offset == start && last != oldest.epoch);
-        if offset == Offset::ZERO || gone || last < oldest.epoch {
-            return Position::Snapshot(newest);
+        let is_deleted = offset < start || (offset == start && last_epoch != oldest.epoch);
+        if offset == Offset::ZERO || is_deleted || last_epoch < oldest.epoch {
+            return PositionStatus::Snapshot(newest);
         }
     }
     if offset == Offset::ZERO && start == Offset::ZERO {
-        return Position::Valid;
+        return PositionStatus::Valid;
     }
-    let known = log.end_offset_for_epoch(last).map(|end| (end.epoch, end.end_offset));
+    let epoch_end = log.end_offset_for_epoch(last_epoch).map(|end| (end.epoch, end.end_offset));
     let (epoch, end) =
-        known.unwrap_or_else(|| (log.latest_epoch().unwrap_or_default(), log.end_offset()));
-    if epoch == last && offset <= end {
-        Position::Valid
+        epoch_end.unwrap_or_else(|| (log.latest_epoch().unwrap_or_default(), log.end_offset()));
+    if epoch == last_epoch && offset <= end {
+        PositionStatus::Valid
     } else {
-        Position::Diverging { epoch, end }
+        PositionStatus::Diverging { epoch, end }
     }
 }
 
@@ -253,46 +264,46 @@ pub(crate) fn fetch_snapshot(
     ctx: &RequestContext,
     request: FetchSnapshotRequest,
 ) -> Reply<FetchSnapshotResponse> {
-    let refused =
+    let error_response =
         |code: ErrorCode| FetchSnapshotResponse { error_code: code.code(), ..Default::default() };
-    if let Err(error) = right(ctx) {
-        return Reply::Now(refused(error.code));
+    if let Err(error) = authorize_cluster(ctx) {
+        return Reply::Now(error_response(error.code));
     }
     let other_cluster =
         request.cluster_id.as_ref().is_some_and(|id| id.as_str() != node.cluster_id());
     if other_cluster {
-        return Reply::Now(refused(ErrorCode::InconsistentClusterId));
+        return Reply::Now(error_response(ErrorCode::InconsistentClusterId));
     }
     let [topic] = request.topics.as_slice() else {
-        return Reply::Now(refused(ErrorCode::InvalidRequest));
+        return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
-    let [asked] = topic.partitions.as_slice() else {
-        return Reply::Now(refused(ErrorCode::InvalidRequest));
+    let [requested] = topic.partitions.as_slice() else {
+        return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
     let leader = leader_endpoint(node, quorum, &ctx.listener).filter(|_| ctx.version >= 1);
-    let answer = answer_with(topic.name.detached(), leader);
-    if topic.name != METADATA_TOPIC || asked.partition != 0 {
-        return Reply::Now(answer(PartitionSnapshot {
-            index: asked.partition,
+    let respond = snapshot_responder(topic.name.detached(), leader);
+    if topic.name != METADATA_TOPIC || requested.partition != 0 {
+        return Reply::Now(respond(PartitionSnapshot {
+            index: requested.partition,
             error_code: ErrorCode::UnknownTopicOrPartition.code(),
             ..Default::default()
         }));
     }
-    let asked = asked.clone();
+    let requested = requested.clone();
     let quorum = quorum.clone();
-    let configured = node.config.load().quorum.fetch_snapshot_bytes_max;
-    let limit = u64::try_from(request.max_bytes).unwrap_or_default().min(configured);
+    let configured_max = node.config.load().quorum.fetch_snapshot_bytes_max;
+    let limit = u64::try_from(request.max_bytes).unwrap_or_default().min(configured_max);
     Reply::later(async move {
-        let read = tokio::task::spawn_blocking(move || read_snapshot(&quorum, &asked, limit));
+        let read = tokio::task::spawn_blocking(move || read_snapshot(&quorum, &requested, limit));
         match read.await {
-            Ok(partition) => answer(partition),
-            Err(_) => refused(ErrorCode::UnknownServerError),
+            Ok(partition) => respond(partition),
+            Err(_) => error_response(ErrorCode::UnknownServerError),
         }
     })
 }
 
 /// Returns a function that wraps the single partition in a response.
-fn answer_with(
+fn snapshot_responder(
     name: Str,
     leader: Option<(i32, Str, u16)>,
 ) -> impl FnOnce(PartitionSnapshot) -> FetchSnapshotResponse + Send {
@@ -306,40 +317,44 @@ fn answer_with(
     }
 }
 
-fn read_snapshot(quorum: &QuorumHandle, asked: &Asked, limit: u64) -> PartitionSnapshot {
+fn read_snapshot(quorum: &QuorumHandle, requested: &Asked, limit: u64) -> PartitionSnapshot {
     let status = quorum.status();
-    let mut answer = PartitionSnapshot {
+    let mut response = PartitionSnapshot {
         snapshot_id: AnsweredSnapshotId {
-            end_offset: asked.snapshot_id.end_offset,
-            epoch: asked.snapshot_id.epoch,
+            end_offset: requested.snapshot_id.end_offset,
+            epoch: requested.snapshot_id.epoch,
         },
         current_leader: SnapshotLeader {
             leader_id: NodeId::option_to_wire(status.leader),
             leader_epoch: status.epoch.to_wire(),
         },
-        position: asked.position,
+        position: requested.position,
         ..Default::default()
     };
-    let led = check_epoch(&status, asked.current_leader_epoch);
-    match led.and_then(|()| read_part(quorum, asked, limit)) {
+    let leader_check = check_epoch(&status, requested.current_leader_epoch);
+    match leader_check.and_then(|()| read_chunk(quorum, requested, limit)) {
         Ok((size, bytes)) => {
-            answer.size = i64::try_from(size).unwrap_or(i64::MAX);
-            answer.unaligned_records = RecordData::Bytes(bytes);
+            response.size = i64::try_from(size).unwrap_or(i64::MAX);
+            response.unaligned_records = RecordData::Bytes(bytes);
         }
-        Err(code) => answer.error_code = code.code(),
+        Err(code) => response.error_code = code.code(),
     }
-    answer
+    response
 }
 
-fn read_part(quorum: &QuorumHandle, asked: &Asked, limit: u64) -> Result<(u64, Bytes), ErrorCode> {
-    let end = Offset::from_wire(asked.snapshot_id.end_offset);
-    let epoch = LeaderEpoch::from_wire(asked.snapshot_id.epoch);
+fn read_chunk(
+    quorum: &QuorumHandle,
+    requested: &Asked,
+    limit: u64,
+) -> Result<(u64, Bytes), ErrorCode> {
+    let end = Offset::from_wire(requested.snapshot_id.end_offset);
+    let epoch = LeaderEpoch::from_wire(requested.snapshot_id.epoch);
     let id = end.zip(epoch).map(|(end, epoch)| SnapshotId { end, epoch });
     // The bootstrap checkpoint is local to this node and is never served.
     let id = id.filter(|id| *id != SnapshotId::BOOTSTRAP).ok_or(ErrorCode::SnapshotNotFound)?;
-    let position = u64::try_from(asked.position).map_err(|_| ErrorCode::PositionOutOfRange)?;
-    let most = usize::try_from(limit).unwrap_or(usize::MAX);
-    let (size, part) = read_snapshot_part(quorum.directory(), id, position, most)
+    let position = u64::try_from(requested.position).map_err(|_| ErrorCode::PositionOutOfRange)?;
+    let max_len = usize::try_from(limit).unwrap_or(usize::MAX);
+    let (size, part) = read_snapshot_part(quorum.directory(), id, position, max_len)
         .map_err(|_| ErrorCode::KafkaStorageError)?
         .ok_or(ErrorCode::SnapshotNotFound)?;
     if position >= size {

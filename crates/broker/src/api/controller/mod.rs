@@ -20,22 +20,22 @@ use std::sync::Arc;
 
 use ottla_auth::Operation;
 use ottla_codec::{Message, Str};
-use ottla_controller::quorum::{ControllerHandle, MutationQuota, QuorumHandle};
-use ottla_links::NodeContext;
 use ottla_metadata::controller::{ApiError, Outcome, Request, Response};
+use ottla_metadata_service::quorum::{ControllerHandle, MutationQuota, QuorumHandle};
+use ottla_node_context::NodeContext;
 use ottla_types::ErrorCode;
 
-use crate::quotas::{Mutations, Quotas};
+use crate::quotas::{ClientMutationQuota, Quotas};
 use crate::request::{Reply, RequestContext};
 
 /// Checks the cluster permission that the request's API requires.
-pub(crate) fn right(ctx: &RequestContext) -> Outcome {
+pub(crate) fn authorize_cluster(ctx: &RequestContext) -> Outcome {
     ctx.check_cluster().map_err(ApiError::from)
 }
 
 /// Like [`authorize_cluster`], for APIs that require a different operation on a controller than on a broker.
-pub(crate) fn right_to(ctx: &RequestContext, operation: Operation) -> Outcome {
-    match ctx.rights.allow_cluster(operation) {
+pub(crate) fn authorize_cluster_operation(ctx: &RequestContext, operation: Operation) -> Outcome {
+    match ctx.permissions.allows_on_cluster(operation) {
         true => Ok(()),
         false => Err(ErrorCode::ClusterAuthorizationFailed.into()),
     }
@@ -43,66 +43,67 @@ pub(crate) fn right_to(ctx: &RequestContext, operation: Operation) -> Outcome {
 
 /// Sends a request to the controller unless `authorized` is an error, and passes the result to `respond` to build the
 /// response.
-pub(crate) fn ask<R: Send + 'static>(
-    right: Outcome,
+pub(crate) fn send_to_controller<R: Send + 'static>(
+    authorized: Outcome,
     controller: Option<&ControllerHandle>,
     request: Request,
-    answer: impl FnOnce(Result<Response, ApiError>) -> R + Send + 'static,
+    respond: impl FnOnce(Result<Response, ApiError>) -> R + Send + 'static,
 ) -> Reply<R> {
-    if let Err(error) = right {
-        return Reply::Now(answer(Err(error)));
+    if let Err(error) = authorized {
+        return Reply::Now(respond(Err(error)));
     }
-    let wait = decision(controller, request);
-    Reply::later(async move { answer(wait.await) })
+    let wait = controller_response(controller, request);
+    Reply::later(async move { respond(wait.await) })
 }
 
 /// Like [`send_to_controller`], for a change that `respond` writes to the audit log. `respond` runs even if the client
 /// disconnects first.
-pub(crate) fn ask_audited<R: Send + 'static>(
-    right: Outcome,
+pub(crate) fn send_audited<R: Send + 'static>(
+    authorized: Outcome,
     controller: Option<&ControllerHandle>,
     request: Request,
-    answer: impl FnOnce(Result<Response, ApiError>) -> R + Send + 'static,
+    respond: impl FnOnce(Result<Response, ApiError>) -> R + Send + 'static,
 ) -> Reply<R> {
-    ask(right, controller, request, answer).completed_in_any_case()
+    send_to_controller(authorized, controller, request, respond).complete_on_drop()
 }
 
 /// The node parts needed by handlers that enforce the controller mutation quota.
-pub(super) type Limited<'a> = (Option<&'a ControllerHandle>, &'a Arc<NodeContext>, &'a Arc<Quotas>);
+pub(super) type MutationParts<'a> =
+    (Option<&'a ControllerHandle>, &'a Arc<NodeContext>, &'a Arc<Quotas>);
 
 /// Sends an authorized request to the controller under the client's controller mutation quota (KIP-599). Requests older
 /// than version `strict_since` are throttled instead of rejected.
-pub(super) fn ask_within_quota<R: Message + Send + 'static>(
-    (controller, node, quotas): Limited<'_>,
+pub(super) fn send_within_quota<R: Message + Send + 'static>(
+    (controller, node, quotas): MutationParts<'_>,
     ctx: &RequestContext,
     strict_since: i16,
     request: Request,
-    answer: impl FnOnce(Result<Response, ApiError>) -> R + Send + 'static,
+    respond: impl FnOnce(Result<Response, ApiError>) -> R + Send + 'static,
 ) -> Reply<R> {
     let (config, clock) = (node.config.load(), node.clock);
-    let quota = quotas.mutations(ctx, strict_since, &config.quotas, clock.now());
-    let wait = decision_within(controller, request, quota.clone());
+    let quota = quotas.mutation_quota(ctx, strict_since, &config.quotas, clock.now());
+    let wait = controller_response_within_quota(controller, request, quota.clone());
     Reply::later(async move {
-        let mut response = answer(wait.await);
-        if let (Some(quota), Some(said)) = (quota, response.throttle_time_ms()) {
+        let mut response = respond(wait.await);
+        if let (Some(quota), Some(throttle_time_ms)) = (quota, response.throttle_time_ms()) {
             let wait = quota.throttle_time(clock.now());
-            *said = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
+            *throttle_time_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         }
         response
     })
 }
 
-pub(super) fn decision(
+pub(super) fn controller_response(
     controller: Option<&ControllerHandle>,
     request: Request,
 ) -> impl Future<Output = Result<Response, ApiError>> + Send + 'static {
-    decision_within(controller, request, None)
+    controller_response_within_quota(controller, request, None)
 }
 
-fn decision_within(
+fn controller_response_within_quota(
     controller: Option<&ControllerHandle>,
     request: Request,
-    quota: Option<Arc<Mutations>>,
+    quota: Option<Arc<ClientMutationQuota>>,
 ) -> impl Future<Output = Result<Response, ApiError>> + Send + 'static {
     let controller = controller.cloned();
     async move {
@@ -124,8 +125,9 @@ pub(crate) fn leader_endpoint(
     let status = quorum.status();
     let leader = status.leader?;
     let voter = status.voters.iter().find(|voter| voter.key.node == leader);
-    let known = voter.and_then(|voter| voter.endpoints.iter().find(|e| e.name == listener));
-    if let Some(endpoint) = known {
+    let voter_endpoint =
+        voter.and_then(|voter| voter.endpoints.iter().find(|e| e.name == listener));
+    if let Some(endpoint) = voter_endpoint {
         return Some((leader.to_wire(), Str::from(endpoint.host.as_str()), endpoint.port));
     }
     // The voter set has no endpoints for static voters, so fall back to their controller registrations.
@@ -142,16 +144,16 @@ pub(crate) fn leader_endpoint(
 }
 
 /// Converts an error to the error code and message fields of a response.
-pub(crate) fn told(error: &ApiError) -> (i16, Option<Str>) {
+pub(crate) fn error_fields(error: &ApiError) -> (i16, Option<Str>) {
     (error.code.code(), error.message.as_deref().map(Str::from))
 }
 
 /// Converts an outcome to the error code and message fields of a response.
 pub(crate) fn outcome(outcome: &Outcome) -> (i16, Option<Str>) {
-    outcome.as_ref().map_or_else(told, |()| (0, None))
+    outcome.as_ref().map_or_else(error_fields, |()| (0, None))
 }
 
 /// The error for a controller response that does not match the request.
-pub(crate) fn mismatched() -> ApiError {
+pub(crate) fn unexpected_response() -> ApiError {
     ApiError::new(ErrorCode::UnknownServerError, "unexpected response type from the controller")
 }

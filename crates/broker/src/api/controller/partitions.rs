@@ -1,17 +1,17 @@
 //! AlterPartition (56) and ElectLeaders (43).
 
 use ottla_codec::Str;
-use ottla_controller::quorum::ControllerHandle;
 use ottla_metadata::LeaderRecovery;
 use ottla_metadata::controller::{
     AlterPartition, AlteredPartition, ApiError, ElectLeaders, IsrChange, Request, Response,
 };
+use ottla_metadata_service::quorum::ControllerHandle;
 use ottla_protocol::alter_partition_response::{PartitionData, TopicData};
 use ottla_protocol::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use ottla_protocol::*;
 use ottla_types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, TopicId};
 
-use super::{ask, outcome, right, told};
+use super::{authorize_cluster, error_fields, outcome, send_to_controller};
 use crate::request::{Reply, RequestContext};
 
 /// Handles AlterPartition.
@@ -20,10 +20,10 @@ pub(crate) fn alter(
     ctx: &RequestContext,
     request: AlterPartitionRequest,
 ) -> Reply<AlterPartitionResponse> {
-    let refused =
+    let error_response =
         |code: ErrorCode| AlterPartitionResponse { error_code: code.code(), ..Default::default() };
-    if let Err(error) = right(ctx) {
-        return Reply::Now(refused(error.code));
+    if let Err(error) = authorize_cluster(ctx) {
+        return Reply::Now(error_response(error.code));
     }
     if request.topics.is_empty() {
         // As in Kafka, an empty request succeeds without a check of the broker epoch.
@@ -32,7 +32,7 @@ pub(crate) fn alter(
     let broker = NodeId::from_wire(request.broker_id);
     let epoch = BrokerEpoch::from_wire(request.broker_epoch);
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
-        return Reply::Now(refused(ErrorCode::StaleBrokerEpoch));
+        return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
     let mut partitions = Vec::new();
     for topic in &request.topics {
@@ -45,7 +45,7 @@ pub(crate) fn alter(
             };
             let recovery = LeaderRecovery::from_code(partition.leader_recovery_state);
             let Some(recovery) = recovery else {
-                return Reply::Now(refused(ErrorCode::InvalidRequest));
+                return Reply::Now(error_response(ErrorCode::InvalidRequest));
             };
             let change = IsrChange {
                 partition: partition.partition_index,
@@ -57,17 +57,17 @@ pub(crate) fn alter(
             partitions.push((TopicId(topic.topic_id), change));
         }
     }
-    let decision = Request::AlterPartition(AlterPartition { broker, epoch, partitions });
-    ask(Ok(()), controller, decision, move |answer| match answer {
+    let controller_request = Request::AlterPartition(AlterPartition { broker, epoch, partitions });
+    send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::PartitionsAltered(altered)) => altered_response(altered),
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(error) => refused(error.code),
+        Ok(_) => error_response(ErrorCode::UnknownServerError),
+        Err(error) => error_response(error.code),
     })
 }
 
-type Altered = (TopicId, PartitionIndex, Result<AlteredPartition, ErrorCode>);
+type PartitionOutcome = (TopicId, PartitionIndex, Result<AlteredPartition, ErrorCode>);
 
-fn altered_response(altered: Vec<Altered>) -> AlterPartitionResponse {
+fn altered_response(altered: Vec<PartitionOutcome>) -> AlterPartitionResponse {
     let mut response = AlterPartitionResponse::default();
     for (topic, partition, result) in altered {
         let mut data = PartitionData { partition_index: partition.to_wire(), ..Default::default() };
@@ -97,22 +97,25 @@ pub(crate) fn elect(
     ctx: &RequestContext,
     request: ElectLeadersRequest,
 ) -> Reply<ElectLeadersResponse> {
-    if let Err(error) = right(ctx) {
-        return Reply::Now(refused(&error, request));
+    if let Err(error) = authorize_cluster(ctx) {
+        return Reply::Now(election_error(&error, request));
     }
     // Version 0 supports only preferred elections.
     let kind = if ctx.version == 0 { 0 } else { request.election_type };
     if !(0..=1).contains(&kind) {
         let text = format!("Unknown election type {kind}");
-        return Reply::Now(refused(&ApiError::new(ErrorCode::InvalidRequest, text), request));
+        return Reply::Now(election_error(
+            &ApiError::new(ErrorCode::InvalidRequest, text),
+            request,
+        ));
     }
-    let all = request.topic_partitions.is_none();
+    let all_partitions = request.topic_partitions.is_none();
     let partitions = request
         .topic_partitions
         .map(|topics| topics.iter().map(|t| (t.topic.to_string(), t.partitions.clone())).collect());
-    let decision = Request::ElectLeaders(ElectLeaders { kind, partitions });
-    ask(Ok(()), controller, decision, move |answer| {
-        let elected = match answer {
+    let controller_request = Request::ElectLeaders(ElectLeaders { kind, partitions });
+    send_to_controller(Ok(()), controller, controller_request, move |response| {
+        let elected = match response {
             Ok(Response::LeadersElected(elected)) => elected,
             Ok(_) => Vec::new(),
             Err(error) => {
@@ -133,7 +136,7 @@ pub(crate) fn elect(
                         PartitionResult { partition_id, error_code, error_message }
                     })
                     // A request for all partitions omits the partitions that needed no election.
-                    .filter(|result| !(all && result.error_code == not_needed))
+                    .filter(|result| !(all_partitions && result.error_code == not_needed))
                     .collect(),
             })
             .filter(|topic| !topic.partition_result.is_empty())
@@ -143,9 +146,9 @@ pub(crate) fn elect(
 }
 
 /// Builds a response that repeats the top-level error for every partition.
-fn refused(error: &ApiError, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    let (error_code, error_message) = told(error);
-    let refused = |partition_id| PartitionResult {
+fn election_error(error: &ApiError, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    let (error_code, error_message) = error_fields(error);
+    let election_error = |partition_id| PartitionResult {
         partition_id,
         error_code,
         error_message: error_message.clone(),
@@ -155,7 +158,7 @@ fn refused(error: &ApiError, request: ElectLeadersRequest) -> ElectLeadersRespon
         .iter()
         .map(|topic| ReplicaElectionResult {
             topic: topic.topic.detached(),
-            partition_result: topic.partitions.iter().copied().map(&refused).collect(),
+            partition_result: topic.partitions.iter().copied().map(&election_error).collect(),
         })
         .collect();
     ElectLeadersResponse { error_code, replica_election_results, ..Default::default() }

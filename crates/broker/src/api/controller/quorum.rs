@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_controller::quorum::QuorumHandle;
-use ottla_links::NodeContext;
+use ottla_metadata_service::quorum::QuorumHandle;
+use ottla_node_context::NodeContext;
 use ottla_partitions::METADATA_TOPIC;
 use ottla_protocol::describe_quorum_request::DescribeQuorumRequest;
 use ottla_protocol::describe_quorum_response::{
@@ -13,7 +13,7 @@ use ottla_protocol::describe_quorum_response::{
 use ottla_quorum::{QuorumView, ReplicaView};
 use ottla_types::{ErrorCode, NodeId, Offset};
 
-use super::{right, told};
+use super::{authorize_cluster, error_fields};
 use crate::request::{Reply, RequestContext};
 
 /// Handles one request.
@@ -22,8 +22,8 @@ pub(crate) fn describe(
     ctx: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> Reply<DescribeQuorumResponse> {
-    if let Err(error) = right(ctx) {
-        let (error_code, error_message) = told(&error);
+    if let Err(error) = authorize_cluster(ctx) {
+        let (error_code, error_message) = error_fields(&error);
         let error_message = error_message.filter(|_| ctx.version >= 2);
         return Reply::Now(DescribeQuorumResponse {
             error_code,
@@ -31,23 +31,23 @@ pub(crate) fn describe(
             ..Default::default()
         });
     }
-    let one_partition = match request.topics.as_slice() {
+    let is_metadata_partition = match request.topics.as_slice() {
         [topic] => topic.topic_name == METADATA_TOPIC && is_only_partition(&topic.partitions),
         _ => false,
     };
-    if !one_partition {
-        return Reply::Now(unknown_partitions(&request));
+    if !is_metadata_partition {
+        return Reply::Now(unknown_partitions_response(&request));
     }
     let (node, quorum, version) = (node.clone(), quorum.clone(), ctx.version);
     Reply::later(async move {
         match quorum.describe().await {
-            Some(view) => answer(&node, &quorum, &view, version),
+            Some(view) => quorum_response(&node, &quorum, &view, version),
             None => {
                 let data = PartitionData {
                     error_code: ErrorCode::NotLeaderOrFollower.code(),
                     ..Default::default()
                 };
-                DescribeQuorumResponse { topics: vec![topic(data)], ..Default::default() }
+                DescribeQuorumResponse { topics: vec![metadata_topic(data)], ..Default::default() }
             }
         }
     })
@@ -59,11 +59,11 @@ fn is_only_partition(
     matches!(partitions, [partition] if partition.partition_index == 0)
 }
 
-fn topic(data: PartitionData) -> TopicData {
+fn metadata_topic(data: PartitionData) -> TopicData {
     TopicData { topic_name: Str::from_static(METADATA_TOPIC), partitions: vec![data] }
 }
 
-fn unknown_partitions(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
+fn unknown_partitions_response(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
     let topics = request
         .topics
         .iter()
@@ -83,7 +83,7 @@ fn unknown_partitions(request: &DescribeQuorumRequest) -> DescribeQuorumResponse
     DescribeQuorumResponse { topics, ..Default::default() }
 }
 
-fn answer(
+fn quorum_response(
     node: &NodeContext,
     quorum: &QuorumHandle,
     view: &QuorumView,
@@ -93,16 +93,16 @@ fn answer(
         leader_id: view.leader.to_wire(),
         leader_epoch: view.epoch.to_wire(),
         high_watermark: view.high_watermark.to_wire(),
-        current_voters: view.voters.iter().map(|view| state(view, version)).collect(),
-        observers: view.observers.iter().map(|view| state(view, version)).collect(),
+        current_voters: view.voters.iter().map(|view| replica_state(view, version)).collect(),
+        observers: view.observers.iter().map(|view| replica_state(view, version)).collect(),
         ..Default::default()
     };
-    let nodes = if version >= 2 { nodes(node, quorum) } else { Vec::new() };
-    DescribeQuorumResponse { topics: vec![topic(data)], nodes, ..Default::default() }
+    let nodes = if version >= 2 { voter_nodes(node, quorum) } else { Vec::new() };
+    DescribeQuorumResponse { topics: vec![metadata_topic(data)], nodes, ..Default::default() }
 }
 
 /// Directory ids are included since version 2.
-fn state(view: &ReplicaView, version: i16) -> ReplicaState {
+fn replica_state(view: &ReplicaView, version: i16) -> ReplicaState {
     let directory = view.key.directory.filter(|_| version >= 2);
     ReplicaState {
         replica_id: view.key.node.to_wire(),
@@ -114,7 +114,7 @@ fn state(view: &ReplicaView, version: i16) -> ReplicaState {
 }
 
 /// The voters' endpoints: from the voter set or, for a static voter, from the configuration.
-fn nodes(node: &NodeContext, quorum: &QuorumHandle) -> Vec<Node> {
+fn voter_nodes(node: &NodeContext, quorum: &QuorumHandle) -> Vec<Node> {
     let status = quorum.status();
     status
         .voters
@@ -122,7 +122,7 @@ fn nodes(node: &NodeContext, quorum: &QuorumHandle) -> Vec<Node> {
         .map(|voter| Node {
             node_id: voter.key.node.to_wire(),
             listeners: match voter.endpoints.is_empty() {
-                true => configured(node, voter.key.node).into_iter().collect(),
+                true => configured_listener(node, voter.key.node).into_iter().collect(),
                 false => voter
                     .endpoints
                     .iter()
@@ -133,8 +133,8 @@ fn nodes(node: &NodeContext, quorum: &QuorumHandle) -> Vec<Node> {
         .collect()
 }
 
-fn configured(own: &NodeContext, node: NodeId) -> Option<Listener> {
-    let config = own.config.load();
+fn configured_listener(context: &NodeContext, node: NodeId) -> Option<Listener> {
+    let config = context.config.load();
     let voter = config.quorum.voters.iter().find(|voter| voter.id == node)?;
     let name = config.listeners.controller_names.first()?;
     Some(listener(name, &voter.address.host, voter.address.port))

@@ -1,10 +1,10 @@
 //! AlterPartitionReassignments (45) and ListPartitionReassignments (46).
 
 use ottla_codec::Str;
-use ottla_controller::quorum::ControllerHandle;
 use ottla_metadata::controller::{
     AlterReassignments, ApiError, Outcome, Reassignment, Request, Response, TopicTargets,
 };
+use ottla_metadata_service::quorum::ControllerHandle;
 use ottla_protocol::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
@@ -14,7 +14,7 @@ use ottla_protocol::list_partition_reassignments_response::{
 use ottla_protocol::*;
 use ottla_types::NodeId;
 
-use super::{ask, mismatched, outcome, right, told};
+use super::{authorize_cluster, error_fields, outcome, send_to_controller, unexpected_response};
 use crate::request::{Reply, RequestContext};
 
 /// Handles AlterPartitionReassignments.
@@ -23,8 +23,8 @@ pub(crate) fn alter(
     ctx: &RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> Reply<AlterPartitionReassignmentsResponse> {
-    let right = right(ctx);
-    if request.topics.is_empty() && right.is_ok() {
+    let authorized = authorize_cluster(ctx);
+    if request.topics.is_empty() && authorized.is_ok() {
         return Reply::Now(AlterPartitionReassignmentsResponse::default());
     }
     let topics: Vec<TopicTargets> = request
@@ -36,18 +36,19 @@ pub(crate) fn alter(
             (topic.name.to_string(), targets)
         })
         .collect();
-    let asked = topics.clone();
+    let requested = topics.clone();
     let factor_may_change = request.allow_replication_factor_change;
-    let decision = Request::AlterReassignments(AlterReassignments { topics, factor_may_change });
-    ask(right, controller, decision, move |answer| {
-        let (responses, error) = match answer {
+    let controller_request =
+        Request::AlterReassignments(AlterReassignments { topics, factor_may_change });
+    send_to_controller(authorized, controller, controller_request, move |response| {
+        let (responses, error) = match response {
             Ok(Response::ReassignmentsAltered(topics)) => (topics, None),
             other => {
-                let error = other.err().unwrap_or_else(mismatched);
-                (refused(asked, &error), Some(error))
+                let error = other.err().unwrap_or_else(unexpected_response);
+                (fail_all_partitions(requested, &error), Some(error))
             }
         };
-        let (error_code, error_message) = error.map_or((0, None), |error| told(&error));
+        let (error_code, error_message) = error.map_or((0, None), |error| error_fields(&error));
         AlterPartitionReassignmentsResponse {
             allow_replication_factor_change: factor_may_change,
             error_code,
@@ -61,11 +62,11 @@ pub(crate) fn alter(
 type Outcomes = Vec<(String, Vec<(i32, Outcome)>)>;
 
 /// Repeats the top-level error for every partition.
-fn refused(asked: Vec<TopicTargets>, error: &ApiError) -> Outcomes {
-    let each = |(index, _)| (index, Err(error.clone()));
-    asked
+fn fail_all_partitions(requested: Vec<TopicTargets>, error: &ApiError) -> Outcomes {
+    let fail = |(index, _)| (index, Err(error.clone()));
+    requested
         .into_iter()
-        .map(|(topic, partitions)| (topic, partitions.into_iter().map(each).collect()))
+        .map(|(topic, partitions)| (topic, partitions.into_iter().map(fail).collect()))
         .collect()
 }
 
@@ -83,45 +84,46 @@ pub(crate) fn list(
     ctx: &RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> Reply<ListPartitionReassignmentsResponse> {
-    let answer = |topics| ListPartitionReassignmentsResponse {
+    let respond = |topics| ListPartitionReassignmentsResponse {
         error_message: None,
         topics,
         ..Default::default()
     };
-    let asked: Option<Vec<(String, Vec<i32>)>> = request.topics.map(|topics| {
+    let requested: Option<Vec<(String, Vec<i32>)>> = request.topics.map(|topics| {
         topics.iter().map(|t| (t.name.to_string(), t.partition_indexes.clone())).collect()
     });
-    let right = right(ctx);
-    if asked.as_ref().is_some_and(Vec::is_empty) && right.is_ok() {
-        return Reply::Now(answer(Vec::new()));
+    let authorized = authorize_cluster(ctx);
+    if requested.as_ref().is_some_and(Vec::is_empty) && authorized.is_ok() {
+        return Reply::Now(respond(Vec::new()));
     }
-    let again = asked.clone().unwrap_or_default();
-    let decision = Request::ListReassignments(asked);
-    ask(right, controller, decision, move |response| match response {
+    let echoed = requested.clone().unwrap_or_default();
+    let controller_request = Request::ListReassignments(requested);
+    send_to_controller(authorized, controller, controller_request, move |response| match response {
         Ok(Response::Reassignments(topics)) => {
-            answer(topics.into_iter().map(ongoing_topic).collect())
+            respond(topics.into_iter().map(ongoing_topic).collect())
         }
         other => {
-            let (error_code, error_message) = told(&other.err().unwrap_or_else(mismatched));
-            let topics = again.into_iter().map(unlisted_topic).collect();
-            ListPartitionReassignmentsResponse { error_code, error_message, ..answer(topics) }
+            let (error_code, error_message) =
+                error_fields(&other.err().unwrap_or_else(unexpected_response));
+            let topics = echoed.into_iter().map(echoed_topic).collect();
+            ListPartitionReassignmentsResponse { error_code, error_message, ..respond(topics) }
         }
     })
 }
 
 fn ongoing_topic((name, partitions): (String, Vec<Reassignment>)) -> OngoingTopicReassignment {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.to_wire()).collect();
-    let partitions = partitions.into_iter().map(|moving| OngoingPartitionReassignment {
-        partition_index: moving.partition.to_wire(),
-        replicas: ids(&moving.replicas),
-        adding_replicas: ids(&moving.adding),
-        removing_replicas: ids(&moving.removing),
+    let partitions = partitions.into_iter().map(|reassignment| OngoingPartitionReassignment {
+        partition_index: reassignment.partition.to_wire(),
+        replicas: ids(&reassignment.replicas),
+        adding_replicas: ids(&reassignment.adding),
+        removing_replicas: ids(&reassignment.removing),
     });
     OngoingTopicReassignment { name: Str::from(name), partitions: partitions.collect() }
 }
 
 /// Builds a topic entry for a failed request. As in Kafka, it echoes the requested partitions.
-fn unlisted_topic((name, partitions): (String, Vec<i32>)) -> OngoingTopicReassignment {
+fn echoed_topic((name, partitions): (String, Vec<i32>)) -> OngoingTopicReassignment {
     let partitions = partitions.into_iter().map(|partition_index| OngoingPartitionReassignment {
         partition_index,
         ..Default::default()

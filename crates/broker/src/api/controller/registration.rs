@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_controller::ReportingHeartbeat;
-use ottla_controller::quorum::ControllerHandle;
-use ottla_links::NodeContext;
 use ottla_metadata::controller::{
     AssignReplicasToDirs, Heartbeat, RegisterBroker, RegisterController, Request, Response,
 };
 use ottla_metadata::features::VersionRange;
 use ottla_metadata::{Endpoint, SecurityProtocol};
+use ottla_metadata_service::ReportingHeartbeat;
+use ottla_metadata_service::quorum::ControllerHandle;
+use ottla_node_context::NodeContext;
 use ottla_protocol::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
 use ottla_protocol::*;
 use ottla_telemetry::Telemetry;
@@ -19,7 +19,7 @@ use ottla_types::{
     BrokerEpoch, DirectoryId, ErrorCode, IncarnationId, NodeId, Offset, PartitionIndex, TopicId,
 };
 
-use super::{ask, mismatched, right, told};
+use super::{authorize_cluster, error_fields, send_to_controller, unexpected_response};
 use crate::request::{Reply, RequestContext};
 
 /// Handles BrokerRegistration.
@@ -28,12 +28,12 @@ pub(crate) fn register_broker(
     ctx: &RequestContext,
     request: BrokerRegistrationRequest,
 ) -> Reply<BrokerRegistrationResponse> {
-    let refused = |code: ErrorCode| BrokerRegistrationResponse {
+    let error_response = |code: ErrorCode| BrokerRegistrationResponse {
         error_code: code.code(),
         ..Default::default()
     };
-    if let Err(error) = right(ctx) {
-        return Reply::Now(refused(error.code));
+    if let Err(error) = authorize_cluster(ctx) {
+        return Reply::Now(error_response(error.code));
     }
     let listeners = request
         .listeners
@@ -41,9 +41,9 @@ pub(crate) fn register_broker(
         .map(|l| endpoint(&l.name, &l.host, l.port, l.security_protocol))
         .collect::<Option<Vec<_>>>();
     let (Some(node), Some(listeners)) = (NodeId::from_wire(request.broker_id), listeners) else {
-        return Reply::Now(refused(ErrorCode::InvalidRequest));
+        return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
-    let decision = Request::RegisterBroker(RegisterBroker {
+    let controller_request = Request::RegisterBroker(RegisterBroker {
         node,
         cluster_id: request.cluster_id.to_string(),
         incarnation: IncarnationId(request.incarnation_id),
@@ -62,14 +62,14 @@ pub(crate) fn register_broker(
         previous_epoch: BrokerEpoch::from_wire(request.previous_broker_epoch),
         knows_clean_shutdown: ctx.version >= 3,
     });
-    ask(Ok(()), controller, decision, move |answer| match answer {
+    send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::BrokerRegistered(epoch)) => {
             BrokerRegistrationResponse { broker_epoch: epoch.to_wire(), ..Default::default() }
         }
-        Ok(_) => refused(ErrorCode::UnknownServerError),
+        Ok(_) => error_response(ErrorCode::UnknownServerError),
         Err(error) => {
             tracing::info!(%node, %error, "rejected broker registration");
-            refused(error.code)
+            error_response(error.code)
         }
     })
 }
@@ -85,22 +85,22 @@ pub(crate) fn heartbeat(
     ctx: &RequestContext,
     ReportingHeartbeat { heartbeat: request, logs }: ReportingHeartbeat,
 ) -> Reply<BrokerHeartbeatResponse> {
-    let refused =
+    let error_response =
         |code: ErrorCode| BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() };
-    if let Err(error) = right(ctx) {
-        return Reply::Now(refused(error.code));
+    if let Err(error) = authorize_cluster(ctx) {
+        return Reply::Now(error_response(error.code));
     }
     let broker = NodeId::from_wire(request.broker_id);
     let epoch = BrokerEpoch::from_wire(request.broker_epoch);
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
-        return Reply::Now(refused(ErrorCode::StaleBrokerEpoch));
+        return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
     if let Some(controller) = controller.filter(|_| !logs.is_empty()) {
         controller.report_logs((broker, epoch), logs);
     }
     let dirs = |ids: &[ottla_types::Uuid]| ids.iter().map(|id| DirectoryId(*id)).collect();
     let cordoned = request.cordoned_log_dirs.as_deref().filter(|_| ctx.version >= 2);
-    let decision = Request::Heartbeat(Heartbeat {
+    let controller_request = Request::Heartbeat(Heartbeat {
         node: broker,
         epoch,
         metadata_offset: Offset::from_wire(request.current_metadata_offset),
@@ -110,9 +110,9 @@ pub(crate) fn heartbeat(
         cordoned_dirs: cordoned.map(dirs),
     });
     let (clock, telemetry) = (node.clock, telemetry.clone());
-    ask(Ok(()), controller, decision, move |answer| match answer {
+    send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::Heartbeat(reply)) => {
-            telemetry.heard_of(broker, clock.now());
+            telemetry.record_heartbeat(broker, clock.now());
             BrokerHeartbeatResponse {
                 is_caught_up: reply.caught_up,
                 is_fenced: reply.fenced,
@@ -120,8 +120,8 @@ pub(crate) fn heartbeat(
                 ..Default::default()
             }
         }
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(error) => refused(error.code),
+        Ok(_) => error_response(ErrorCode::UnknownServerError),
+        Err(error) => error_response(error.code),
     })
 }
 
@@ -131,8 +131,8 @@ pub(crate) fn register_controller(
     ctx: &RequestContext,
     request: ControllerRegistrationRequest,
 ) -> Reply<ControllerRegistrationResponse> {
-    if let Err(error) = right(ctx) {
-        let (error_code, error_message) = told(&error);
+    if let Err(error) = authorize_cluster(ctx) {
+        let (error_code, error_message) = error_fields(&error);
         return Reply::Now(ControllerRegistrationResponse {
             error_code,
             error_message,
@@ -149,7 +149,7 @@ pub(crate) fn register_controller(
         let error_code = ErrorCode::InvalidRequest.code();
         return Reply::Now(ControllerRegistrationResponse { error_code, ..Default::default() });
     };
-    let decision = Request::RegisterController(RegisterController {
+    let controller_request = Request::RegisterController(RegisterController {
         node,
         incarnation: IncarnationId(request.incarnation_id),
         listeners,
@@ -162,8 +162,8 @@ pub(crate) fn register_controller(
             })
             .collect(),
     });
-    ask(Ok(()), controller, decision, |answer| {
-        let (error_code, error_message) = answer.map_or_else(|e| told(&e), |_| (0, None));
+    send_to_controller(Ok(()), controller, controller_request, |response| {
+        let (error_code, error_message) = response.map_or_else(|e| error_fields(&e), |_| (0, None));
         ControllerRegistrationResponse { error_code, error_message, ..Default::default() }
     })
 }
@@ -174,8 +174,8 @@ pub(crate) fn unregister_broker(
     ctx: &RequestContext,
     request: UnregisterBrokerRequest,
 ) -> Reply<UnregisterBrokerResponse> {
-    if let Err(error) = right(ctx) {
-        let (error_code, error_message) = told(&error);
+    if let Err(error) = authorize_cluster(ctx) {
+        let (error_code, error_message) = error_fields(&error);
         return Reply::Now(UnregisterBrokerResponse {
             error_code,
             error_message,
@@ -190,8 +190,8 @@ pub(crate) fn unregister_broker(
             ..Default::default()
         });
     };
-    ask(Ok(()), controller, Request::UnregisterBroker(node), |answer| {
-        let (error_code, error_message) = answer.map_or_else(|e| told(&e), |_| (0, None));
+    send_to_controller(Ok(()), controller, Request::UnregisterBroker(node), |response| {
+        let (error_code, error_message) = response.map_or_else(|e| error_fields(&e), |_| (0, None));
         UnregisterBrokerResponse { error_code, error_message, ..Default::default() }
     })
 }
@@ -202,27 +202,27 @@ pub(crate) fn allocate_producer_ids(
     ctx: &RequestContext,
     request: AllocateProducerIdsRequest,
 ) -> Reply<AllocateProducerIdsResponse> {
-    let refused = |code: ErrorCode| AllocateProducerIdsResponse {
+    let error_response = |code: ErrorCode| AllocateProducerIdsResponse {
         error_code: code.code(),
         ..Default::default()
     };
-    if let Err(error) = right(ctx) {
-        return Reply::Now(refused(error.code));
+    if let Err(error) = authorize_cluster(ctx) {
+        return Reply::Now(error_response(error.code));
     }
     let broker = NodeId::from_wire(request.broker_id);
     let epoch = BrokerEpoch::from_wire(request.broker_epoch);
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
-        return Reply::Now(refused(ErrorCode::StaleBrokerEpoch));
+        return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
-    let decision = Request::AllocateProducerIds { broker, epoch };
-    ask(Ok(()), controller, decision, move |answer| match answer {
+    let controller_request = Request::AllocateProducerIds { broker, epoch };
+    send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::ProducerIds { first, len }) => AllocateProducerIdsResponse {
             producer_id_start: first.to_wire(),
             producer_id_len: i32::try_from(len).unwrap_or(i32::MAX),
             ..Default::default()
         },
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(error) => refused(error.code),
+        Ok(_) => error_response(ErrorCode::UnknownServerError),
+        Err(error) => error_response(error.code),
     })
 }
 
@@ -232,34 +232,35 @@ pub(crate) fn assign_replicas(
     ctx: &RequestContext,
     request: AssignReplicasToDirsRequest,
 ) -> Reply<AssignReplicasToDirsResponse> {
-    let refused = |code: ErrorCode| AssignReplicasToDirsResponse {
+    let error_response = |code: ErrorCode| AssignReplicasToDirsResponse {
         error_code: code.code(),
         ..Default::default()
     };
-    if let Err(error) = right(ctx) {
-        return Reply::Now(refused(error.code));
+    if let Err(error) = authorize_cluster(ctx) {
+        return Reply::Now(error_response(error.code));
     }
     let broker = NodeId::from_wire(request.broker_id);
     let epoch = BrokerEpoch::from_wire(request.broker_epoch);
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
-        return Reply::Now(refused(ErrorCode::StaleBrokerEpoch));
+        return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
     let mut replicas = Vec::new();
     for directory in &request.directories {
         for topic in &directory.topics {
             for partition in &topic.partitions {
                 let Some(index) = PartitionIndex::from_wire(partition.partition_index) else {
-                    return Reply::Now(refused(ErrorCode::InvalidRequest));
+                    return Reply::Now(error_response(ErrorCode::InvalidRequest));
                 };
                 replicas.push((DirectoryId(directory.id), TopicId(topic.topic_id), index));
             }
         }
     }
-    let decision = Request::AssignReplicasToDirs(AssignReplicasToDirs { broker, epoch, replicas });
-    ask(Ok(()), controller, decision, move |answer| match answer {
+    let controller_request =
+        Request::AssignReplicasToDirs(AssignReplicasToDirs { broker, epoch, replicas });
+    send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::ReplicasAssigned(assigned)) => assigned_response(&assigned),
-        Ok(_) => refused(mismatched().code),
-        Err(error) => refused(error.code),
+        Ok(_) => error_response(unexpected_response().code),
+        Err(error) => error_response(error.code),
     })
 }
 

@@ -15,22 +15,23 @@ use ottla_protocol::delete_topics_response::DeletableTopicResult;
 use ottla_protocol::*;
 use ottla_types::{ErrorCode, TopicId};
 
-use super::{Limited, ask_within_quota, mismatched, outcome, told};
-use crate::authorization::Rights;
+use super::{MutationParts, error_fields, outcome, send_within_quota, unexpected_response};
+use crate::authorization::Permissions;
 use crate::request::{Reply, RequestContext};
 
 /// Handles CreateTopics.
 pub(crate) fn create(
-    limited: Limited<'_>,
+    parts: MutationParts<'_>,
     ctx: &RequestContext,
     mut request: CreateTopicsRequest,
 ) -> Reply<CreateTopicsResponse> {
-    let rights = ctx.rights.clone();
-    let all = rights.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
-    let denied = take_out(
+    let permissions = ctx.permissions.clone();
+    let may_create_any =
+        permissions.allows_silently(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
+    let denied = remove_unauthorized(
         &mut request.topics,
         |topic| &topic.name,
-        |name| all || rights.allow(Operation::Create, ResourceType::Topic, name),
+        |name| may_create_any || permissions.allows(Operation::Create, ResourceType::Topic, name),
     );
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.detached()).collect();
     let topics = request
@@ -53,25 +54,27 @@ pub(crate) fn create(
         })
         .collect();
     let validate_only = request.validate_only;
-    let details = ctx.version >= 5;
-    let decision = Request::CreateTopics(CreateTopics { topics, validate_only });
-    ask_within_quota(limited, ctx, 6, decision, move |answer| {
-        let mut topics: Vec<_> = match answer {
+    let has_details = ctx.version >= 5;
+    let controller_request = Request::CreateTopics(CreateTopics { topics, validate_only });
+    send_within_quota(parts, ctx, 6, controller_request, move |response| {
+        let mut topics: Vec<_> = match response {
             Ok(Response::TopicsCreated(created)) => {
-                let result = |topic| created_result(topic, details.then_some(&rights));
+                let result = |topic| created_result(topic, has_details.then_some(&permissions));
                 created.into_iter().map(result).collect()
             }
-            Ok(_) => names.into_iter().map(|name| refused(name, &mismatched())).collect(),
-            Err(error) => names.into_iter().map(|name| refused(name, &error)).collect(),
+            Ok(_) => {
+                names.into_iter().map(|name| error_result(name, &unexpected_response())).collect()
+            }
+            Err(error) => names.into_iter().map(|name| error_result(name, &error)).collect(),
         };
         let error = ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed.");
-        topics.extend(denied.into_iter().map(|name| refused(name, &error)));
+        topics.extend(denied.into_iter().map(|name| error_result(name, &error)));
         CreateTopicsResponse { topics, ..Default::default() }
     })
 }
 
 /// Removes unauthorized topics from a request and returns their names, deduplicated.
-fn take_out<T>(
+fn remove_unauthorized<T>(
     topics: &mut Vec<T>,
     name: impl Fn(&T) -> &Str,
     allowed: impl Fn(&str) -> bool,
@@ -88,18 +91,19 @@ fn take_out<T>(
     denied
 }
 
-fn refused(name: Str, error: &ApiError) -> CreatableTopicResult {
-    let (error_code, error_message) = told(error);
+fn error_result(name: Str, error: &ApiError) -> CreatableTopicResult {
+    let (error_code, error_message) = error_fields(error);
     CreatableTopicResult { name, error_code, error_message, ..Default::default() }
 }
 
 /// The result for one topic. `details` holds the client's permissions if the response version includes topic details.
-fn created_result(topic: CreatedTopic, details: Option<&Rights>) -> CreatableTopicResult {
-    let shown = details
-        .map(|rights| rights.shows(Operation::DescribeConfigs, ResourceType::Topic, &topic.name));
+fn created_result(topic: CreatedTopic, details: Option<&Permissions>) -> CreatableTopicResult {
+    let may_describe_configs = details.map(|permissions| {
+        permissions.allows_silently(Operation::DescribeConfigs, ResourceType::Topic, &topic.name)
+    });
     let name = Str::from(topic.name);
     match topic.result {
-        Err(error) => refused(name, &error),
+        Err(error) => error_result(name, &error),
         Ok(info) => {
             let mut result = CreatableTopicResult {
                 name,
@@ -107,7 +111,7 @@ fn created_result(topic: CreatedTopic, details: Option<&Rights>) -> CreatableTop
                 error_message: None,
                 ..Default::default()
             };
-            match shown {
+            match may_describe_configs {
                 Some(true) => fill_details(&mut result, info),
                 Some(false) => {
                     result.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
@@ -134,7 +138,7 @@ fn fill_details(result: &mut CreatableTopicResult, info: NewTopicInfo) {
 
 /// Handles DeleteTopics.
 pub(crate) fn delete(
-    limited: Limited<'_>,
+    parts: MutationParts<'_>,
     ctx: &RequestContext,
     request: DeleteTopicsRequest,
 ) -> Reply<DeleteTopicsResponse> {
@@ -148,33 +152,33 @@ pub(crate) fn delete(
             })
             .collect()
     } else {
-        let named =
+        let by_name =
             |name: &Str| TopicSelector { name: Some(name.to_string()), id: TopicId::default() };
-        request.topic_names.iter().map(named).collect()
+        request.topic_names.iter().map(by_name).collect()
     };
-    let image = limited.1.image.load();
-    let (selectors, denied) = part(&ctx.rights, &image, selectors);
-    let asked = selectors.clone();
-    let old = ctx.version < 3;
-    ask_within_quota(limited, ctx, 5, Request::DeleteTopics(selectors), move |answer| {
+    let image = parts.1.image.load();
+    let (selectors, denied) = split_by_authorization(&ctx.permissions, &image, selectors);
+    let requested = selectors.clone();
+    let is_old_version = ctx.version < 3;
+    send_within_quota(parts, ctx, 5, Request::DeleteTopics(selectors), move |response| {
         // Older clients do not know this error code.
-        let answer = answer.map_err(|error| match error.code {
-            ErrorCode::TopicDeletionDisabled if old => {
+        let response = response.map_err(|error| match error.code {
+            ErrorCode::TopicDeletionDisabled if is_old_version => {
                 let text = "This version does not support topic deletion.";
                 ApiError::new(ErrorCode::InvalidRequest, text)
             }
             _ => error,
         });
-        let mut deleted = match answer {
+        let mut deleted = match response {
             Ok(Response::TopicsDeleted(deleted)) => deleted,
             other => {
-                let error = other.err().unwrap_or_else(mismatched);
+                let error = other.err().unwrap_or_else(unexpected_response);
                 let failed = |topic: TopicSelector| DeletedTopic {
                     name: topic.name,
                     id: topic.id,
                     result: Err(error.clone()),
                 };
-                asked.into_iter().map(failed).collect()
+                requested.into_iter().map(failed).collect()
             }
         };
         deleted.extend(denied);
@@ -190,31 +194,34 @@ pub(crate) fn delete(
 
 /// Splits topics into those the client may delete and errors for the rest. The errors reveal nothing about topics that
 /// the client may not describe.
-fn part(
-    rights: &Rights,
+fn split_by_authorization(
+    permissions: &Permissions,
     image: &ClusterImage,
     topics: Vec<TopicSelector>,
 ) -> (Vec<TopicSelector>, Vec<DeletedTopic>) {
-    if rights.shows(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME) {
+    if permissions.allows_silently(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME) {
         return (topics, Vec::new());
     }
-    let may = |operation, name: &str| rights.allow(operation, ResourceType::Topic, name);
+    let is_allowed =
+        |operation, name: &str| permissions.allows(operation, ResourceType::Topic, name);
     let error = |topic: &TopicSelector| match (&topic.name, topic.id.0.is_zero()) {
         (Some(name), true) => {
-            let is_seen = may(Operation::Describe, name);
-            let code = match is_seen && image.topic(name).is_none() {
+            let may_describe = is_allowed(Operation::Describe, name);
+            let code = match may_describe && image.topic(name).is_none() {
                 true => ErrorCode::UnknownTopicOrPartition,
                 false => ErrorCode::TopicAuthorizationFailed,
             };
-            (!is_seen || !may(Operation::Delete, name)).then(|| (Some(name.clone()), code))
+            (!may_describe || !is_allowed(Operation::Delete, name))
+                .then(|| (Some(name.clone()), code))
         }
         (None, false) => match image.topic_by_id(topic.id) {
             None => Some((None, ErrorCode::UnknownTopicId)),
-            Some(known) if may(Operation::Delete, &known.name) => None,
-            Some(known) => {
-                let name = known.name.to_string();
-                let is_seen = rights.shows(Operation::Describe, ResourceType::Topic, &name);
-                Some((Some(name).filter(|_| is_seen), ErrorCode::TopicAuthorizationFailed))
+            Some(existing) if is_allowed(Operation::Delete, &existing.name) => None,
+            Some(existing) => {
+                let name = existing.name.to_string();
+                let may_describe =
+                    permissions.allows_silently(Operation::Describe, ResourceType::Topic, &name);
+                Some((Some(name).filter(|_| may_describe), ErrorCode::TopicAuthorizationFailed))
             }
         },
         // The controller rejects entries that have neither a name nor an id, or both.
@@ -234,14 +241,14 @@ fn part(
 
 /// Handles CreatePartitions.
 pub(crate) fn create_partitions(
-    limited: Limited<'_>,
+    parts: MutationParts<'_>,
     ctx: &RequestContext,
     mut request: CreatePartitionsRequest,
 ) -> Reply<CreatePartitionsResponse> {
-    let denied = take_out(
+    let denied = remove_unauthorized(
         &mut request.topics,
         |topic| &topic.name,
-        |name| ctx.rights.allow(Operation::Alter, ResourceType::Topic, name),
+        |name| ctx.permissions.allows(Operation::Alter, ResourceType::Topic, name),
     );
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.detached()).collect();
     let topics = request
@@ -253,23 +260,23 @@ pub(crate) fn create_partitions(
             assignments: topic
                 .assignments
                 .as_ref()
-                .map(|all| all.iter().map(|one| one.broker_ids.clone()).collect()),
+                .map(|all| all.iter().map(|assignment| assignment.broker_ids.clone()).collect()),
         })
         .collect();
     let validate_only = request.validate_only;
-    let decision = Request::CreatePartitions(CreatePartitions { topics, validate_only });
-    ask_within_quota(limited, ctx, 3, decision, move |answer| {
-        let mut results: Vec<(Str, Outcome)> = match answer {
+    let controller_request = Request::CreatePartitions(CreatePartitions { topics, validate_only });
+    send_within_quota(parts, ctx, 3, controller_request, move |response| {
+        let mut results: Vec<(Str, Outcome)> = match response {
             Ok(Response::PartitionsCreated(results)) => {
                 results.into_iter().map(|(name, result)| (Str::from(name), result)).collect()
             }
             other => {
-                let error = other.err().unwrap_or_else(mismatched);
+                let error = other.err().unwrap_or_else(unexpected_response);
                 names.into_iter().map(|name| (name, Err(error.clone()))).collect()
             }
         };
-        let no_right = |name| (name, Err(ErrorCode::TopicAuthorizationFailed.into()));
-        results.extend(denied.into_iter().map(no_right));
+        let denied_result = |name| (name, Err(ErrorCode::TopicAuthorizationFailed.into()));
+        results.extend(denied.into_iter().map(denied_result));
         let results = results.into_iter().map(|(name, result)| {
             let (error_code, error_message) = outcome(&result);
             CreatePartitionsTopicResult { name, error_code, error_message }

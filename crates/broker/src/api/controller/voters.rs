@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_controller::quorum::{QuorumHandle, VoterRequest};
-use ottla_links::NodeContext;
+use ottla_metadata_service::quorum::{QuorumHandle, VoterRequest};
+use ottla_node_context::NodeContext;
 use ottla_protocol::update_raft_voter_response::CurrentLeader;
 use ottla_protocol::{
     AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
@@ -16,12 +16,12 @@ use ottla_quorum::{Endpoint, ReplicaKey, Voter, VoterChangeError};
 use ottla_types::{DirectoryId, ErrorCode, NodeId, Uuid};
 
 use super::fetch::check_epoch;
-use super::{leader_endpoint, right};
+use super::{authorize_cluster, leader_endpoint};
 use crate::error_code::voter_change_error;
 use crate::request::{Reply, RequestContext};
 
 /// Error code and message of a rejected request.
-type Refused = (ErrorCode, Option<String>);
+type VoterError = (ErrorCode, Option<String>);
 
 /// Handles AddRaftVoter. The new voter catches up first, then the voter set change is committed. The response is sent
 /// after the commit or, if `ack_when_committed` is false, once the voter has caught up.
@@ -30,15 +30,15 @@ pub(crate) fn add(
     ctx: &RequestContext,
     request: AddRaftVoterRequest,
 ) -> Reply<AddRaftVoterResponse> {
-    let right = right(ctx);
+    let authorized = authorize_cluster(ctx);
     let (node, quorum) = (node.clone(), quorum.clone());
     Reply::later(async move {
-        let outcome = match right {
-            Ok(()) => carry_out_add(&node, &quorum, &request).await,
+        let outcome = match authorized {
+            Ok(()) => add_voter(&node, &quorum, &request).await,
             Err(error) => Err((error.code, error.message)),
         };
-        let refused = outcome.err();
-        let (code, text) = refused.unwrap_or((ErrorCode::None, None));
+        let failure = outcome.err();
+        let (code, text) = failure.unwrap_or((ErrorCode::None, None));
         AddRaftVoterResponse {
             error_code: code.code(),
             error_message: text.map(Str::from),
@@ -47,13 +47,13 @@ pub(crate) fn add(
     })
 }
 
-async fn carry_out_add(
+async fn add_voter(
     node: &NodeContext,
     quorum: &QuorumHandle,
     request: &AddRaftVoterRequest,
-) -> Result<(), Refused> {
+) -> Result<(), VoterError> {
     check_request(node, quorum, request.cluster_id.as_ref())?;
-    let key = replica(request.voter_id, request.voter_directory_id);
+    let key = replica_key(request.voter_id, request.voter_directory_id);
     let key = key.ok_or_else(|| invalid("Add voter request didn't include a valid voter"))?;
     let endpoint = |l: &ottla_protocol::add_raft_voter_request::Listener| Endpoint {
         name: l.name.to_string(),
@@ -61,24 +61,24 @@ async fn carry_out_add(
         port: l.port,
     };
     let endpoints: Vec<Endpoint> = request.listeners.iter().map(endpoint).collect();
-    let wanted = default_listener(node);
-    if !endpoints.iter().any(|endpoint| endpoint.name == wanted) {
+    let default_name = default_listener(node);
+    if !endpoints.iter().any(|endpoint| endpoint.name == default_name) {
         let all = endpoints.iter().map(|Endpoint { name, host, port }| {
             format!("ListenerName({name})={host}/<unresolved>:{port}")
         });
         let all = all.collect::<Vec<_>>().join(", ");
         return Err(invalid(&format!(
             "Add voter request didn't include the endpoint (Endpoints(endpoints={{{all}}})) for the \
-             default listener ListenerName({wanted})"
+             default listener ListenerName({default_name})"
         )));
     }
     let voter = Voter::new(key, endpoints);
     let change = VoterRequest::Add { voter, until_committed: request.ack_when_committed };
-    let patience = u64::try_from(request.timeout_ms).unwrap_or_default();
-    let patience = Duration::from_millis(patience).max(PATIENCE_MIN);
-    let asked = tokio::time::timeout(patience, quorum.change_voters(change)).await;
-    let outcome = asked.unwrap_or(Err(VoterChangeError::Timeout(key.node)));
-    outcome.map_err(|error| refusal(quorum, &error, key, "adding"))
+    let timeout = u64::try_from(request.timeout_ms).unwrap_or_default();
+    let timeout = Duration::from_millis(timeout).max(MIN_CATCH_UP_TIMEOUT);
+    let result = tokio::time::timeout(timeout, quorum.change_voters(change)).await;
+    let outcome = result.unwrap_or(Err(VoterChangeError::Timeout(key.node)));
+    outcome.map_err(|error| to_kafka_error(quorum, &error, key, "adding"))
 }
 
 /// Handles RemoveRaftVoter.
@@ -87,15 +87,15 @@ pub(crate) fn remove(
     ctx: &RequestContext,
     request: RemoveRaftVoterRequest,
 ) -> Reply<RemoveRaftVoterResponse> {
-    let right = right(ctx);
+    let authorized = authorize_cluster(ctx);
     let (node, quorum) = (node.clone(), quorum.clone());
     Reply::later(async move {
-        let outcome = match right {
-            Ok(()) => carry_out_remove(&node, &quorum, &request).await,
+        let outcome = match authorized {
+            Ok(()) => remove_voter(&node, &quorum, &request).await,
             Err(error) => Err((error.code, error.message)),
         };
-        let refused = outcome.err();
-        let (code, text) = refused.unwrap_or((ErrorCode::None, None));
+        let failure = outcome.err();
+        let (code, text) = failure.unwrap_or((ErrorCode::None, None));
         RemoveRaftVoterResponse {
             error_code: code.code(),
             error_message: text.map(Str::from),
@@ -104,16 +104,16 @@ pub(crate) fn remove(
     })
 }
 
-async fn carry_out_remove(
+async fn remove_voter(
     node: &NodeContext,
     quorum: &QuorumHandle,
     request: &RemoveRaftVoterRequest,
-) -> Result<(), Refused> {
+) -> Result<(), VoterError> {
     check_request(node, quorum, request.cluster_id.as_ref())?;
-    let key = replica(request.voter_id, request.voter_directory_id);
+    let key = replica_key(request.voter_id, request.voter_directory_id);
     let key = key.ok_or_else(|| invalid("Remove voter request didn't include a valid voter"))?;
     let outcome = quorum.change_voters(VoterRequest::Remove(key)).await;
-    outcome.map_err(|error| refusal(quorum, &error, key, "removing"))
+    outcome.map_err(|error| to_kafka_error(quorum, &error, key, "removing"))
 }
 
 /// Handles UpdateRaftVoter, in which a voter reports its endpoints.
@@ -122,13 +122,13 @@ pub(crate) fn update(
     ctx: &RequestContext,
     request: UpdateRaftVoterRequest,
 ) -> Reply<UpdateRaftVoterResponse> {
-    if let Err(error) = right(ctx) {
+    if let Err(error) = authorize_cluster(ctx) {
         let error_code = error.code.code();
         return Reply::Now(UpdateRaftVoterResponse { error_code, ..Default::default() });
     }
     let (node, quorum, listener) = (node.clone(), quorum.clone(), ctx.listener.clone());
     Reply::later(async move {
-        let outcome = carry_out_update(&node, &quorum, &request).await;
+        let outcome = update_voter(&node, &quorum, &request).await;
         let mut current_leader = CurrentLeader::default();
         let status = quorum.status();
         current_leader.leader_epoch = status.epoch.to_wire();
@@ -141,14 +141,14 @@ pub(crate) fn update(
     })
 }
 
-async fn carry_out_update(
+async fn update_voter(
     node: &NodeContext,
     quorum: &QuorumHandle,
     request: &UpdateRaftVoterRequest,
 ) -> Result<(), ErrorCode> {
-    check_cluster(node, request.cluster_id.as_ref()).map_err(|(code, _)| code)?;
+    check_cluster_id(node, request.cluster_id.as_ref()).map_err(|(code, _)| code)?;
     check_epoch(&quorum.status(), request.current_leader_epoch)?;
-    let key = replica(request.voter_id, request.voter_directory_id);
+    let key = replica_key(request.voter_id, request.voter_directory_id);
     let mut voter = Voter::new(key.ok_or(ErrorCode::InvalidRequest)?, Vec::new());
     let feature = &request.kraft_version_feature;
     voter.kraft_versions = (feature.min_supported_version, feature.max_supported_version);
@@ -157,8 +157,8 @@ async fn carry_out_update(
         .iter()
         .map(|l| Endpoint { name: l.name.to_string(), host: l.host.to_string(), port: l.port })
         .collect();
-    let wanted = default_listener(node);
-    let reachable = voter.endpoints.iter().any(|endpoint| endpoint.name == wanted);
+    let default_name = default_listener(node);
+    let reachable = voter.endpoints.iter().any(|endpoint| endpoint.name == default_name);
     let (low, high) = voter.kraft_versions;
     if !reachable || low < 0 || high < low {
         return Err(ErrorCode::InvalidRequest);
@@ -168,30 +168,31 @@ async fn carry_out_update(
 }
 
 /// Minimum time that a new voter gets to catch up, even if the request timeout is shorter.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const MIN_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn check_request(
     node: &NodeContext,
     quorum: &QuorumHandle,
     cluster_id: Option<&Str>,
-) -> Result<(), Refused> {
-    check_cluster(node, cluster_id)?;
+) -> Result<(), VoterError> {
+    check_cluster_id(node, cluster_id)?;
     let active = quorum.status().active;
     if active { Ok(()) } else { Err((ErrorCode::NotLeaderOrFollower, None)) }
 }
 
-fn check_cluster(node: &NodeContext, cluster_id: Option<&Str>) -> Result<(), Refused> {
-    let own = node.cluster_id();
-    match cluster_id.filter(|id| id.as_str() != own) {
+fn check_cluster_id(node: &NodeContext, cluster_id: Option<&Str>) -> Result<(), VoterError> {
+    let own_id = node.cluster_id();
+    match cluster_id.filter(|id| id.as_str() != own_id) {
         None => Ok(()),
         Some(other) => {
-            let text = format!("The given id \"{other}\" doesn't match the cluster id \"{own}\"");
+            let text =
+                format!("The given id \"{other}\" doesn't match the cluster id \"{own_id}\"");
             Err((ErrorCode::InconsistentClusterId, Some(text)))
         }
     }
 }
 
-fn replica(node: i32, directory: Uuid) -> Option<ReplicaKey> {
+fn replica_key(node: i32, directory: Uuid) -> Option<ReplicaKey> {
     let directory = Some(DirectoryId(directory)).filter(|directory| !directory.0.is_zero());
     Some(ReplicaKey::new(NodeId::from_wire(node)?, directory?))
 }
@@ -201,26 +202,26 @@ fn default_listener(node: &NodeContext) -> String {
     node.config.load().listeners.controller_names.first().cloned().unwrap_or_default()
 }
 
-fn invalid(text: &str) -> Refused {
+fn invalid(text: &str) -> VoterError {
     (ErrorCode::InvalidRequest, Some(text.to_owned()))
 }
 
 /// Kafka's error code and message for a rejected voter change.
-fn refusal(
+fn to_kafka_error(
     quorum: &QuorumHandle,
     error: &VoterChangeError,
     key: ReplicaKey,
-    doing: &str,
-) -> Refused {
+    action: &str,
+) -> VoterError {
     let voters = || {
         let status = quorum.status();
-        status.voters.keys().map(written).collect::<Vec<_>>().join(", ")
+        status.voters.keys().map(format_replica_key).collect::<Vec<_>>().join(", ")
     };
-    let key = written(key);
+    let key = format_replica_key(key);
     let text = match error {
         VoterChangeError::NotLeader => None,
         VoterChangeError::Static => Some(format!(
-            "Cluster doesn't support {doing} voter because the kraft.version feature is 0"
+            "Cluster doesn't support {action} voter because the kraft.version feature is 0"
         )),
         VoterChangeError::Busy => Some(
             "Request timed out waiting for leader to handle previous voter change request"
@@ -241,7 +242,7 @@ fn refusal(
     (voter_change_error(error), text)
 }
 
-fn written(key: ReplicaKey) -> String {
+fn format_replica_key(key: ReplicaKey) -> String {
     let directory = key.directory.map_or_else(|| "<undefined>".to_owned(), |id| id.to_string());
     format!("ReplicaKey(id={}, directoryId={directory})", key.node)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_codec::{Few, RecordData, Str};
-use ottla_partitions::{End, PartitionKey, ReadOutcome, TopicKey};
+use ottla_partitions::{PartitionKey, QuotaSide, ReadOutcome, TopicKey};
 use ottla_protocol::ApiKey;
 use ottla_protocol::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch,
@@ -11,26 +11,26 @@ use ottla_protocol::fetch_response::{
 };
 use ottla_types::{ErrorCode, NodeId, Offset};
 
-use super::{Plan, Read};
-use crate::error_code::known_to;
-use crate::fetch_session::{AnswerSummary, FetchContext};
-use crate::parts::endpoints_of;
+use super::{PendingFetch, ReadResult};
+use crate::error_code::downgrade_error;
+use crate::fetch_session::{FetchContext, PartitionSummary};
+use crate::parts::broker_endpoints;
 
 /// First version whose responses include the current leader (KIP-951).
-const LEADER_HINTS: i16 = 16;
+const LEADER_HINTS_VERSION: i16 = 16;
 
-impl Plan {
-    pub(super) fn answer(&self, read: Read) -> FetchResponse {
-        let (sends, wait) = self.by_quota(read.bytes);
-        let throttle_time_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
-        if !sends {
+impl PendingFetch {
+    pub(super) fn build_response(&self, read: ReadResult) -> FetchResponse {
+        let (may_send, throttle_time) = self.apply_quota(read.bytes);
+        let throttle_time_ms = i32::try_from(throttle_time.as_millis()).unwrap_or(i32::MAX);
+        if !may_send {
             let session_id = self.context.session_id();
             return FetchResponse { throttle_time_ms, session_id, ..FetchResponse::default() };
         }
         if read.throttled > 0 {
             let (config, now) = (self.parts.node.config.load(), self.parts.node.clock.now());
             self.parts.replicas.throttles.record(
-                End::Leader,
+                QuotaSide::Leader,
                 read.throttled,
                 &config.replication,
                 now,
@@ -41,9 +41,9 @@ impl Plan {
         let full = matches!(self.context, FetchContext::Full { .. });
         let mut leaders = Vec::new();
         for (key, outcome) in read.outcomes {
-            let settled = outcome.as_ref().is_ok_and(|found| found.settled);
+            let settled = outcome.as_ref().is_ok_and(|found| found.caught_up);
             let data = self.partition_data(&key, outcome, &mut leaders);
-            let summary = AnswerSummary {
+            let summary = PartitionSummary {
                 high_watermark: data.high_watermark,
                 log_start_offset: data.log_start_offset,
                 must_send: data.error_code != 0
@@ -52,35 +52,35 @@ impl Plan {
                     || data.preferred_read_replica >= 0,
                 settled,
             };
-            if self.context.include(&key, summary) {
-                push(&mut response, &key, data);
+            if self.context.should_include(&key, summary) {
+                push_partition(&mut response, &key, data);
             }
             if full {
                 summaries.push((key, summary));
             }
         }
         let now = self.parts.node.clock.now();
-        let draw = || i32::from_be_bytes(ottla_sys::random_bytes()) & i32::MAX;
+        let random_id = || i32::from_be_bytes(ottla_sys::random_bytes()) & i32::MAX;
         response.session_id = self.parts.sessions.lock().finish(
             now,
             &self.context,
             &summaries,
             self.changed.as_ref(),
-            draw,
+            random_id,
         );
-        if LEADER_HINTS <= self.ctx.version {
+        if LEADER_HINTS_VERSION <= self.ctx.version {
             response.node_endpoints = self.node_endpoints(&leaders);
         }
         response
     }
 
     /// Returns whether the quota allows sending `bytes`, and the throttle time.
-    fn by_quota(&self, bytes: usize) -> (bool, Duration) {
+    fn apply_quota(&self, bytes: usize) -> (bool, Duration) {
         let quotas = &self.parts.quotas;
-        if self.replica.is_some() || !quotas.are_there() {
+        if self.replica.is_some() || !quotas.has_client_quotas() {
             return (true, Duration::ZERO);
         }
-        quotas.may_have(
+        quotas.try_charge_fetch(
             bytes,
             &self.ctx,
             &self.parts.node.config.load().quotas,
@@ -103,33 +103,38 @@ impl Plan {
         match outcome {
             Ok(found) => {
                 match self.replica {
-                    None => self.parts.replicas.stats.fetched(&found),
-                    Some(_) => self.parts.replicas.stats.replicated_out(found.bytes(), found.moves),
+                    None => self.parts.replicas.stats.record_fetch(&found),
+                    Some(_) => self
+                        .parts
+                        .replicas
+                        .stats
+                        .record_replication_out(found.bytes(), found.is_reassignment),
                 }
                 data.high_watermark = found.high_watermark.to_wire();
                 data.last_stable_offset = found.last_stable.to_wire();
                 data.log_start_offset = found.log_start.to_wire();
-                data.aborted_transactions = found.aborted.map(|all| all.iter().map(told).collect());
+                data.aborted_transactions =
+                    found.aborted.map(|all| all.iter().map(aborted_to_wire).collect());
                 if let Some((epoch, end)) = found.diverging {
                     let epoch = ottla_types::LeaderEpoch::option_to_wire(epoch);
                     let end_offset = Offset::option_to_wire(end);
                     data.diverging_epoch = EpochEndOffset { epoch, end_offset };
                 }
-                data.preferred_read_replica = NodeId::option_to_wire(found.read_from);
+                data.preferred_read_replica = NodeId::option_to_wire(found.preferred_read_replica);
                 data.records = Some(found.records);
             }
             Err(code) => {
-                self.parts.replicas.stats.fetch_failed(code);
-                data.error_code = known_to(ApiKey::Fetch, self.ctx.version, code).code();
+                self.parts.replicas.stats.record_failed_fetch(code);
+                data.error_code = downgrade_error(ApiKey::Fetch, self.ctx.version, code).code();
                 // As in Kafka: an empty list if the partition is unknown or unauthorized, null for other errors.
-                let early = matches!(
+                let failed_before_read = matches!(
                     code,
                     ErrorCode::UnknownTopicOrPartition
                         | ErrorCode::UnknownTopicId
                         | ErrorCode::TopicAuthorizationFailed
                 );
-                data.aborted_transactions = early.then(Vec::new);
-                if LEADER_HINTS <= self.ctx.version
+                data.aborted_transactions = failed_before_read.then(Vec::new);
+                if LEADER_HINTS_VERSION <= self.ctx.version
                     && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
                 {
                     let (id, name) = match &key.0 {
@@ -152,7 +157,7 @@ impl Plan {
     }
 
     fn node_endpoints(&self, leaders: &[i32]) -> Vec<NodeEndpoint> {
-        endpoints_of(&self.parts.node.image.load(), leaders, &self.ctx.listener)
+        broker_endpoints(&self.parts.node.image.load(), leaders, &self.ctx.listener)
             .into_iter()
             .map(|node| NodeEndpoint {
                 node_id: node.id,
@@ -164,7 +169,7 @@ impl Plan {
     }
 }
 
-fn told(aborted: &ottla_log::AbortedTransaction) -> AbortedTransaction {
+fn aborted_to_wire(aborted: &ottla_log::AbortedTransaction) -> AbortedTransaction {
     AbortedTransaction {
         producer_id: aborted.producer_id.to_wire(),
         first_offset: aborted.first_offset.to_wire(),
@@ -172,12 +177,12 @@ fn told(aborted: &ottla_log::AbortedTransaction) -> AbortedTransaction {
 }
 
 /// Adds a partition, merging consecutive partitions of the same topic as Kafka does.
-fn push(response: &mut FetchResponse, key: &PartitionKey, data: PartitionData) {
-    let same = |topic: &FetchableTopicResponse| match &key.0 {
+fn push_partition(response: &mut FetchResponse, key: &PartitionKey, data: PartitionData) {
+    let is_same_topic = |topic: &FetchableTopicResponse| match &key.0 {
         TopicKey::Id(id) => topic.topic_id == id.0,
         TopicKey::Name(name) => topic.topic == **name,
     };
-    if let Some(last) = response.responses.last_mut().filter(|last| same(last)) {
+    if let Some(last) = response.responses.last_mut().filter(|last| is_same_topic(last)) {
         last.partitions.push(data);
         return;
     }

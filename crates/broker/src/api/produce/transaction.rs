@@ -5,26 +5,26 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_codec::Few;
-use ottla_coordinators::{Coordinators, Entry, Turn};
-use ottla_links::NodeContext;
+use ottla_coordinator_service::{Coordinators, PartitionVerification, ProducerTurn};
 use ottla_log::{Admission, TransactionalWrite};
-use ottla_partitions::Refusal;
+use ottla_node_context::NodeContext;
+use ottla_partitions::Rejection;
 use ottla_protocol::produce_request::TopicProduceData;
 use ottla_record::BatchHeader;
 use ottla_record::format::{ATTRIBUTES_AT, TRANSACTIONAL_BIT};
 use ottla_txn::{Credentials, TransactionalId};
 use ottla_types::ErrorCode;
 
-use super::{Append, Work, append_run};
-use crate::parts::Parts;
+use super::{PendingAppend, ProduceState, append_run};
+use crate::parts::NodeParts;
 
 /// First version whose clients support `TRANSACTION_ABORTABLE`.
-const KNOWS_ABORTABLE: i16 = 11;
+const ABORTABLE_VERSION: i16 = 11;
 /// First version in which the partition leader adds partitions to the transaction for the client.
-const ADDS: i16 = 12;
+const IMPLICIT_ADD_VERSION: i16 = 12;
 
 /// Whether any of these batches is transactional.
-pub(super) fn is_any_of_one(topics: &[TopicProduceData]) -> bool {
+pub(super) fn has_transactional_batch(topics: &[TopicProduceData]) -> bool {
     let mut partitions = topics.iter().flat_map(|topic| &topic.partition_data);
     partitions.any(|partition| {
         let records = partition.records.as_ref().and_then(|records| records.as_bytes());
@@ -34,73 +34,84 @@ pub(super) fn is_any_of_one(topics: &[TopicProduceData]) -> bool {
 }
 
 /// A request that waits for the same producer's earlier requests, and then for the coordinator.
-pub(super) struct Entering {
-    turn: Turn,
+pub(super) struct PendingVerification {
+    turn: ProducerTurn,
     id: TransactionalId,
     version: i16,
-    appends: Few<Append>,
+    appends: Few<PendingAppend>,
 }
 
 /// Returns the appends if none of them needs verification; otherwise queues the request for it.
-pub(super) fn enter(
+pub(super) fn begin_verification(
     node: &NodeContext,
     coordinators: &Coordinators,
     version: i16,
     id: &str,
-    mut appends: Few<Append>,
-) -> Result<Few<Append>, Box<Entering>> {
-    if version < ADDS && !node.config.load().transactions.verification {
+    mut appends: Few<PendingAppend>,
+) -> Result<Few<PendingAppend>, Box<PendingVerification>> {
+    if version < IMPLICIT_ADD_VERSION && !node.config.load().transactions.verification {
         appends.iter_mut().for_each(|append| append.batch.admission = Admission::Free);
         return Ok(appends);
     }
-    let Some(first) = appends.iter().find_map(write_of) else { return Ok(appends) };
-    let is_open = |append: &Append| {
-        let Some(write) = write_of(append) else { return true };
-        let asked = append.partition.ask_transaction(write, ADDS <= version, node.clock.wall());
+    let Some(first) = appends.iter().find_map(transactional_write) else { return Ok(appends) };
+    let is_open = |append: &PendingAppend| {
+        let Some(write) = transactional_write(append) else { return true };
+        let checked = append.partition.start_transaction_verification(
+            write,
+            IMPLICIT_ADD_VERSION <= version,
+            node.clock.wall(),
+        );
         // Errors are not reported here: the append itself fails with the same error.
-        write.producer == first.producer && asked.is_ok_and(|guard| guard.is_none())
+        write.producer == first.producer && checked.is_ok_and(|guard| guard.is_none())
     };
-    if !coordinators.verifier.queues.is_taken(first.producer) && appends.iter().all(is_open) {
+    if !coordinators.verifier.queues.is_busy(first.producer) && appends.iter().all(is_open) {
         return Ok(appends);
     }
     appends.iter_mut().for_each(|append| append.request = 0);
-    let turn = coordinators.verifier.queues.enter(first.producer);
-    Err(Box::new(Entering { turn, id: id.into(), version, appends }))
+    let turn = coordinators.verifier.queues.enqueue(first.producer);
+    Err(Box::new(PendingVerification { turn, id: id.into(), version, appends }))
 }
 
-fn write_of(append: &Append) -> Option<TransactionalWrite> {
+fn transactional_write(append: &PendingAppend) -> Option<TransactionalWrite> {
     TransactionalWrite::of(&BatchHeader::parse(&append.batch.records).ok()?)
 }
 
-impl Entering {
+impl PendingVerification {
     /// Appends the batches that the coordinator admits, and rejects the others.
-    pub(super) async fn append(mut self, parts: &Arc<Parts>, work: &mut Work) {
-        self.turn.comes().await;
+    pub(super) async fn append(mut self, parts: &Arc<NodeParts>, state: &mut ProduceState) {
+        self.turn.wait().await;
         let producers: BTreeSet<Credentials> = self
             .appends
             .iter()
-            .filter_map(write_of)
+            .filter_map(transactional_write)
             .map(|write| (write.producer, write.epoch))
             .collect();
-        let (ready, refused) = match producers.first() {
+        let (ready, rejected) = match producers.first() {
             Some(producer) if producers.len() == 1 => {
                 self.admit(&parts.node, &parts.coordinators, *producer).await
             }
             _ => {
                 let text = "Transactional records contained more than one producer ID";
-                let refusal = || Refusal::with_text(ErrorCode::InvalidProducerIdMapping, text);
+                let rejection =
+                    || Rejection::with_static_message(ErrorCode::InvalidProducerIdMapping, text);
                 let appends = std::mem::take(&mut self.appends);
-                (Few::new(), appends.into_iter().map(|append| (append, refusal())).collect())
+                (Few::new(), appends.into_iter().map(|append| (append, rejection())).collect())
             }
         };
         for append in ready {
             let partition = append.partition.clone();
-            let work = std::slice::from_mut(work);
-            append_run(&parts.node, &parts.replicas, &partition, Few::from_buf([append]), work);
+            let state = std::slice::from_mut(state);
+            append_run(&parts.node, &parts.replicas, &partition, Few::from_buf([append]), state);
         }
-        for (append, refusal) in refused {
+        for (append, rejection) in rejected {
             let size = append.batch.records.len();
-            work.settle(&parts.replicas, &append.partition, append.at, size, Err(refusal));
+            state.record_result(
+                &parts.replicas,
+                &append.partition,
+                append.position,
+                size,
+                Err(rejection),
+            );
         }
     }
 
@@ -111,56 +122,60 @@ impl Entering {
         node: &NodeContext,
         coordinators: &Coordinators,
         producer: Credentials,
-    ) -> (Few<Append>, Few<(Append, Refusal)>) {
-        let (mut ready, mut refused, mut asked) = (Few::new(), Few::new(), Few::new());
+    ) -> (Few<PendingAppend>, Few<(PendingAppend, Rejection)>) {
+        let (mut ready, mut rejected, mut unverified) = (Few::new(), Few::new(), Few::new());
         for mut append in std::mem::take(&mut self.appends) {
-            let adds = ADDS <= self.version;
-            let guard = write_of(&append).map_or(Ok(None), |write| {
-                append.partition.ask_transaction(write, adds, node.clock.wall())
+            let adds_partitions = IMPLICIT_ADD_VERSION <= self.version;
+            let guard = transactional_write(&append).map_or(Ok(None), |write| {
+                append.partition.start_transaction_verification(
+                    write,
+                    adds_partitions,
+                    node.clock.wall(),
+                )
             });
             match guard {
                 Ok(None) => ready.push(append),
                 Ok(guard) => {
                     append.batch.admission = Admission::Guarded(guard);
-                    asked.push(append);
+                    unverified.push(append);
                 }
-                Err(refusal) => refused.push((append, refusal)),
+                Err(rejection) => rejected.push((append, rejection)),
             }
         }
-        if asked.is_empty() {
-            return (ready, refused);
+        if unverified.is_empty() {
+            return (ready, rejected);
         }
-        let partitions = asked.iter().map(|append| append.partition.topic_partition().clone());
-        let entry = Entry {
+        let partitions = unverified.iter().map(|append| append.partition.topic_partition().clone());
+        let entry = PartitionVerification {
             id: self.id.clone(),
             producer,
             partitions: partitions.collect(),
-            adds: ADDS <= self.version,
-            knows_abortable: KNOWS_ABORTABLE <= self.version,
+            adds_partitions: IMPLICIT_ADD_VERSION <= self.version,
+            supports_abortable: ABORTABLE_VERSION <= self.version,
         };
-        let outcomes = match entry.adds {
-            true => entry.ask_patiently(&coordinators.verifier).await,
-            false => entry.ask(&coordinators.verifier).await,
+        let outcomes = match entry.adds_partitions {
+            true => entry.verify_with_retry(&coordinators.verifier).await,
+            false => entry.verify(&coordinators.verifier).await,
         };
-        for append in asked {
+        for append in unverified {
             let outcome = outcomes.get(append.partition.topic_partition());
             match outcome.copied().unwrap_or(ErrorCode::UnknownServerError) {
                 ErrorCode::None => ready.push(append),
-                code => refused.push((append, refusal(code, entry.adds))),
+                code => rejected.push((append, coordinator_rejection(code, entry.adds_partitions))),
             }
         }
-        (ready, refused)
+        (ready, rejected)
     }
 }
 
 /// Maps a coordinator error for the producer. Older producers retry only some errors, so they get NOT_ENOUGH_REPLICAS,
 /// which they retry without a metadata refresh.
-fn refusal(code: ErrorCode, adds: bool) -> Refusal {
+fn coordinator_rejection(code: ErrorCode, adds_partitions: bool) -> Rejection {
     match code {
         ErrorCode::InvalidTxnState => {
-            Refusal::with_text(code, "Partition was not added to the transaction")
+            Rejection::with_static_message(code, "Partition was not added to the transaction")
         }
-        ErrorCode::ConcurrentTransactions if adds => code.into(),
+        ErrorCode::ConcurrentTransactions if adds_partitions => code.into(),
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
@@ -170,7 +185,7 @@ fn refusal(code: ErrorCode, adds: bool) -> Refusal {
                 "Unable to verify the partition has been added to the transaction. Underlying \
                  error: {code}"
             );
-            Refusal::with_string(ErrorCode::NotEnoughReplicas, text)
+            Rejection::with_message(ErrorCode::NotEnoughReplicas, text)
         }
         code => code.into(),
     }

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinators::{Place, Queue, Sessions};
-use ottla_partitions::Refusal;
+use ottla_coordinator_service::{SharePartitionHandle, ShareSessions, TopicIdPartition};
+use ottla_partitions::Rejection;
 use ottla_protocol::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
@@ -16,49 +16,48 @@ use ottla_share::{Ack, Group, Member, Revision};
 use ottla_types::{ErrorCode, Offset, TopicId};
 use tokio::time::{Instant, timeout_at};
 
-use super::{check_enabled, check_member, millis, oversight, refused, told};
-use crate::parts::{Parts, endpoints_of};
+use super::{admin, check_enabled, check_member_id, error_fields, error_response, to_wire_millis};
+use crate::parts::{NodeParts, broker_endpoints};
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn handle(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> Reply<ShareAcknowledgeResponse> {
-    if request.share_session_epoch == oversight::EPOCH {
-        return oversight::overrule(parts, ctx, request);
+    if request.share_session_epoch == admin::SESSION_EPOCH {
+        return admin::force_acknowledge(parts, ctx, request);
     }
-    let queues = &parts.coordinators.shares.queues;
-    let id = identify(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref()).and_then(
-        |id| {
-            queues.sessions.lock().advance(&id, request.share_session_epoch)?;
+    let share_partitions = &parts.coordinators.shares.partitions;
+    let id = validate_member(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())
+        .and_then(|id| {
+            share_partitions.sessions.lock().advance(&id, request.share_session_epoch)?;
             Ok(id)
-        },
-    );
+        });
     let id = match id {
         Ok(id) => id,
-        Err(refusal) => return Reply::Now(refused!(ShareAcknowledgeResponse, refusal)),
+        Err(rejection) => return Reply::Now(error_response!(ShareAcknowledgeResponse, rejection)),
     };
-    let mut acks = Acks::default();
+    let mut acks = PendingAcks::default();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let batches = partition.acknowledgement_batches.iter();
             let batches =
                 batches.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
-            let place = (TopicId(topic.topic_id), partition.partition_index);
-            acks.add(parts, ctx, &id, place, parse(batches, request.is_renew_ack));
+            let key = (TopicId(topic.topic_id), partition.partition_index);
+            acks.add(parts, ctx, &id, key, parse_acks(batches, request.is_renew_ack));
         }
     }
     acks.end_session(parts, &id, request.share_session_epoch);
     let (parts, listener) = (parts.clone(), ctx.listener.clone());
-    let acquisition_lock_timeout_ms = millis(queues.config(&id.0).lock);
+    let acquisition_lock_timeout_ms = to_wire_millis(share_partitions.config(&id.0).lock);
     Reply::later(async move {
         let (mut topics, mut leaders) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-        for (place, result) in acks.results(&parts).await {
-            let ((error_code, error_message), partition_index) = (told(&result), place.1);
-            let (leader_id, leader_epoch) = new_leader(&parts, place, error_code, &mut leaders);
+        for (key, result) in acks.results(&parts).await {
+            let ((error_code, error_message), partition_index) = (error_fields(&result), key.1);
+            let (leader_id, leader_epoch) = leader_hint(&parts, key, error_code, &mut leaders);
             let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
-            topics.entry(place.0).or_default().push(PartitionData {
+            topics.entry(key.0).or_default().push(PartitionData {
                 partition_index,
                 error_code,
                 error_message,
@@ -68,7 +67,7 @@ pub(crate) fn handle(
         let topics = topics
             .into_iter()
             .map(|(id, partitions)| ShareAcknowledgeTopicResponse { topic_id: id.0, partitions });
-        let nodes = endpoints_of(&parts.node.image.load(), &leaders, &listener).into_iter();
+        let nodes = broker_endpoints(&parts.node.image.load(), &leaders, &listener).into_iter();
         let nodes = nodes.map(|it| NodeEndpoint {
             node_id: it.id,
             host: it.host,
@@ -85,43 +84,46 @@ pub(crate) fn handle(
 }
 
 /// Authorizes and validates a request, and returns its group id and member id.
-pub(super) fn identify(
-    parts: &Parts,
+pub(super) fn validate_member(
+    parts: &NodeParts,
     ctx: &RequestContext,
     group: Option<&Str>,
     member: Option<&Str>,
-) -> Result<(Group, Member), Refusal> {
+) -> Result<(Group, Member), Rejection> {
     check_enabled(parts)?;
-    let group = group.ok_or(
-        const { Refusal::with_text(ErrorCode::InvalidRequest, "the group id is missing") },
-    )?;
+    let group =
+        group.ok_or(
+            const {
+                Rejection::with_static_message(ErrorCode::InvalidRequest, "the group id is missing")
+            },
+        )?;
     ctx.check_group(group)?;
     let member = member.map_or("", |member| member.as_str());
-    check_member(member)?;
+    check_member_id(member)?;
     Ok((group.as_str().into(), member.into()))
 }
 
 /// The current leader and its epoch, if `code` is NOT_LEADER_OR_FOLLOWER. Also adds the leader to `leaders`.
-pub(super) fn new_leader(
-    parts: &Parts,
-    place: Place,
+pub(super) fn leader_hint(
+    parts: &NodeParts,
+    key: TopicIdPartition,
     code: i16,
     leaders: &mut Vec<i32>,
 ) -> (i32, i32) {
     let has_moved = code == ErrorCode::NotLeaderOrFollower.code();
-    let leader = has_moved.then(|| parts.replicas.current_leader(Some(place.0), "", place.1));
+    let leader = has_moved.then(|| parts.replicas.current_leader(Some(key.0), "", key.1));
     leaders.extend(leader.flatten().map(|(leader, _)| leader));
     leader.map_or((0, 0), |leader| leader.unwrap_or((-1, -1)))
 }
 
-type Parsed = Vec<(Range<Offset>, Ack)>;
+type AckRanges = Vec<(Range<Offset>, Ack)>;
 
 /// Parses acknowledgement batches: first offset, last offset, and either one type for the batch or one per offset.
 /// Returns `None` if they are malformed.
-pub(super) fn parse<'a>(
+pub(super) fn parse_acks<'a>(
     batches: impl Iterator<Item = (i64, i64, &'a [i8])>,
-    renews: bool,
-) -> Option<Parsed> {
+    allows_renew: bool,
+) -> Option<AckRanges> {
     let (mut acks, mut next) = (Vec::new(), Offset::ZERO);
     for (first, last, types) in batches {
         let (first, end) = (Offset::from_wire(first)?, Offset::from_wire(last.checked_add(1)?)?);
@@ -133,7 +135,8 @@ pub(super) fn parse<'a>(
         }
         next = first;
         for run in types.chunk_by(|one, other| one == other) {
-            let ack = Ack::from_wire(*run.first()?).filter(|ack| renews || *ack != Ack::Renew)?;
+            let ack =
+                Ack::from_wire(*run.first()?).filter(|ack| allows_renew || *ack != Ack::Renew)?;
             let until = if types.len() == 1 { end } else { next.plus(run.len() as u64) };
             acks.push((std::mem::replace(&mut next, until)..until, ack));
         }
@@ -141,65 +144,73 @@ pub(super) fn parse<'a>(
     Some(acks)
 }
 
-type Awaited = (Arc<Queue>, Revision);
+type PendingWrite = (Arc<SharePartitionHandle>, Revision);
 
 /// The acknowledgements of one request, while the share coordinators persist them.
 #[derive(Default)]
-pub(super) struct Acks {
-    partitions: Vec<(Place, Result<Option<Awaited>, Refusal>)>,
+pub(super) struct PendingAcks {
+    partitions: Vec<(TopicIdPartition, Result<Option<PendingWrite>, Rejection>)>,
     /// The writes that release the records of a closed session.
-    releases: Vec<Awaited>,
+    releases: Vec<PendingWrite>,
 }
 
-impl Acks {
+impl PendingAcks {
     pub(super) fn add(
         &mut self,
-        parts: &Parts,
+        parts: &NodeParts,
         ctx: &RequestContext,
         id: &(Group, Member),
-        place: Place,
-        acks: Option<Parsed>,
+        key: TopicIdPartition,
+        acks: Option<AckRanges>,
     ) {
-        let queues = &parts.coordinators.shares.queues;
-        let take = || {
+        let share_partitions = &parts.coordinators.shares.partitions;
+        let apply = || {
             let text = "acknowledgement batches must be in offset order and have either one type or one type per offset";
-            let acks = acks.ok_or_else(|| Refusal::with_text(ErrorCode::InvalidRequest, text))?;
-            ctx.check_topic_at(&parts.node, Some(place.0), "")?;
+            let acks = acks
+                .ok_or_else(|| Rejection::with_static_message(ErrorCode::InvalidRequest, text))?;
+            ctx.check_topic_by_id_or_name(&parts.node, Some(key.0), "")?;
             if acks.is_empty() {
                 return Ok(None);
             }
-            let queue = queues.find(&id.0, place, false)?;
-            let revision =
-                queue.acknowledge(parts.node.clock.now(), &queues.config(&id.0), &id.1, &acks)?;
-            Ok(Some((queue, revision)))
+            let share_partition = share_partitions.find(&id.0, key, false)?;
+            let revision = share_partition.acknowledge(
+                parts.node.clock.now(),
+                &share_partitions.config(&id.0),
+                &id.1,
+                &acks,
+            )?;
+            Ok(Some((share_partition, revision)))
         };
-        self.partitions.push((place, take()));
+        self.partitions.push((key, apply()));
     }
 
     /// Releases the member's remaining records if this request closes its session.
-    pub(super) fn end_session(&mut self, parts: &Parts, id: &(Group, Member), epoch: i32) {
-        if epoch == Sessions::LAST {
-            self.releases = parts.coordinators.shares.queues.end_session(id);
+    pub(super) fn end_session(&mut self, parts: &NodeParts, id: &(Group, Member), epoch: i32) {
+        if epoch == ShareSessions::FINAL_EPOCH {
+            self.releases = parts.coordinators.shares.partitions.end_session(id);
         }
     }
 
     /// Waits until the acknowledgements are persisted. They may still take effect after an error.
-    pub(super) async fn results(self, parts: &Parts) -> Vec<(Place, Result<(), Refusal>)> {
+    pub(super) async fn results(
+        self,
+        parts: &NodeParts,
+    ) -> Vec<(TopicIdPartition, Result<(), Rejection>)> {
         // Long enough for a share coordinator failover.
         let deadline = Instant::now() + parts.node.config.load().shares.write_timeout * 3;
-        let stored = async |(queue, revision): Awaited| {
-            let stored = timeout_at(deadline, queue.stored(revision)).await;
+        let stored = async |(share_partition, revision): PendingWrite| {
+            let stored = timeout_at(deadline, share_partition.wait_until_persisted(revision)).await;
             stored.unwrap_or_else(|_| Err(ErrorCode::CoordinatorNotAvailable.into()))
         };
         let mut results = Vec::with_capacity(self.partitions.len());
-        for (place, taken) in self.partitions {
-            results.push(match taken {
-                Ok(Some(awaited)) => (place, stored(awaited).await),
-                other => (place, other.map(drop)),
+        for (key, applied) in self.partitions {
+            results.push(match applied {
+                Ok(Some(write)) => (key, stored(write).await),
+                other => (key, other.map(drop)),
             });
         }
         let failed = results.iter().filter(|(_, result)| result.is_err()).count();
-        parts.coordinators.shares.queues.meters.failed_acknowledges.mark(failed as u64);
+        parts.coordinators.shares.partitions.meters.failed_acknowledges.mark(failed as u64);
         for release in self.releases {
             let _ = stored(release).await;
         }
@@ -212,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn types_become_runs_and_malformed_batches_are_refused() {
+    fn ack_types_become_ranges_and_malformed_batches_are_rejected() {
         let all = [(0, 9, &[1][..]), (10, 13, &[2, 2, 3, 0])];
         let runs = [
             (0..10, Ack::Accept),
@@ -221,8 +232,8 @@ mod tests {
             (13..14, Ack::Gap),
         ];
         let runs = runs.map(|(offsets, ack)| (Offset(offsets.start)..Offset(offsets.end), ack));
-        assert_eq!(parse(all.into_iter(), false), Some(runs.to_vec()));
-        for wrong in [
+        assert_eq!(parse_acks(all.into_iter(), false), Some(runs.to_vec()));
+        for malformed in [
             (-1, 0, &[1][..]),
             (9, 9, &[1]),
             (12, 11, &[1]),
@@ -232,7 +243,7 @@ mod tests {
             (10, 10, &[4]),
             (10, 10, &[5]),
         ] {
-            assert_eq!(parse([all[0], wrong].into_iter(), false), None, "{wrong:?}");
+            assert_eq!(parse_acks([all[0], malformed].into_iter(), false), None, "{malformed:?}");
         }
     }
 }

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_coordinators::{Delivery, Order, Place, Queue, Sessions};
-use ottla_partitions::{PendingCommits, Refusal, Wait};
+use ottla_coordinator_service::{
+    AcquireRequest, Delivery, SharePartitionHandle, ShareSessions, TopicIdPartition,
+};
+use ottla_partitions::{PendingCommits, Rejection, RequestWaiter};
 use ottla_protocol::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
@@ -17,56 +19,60 @@ use ottla_share::{Acquired, Group, Member, Mode};
 use ottla_types::{ErrorCode, TopicId};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::acknowledge::{Acks, identify, new_leader, parse};
-use super::{millis, oversight, refused, told};
-use crate::parts::{Parts, endpoints_of};
+use super::acknowledge::{PendingAcks, leader_hint, parse_acks, validate_member};
+use super::{admin, error_fields, error_response, to_wire_millis};
+use crate::parts::{NodeParts, broker_endpoints};
 use crate::request::{Reply, RequestContext};
 
 /// A session is closed if it has more unknown or unauthorized partitions than this.
-const UNKNOWN_MAX: usize = 1000;
+const MAX_UNKNOWN_PARTITIONS: usize = 1000;
 
 pub(crate) fn handle(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: ShareFetchRequest,
 ) -> Reply<ShareFetchResponse> {
-    if request.share_session_epoch == oversight::EPOCH {
-        return oversight::inspect(parts, ctx, request);
+    if request.share_session_epoch == admin::SESSION_EPOCH {
+        return admin::list_in_flight(parts, ctx, request);
     }
-    let patience = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    match Fetch::begin(parts, ctx, &request) {
+    let timeout = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    match PendingShareFetch::begin(parts, ctx, &request) {
         Ok((mut fetch, acks)) => {
-            let (config, deadline) =
-                (parts.coordinators.shares.queues.config(&fetch.id.0), Instant::now() + patience);
-            let on_disk =
-                fetch.queues.iter().filter_map(|(_, it)| it.begin_fetch(&config, fetch.max_bytes));
+            let (config, deadline) = (
+                parts.coordinators.shares.partitions.config(&fetch.id.0),
+                Instant::now() + timeout,
+            );
+            let on_disk = fetch
+                .share_partitions
+                .iter()
+                .filter_map(|(_, it)| it.begin_fetch(&config, fetch.max_bytes));
             let on_disk = Vec::from_iter(on_disk);
             if on_disk.is_empty() {
                 // Acquire available records right away, to preserve the order of the connection's requests.
-                fetch.deliver(!patience.is_zero());
+                fetch.deliver(!timeout.is_zero());
             }
             Reply::later(async move {
                 if !on_disk.is_empty() {
                     fetch.parts.disk_reads.load(on_disk).await;
                     if fetch.is_open() {
-                        fetch.deliver(!patience.is_zero());
+                        fetch.deliver(!timeout.is_zero());
                     }
                 }
                 fetch.finish(acks, deadline).await
             })
         }
         // Delay the error, or the member would retry immediately.
-        Err(refusal) if refusal.code == ErrorCode::ShareSessionLimitReached => {
+        Err(rejection) if rejection.code == ErrorCode::ShareSessionLimitReached => {
             Reply::later(async move {
-                sleep(patience).await;
-                refused!(ShareFetchResponse, refusal)
+                sleep(timeout).await;
+                error_response!(ShareFetchResponse, rejection)
             })
         }
-        Err(refusal) => Reply::Now(refused!(ShareFetchResponse, refusal)),
+        Err(rejection) => Reply::Now(error_response!(ShareFetchResponse, rejection)),
     }
 }
 
-pub(super) fn wire(Acquired { offsets, deliveries }: Acquired) -> AcquiredRecords {
+pub(super) fn acquired_to_wire(Acquired { offsets, deliveries }: Acquired) -> AcquiredRecords {
     AcquiredRecords {
         first_offset: offsets.start.to_wire(),
         last_offset: offsets.end.to_wire() - 1,
@@ -74,24 +80,25 @@ pub(super) fn wire(Acquired { offsets, deliveries }: Acquired) -> AcquiredRecord
     }
 }
 
-struct Fetch {
-    parts: Arc<Parts>,
+struct PendingShareFetch {
+    parts: Arc<NodeParts>,
     ctx: RequestContext,
     id: (Group, Member),
     mode: Mode,
-    records: u32,
+    max_records: u32,
     min_bytes: usize,
     max_bytes: usize,
-    queues: Vec<(Place, Arc<Queue>)>,
+    share_partitions: Vec<(TopicIdPartition, Arc<SharePartitionHandle>)>,
     /// Results for the partitions listed in the request, and for those with records or an error.
-    answers: BTreeMap<Place, PartitionData>,
+    responses: BTreeMap<TopicIdPartition, PartitionData>,
     /// Whether the response is ready to send.
     is_done: bool,
 }
 
-fn named(
+fn requested_partitions(
     request: &ShareFetchRequest,
-) -> impl Iterator<Item = (Place, &ottla_protocol::share_fetch_request::FetchPartition)> {
+) -> impl Iterator<Item = (TopicIdPartition, &ottla_protocol::share_fetch_request::FetchPartition)>
+{
     let topics = request.topics.iter();
     topics.flat_map(|topic| {
         topic.partitions.iter().map(|it| ((TopicId(topic.topic_id), it.partition_index), it))
@@ -99,25 +106,28 @@ fn named(
 }
 
 /// Opens or continues the member's session; returns the partitions to fetch.
-fn session(
-    parts: &Parts,
+fn update_session(
+    parts: &NodeParts,
     ctx: &RequestContext,
     id: &(Group, Member),
     request: &ShareFetchRequest,
-) -> Result<Vec<Place>, Refusal> {
-    let invalid = |text| Err(Refusal::with_text(ErrorCode::InvalidRequest, text));
+) -> Result<Vec<TopicIdPartition>, Rejection> {
+    let invalid = |text| Err(Rejection::with_static_message(ErrorCode::InvalidRequest, text));
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
     if request.is_renew_ack && limits != [0; 4] {
         return invalid(
             "a lock renewal request fetches no records, so its byte, record and wait limits must be 0",
         );
     }
-    let mut sessions = parts.coordinators.shares.queues.sessions.lock();
+    let mut sessions = parts.coordinators.shares.partitions.sessions.lock();
     match request.share_session_epoch {
-        Sessions::FIRST if named(request).any(|(_, it)| !it.acknowledgement_batches.is_empty()) => {
+        ShareSessions::INITIAL_EPOCH
+            if requested_partitions(request)
+                .any(|(_, it)| !it.acknowledgement_batches.is_empty()) =>
+        {
             return invalid("the first request of a session cannot acknowledge records");
         }
-        Sessions::FIRST => sessions.open(
+        ShareSessions::INITIAL_EPOCH => sessions.open(
             id,
             ctx.connection.id,
             parts.node.config.load().shares.sessions_max as usize,
@@ -127,25 +137,26 @@ fn session(
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten
         .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), *index)));
-    let all = sessions.update(id, named(request).map(|(place, _)| place), forgotten);
-    Ok(if request.is_renew_ack || request.share_session_epoch == Sessions::LAST {
+    let all = sessions.update(id, requested_partitions(request).map(|(key, _)| key), forgotten);
+    Ok(if request.is_renew_ack || request.share_session_epoch == ShareSessions::FINAL_EPOCH {
         Vec::new()
     } else {
         all
     })
 }
 
-impl Fetch {
+impl PendingShareFetch {
     fn begin(
-        parts: &Arc<Parts>,
+        parts: &Arc<NodeParts>,
         ctx: &RequestContext,
         request: &ShareFetchRequest,
-    ) -> Result<(Self, Acks), Refusal> {
-        let id = identify(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
-        let (places, config) = (session(parts, ctx, &id, request)?, parts.node.config.load());
-        let most = parts.quotas.fetch_max(ctx, &config.quotas).unwrap_or(usize::MAX);
-        let most = most.min(usize::try_from(config.fetch.bytes_max).unwrap_or(usize::MAX));
-        let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
+    ) -> Result<(Self, PendingAcks), Rejection> {
+        let id =
+            validate_member(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
+        let (keys, config) = (update_session(parts, ctx, &id, request)?, parts.node.config.load());
+        let limit = parts.quotas.fetch_max(ctx, &config.quotas).unwrap_or(usize::MAX);
+        let limit = limit.min(usize::try_from(config.fetch.bytes_max).unwrap_or(usize::MAX));
+        let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(limit);
         let mut fetch = Self {
             parts: parts.clone(),
             ctx: ctx.clone(),
@@ -154,39 +165,41 @@ impl Fetch {
             } else {
                 Mode::BatchOptimized
             },
-            records: u32::try_from(request.max_records).unwrap_or(0),
+            max_records: u32::try_from(request.max_records).unwrap_or(0),
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
             max_bytes,
-            queues: Vec::new(),
-            answers: BTreeMap::new(),
-            is_done: places.is_empty(),
+            share_partitions: Vec::new(),
+            responses: BTreeMap::new(),
+            is_done: keys.is_empty(),
             id,
         };
-        let (queues, mut unknown) = (&parts.coordinators.shares.queues, 0);
-        for place in places {
-            let right = ctx.check_topic_at(&parts.node, Some(place.0), "").map_err(Refusal::from);
-            match right.and_then(|()| queues.find(&fetch.id.0, place, true)) {
-                Ok(queue) => fetch.queues.push((place, queue)),
-                Err(refusal) => {
-                    unknown += usize::from(refusal.code != ErrorCode::NotLeaderOrFollower);
-                    fetch.note(place, Err(refusal));
+        let (share_partitions, mut unknown) = (&parts.coordinators.shares.partitions, 0);
+        for key in keys {
+            let authorized = ctx
+                .check_topic_by_id_or_name(&parts.node, Some(key.0), "")
+                .map_err(Rejection::from);
+            match authorized.and_then(|()| share_partitions.find(&fetch.id.0, key, true)) {
+                Ok(share_partition) => fetch.share_partitions.push((key, share_partition)),
+                Err(rejection) => {
+                    unknown += usize::from(rejection.code != ErrorCode::NotLeaderOrFollower);
+                    fetch.record_result(key, Err(rejection));
                 }
             }
-            if UNKNOWN_MAX < unknown {
-                queues.end_session(&fetch.id);
+            if MAX_UNKNOWN_PARTITIONS < unknown {
+                share_partitions.end_session(&fetch.id);
                 let text =
                     "the share session has more than 1,000 unknown or unauthorized partitions";
-                return Err(Refusal::with_text(ErrorCode::InvalidRequest, text));
+                return Err(Rejection::with_static_message(ErrorCode::InvalidRequest, text));
             }
         }
-        let mut acks = Acks::default();
-        for (place, partition) in named(request) {
-            fetch.answers.entry(place).or_default();
+        let mut acks = PendingAcks::default();
+        for (key, partition) in requested_partitions(request) {
+            fetch.responses.entry(key).or_default();
             if !partition.acknowledgement_batches.is_empty() {
                 let batches = partition.acknowledgement_batches.iter();
                 let batches =
                     batches.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
-                acks.add(parts, ctx, &fetch.id, place, parse(batches, request.is_renew_ack));
+                acks.add(parts, ctx, &fetch.id, key, parse_acks(batches, request.is_renew_ack));
             }
         }
         acks.end_session(parts, &fetch.id, request.share_session_epoch);
@@ -197,132 +210,147 @@ impl Fetch {
     fn deliver(&mut self, may_wait: bool) {
         let parts = self.parts.clone();
         let (config, now) =
-            (parts.coordinators.shares.queues.config(&self.id.0), parts.node.clock.now());
+            (parts.coordinators.shares.partitions.config(&self.id.0), parts.node.clock.now());
         let (mut min_bytes, mut results) = (if may_wait { self.min_bytes } else { 0 }, Vec::new());
-        for (place, queue) in &self.queues {
+        for (key, share_partition) in &self.share_partitions {
             let (member, mode, records, max_bytes) =
-                (&self.id.1, self.mode, self.records, self.max_bytes);
-            let order = Order { member, config: &config, mode, records, min_bytes, max_bytes };
-            let result = queue.deliver(now, &order, &parts.read_buffers);
+                (&self.id.1, self.mode, self.max_records, self.max_bytes);
+            let order = AcquireRequest {
+                member,
+                config: &config,
+                mode,
+                max_records: records,
+                min_bytes,
+                max_bytes,
+            };
+            let result = share_partition.deliver(now, &order, &parts.read_buffers);
             if let Ok(Delivery { records, acquired }) = &result {
                 if acquired.is_empty() {
                     continue;
                 }
                 let count: u64 =
                     acquired.iter().map(|it| it.offsets.end.since(it.offsets.start)).sum();
-                self.records =
-                    self.records.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
+                self.max_records =
+                    self.max_records.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
                 (self.max_bytes, min_bytes) = (self.max_bytes.saturating_sub(records.len()), 0);
-                parts.replicas.stats.shared(queue.partition.topic(), records.len());
+                parts
+                    .replicas
+                    .stats
+                    .record_share_fetch(share_partition.partition.topic(), records.len());
             }
-            results.push((*place, result));
-            if self.records == 0 || self.max_bytes == 0 {
+            results.push((*key, result));
+            if self.max_records == 0 || self.max_bytes == 0 {
                 break;
             }
         }
-        results.into_iter().for_each(|(place, result)| self.note(place, result));
+        results.into_iter().for_each(|(key, result)| self.record_result(key, result));
     }
 
-    fn note(&mut self, place: Place, result: Result<Delivery, Refusal>) {
+    fn record_result(&mut self, key: TopicIdPartition, result: Result<Delivery, Rejection>) {
         self.is_done = true;
         if result.is_err() {
-            self.parts.coordinators.shares.queues.meters.failed_fetches.mark(1);
+            self.parts.coordinators.shares.partitions.meters.failed_fetches.mark(1);
         }
-        let answer = self.answers.entry(place).or_default();
-        (answer.error_code, answer.error_message) = told(&result);
+        let entry = self.responses.entry(key).or_default();
+        (entry.error_code, entry.error_message) = error_fields(&result);
         let Delivery { records, acquired } = result.unwrap_or_default();
-        (answer.records, answer.acquired_records) =
-            (records, acquired.into_iter().map(wire).collect());
+        (entry.records, entry.acquired_records) =
+            (records, acquired.into_iter().map(acquired_to_wire).collect());
     }
 
     /// The member controls the wait time, and its permissions may have been revoked meanwhile.
-    fn authorize_again(&mut self) {
-        if !self.ctx.rights.are_limited() {
+    fn reauthorize(&mut self) {
+        if !self.ctx.permissions.has_authorizer() {
             return;
         }
         let group = self.ctx.check_group(&self.id.0);
-        let check = |(place, _): &(Place, _)| {
-            let topic = || self.ctx.check_topic_at(&self.parts.node, Some(place.0), "");
-            Some((*place, group.and_then(|()| topic()).err()?))
+        let check = |(key, _): &(TopicIdPartition, _)| {
+            let topic = || self.ctx.check_topic_by_id_or_name(&self.parts.node, Some(key.0), "");
+            Some((*key, group.and_then(|()| topic()).err()?))
         };
-        for (place, code) in Vec::from_iter(self.queues.iter().filter_map(check)) {
-            self.note(place, Err(code.into()));
+        for (key, code) in Vec::from_iter(self.share_partitions.iter().filter_map(check)) {
+            self.record_result(key, Err(code.into()));
         }
     }
 
     /// The session may close while the fetch waits; records acquired after that would not be released.
     fn is_open(&self) -> bool {
         !self.parts.stopping.load(Ordering::SeqCst)
-            && self.parts.coordinators.shares.queues.sessions.lock().has(&self.id)
+            && self.parts.coordinators.shares.partitions.sessions.lock().contains(&self.id)
     }
 
-    async fn finish(mut self, acks: Acks, deadline: Instant) -> ShareFetchResponse {
+    async fn finish(mut self, acks: PendingAcks, deadline: Instant) -> ShareFetchResponse {
         let parts = self.parts.clone();
-        let goes_on = |fetch: &Self| !fetch.is_done && fetch.is_open();
+        let is_pending = |fetch: &Self| !fetch.is_done && fetch.is_open();
         let mut may_wait = Instant::now() < deadline;
-        while may_wait && goes_on(&self) {
-            let wait = Wait::new(1);
-            self.queues.iter().for_each(|(_, queue)| queue.wake_at_change(&wait));
+        while may_wait && is_pending(&self) {
+            let wait = RequestWaiter::new(1);
+            self.share_partitions
+                .iter()
+                .for_each(|(_, share_partition)| share_partition.wake_on_change(&wait));
             // Records may have arrived before the registration.
             self.deliver(true);
             may_wait = self.is_done || timeout_at(deadline, wait.done()).await.is_ok();
             if !self.is_done {
-                self.authorize_again();
+                self.reauthorize();
             }
-            if goes_on(&self) {
+            if is_pending(&self) {
                 self.deliver(may_wait);
             }
         }
-        let partitions = self.queues.iter().map(|(_, queue)| queue.partition.clone());
+        let partitions = self
+            .share_partitions
+            .iter()
+            .map(|(_, share_partition)| share_partition.partition.clone());
         if let Some(pending) =
-            goes_on(&self).then(|| PendingCommits::of_unsynced(partitions)).flatten()
+            is_pending(&self).then(|| PendingCommits::for_unsynced(partitions)).flatten()
         {
             pending.wait().await;
-            if goes_on(&self) {
+            if is_pending(&self) {
                 self.deliver(false);
             }
         }
-        for (place, result) in acks.results(&parts).await {
-            let answer = self.answers.entry(place).or_default();
-            (answer.acknowledge_error_code, answer.acknowledge_error_message) = told(&result);
+        for (key, result) in acks.results(&parts).await {
+            let entry = self.responses.entry(key).or_default();
+            (entry.acknowledge_error_code, entry.acknowledge_error_message) = error_fields(&result);
         }
-        self.answer()
+        self.build_response()
     }
 
-    fn answer(self) -> ShareFetchResponse {
-        let Self { parts, ctx, id, answers, .. } = self;
+    fn build_response(self) -> ShareFetchResponse {
+        let Self { parts, ctx, id, responses, .. } = self;
         let (mut topics, mut leaders, mut bytes) = (BTreeMap::<_, Vec<_>>::new(), Vec::new(), 0);
-        for (place, answer) in answers {
+        for (key, entry) in responses {
             let (leader_id, leader_epoch) =
-                new_leader(&parts, place, answer.error_code, &mut leaders);
-            bytes += answer.records.len();
+                leader_hint(&parts, key, entry.error_code, &mut leaders);
+            bytes += entry.records.len();
             let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
-            topics.entry(place.0).or_default().push(PartitionData {
-                partition_index: place.1,
+            topics.entry(key.0).or_default().push(PartitionData {
+                partition_index: key.1,
                 current_leader,
-                ..answer
+                ..entry
             });
         }
         let topics = topics
             .into_iter()
             .map(|(id, partitions)| ShareFetchableTopicResponse { topic_id: id.0, partitions });
-        let nodes = endpoints_of(&parts.node.image.load(), &leaders, &ctx.listener).into_iter();
+        let nodes = broker_endpoints(&parts.node.image.load(), &leaders, &ctx.listener).into_iter();
         let nodes = nodes.map(|it| NodeEndpoint {
             node_id: it.id,
             host: it.host,
             port: it.port,
             rack: it.rack,
         });
-        let throttle = parts.quotas.delivered(
+        let throttle = parts.quotas.charge_share_fetch(
             bytes,
             &ctx,
             &parts.node.config.load().quotas,
             parts.node.clock.now(),
         );
         ShareFetchResponse {
-            throttle_time_ms: millis(throttle),
-            acquisition_lock_timeout_ms: millis(
-                parts.coordinators.shares.queues.config(&id.0).lock,
+            throttle_time_ms: to_wire_millis(throttle),
+            acquisition_lock_timeout_ms: to_wire_millis(
+                parts.coordinators.shares.partitions.config(&id.0).lock,
             ),
             responses: topics.collect(),
             node_endpoints: nodes.collect(),

@@ -7,7 +7,7 @@ use ottla_group::{
     ConsumerAssignment, ConsumerMember, Epoch, GroupId, ShareHeartbeat, ShareRequest,
     ShareResponse, StateWork,
 };
-use ottla_partitions::Refusal;
+use ottla_partitions::Rejection;
 use ottla_protocol::share_group_describe_response::{self as described, DescribedGroup};
 use ottla_protocol::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use ottla_protocol::{
@@ -16,49 +16,51 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, PartitionIndex};
 
-use super::{check_group, check_member, millis, need_topic, refused};
-use crate::parts::Parts;
+use super::{check_group, check_member_id, ensure_state_topic, error_response, to_wire_millis};
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn heartbeat(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: ShareGroupHeartbeatRequest,
 ) -> Reply<ShareGroupHeartbeatResponse> {
-    if let Err(refusal) = check(parts, ctx, &request) {
-        return Reply::Now(refused!(ShareGroupHeartbeatResponse, refusal));
+    if let Err(rejection) = validate_heartbeat(parts, ctx, &request) {
+        return Reply::Now(error_response!(ShareGroupHeartbeatResponse, rejection));
     }
-    let beat = ShareHeartbeat {
+    let heartbeat = ShareHeartbeat {
         member: request.member_id.as_str().into(),
         epoch: Epoch(request.member_epoch),
         rack: request.rack_id.map(|rack| rack.to_string()),
         topics: request
             .subscribed_topic_names
             .map(|all| all.iter().map(|it| it.as_str().into()).collect()),
-        client_id: ctx.client().to_owned(),
+        client_id: ctx.client_id_or_empty().to_owned(),
         client_host: format!("/{}", ottla_net::java_text(ctx.peer)),
     };
     let (parts, group) = (parts.clone(), GroupId::from(&*request.group_id));
-    let answer =
-        parts.coordinators.groups.ask_share(&group, ShareRequest::Heartbeat(Box::new(beat)));
+    let pending = parts
+        .coordinators
+        .groups
+        .submit_share(&group, ShareRequest::Heartbeat(Box::new(heartbeat)));
     Reply::later(async move {
-        let (beat, work) = match answer.await {
-            Ok(ShareResponse::Heartbeat(beat, work)) => (beat, work),
+        let (heartbeat, work) = match pending.await {
+            Ok(ShareResponse::Heartbeat(heartbeat, work)) => (heartbeat, work),
             Ok(_) => unreachable!("expected a Heartbeat response"),
-            Err(refusal) => return refused!(ShareGroupHeartbeatResponse, refusal),
+            Err(rejection) => return error_response!(ShareGroupHeartbeatResponse, rejection),
         };
         if !work.partitions.is_empty() {
             tokio::spawn(initialize(parts, group, work));
         }
         let topic = |(id, partitions): (ottla_types::TopicId, Vec<_>)| TopicPartitions {
             topic_id: id.0,
-            partitions: wire(partitions),
+            partitions: partitions_to_wire(partitions),
         };
         ShareGroupHeartbeatResponse {
-            member_id: Some(Str::from(beat.member.as_str())),
-            member_epoch: beat.epoch.0,
-            heartbeat_interval_ms: beat.interval.map_or(0, millis),
-            assignment: beat
+            member_id: Some(Str::from(heartbeat.member.as_str())),
+            member_epoch: heartbeat.epoch.0,
+            heartbeat_interval_ms: heartbeat.interval.map_or(0, to_wire_millis),
+            assignment: heartbeat
                 .assignment
                 .map(|all| Assignment { topic_partitions: all.into_iter().map(topic).collect() }),
             ..Default::default()
@@ -66,17 +68,17 @@ pub(crate) fn heartbeat(
     })
 }
 
-fn check(
-    parts: &Parts,
+fn validate_heartbeat(
+    parts: &NodeParts,
     ctx: &RequestContext,
     request: &ShareGroupHeartbeatRequest,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     check_group(parts, ctx, &request.group_id)?;
-    check_member(&request.member_id)?;
+    check_member_id(&request.member_id)?;
     let mut topics = request.subscribed_topic_names.iter().flatten();
     let has_topics = topics.clone().next().is_some();
     topics.try_for_each(|topic| ctx.check_topic(topic))?;
-    let mistake = match request.member_epoch {
+    let message = match request.member_epoch {
         _ if request.member_id.trim().is_empty() => "MemberId can't be empty.",
         _ if request.group_id.trim().is_empty() => "GroupId can't be empty.",
         _ if request.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()) => {
@@ -86,21 +88,21 @@ fn check(
         epoch if epoch < -1 => "MemberEpoch is invalid.",
         _ => return Ok(()),
     };
-    Err(Refusal::with_text(ErrorCode::InvalidRequest, mistake))
+    Err(Rejection::with_static_message(ErrorCode::InvalidRequest, message))
 }
 
 /// Initializes share-partition state. The next heartbeat retries any failures.
-async fn initialize(parts: Arc<Parts>, group: GroupId, work: StateWork) {
-    need_topic(&parts);
+async fn initialize(parts: Arc<NodeParts>, group: GroupId, work: StateWork) {
+    ensure_state_topic(&parts);
     let failed = parts.coordinators.shares.initialize(&group, work, |_, _| None).await;
-    if let Some((.., refusal)) = failed.iter().flatten().next() {
-        let (code, why) = (refusal.code, refusal.text());
-        tracing::warn!(%group, %code, why, "failed to initialize share-partition state; the affected partitions are not assigned yet");
+    if let Some((.., rejection)) = failed.iter().flatten().next() {
+        let (code, reason) = (rejection.code, rejection.message());
+        tracing::warn!(%group, %code, why = reason, "failed to initialize share-partition state; the affected partitions are not assigned yet");
     }
 }
 
 pub(crate) fn describe(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: ShareGroupDescribeRequest,
 ) -> Reply<ShareGroupDescribeResponse> {
@@ -110,7 +112,7 @@ pub(crate) fn describe(
         for group_id in request.group_ids {
             let mut group = describe_one(&parts, &ctx, &group_id)
                 .await
-                .unwrap_or_else(|it| refused!(DescribedGroup, it));
+                .unwrap_or_else(|it| error_response!(DescribedGroup, it));
             if request.include_authorized_operations && group.error_code == 0 {
                 group.authorized_operations = ctx.group_operations(&group_id);
             }
@@ -121,13 +123,13 @@ pub(crate) fn describe(
 }
 
 async fn describe_one(
-    parts: &Parts,
+    parts: &NodeParts,
     ctx: &RequestContext,
     id: &str,
-) -> Result<DescribedGroup, Refusal> {
+) -> Result<DescribedGroup, Rejection> {
     check_group(parts, ctx, id)?;
     let ShareResponse::Described(group) =
-        parts.coordinators.groups.ask_share(&id.into(), ShareRequest::Describe).await?
+        parts.coordinators.groups.submit_share(&id.into(), ShareRequest::Describe).await?
     else {
         unreachable!("expected a Described response")
     };
@@ -150,7 +152,7 @@ fn member(member: ConsumerMember) -> described::Member {
     let topic = |it: ConsumerAssignment| described::TopicPartitions {
         topic_id: it.topic_id.0,
         topic_name: Str::from(it.topic.as_str()),
-        partitions: wire(it.partitions),
+        partitions: partitions_to_wire(it.partitions),
     };
     described::Member {
         member_id: Str::from(member.member.as_str()),
@@ -165,6 +167,6 @@ fn member(member: ConsumerMember) -> described::Member {
     }
 }
 
-fn wire(partitions: Vec<PartitionIndex>) -> Vec<i32> {
+fn partitions_to_wire(partitions: Vec<PartitionIndex>) -> Vec<i32> {
     partitions.into_iter().map(PartitionIndex::to_wire).collect()
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_codec::Str;
 use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, StateWork};
-use ottla_partitions::Refusal;
+use ottla_partitions::Rejection;
 use ottla_protocol::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
@@ -21,23 +21,23 @@ use ottla_protocol::*;
 use ottla_share::{Ask, Stored};
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 
-use super::{check_group, need_topic, refused, told};
-use crate::parts::Parts;
+use super::{check_group, ensure_state_topic, error_fields, error_response};
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-type Key = (TopicId, PartitionIndex);
+type TopicIdPartition = (TopicId, PartitionIndex);
 
 /// Authorizes a topic and returns its id; fails if it does not exist.
-fn find_topic(parts: &Parts, ctx: &RequestContext, name: &str) -> Result<TopicId, Refusal> {
+fn find_topic(parts: &NodeParts, ctx: &RequestContext, name: &str) -> Result<TopicId, Rejection> {
     ctx.check_topic(name)?;
     Ok(parts.node.image.load().topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.id)
 }
 
 fn find_partition(
-    parts: &Parts,
-    topic: &Result<TopicId, Refusal>,
+    parts: &NodeParts,
+    topic: &Result<TopicId, Rejection>,
     index: i32,
-) -> Result<Key, Refusal> {
+) -> Result<TopicIdPartition, Rejection> {
     let (topic, image) = (topic.clone()?, parts.node.image.load());
     let exists =
         |index: &_| image.topic_by_id(topic).is_some_and(|it| it.partitions.contains_key(index));
@@ -49,7 +49,7 @@ fn find_partition(
     ))
 }
 
-fn set_of(keys: impl Iterator<Item = Key>) -> PartitionSet {
+fn to_partition_set(keys: impl Iterator<Item = TopicIdPartition>) -> PartitionSet {
     let mut set = PartitionSet::new();
     for (topic, index) in keys {
         set.entry(topic).or_default().insert(index);
@@ -57,15 +57,19 @@ fn set_of(keys: impl Iterator<Item = Key>) -> PartitionSet {
     set
 }
 
-async fn work(parts: &Parts, group: &GroupId, request: ShareRequest) -> Result<StateWork, Refusal> {
-    match parts.coordinators.groups.ask_share(group, request).await? {
-        ShareResponse::Work(work) => Ok(work),
+async fn state_work(
+    parts: &NodeParts,
+    group: &GroupId,
+    request: ShareRequest,
+) -> Result<StateWork, Rejection> {
+    match parts.coordinators.groups.submit_share(group, request).await? {
+        ShareResponse::Work(state_work) => Ok(state_work),
         _ => unreachable!("expected a Work response"),
     }
 }
 
 pub(crate) fn describe(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> Reply<DescribeShareGroupOffsetsResponse> {
@@ -74,7 +78,7 @@ pub(crate) fn describe(
         let mut groups = Vec::new();
         for group in request.groups {
             let topics = describe_group(&parts, &ctx, &group).await;
-            let ((error_code, error_message), group_id) = (told(&topics), group.group_id);
+            let ((error_code, error_message), group_id) = (error_fields(&topics), group.group_id);
             groups.push(DescribeShareGroupOffsetsResponseGroup {
                 group_id,
                 topics: topics.unwrap_or_default(),
@@ -87,50 +91,52 @@ pub(crate) fn describe(
 }
 
 async fn describe_group(
-    parts: &Parts,
+    parts: &NodeParts,
     ctx: &RequestContext,
     group: &DescribeShareGroupOffsetsRequestGroup,
-) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Refusal> {
+) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Rejection> {
     check_group(parts, ctx, &group.group_id)?;
-    let known = match work(parts, &group.group_id.as_str().into(), ShareRequest::Partitions).await {
-        Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
-        found => found?.partitions,
-    };
-    let named: Vec<(Str, Vec<i32>)> = match &group.topics {
+    let initialized =
+        match state_work(parts, &group.group_id.as_str().into(), ShareRequest::Partitions).await {
+            Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
+            found => found?.partitions,
+        };
+    let requested: Vec<(Str, Vec<i32>)> = match &group.topics {
         Some(topics) => {
             topics.iter().map(|it| (it.topic_name.clone(), it.partitions.clone())).collect()
         }
-        None => Vec::from_iter(known.iter().filter_map(|(id, indexes)| {
+        None => Vec::from_iter(initialized.iter().filter_map(|(id, indexes)| {
             let name = Str::from(parts.node.image.load().topic_by_id(*id)?.name.as_str());
             ctx.check_topic(&name)
                 .ok()
                 .map(|()| (name, indexes.iter().map(|it| it.to_wire()).collect()))
         })),
     };
-    let named = Vec::from_iter(
-        named.into_iter().map(|(name, indexes)| (find_topic(parts, ctx, &name), name, indexes)),
+    let requested = Vec::from_iter(
+        requested.into_iter().map(|(name, indexes)| (find_topic(parts, ctx, &name), name, indexes)),
     );
-    let keys = named.iter().flat_map(|(id, _, all)| {
+    let keys = requested.iter().flat_map(|(id, _, all)| {
         all.iter().filter_map(|index| find_partition(parts, id, *index).ok())
     });
-    let asked =
-        set_of(keys.filter(|(id, index)| known.get(id).is_some_and(|all| all.contains(index))));
+    let to_summarize = to_partition_set(
+        keys.filter(|(id, index)| initialized.get(id).is_some_and(|all| all.contains(index))),
+    );
     let states = parts
         .coordinators
         .shares
         .store
-        .call_all(&group.group_id, &asked, |_, _| Ask::Summarize)
+        .call_all(&group.group_id, &to_summarize, |_, _| Ask::Summarize)
         .await;
     let states: BTreeMap<_, _> =
         states.into_iter().map(|(key, state)| ((key.topic, key.partition), state)).collect();
-    let ends = log_ends(parts, &asked).await;
-    let topics = named.into_iter().map(|(id, topic_name, indexes)| {
+    let ends = fetch_high_watermarks(parts, &to_summarize).await;
+    let topics = requested.into_iter().map(|(id, topic_name, indexes)| {
         let partition = |partition_index| {
             let key = find_partition(parts, &id, partition_index);
             // As in Kafka, an unknown partition has no offset and no error.
             let state = match &key {
-                Err(refusal) if refusal.code == ErrorCode::TopicAuthorizationFailed => {
-                    Err(refusal.clone())
+                Err(rejection) if rejection.code == ErrorCode::TopicAuthorizationFailed => {
+                    Err(rejection.clone())
                 }
                 key => key
                     .as_ref()
@@ -138,7 +144,11 @@ async fn describe_group(
                     .and_then(|key| states.get(key).cloned())
                     .unwrap_or_else(|| Ok(Stored::default())),
             };
-            described(partition_index, state, key.ok().and_then(|key| ends.get(&key).copied()))
+            partition_response(
+                partition_index,
+                state,
+                key.ok().and_then(|key| ends.get(&key).copied()),
+            )
         };
         let partitions = indexes.into_iter().map(partition).collect();
         DescribeShareGroupOffsetsResponseTopic {
@@ -151,17 +161,17 @@ async fn describe_group(
 }
 
 /// The lag is the number of records between the start offset and `end` whose delivery is not complete.
-fn described(
+fn partition_response(
     partition_index: i32,
-    state: Result<Stored, Refusal>,
+    state: Result<Stored, Rejection>,
     end: Option<Offset>,
 ) -> DescribeShareGroupOffsetsResponsePartition {
-    let ((error_code, error_message), state) = (told(&state), state.unwrap_or_default());
+    let ((error_code, error_message), state) = (error_fields(&state), state.unwrap_or_default());
     let delivered = state
         .records
         .start
         .zip(state.records.complete)
-        .map(|(start, more)| start.plus(more.into()));
+        .map(|(start, count)| start.plus(count.into()));
     let lag = end.zip(delivered).map(|(end, to)| end.to_wire() - to.to_wire());
     DescribeShareGroupOffsetsResponsePartition {
         partition_index,
@@ -174,7 +184,10 @@ fn described(
 }
 
 /// The high watermarks of these partitions, except those whose leader does not respond.
-async fn log_ends(parts: &Parts, partitions: &PartitionSet) -> BTreeMap<Key, Offset> {
+async fn fetch_high_watermarks(
+    parts: &NodeParts,
+    partitions: &PartitionSet,
+) -> BTreeMap<TopicIdPartition, Offset> {
     let mut requests: BTreeMap<(NodeId, TopicId), ListOffsetsTopic> = BTreeMap::new();
     for (id, indexes) in partitions {
         let image = parts.node.image.load();
@@ -182,9 +195,9 @@ async fn log_ends(parts: &Parts, partitions: &PartitionSet) -> BTreeMap<Key, Off
         for (index, leader) in
             indexes.iter().filter_map(|index| Some((index, topic.partitions.get(index)?.leader?)))
         {
-            let asked = requests.entry((leader, *id)).or_default();
-            asked.name = Str::from(topic.name.as_str());
-            asked.partitions.push(ListOffsetsPartition {
+            let entry = requests.entry((leader, *id)).or_default();
+            entry.name = Str::from(topic.name.as_str());
+            entry.partitions.push(ListOffsetsPartition {
                 partition_index: index.to_wire(),
                 timestamp: -1,
                 ..Default::default()
@@ -205,7 +218,7 @@ async fn log_ends(parts: &Parts, partitions: &PartitionSet) -> BTreeMap<Key, Off
 }
 
 pub(crate) fn alter(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> Reply<AlterShareGroupOffsetsResponse> {
@@ -213,16 +226,16 @@ pub(crate) fn alter(
     Reply::later(async move {
         match reset(&parts, &ctx, request).await {
             Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
-            Err(refusal) => refused!(AlterShareGroupOffsetsResponse, refusal),
+            Err(rejection) => error_response!(AlterShareGroupOffsetsResponse, rejection),
         }
     })
 }
 
 async fn reset(
-    parts: &Parts,
+    parts: &NodeParts,
     ctx: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
-) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, Refusal> {
+) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, Rejection> {
     check_group(parts, ctx, &request.group_id)?;
     let topics = Vec::from_iter(
         request.topics.into_iter().map(|it| (find_topic(parts, ctx, &it.topic_name), it)),
@@ -238,20 +251,22 @@ async fn reset(
         }));
     }
     let group = GroupId::from(&*request.group_id);
-    let work = work(parts, &group, ShareRequest::Reset(set_of(starts.keys().copied()))).await?;
-    need_topic(parts);
+    let work =
+        state_work(parts, &group, ShareRequest::Reset(to_partition_set(starts.keys().copied())))
+            .await?;
+    ensure_state_topic(parts);
     let failed = parts
         .coordinators
         .shares
         .initialize(&group, work, |id, index| *starts.get(&(id, index))?)
         .await?;
     let failed: BTreeMap<_, _> =
-        failed.into_iter().map(|(id, index, refusal)| ((id, index), refusal)).collect();
+        failed.into_iter().map(|(id, index, rejection)| ((id, index), rejection)).collect();
     let topics = topics.into_iter().map(|(id, topic)| {
         let partitions = Vec::from_iter(topic.partitions.iter().map(|it| {
             let key = find_partition(parts, &id, it.partition_index);
             let (error_code, error_message) =
-                told(&key.and_then(|key| failed.get(&key).cloned().map_or(Ok(()), Err)));
+                error_fields(&key.and_then(|key| failed.get(&key).cloned().map_or(Ok(()), Err)));
             AlterShareGroupOffsetsResponsePartition {
                 partition_index: it.partition_index,
                 error_code,
@@ -268,12 +283,12 @@ async fn reset(
 }
 
 pub(crate) fn delete(
-    parts: &Arc<Parts>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> Reply<DeleteShareGroupOffsetsResponse> {
-    if let Err(refusal) = check_group(parts, ctx, &request.group_id) {
-        return Reply::Now(refused!(DeleteShareGroupOffsetsResponse, refusal));
+    if let Err(rejection) = check_group(parts, ctx, &request.group_id) {
+        return Reply::Now(error_response!(DeleteShareGroupOffsetsResponse, rejection));
     }
     let topics = Vec::from_iter(
         request
@@ -286,17 +301,18 @@ pub(crate) fn delete(
         let ids = topics.iter().filter_map(|(id, _)| id.clone().ok()).collect();
         let results: BTreeMap<_, _> = match shares.delete(&group, Some(ids)).await {
             Ok(results) => results.into_iter().collect(),
-            Err(refusal) => return refused!(DeleteShareGroupOffsetsResponse, refusal),
+            Err(rejection) => return error_response!(DeleteShareGroupOffsetsResponse, rejection),
         };
-        let none = || {
-            Err(Refusal::with_text(
+        let no_offsets = || {
+            Err(Rejection::with_static_message(
                 ErrorCode::UnknownTopicOrPartition,
                 "the group has no offsets for this topic",
             ))
         };
         let topics = topics.into_iter().map(|(id, topic_name)| {
-            let (error_code, error_message) =
-                told(&id.clone().and_then(|id| results.get(&id).cloned().unwrap_or_else(none)));
+            let (error_code, error_message) = error_fields(
+                &id.clone().and_then(|id| results.get(&id).cloned().unwrap_or_else(no_offsets)),
+            );
             DeleteShareGroupOffsetsResponseTopic {
                 topic_name,
                 topic_id: id.unwrap_or_default().0,

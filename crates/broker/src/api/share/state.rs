@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use ottla_partitions::Refusal;
+use ottla_partitions::Rejection;
 use ottla_protocol::*;
 use ottla_share::{Ask, ShareKey, StateBatch, StateEpoch, Stored, Update};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 
-use super::told;
-use crate::parts::Parts;
+use super::error_fields;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 /// Defines a handler. `$ask` builds the coordinator request from a partition's data; the fields after it are the
@@ -17,7 +17,7 @@ use crate::request::{Reply, RequestContext};
 macro_rules! handler {
     ($name:ident, $request:ident => $response:ident, $module:ident::$topic:ident,
      |$data:pat_param| $ask:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {
-        pub(crate) fn $name(parts: &Arc<Parts>, ctx: &RequestContext, request: $request) -> Reply<$response> {
+        pub(crate) fn $name(parts: &Arc<NodeParts>, ctx: &RequestContext, request: $request) -> Reply<$response> {
             let (right, mut asked) = (ctx.check_cluster(), Vec::new());
             for topic in &request.topics {
                 let partitions = topic.partitions.iter().map(|data| {
@@ -32,7 +32,7 @@ macro_rules! handler {
                     let mut partitions = Vec::new();
                     for (partition, answer) in answers {
                         let result = answer.await;
-                        let ((error_code, error_message), $stored) = (told(&result), result.unwrap_or_default());
+                        let ((error_code, error_message), $stored) = (error_fields(&result), result.unwrap_or_default());
                         partitions.push($module::PartitionResult { partition, error_code, error_message, $($field: $value),* });
                     }
                     results.push($module::$topic { topic_id, partitions });
@@ -44,17 +44,18 @@ macro_rules! handler {
 }
 
 fn ask(
-    parts: &Parts,
-    right: Result<(), ErrorCode>,
+    parts: &NodeParts,
+    authorized: Result<(), ErrorCode>,
     (group, topic, index): (&str, Uuid, i32),
     ask: Ask,
-) -> impl Future<Output = Result<Stored, Refusal>> + use<> {
+) -> impl Future<Output = Result<Stored, Rejection>> + use<> {
     let partition = PartitionIndex::from_wire(index).filter(|_| !group.is_empty());
-    let answer = right.and_then(|()| partition.ok_or(ErrorCode::InvalidRequest)).map(|partition| {
-        let key = ShareKey { group: group.into(), topic: TopicId(topic), partition };
-        parts.coordinators.shares.store.ask_here(key, ask)
-    });
-    async move { answer?.await }
+    let pending =
+        authorized.and_then(|()| partition.ok_or(ErrorCode::InvalidRequest)).map(|partition| {
+            let key = ShareKey { group: group.into(), topic: TopicId(topic), partition };
+            parts.coordinators.shares.store.call_local(key, ask)
+        });
+    async move { pending?.await }
 }
 
 handler! {
@@ -71,14 +72,14 @@ handler! {
     |stored| {
         state_epoch: stored.state_epoch.0,
         start_offset: stored.records.to_wire().0,
-        state_batches: stored.records.batches.iter().map(batch).collect()
+        state_batches: stored.records.batches.iter().map(state_batch).collect()
     }
 }
 
 handler! {
     write, WriteShareGroupStateRequest => WriteShareGroupStateResponse,
     write_share_group_state_response::WriteStateResult,
-    |data| Ask::Write(StateEpoch::from_wire(data.state_epoch), LeaderEpoch::from_wire(data.leader_epoch), update(data)),
+    |data| Ask::Write(StateEpoch::from_wire(data.state_epoch), LeaderEpoch::from_wire(data.leader_epoch), update_from_wire(data)),
     |_| {}
 }
 
@@ -101,8 +102,8 @@ handler! {
     }
 }
 
-fn batch(batch: &StateBatch) -> read_share_group_state_response::StateBatch {
-    let (first_offset, last_offset, delivery_state, delivery_count) = batch.to_wire();
+fn state_batch(state_batch: &StateBatch) -> read_share_group_state_response::StateBatch {
+    let (first_offset, last_offset, delivery_state, delivery_count) = state_batch.to_wire();
     read_share_group_state_response::StateBatch {
         first_offset,
         last_offset,
@@ -111,7 +112,7 @@ fn batch(batch: &StateBatch) -> read_share_group_state_response::StateBatch {
     }
 }
 
-fn update(data: &write_share_group_state_request::PartitionData) -> Update {
+fn update_from_wire(data: &write_share_group_state_request::PartitionData) -> Update {
     let all = data.state_batches.iter();
     let all = all.map(|it| (it.first_offset, it.last_offset, it.delivery_state, it.delivery_count));
     Update::from_wire(data.start_offset, data.delivery_complete_count, all)

@@ -14,11 +14,11 @@ use ottla_client::{Admin, ClientError, ConfigResource, ResourceType as ConfigTyp
 use ottla_types::{ErrorCode, Uuid};
 use serde::Serialize;
 
-use super::{ResourceArgs, Rule, operation, principal};
+use super::{AclRow, ResourceArgs, operation, principal};
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
 use crate::exit::Failure;
-use crate::output::{Render, TableRow, Text, quoted};
+use crate::output::{Render, TableRow, Text, shell_quote};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -39,10 +39,10 @@ pub(crate) struct ExplainArgs {
 }
 
 const SUPER_USERS: &str = "super.users";
-const ALLOWS_WITHOUT_ACL: &str = "allow.everyone.if.no.acl.found";
+const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 
 /// The access to check.
-struct Question {
+struct AccessQuery {
     principal: Principal,
     operation: Operation,
     resource_type: ResourceType,
@@ -53,7 +53,7 @@ struct Question {
 
 /// The ACLs and authorizer configs fetched from the brokers.
 #[derive(Default)]
-struct Facts {
+struct AuthorizerState {
     acls: Vec<Acl>,
     /// `None` if the caller is not allowed to read this config.
     super_users: Option<Vec<Principal>>,
@@ -74,7 +74,7 @@ struct Explanation {
     /// The kind of rule that determined the result.
     reason: &'static str,
     /// The deciding ACLs: one that allows the access, or all that deny it.
-    acls: Vec<Rule>,
+    acls: Vec<AclRow>,
     /// Commands that would allow the access.
     commands: Vec<String>,
     /// Caveats about what was not taken into account.
@@ -87,7 +87,7 @@ pub(super) async fn run(
     terminal: Terminal,
 ) -> Result<(), Failure> {
     let (resource_type, name) = args.resource.required("explain alice read --topic orders")?;
-    let question = Question {
+    let query = AccessQuery {
         principal: principal(&args.user),
         operation: args.operation,
         resource_type,
@@ -95,13 +95,13 @@ pub(super) async fn run(
         host: args.host.map_or_else(|| WILDCARD.to_owned(), host_name),
     };
     let admin = admin(connection)?;
-    let explanation = match acls(&admin, &question).await {
+    let explanation = match acls(&admin, &query).await {
         Ok(acls) => {
-            let (super_users, allows_without_acl) = settings(&admin).await?;
-            question.explain(Facts { acls, super_users, allows_without_acl })
+            let (super_users, allows_without_acl) = fetch_authorizer_configs(&admin).await?;
+            query.explain(AuthorizerState { acls, super_users, allows_without_acl })
         }
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
-            question.answer(true, "no authorizer")
+            query.new_explanation(true, "no authorizer")
         }
         Err(error) => return Err(error.into()),
     };
@@ -109,9 +109,9 @@ pub(super) async fn run(
 }
 
 /// Fetches the ACLs that may affect the decision.
-async fn acls(admin: &Admin, question: &Question) -> Result<Vec<Acl>, ClientError> {
+async fn acls(admin: &Admin, query: &AccessQuery) -> Result<Vec<Acl>, ClientError> {
     let mut found = Vec::new();
-    for (resource_type, name) in question.resources() {
+    for (resource_type, name) in query.resources() {
         let filter = AclFilter {
             resource_type: Some(resource_type),
             resource_name: name.map(str::to_owned),
@@ -124,11 +124,13 @@ async fn acls(admin: &Admin, question: &Question) -> Result<Vec<Acl>, ClientErro
 }
 
 /// Fetches a broker's `super.users` and `allow.everyone.if.no.acl.found`; each is `None` if it cannot be read.
-async fn settings(admin: &Admin) -> Result<(Option<Vec<Principal>>, Option<bool>), Failure> {
+async fn fetch_authorizer_configs(
+    admin: &Admin,
+) -> Result<(Option<Vec<Principal>>, Option<bool>), Failure> {
     let metadata = admin.client().metadata(Some(&[]), false).await?;
     let Some(broker) = metadata.brokers.first() else { return Ok((None, None)) };
     let broker = ConfigResource::new(ConfigType::Broker, broker.id.to_string());
-    let keys = [SUPER_USERS, ALLOWS_WITHOUT_ACL];
+    let keys = [SUPER_USERS, ALLOW_IF_NO_ACL];
     let configs = match admin.describe_configs(&broker, Some(&keys), false).await {
         Ok(configs) => configs,
         Err(error) if error.code().is_some() => return Ok((None, None)),
@@ -140,11 +142,11 @@ async fn settings(admin: &Admin) -> Result<(Option<Vec<Principal>>, Option<bool>
         Some(config) => config.value.clone(),
     };
     let users = value(SUPER_USERS).and_then(|text| Principal::parse_list(&text).ok());
-    let allows = value(ALLOWS_WITHOUT_ACL).map(|text| text.trim().eq_ignore_ascii_case("true"));
+    let allows = value(ALLOW_IF_NO_ACL).map(|text| text.trim().eq_ignore_ascii_case("true"));
     Ok((users, allows))
 }
 
-impl Question {
+impl AccessQuery {
     fn client(&self) -> Client<'_> {
         Client { principal: &self.principal, host: &self.host }
     }
@@ -156,24 +158,24 @@ impl Question {
 
     /// The resources whose ACLs apply; a name of `None` means all resources of that type.
     fn resources(&self) -> Vec<(ResourceType, Option<&str>)> {
-        let own = (self.resource_type, Some(self.name.as_str()));
+        let resource = (self.resource_type, Some(self.name.as_str()));
         match (self.operation, self.resource_type) {
             (Operation::Create, ResourceType::Topic) => {
-                vec![own, (ResourceType::Cluster, Some(CLUSTER_NAME))]
+                vec![resource, (ResourceType::Cluster, Some(CLUSTER_NAME))]
             }
-            (Operation::IdempotentWrite, _) => vec![own, (ResourceType::Topic, None)],
-            _ => vec![own],
+            (Operation::IdempotentWrite, _) => vec![resource, (ResourceType::Topic, None)],
+            _ => vec![resource],
         }
     }
 
     /// Decides as brokers do: Create on the cluster allows creating any topic, and Write on any topic implies
     /// IdempotentWrite.
     fn decide<'a>(&self, authorizer: &'a Authorizer) -> Decision<'a> {
-        let own = authorizer.authorize(self.client(), self.action());
-        if own.is_allowed() {
-            return own;
+        let direct = authorizer.authorize(self.client(), self.action());
+        if direct.is_allowed() {
+            return direct;
         }
-        let wider = match (self.operation, self.resource_type) {
+        let implied = match (self.operation, self.resource_type) {
             (operation @ Operation::Create, ResourceType::Topic) => {
                 let resource_type = ResourceType::Cluster;
                 let action = Action { operation, resource_type, name: CLUSTER_NAME };
@@ -183,18 +185,16 @@ impl Question {
                 let (write, topic) = (Operation::Write, ResourceType::Topic);
                 authorizer.authorize_by_resource_type(self.client(), write, topic)
             }
-            _ => own,
+            _ => direct,
         };
-        if wider.is_allowed() { wider } else { own }
+        if implied.is_allowed() { implied } else { direct }
     }
 
-    fn explain(&self, facts: Facts) -> Explanation {
-        let Facts { acls, super_users, allows_without_acl } = facts;
-        let hidden = [
-            (super_users.is_none(), SUPER_USERS),
-            (allows_without_acl.is_none(), ALLOWS_WITHOUT_ACL),
-        ];
-        let has_hosts = self.leaves_out(&acls);
+    fn explain(&self, state: AuthorizerState) -> Explanation {
+        let AuthorizerState { acls, super_users, allows_without_acl } = state;
+        let hidden =
+            [(super_users.is_none(), SUPER_USERS), (allows_without_acl.is_none(), ALLOW_IF_NO_ACL)];
+        let has_host_acls = self.ignores_host_acls(&acls);
         let users = super_users.unwrap_or_default();
         let mut authorizer = Authorizer::new(users, allows_without_acl.unwrap_or_default());
         let numbered = (1..).zip(acls).map(|(id, acl)| (Uuid::from_parts(0, id), acl));
@@ -207,29 +207,29 @@ impl Question {
             Decision::AllowedByDefault => "no ACL is for it",
             Decision::DeniedByDefault => "no ACL allows it",
         };
-        let mut explanation = self.answer(decision.is_allowed(), reason);
+        let mut explanation = self.new_explanation(decision.is_allowed(), reason);
         if let Decision::Allowed(acl) = decision {
-            explanation.acls.push(Rule::new(acl));
+            explanation.acls.push(AclRow::new(acl));
         }
         if !decision.is_allowed() {
             let obstacles = authorizer.obstacles(self.client(), self.action());
-            explanation.acls.extend(obstacles.denials.iter().map(|acl| Rule::new(acl)));
+            explanation.acls.extend(obstacles.denials.iter().map(|acl| AclRow::new(acl)));
             let revoked = obstacles.denials.into_iter().map(|acl| command("revoke", acl));
             let granted = obstacles.missing.iter().map(|acl| command("grant", acl));
             explanation.commands = revoked.chain(granted).collect();
-            explanation.notes.extend(unseen(&hidden));
+            explanation.notes.extend(hidden_configs_note(&hidden));
         }
-        if has_hosts {
+        if has_host_acls {
             let note = "Host-specific ACLs were ignored; use --host ADDRESS to include them.";
             explanation.notes.push(note.to_owned());
         }
         explanation
     }
 
-    fn answer(&self, allowed: bool, reason: &'static str) -> Explanation {
+    fn new_explanation(&self, allowed: bool, reason: &'static str) -> Explanation {
         Explanation {
             principal: self.principal.to_string(),
-            operation: word(self.operation),
+            operation: operation_name(self.operation),
             resource_type: self.resource_type.name(),
             resource: self.name.clone(),
             host: self.host.clone(),
@@ -242,14 +242,15 @@ impl Question {
     }
 
     /// Whether this user has host-specific ACLs that are ignored because no host was specified.
-    fn leaves_out(&self, acls: &[Acl]) -> bool {
-        let is_own = |acl: &&Acl| acl.principal == self.principal || acl.principal.is_everyone();
-        self.host == WILDCARD && acls.iter().filter(is_own).any(|acl| acl.host != WILDCARD)
+    fn ignores_host_acls(&self, acls: &[Acl]) -> bool {
+        let applies_to_user =
+            |acl: &&Acl| acl.principal == self.principal || acl.principal.is_everyone();
+        self.host == WILDCARD && acls.iter().filter(applies_to_user).any(|acl| acl.host != WILDCARD)
     }
 }
 
 /// The note about config keys that the brokers hide from the caller.
-fn unseen(keys: &[(bool, &str)]) -> Option<String> {
+fn hidden_configs_note(keys: &[(bool, &str)]) -> Option<String> {
     let hidden: Vec<_> = keys.iter().filter(|(hidden, _)| *hidden).map(|(_, key)| *key).collect();
     (!hidden.is_empty()).then(|| {
         format!(
@@ -261,7 +262,7 @@ fn unseen(keys: &[(bool, &str)]) -> Option<String> {
 }
 
 /// The command-line name of an operation, such as `describe-configs`.
-fn word(operation: Operation) -> String {
+fn operation_name(operation: Operation) -> String {
     operation.name().to_lowercase().replace('_', "-")
 }
 
@@ -269,22 +270,22 @@ fn word(operation: Operation) -> String {
 fn command(verb: &str, acl: &Acl) -> String {
     let (kind, name) = (acl.principal.kind(), acl.principal.name());
     let is_plain = kind == Principal::USER_TYPE && !name.contains(':') && !name.starts_with('-');
-    let user = quoted(if is_plain { name } else { acl.principal.as_str() });
+    let user = shell_quote(if is_plain { name } else { acl.principal.as_str() });
     let resource = match acl.resource_type {
         ResourceType::Cluster => "--cluster".to_owned(),
         other => {
             let option = other.name().to_lowercase().replace('_', "-");
             // A name that starts with `-` would be parsed as an option.
-            let gap = if acl.resource_name.starts_with('-') { '=' } else { ' ' };
-            format!("--{option}{gap}{}", quoted(&acl.resource_name))
+            let separator = if acl.resource_name.starts_with('-') { '=' } else { ' ' };
+            format!("--{option}{separator}{}", shell_quote(&acl.resource_name))
         }
     };
-    let mut line = format!("ottla acl {verb} {user} {} {resource}", word(acl.operation));
+    let mut line = format!("ottla acl {verb} {user} {} {resource}", operation_name(acl.operation));
     if acl.pattern_type == PatternType::Prefixed {
         line.push_str(" --prefixed");
     }
     if acl.host != WILDCARD {
-        line.push_str(&format!(" --host {}", quoted(&acl.host)));
+        line.push_str(&format!(" --host {}", shell_quote(&acl.host)));
     }
     if acl.permission == Permission::Deny {
         line.push_str(" --deny");
@@ -309,7 +310,7 @@ impl Render for Explanation {
                 "The brokers have no authorizer (authorizer.class.name), so all operations are allowed.".to_owned()
             }
             "no ACL is for it" => {
-                format!("No ACL matches {resource}, and {ALLOWS_WITHOUT_ACL} is true.")
+                format!("No ACL matches {resource}, and {ALLOW_IF_NO_ACL} is true.")
             }
             "no ACL allows it" => "No ACL allows it.".to_owned(),
             _ if self.allowed => "This ACL allows it:".to_owned(),
@@ -317,18 +318,18 @@ impl Render for Explanation {
             _ => "These ACLs deny it, overriding any ACL that allows it:".to_owned(),
         });
         if !self.acls.is_empty() {
-            let mut table = Table::new(Rule::HEADER);
+            let mut table = Table::new(AclRow::HEADER);
             self.acls.iter().for_each(|rule| table.row(rule.cells()));
-            text.gap();
+            text.blank_line();
             text.table(&table);
         }
         if !self.commands.is_empty() {
-            text.gap();
+            text.blank_line();
             text.line("To allow it:");
             self.commands.iter().for_each(|command| text.line(format!("  {command}")));
         }
         if !self.notes.is_empty() {
-            text.gap();
+            text.blank_line();
             self.notes.iter().for_each(|note| text.line(note));
         }
     }
@@ -342,7 +343,7 @@ mod tests {
     use crate::output::render;
 
     /// Parses a `grant` or `revoke` command line into its ACL.
-    fn typed(line: &str) -> Acl {
+    fn parse_acl(line: &str) -> Acl {
         // Minimal shell word splitting, enough for these tests.
         let words = line.split(' ').map(|word| word.replace('\'', ""));
         match Cli::from_arguments(words).unwrap().command {
@@ -353,29 +354,29 @@ mod tests {
         }
     }
 
-    fn explain(question: [&str; 4], acls: &[&str], told: bool) -> Explanation {
-        let [user, operation, kind, name] = question;
-        let question = Question {
+    fn explain(query: [&str; 4], acls: &[&str], configs_visible: bool) -> Explanation {
+        let [user, operation, kind, name] = query;
+        let query = AccessQuery {
             principal: principal(user),
             operation: operation.parse().unwrap(),
             resource_type: kind.parse().unwrap(),
             name: name.to_owned(),
             host: WILDCARD.to_owned(),
         };
-        let acls = acls.iter().map(|line| typed(&format!("ottla acl grant {line}"))).collect();
-        question.explain(Facts {
+        let acls = acls.iter().map(|line| parse_acl(&format!("ottla acl grant {line}"))).collect();
+        query.explain(AuthorizerState {
             acls,
-            super_users: told.then(|| vec![Principal::user("root")]),
-            allows_without_acl: told.then_some(false),
+            super_users: configs_visible.then(|| vec![Principal::user("root")]),
+            allows_without_acl: configs_visible.then_some(false),
         })
     }
 
     #[test]
-    fn a_refusal_says_what_to_type() {
+    fn denial_suggests_commands() {
         let acls = ["'*' all --topic ord --prefixed --deny", "ada write --topic orders --host ::1"];
-        let refused = explain(["ada", "read", "topic", "orders"], &acls, false);
+        let denied = explain(["ada", "read", "topic", "orders"], &acls, false);
         assert_eq!(
-            render(&refused, OutputFormat::Text, false).unwrap(),
+            render(&denied, OutputFormat::Text, false).unwrap(),
             "\
 Denied: User:ada, read on topic orders.
 This ACL denies it, overriding any ACL that allows it:
@@ -394,8 +395,8 @@ Host-specific ACLs were ignored; use --host ADDRESS to include them.
     }
 
     #[test]
-    fn following_the_commands_allows_it() {
-        for (question, acls) in [
+    fn suggested_commands_allow_access() {
+        for (query, acls) in [
             (["ada", "read", "topic", "orders"], &[][..]),
             (["ada", "describe", "group", "-g"], &["'*' describe --group '*' --deny"]),
             (
@@ -405,23 +406,24 @@ Host-specific ACLs were ignored; use --host ADDRESS to include them.
             (["CN=a:b", "alter_configs", "cluster", CLUSTER_NAME], &[]),
             (["x", "idempotent_write", "cluster", CLUSTER_NAME], &["x write --topic t --deny"]),
         ] {
-            let refused = explain(question, acls, true);
-            assert!(!refused.allowed && !refused.commands.is_empty(), "{question:?}");
-            let mut then: Vec<String> = acls.iter().map(|line| (*line).to_owned()).collect();
-            for command in &refused.commands {
+            let denied = explain(query, acls, true);
+            assert!(!denied.allowed && !denied.commands.is_empty(), "{query:?}");
+            let mut updated: Vec<String> = acls.iter().map(|line| (*line).to_owned()).collect();
+            for command in &denied.commands {
                 match command.strip_prefix("ottla acl grant ") {
-                    Some(rule) => then.push(rule.to_owned()),
-                    None => then
-                        .retain(|rule| typed(&format!("ottla acl grant {rule}")) != typed(command)),
+                    Some(rule) => updated.push(rule.to_owned()),
+                    None => updated.retain(|rule| {
+                        parse_acl(&format!("ottla acl grant {rule}")) != parse_acl(command)
+                    }),
                 }
             }
-            let then: Vec<&str> = then.iter().map(String::as_str).collect();
-            assert!(explain(question, &then, true).allowed, "{question:?}: {then:?}");
+            let updated: Vec<&str> = updated.iter().map(String::as_str).collect();
+            assert!(explain(query, &updated, true).allowed, "{query:?}: {updated:?}");
         }
     }
 
     #[test]
-    fn what_allows_it_is_named() {
+    fn allowed_access_reports_deciding_rule() {
         let read = ["ada", "describe", "topic", "orders"];
         let allowed = explain(read, &["ada read --topic '*'"], true);
         assert_eq!((allowed.allowed, allowed.reason), (true, "allowed by ACL"));

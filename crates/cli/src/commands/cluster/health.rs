@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_cli_support::counted;
 use ottla_client::{
     Admin, ClientError, ClusterMetadata, ConfigResource, Node, PartitionMetadata,
     QuorumDescription, QuorumReplica, Reassignment, ResourceType, TopicPartition,
 };
-use ottla_console::counted;
 use ottla_types::NodeId;
 use serde::Serialize;
 
@@ -20,17 +20,17 @@ use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 
 /// A metadata log follower counts as lagging if it has not caught up for this long.
-const LAG_MAX: Duration = Duration::from_secs(10);
+const MAX_LAG: Duration = Duration::from_secs(10);
 /// Maximum number of names listed on one line.
-const NAMES_MAX: usize = 8;
+const MAX_NAMES: usize = 8;
 
 /// The cluster state from which the findings are derived.
 #[derive(Debug, Default)]
-struct Picture {
+struct ClusterState {
     metadata: ClusterMetadata,
     /// Registered brokers, including fenced ones.
     brokers: Vec<Node>,
-    moving: BTreeMap<TopicPartition, Reassignment>,
+    reassignments: BTreeMap<TopicPartition, Reassignment>,
     /// `min.insync.replicas` of each topic with out-of-sync replicas.
     min_isr: BTreeMap<String, usize>,
     /// The eligible leader replicas (those with all committed records) of each leaderless partition.
@@ -75,7 +75,11 @@ impl Render for Health {
                 Severity::Warning => "warning ",
                 Severity::Failed => "FAILED  ",
             };
-            text.line(format!("{severity}{}: {}", finding.detail, shortened(&finding.affected)));
+            text.line(format!(
+                "{severity}{}: {}",
+                finding.detail,
+                abbreviate_list(&finding.affected)
+            ));
             text.line(format!("        {}", finding.advice));
         }
         let (brokers, topics) = (counted(self.brokers, "broker"), counted(self.topics, "topic"));
@@ -89,51 +93,54 @@ impl Render for Health {
     }
 }
 
-pub(super) fn shortened(names: &[String]) -> String {
-    let shown = names.iter().take(NAMES_MAX).cloned().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(NAMES_MAX) {
+pub(super) fn abbreviate_list(names: &[String]) -> String {
+    let shown = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_NAMES) {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
 }
 
 pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
-    let picture = look(admin).await?;
-    let findings = findings(&picture);
-    let topics = &picture.metadata.topics;
+    let state = fetch_state(admin).await?;
+    let findings = findings(&state);
+    let topics = &state.metadata.topics;
     let healthy = findings.is_empty();
     terminal.print(&Health {
         healthy,
-        brokers: picture.brokers.len(),
+        brokers: state.brokers.len(),
         topics: topics.len(),
         partitions: topics.iter().map(|topic| topic.partitions.len()).sum(),
-        moving: picture.moving.len(),
+        moving: state.reassignments.len(),
         findings,
     })?;
     Ok(if healthy { Exit::Ok } else { Exit::Unhealthy })
 }
 
-async fn look(admin: &Admin) -> Result<Picture, Failure> {
+async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
-    let mut picture =
-        Picture { brokers: admin.describe_cluster().await?.brokers, ..Picture::default() };
+    let mut state = ClusterState {
+        brokers: admin.describe_cluster().await?.brokers,
+        ..ClusterState::default()
+    };
     // Listing reassignments fails without an active controller; the quorum finding reports that.
-    picture.moving = reassignments(admin).await.unwrap_or_default();
-    picture.quorum = Some(admin.describe_quorum().await.map_err(|error| error.to_string()));
+    state.reassignments = reassignments(admin).await.unwrap_or_default();
+    state.quorum = Some(admin.describe_quorum().await.map_err(|error| error.to_string()));
     for topic in &metadata.topics {
-        let lacks = |one: &&PartitionMetadata| one.isr.len() < one.replicas.len();
-        if topic.partitions.iter().any(|one| lacks(&one)) {
-            picture.min_isr.insert(topic.name.clone(), min_isr(admin, &topic.name).await?);
+        let is_under_replicated =
+            |partition: &&PartitionMetadata| partition.isr.len() < partition.replicas.len();
+        if topic.partitions.iter().any(|partition| is_under_replicated(&partition)) {
+            state.min_isr.insert(topic.name.clone(), min_isr(admin, &topic.name).await?);
         }
-        if topic.partitions.iter().any(|one| one.leader.is_none()) {
+        if topic.partitions.iter().any(|partition| partition.leader.is_none()) {
             // Older brokers do not support this request, in which case the advice is less specific.
             let eligible = admin.eligible_leaders(&topic.name).await.unwrap_or_default();
-            let named = |(index, ids)| (TopicPartition::new(topic.name.as_str(), index), ids);
-            picture.eligible.extend(eligible.into_iter().map(named));
+            let with_topic = |(index, ids)| (TopicPartition::new(topic.name.as_str(), index), ids);
+            state.eligible.extend(eligible.into_iter().map(with_topic));
         }
     }
-    picture.metadata = metadata;
-    Ok(picture)
+    state.metadata = metadata;
+    Ok(state)
 }
 
 /// A topic's `min.insync.replicas`, or 0 if the topic has been deleted since it was listed.
@@ -144,40 +151,40 @@ pub(super) async fn min_isr(admin: &Admin, topic: &str) -> Result<usize, ClientE
             Err(error) if error.code() == Some(ottla_types::ErrorCode::UnknownTopicOrPartition) => {
                 return Ok(0);
             }
-            answer => answer?,
+            response => response?,
         };
     Ok(configs.first().and_then(|config| config.value.as_deref()?.parse().ok()).unwrap_or(1))
 }
 
 /// The findings, most severe first.
-fn findings(picture: &Picture) -> Vec<Finding> {
+fn findings(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(picture.quorum.as_ref().and_then(no_majority));
-    findings.extend(offline(picture));
-    findings.extend(under_min_isr(picture));
-    findings.extend(under_replicated(picture));
-    findings.extend(fenced(picture));
-    findings.extend(stuck(picture));
-    if let Some(Ok(quorum)) = &picture.quorum {
-        let live = picture.brokers.iter().filter(|node| !node.fenced);
+    findings.extend(state.quorum.as_ref().and_then(check_active_controller));
+    findings.extend(offline(state));
+    findings.extend(under_min_isr(state));
+    findings.extend(under_replicated(state));
+    findings.extend(fenced(state));
+    findings.extend(stuck(state));
+    if let Some(Ok(quorum)) = &state.quorum {
+        let live = state.brokers.iter().filter(|node| !node.fenced);
         findings.extend(lagging(quorum, &live.map(|node| node.id).collect()));
     }
     findings
 }
 
-/// The partitions that match `is_it`.
+/// The partitions that match `predicate`.
 fn partitions<'p>(
-    picture: &'p Picture,
-    is_it: impl Fn(&TopicPartition, &PartitionMetadata) -> bool + 'p,
+    state: &'p ClusterState,
+    predicate: impl Fn(&TopicPartition, &PartitionMetadata) -> bool + 'p,
 ) -> impl Iterator<Item = (TopicPartition, &'p PartitionMetadata)> + 'p {
-    let topics = picture.metadata.topics.iter();
+    let topics = state.metadata.topics.iter();
     let all = topics.flat_map(|topic| {
         topic
             .partitions
             .iter()
-            .map(|one| (TopicPartition::new(topic.name.as_str(), one.index), one))
+            .map(|partition| (TopicPartition::new(topic.name.as_str(), partition.index), partition))
     });
-    all.filter(move |(of, one)| is_it(of, one))
+    all.filter(move |(topic_partition, partition)| predicate(topic_partition, partition))
 }
 
 fn names<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
@@ -185,12 +192,12 @@ fn names<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
 }
 
 fn ids(ids: &BTreeSet<NodeId>) -> String {
-    let word = if ids.len() == 1 { "broker" } else { "brokers" };
-    format!("{word} {}", names(ids).join(", "))
+    let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+    format!("{noun} {}", names(ids).join(", "))
 }
 
-fn no_majority(quorum: &Result<QuorumDescription, String>) -> Option<Finding> {
-    let why = match quorum {
+fn check_active_controller(quorum: &Result<QuorumDescription, String>) -> Option<Finding> {
+    let reason = match quorum {
         Ok(quorum) if quorum.leader.is_some() => return None,
         Ok(_) => "the quorum has no leader",
         Err(error) => error,
@@ -198,7 +205,7 @@ fn no_majority(quorum: &Result<QuorumDescription, String>) -> Option<Finding> {
     Some(Finding {
         problem: "no_controller",
         severity: Severity::Failed,
-        detail: format!("no active controller ({why})"),
+        detail: format!("no active controller ({reason})"),
         advice: "Start controllers until a majority are running and can reach each other. Until then, topics cannot \
              be created and leaders cannot be elected; partitions that have a leader still work."
             .to_owned(),
@@ -206,18 +213,18 @@ fn no_majority(quorum: &Result<QuorumDescription, String>) -> Option<Finding> {
     })
 }
 
-fn offline(picture: &Picture) -> Option<Finding> {
-    let offline: Vec<_> = partitions(picture, |_, one| one.leader.is_none()).collect();
-    let mut wanted = BTreeSet::new();
-    let mut lost = false;
-    for (of, one) in &offline {
-        let eligible = picture.eligible.get(of).filter(|ids| !ids.is_empty());
-        let holders = eligible.unwrap_or(&one.isr);
-        lost |= holders.is_empty();
-        wanted.extend(holders.iter().copied());
+fn offline(state: &ClusterState) -> Option<Finding> {
+    let offline: Vec<_> = partitions(state, |_, partition| partition.leader.is_none()).collect();
+    let mut candidates = BTreeSet::new();
+    let mut has_no_candidate = false;
+    for (topic_partition, partition) in &offline {
+        let eligible = state.eligible.get(topic_partition).filter(|ids| !ids.is_empty());
+        let replicas = eligible.unwrap_or(&partition.isr);
+        has_no_candidate |= replicas.is_empty();
+        candidates.extend(replicas.iter().copied());
     }
-    let is_live = |id: &NodeId| picture.brokers.iter().any(|node| node.id == *id && !node.fenced);
-    let (running, down): (BTreeSet<_>, BTreeSet<_>) = wanted.into_iter().partition(is_live);
+    let is_live = |id: &NodeId| state.brokers.iter().any(|node| node.id == *id && !node.fenced);
+    let (running, down): (BTreeSet<_>, BTreeSet<_>) = candidates.into_iter().partition(is_live);
     let mut advice = String::new();
     if !down.is_empty() {
         advice += &format!(
@@ -231,7 +238,7 @@ fn offline(picture: &Picture) -> Option<Finding> {
             ids(&running)
         );
     }
-    if lost {
+    if has_no_candidate {
         advice.push_str(
             "Some partitions have no eligible replica: start all brokers that host their replicas, and search \
              the broker logs for `offline`. Only if those replicas are permanently lost, run `ottla partition \
@@ -244,16 +251,16 @@ fn offline(picture: &Picture) -> Option<Finding> {
         severity: Severity::Failed,
         detail: format!("{} without a leader", counted(offline.len(), "partition")),
         advice: advice.trim_end().to_owned(),
-        affected: names(offline.into_iter().map(|(of, _)| of)),
+        affected: names(offline.into_iter().map(|(topic_partition, _)| topic_partition)),
     })
 }
 
-fn under_min_isr(picture: &Picture) -> Option<Finding> {
-    let is_it = |of: &TopicPartition, one: &PartitionMetadata| {
-        let min = picture.min_isr.get(&of.topic).copied().unwrap_or(1);
-        one.leader.is_some() && one.isr.len() < min
+fn under_min_isr(state: &ClusterState) -> Option<Finding> {
+    let predicate = |topic_partition: &TopicPartition, partition: &PartitionMetadata| {
+        let min = state.min_isr.get(&topic_partition.topic).copied().unwrap_or(1);
+        partition.leader.is_some() && partition.isr.len() < min
     };
-    let under = names(partitions(picture, is_it).map(|(of, _)| of));
+    let under = names(partitions(state, predicate).map(|(topic_partition, _)| topic_partition));
     (!under.is_empty()).then(|| Finding {
         problem: "under_min_isr",
         severity: Severity::Failed,
@@ -268,14 +275,17 @@ fn under_min_isr(picture: &Picture) -> Option<Finding> {
     })
 }
 
-fn under_replicated(picture: &Picture) -> Option<Finding> {
-    let is_it = |of: &TopicPartition, one: &PartitionMetadata| {
-        one.leader.is_some() && !is_healthy(one, picture.moving.get(of))
+fn under_replicated(state: &ClusterState) -> Option<Finding> {
+    let predicate = |topic_partition: &TopicPartition, partition: &PartitionMetadata| {
+        partition.leader.is_some()
+            && !is_healthy(partition, state.reassignments.get(topic_partition))
     };
-    let under: Vec<_> = partitions(picture, is_it).collect();
+    let under: Vec<_> = partitions(state, predicate).collect();
     let missing: BTreeSet<NodeId> = under
         .iter()
-        .flat_map(|(_, one)| one.replicas.iter().filter(|id| !one.isr.contains(id)).copied())
+        .flat_map(|(_, partition)| {
+            partition.replicas.iter().filter(|id| !partition.isr.contains(id)).copied()
+        })
         .collect();
     (!under.is_empty()).then(|| Finding {
         problem: "under_replicated",
@@ -285,12 +295,12 @@ fn under_replicated(picture: &Picture) -> Option<Finding> {
             "Check {}: start any broker that is down; otherwise see its log for why it is lagging.",
             ids(&missing)
         ),
-        affected: names(under.into_iter().map(|(of, _)| of)),
+        affected: names(under.into_iter().map(|(topic_partition, _)| topic_partition)),
     })
 }
 
-fn fenced(picture: &Picture) -> Option<Finding> {
-    let fenced: Vec<&Node> = picture.brokers.iter().filter(|node| node.fenced).collect();
+fn fenced(state: &ClusterState) -> Option<Finding> {
+    let fenced: Vec<&Node> = state.brokers.iter().filter(|node| node.fenced).collect();
     (!fenced.is_empty()).then(|| Finding {
         problem: "fenced_brokers",
         severity: Severity::Warning,
@@ -303,11 +313,14 @@ fn fenced(picture: &Picture) -> Option<Finding> {
 }
 
 /// Finds reassignments that cannot complete because a target broker is down.
-fn stuck(picture: &Picture) -> Option<Finding> {
-    let live = |id: &NodeId| picture.metadata.broker(*id).is_some();
-    let stuck: Vec<&Reassignment> =
-        picture.moving.values().filter(|moving| !moving.adding.iter().all(live)).collect();
-    let down = stuck.iter().flat_map(|moving| &moving.adding).filter(|id| !live(id));
+fn stuck(state: &ClusterState) -> Option<Finding> {
+    let live = |id: &NodeId| state.metadata.broker(*id).is_some();
+    let stuck: Vec<&Reassignment> = state
+        .reassignments
+        .values()
+        .filter(|reassignment| !reassignment.adding.iter().all(live))
+        .collect();
+    let down = stuck.iter().flat_map(|reassignment| &reassignment.adding).filter(|id| !live(id));
     let down: BTreeSet<NodeId> = down.copied().collect();
     (!stuck.is_empty()).then(|| Finding {
         problem: "stuck_reassignments",
@@ -320,7 +333,7 @@ fn stuck(picture: &Picture) -> Option<Finding> {
             "Start {}, or cancel the reassignment with `ottla partition move TOPIC --cancel`.",
             ids(&down)
         ),
-        affected: names(stuck.into_iter().map(|moving| &moving.partition)),
+        affected: names(stuck.into_iter().map(|reassignment| &reassignment.partition)),
     })
 }
 
@@ -330,20 +343,21 @@ fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Fin
     let all = || quorum.voters.iter().chain(&quorum.observers);
     // Use the leader's clock: it reports the current time as its own last fetch time.
     let now = all().filter_map(|replica| replica.last_fetch).max()?;
-    let behind = |replica: &&QuorumReplica| {
+    let is_lagging = |replica: &&QuorumReplica| {
         let since = |then: ottla_types::Timestamp| now.0.saturating_sub(then.0);
-        let late = i64::try_from(LAG_MAX.as_millis()).unwrap_or(i64::MAX);
+        let max_lag_ms = i64::try_from(MAX_LAG.as_millis()).unwrap_or(i64::MAX);
         Some(replica.id) != quorum.leader
-            && replica.last_caught_up.is_none_or(|then| late < since(then))
+            && replica.last_caught_up.is_none_or(|then| max_lag_ms < since(then))
     };
-    let voters: Vec<NodeId> = quorum.voters.iter().filter(behind).map(|one| one.id).collect();
-    let live = quorum.observers.iter().filter(|one| brokers.contains(&one.id));
-    let observers: Vec<NodeId> = live.filter(behind).map(|one| one.id).collect();
+    let voters: Vec<NodeId> =
+        quorum.voters.iter().filter(is_lagging).map(|member| member.id).collect();
+    let live = quorum.observers.iter().filter(|member| brokers.contains(&member.id));
+    let observers: Vec<NodeId> = live.filter(is_lagging).map(|member| member.id).collect();
     if voters.is_empty() && observers.is_empty() {
         return None;
     }
-    let spare = (quorum.voters.len() - 1) / 2;
-    let left = spare.saturating_sub(voters.len());
+    let tolerated_failures = (quorum.voters.len() - 1) / 2;
+    let remaining = tolerated_failures.saturating_sub(voters.len());
     let advice = match voters.len() {
         0 => {
             "These brokers see new topics and leader changes late; check their logs for the cause."
@@ -351,7 +365,7 @@ fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Fin
         }
         _ => format!(
             "Start the controllers that are down. {} more may fail before the quorum loses its majority.",
-            if left == 0 { "None".to_owned() } else { left.to_string() }
+            if remaining == 0 { "None".to_owned() } else { remaining.to_string() }
         ),
     };
     Some(Finding {
@@ -386,15 +400,15 @@ mod tests {
 
     /// Builds a state with brokers 1, 2 and 3, of which `live` are unfenced, and one topic whose partitions are given
     /// as (leader, replicas, ISR). min.insync.replicas is 2.
-    fn picture(live: &[u32], topic: &[(Option<u32>, &[u32], &[u32])]) -> Picture {
-        let mut picture = Picture::default();
+    fn cluster_state(live: &[u32], topic: &[(Option<u32>, &[u32], &[u32])]) -> ClusterState {
+        let mut cluster_state = ClusterState::default();
         for id in nodes(&[1, 2, 3]) {
             let mut node = Node::default();
             (node.id, node.fenced) = (id, !live.contains(&id.0));
             if !node.fenced {
-                picture.metadata.brokers.push(node.clone());
+                cluster_state.metadata.brokers.push(node.clone());
             }
-            picture.brokers.push(node);
+            cluster_state.brokers.push(node);
         }
         let mut found = TopicMetadata::default();
         "t".clone_into(&mut found.name);
@@ -404,15 +418,17 @@ mod tests {
             (partition.replicas, partition.isr) = (nodes(replicas), nodes(isr));
             found.partitions.push(partition);
         }
-        picture.metadata.topics.push(found);
-        picture.min_isr.insert("t".to_owned(), 2);
-        picture
+        cluster_state.metadata.topics.push(found);
+        cluster_state.min_isr.insert("t".to_owned(), 2);
+        cluster_state
     }
 
-    fn check(picture: &Picture, expected: &[(&str, &str, &str)]) {
-        let found = findings(picture);
-        let found: Vec<_> =
-            found.iter().map(|one| (one.problem, one.affected.join(","), &one.advice)).collect();
+    fn check(state: &ClusterState, expected: &[(&str, &str, &str)]) {
+        let found = findings(state);
+        let found: Vec<_> = found
+            .iter()
+            .map(|finding| (finding.problem, finding.affected.join(","), &finding.advice))
+            .collect();
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for ((problem, affected, advice), expected) in found.iter().zip(expected) {
             assert_eq!((*problem, affected.as_str()), (expected.0, expected.1));
@@ -421,45 +437,45 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_faults_has_no_findings() {
-        check(&picture(&[1, 2, 3], &[(Some(1), &[1, 2, 3], &[1, 2, 3])]), &[]);
+    fn healthy_cluster_has_no_findings() {
+        check(&cluster_state(&[1, 2, 3], &[(Some(1), &[1, 2, 3], &[1, 2, 3])]), &[]);
     }
 
     #[test]
-    fn each_loss_is_said_with_its_remedy() {
+    fn broker_failures_are_reported_with_advice() {
         let one_down =
-            picture(&[1, 2], &[(Some(1), &[1, 2, 3], &[1, 2]), (Some(2), &[2, 1], &[2, 1])]);
+            cluster_state(&[1, 2], &[(Some(1), &[1, 2, 3], &[1, 2]), (Some(2), &[2, 1], &[2, 1])]);
         let fenced = ("fenced_brokers", "3", "ottla broker drain");
         check(&one_down, &[("under_replicated", "t-0", "broker 3"), fenced]);
-        let two_down = picture(&[1], &[(Some(1), &[1, 2, 3], &[1]), (None, &[2, 3], &[])]);
+        let two_down = cluster_state(&[1], &[(Some(1), &[1, 2, 3], &[1]), (None, &[2, 3], &[])]);
         let fenced = ("fenced_brokers", "2,3", "");
         let offline = ("offline_partitions", "t-1", "--unclean");
         let others =
             [("under_min_isr", "t-0", "acks=all"), ("under_replicated", "t-0", "brokers 2, 3")];
         check(&two_down, &[offline, others[0], others[1], fenced]);
-        let mut known = two_down;
-        let of = TopicPartition::new("t", PartitionIndex(1));
-        known.eligible.insert(of, nodes(&[3]));
+        let mut with_eligible = two_down;
+        let topic_partition = TopicPartition::new("t", PartitionIndex(1));
+        with_eligible.eligible.insert(topic_partition, nodes(&[3]));
         let offline = ("offline_partitions", "t-1", "Start broker 3 for the partitions");
-        check(&known, &[offline, others[0], others[1], fenced]);
-        assert!(!findings(&known)[0].advice.contains("unclean"));
+        check(&with_eligible, &[offline, others[0], others[1], fenced]);
+        assert!(!findings(&with_eligible)[0].advice.contains("unclean"));
     }
 
     #[test]
-    fn moves_are_no_fault_unless_they_cannot_end() {
-        let of = TopicPartition::new("t", PartitionIndex(0));
+    fn only_stuck_reassignments_are_reported() {
+        let topic_partition = TopicPartition::new("t", PartitionIndex(0));
         let mut moving = Reassignment::default();
-        (moving.partition, moving.adding) = (of.clone(), nodes(&[3]));
-        let mut fine = picture(&[1, 2, 3], &[(Some(1), &[1, 3, 2], &[1, 2])]);
-        fine.moving.insert(of.clone(), moving.clone());
-        check(&fine, &[]);
-        let mut stuck = picture(&[1, 2], &[(Some(1), &[1, 3, 2], &[1, 2])]);
-        stuck.moving.insert(of, moving);
+        (moving.partition, moving.adding) = (topic_partition.clone(), nodes(&[3]));
+        let mut progressing = cluster_state(&[1, 2, 3], &[(Some(1), &[1, 3, 2], &[1, 2])]);
+        progressing.reassignments.insert(topic_partition.clone(), moving.clone());
+        check(&progressing, &[]);
+        let mut stuck = cluster_state(&[1, 2], &[(Some(1), &[1, 3, 2], &[1, 2])]);
+        stuck.reassignments.insert(topic_partition, moving);
         check(&stuck, &[("fenced_brokers", "3", ""), ("stuck_reassignments", "t-0", "broker 3")]);
     }
 
     #[test]
-    fn controllers_that_lag_or_are_gone() {
+    fn lagging_controllers_and_lost_quorum_are_reported() {
         let replica = |id, caught_up| {
             let mut replica = QuorumReplica::default();
             replica.id = NodeId(id);
@@ -472,13 +488,13 @@ mod tests {
         quorum.voters = vec![replica(1, 60_000), replica(2, 59_000), replica(3, 20_000)];
         // Broker 4 was unregistered.
         quorum.observers = vec![replica(4, 20_000)];
-        let mut whole = picture(&[1, 2, 3], &[]);
-        whole.quorum = Some(Ok(quorum.clone()));
-        check(&whole, &[("lagging_metadata", "3", "None more may fail")]);
+        let mut cluster = cluster_state(&[1, 2, 3], &[]);
+        cluster.quorum = Some(Ok(quorum.clone()));
+        check(&cluster, &[("lagging_metadata", "3", "None more may fail")]);
         quorum.leader = None;
-        whole.quorum = Some(Ok(quorum));
-        assert_eq!(findings(&whole)[0].problem, "no_controller");
-        whole.quorum = Some(Err("no answer".to_owned()));
-        check(&whole, &[("no_controller", "", "a majority")]);
+        cluster.quorum = Some(Ok(quorum));
+        assert_eq!(findings(&cluster)[0].problem, "no_controller");
+        cluster.quorum = Some(Err("no answer".to_owned()));
+        check(&cluster, &[("no_controller", "", "a majority")]);
     }
 }

@@ -7,41 +7,42 @@ use ottla_types::NodeId;
 
 /// A broker, a controller, or both.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Member {
+pub(super) struct ClusterNode {
     pub(super) id: NodeId,
     pub(super) is_broker: bool,
     pub(super) is_voter: bool,
-    pub(super) leads: bool,
+    pub(super) is_quorum_leader: bool,
     /// The broker's client address, or else the controller's address. `None` if the quorum does not report it, as in
     /// old releases.
     pub(super) address: Option<HostPort>,
 }
 
 /// All registered brokers and all voters, sorted by ID.
-pub(super) async fn members(admin: &Admin) -> Result<Vec<Member>, ClientError> {
+pub(super) async fn list_nodes(admin: &Admin) -> Result<Vec<ClusterNode>, ClientError> {
     let quorum = admin.describe_quorum().await?;
     let mut all = BTreeMap::new();
     for id in quorum.voters.iter().map(|voter| voter.id) {
-        let address = quorum.endpoints.iter().find(|(of, ..)| *of == id).map(|(.., at)| at.clone());
+        let address =
+            quorum.endpoints.iter().find(|(node_id, ..)| *node_id == id).map(|(.., at)| at.clone());
         all.insert(
             id,
-            Member {
+            ClusterNode {
                 id,
                 is_broker: false,
                 is_voter: true,
-                leads: quorum.leader == Some(id),
+                is_quorum_leader: quorum.leader == Some(id),
                 address,
             },
         );
     }
     for broker in admin.describe_cluster().await?.brokers {
-        let member: &mut Member = all.entry(broker.id).or_default();
-        (member.id, member.is_broker, member.address) = (broker.id, true, Some(broker.address));
+        let node: &mut ClusterNode = all.entry(broker.id).or_default();
+        (node.id, node.is_broker, node.address) = (broker.id, true, Some(broker.address));
     }
     Ok(all.into_values().collect())
 }
 
-impl Member {
+impl ClusterNode {
     /// The node's roles in `process.roles` format.
     pub(super) fn roles(&self) -> &'static str {
         match (self.is_broker, self.is_voter) {

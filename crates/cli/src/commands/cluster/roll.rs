@@ -17,9 +17,9 @@ use ottla_protocol::ApiVersionsRequest;
 use serde::Serialize;
 
 use self::progress::Progress;
-use super::nodes::{Member, members};
+use super::nodes::{ClusterNode, list_nodes};
 use crate::exit::{Exit, Failure};
-use crate::output::{TableRow, maybe};
+use crate::output::{TableRow, or_dash};
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla cluster roll`.
@@ -40,29 +40,29 @@ pub(crate) struct RollArgs {
 }
 
 #[derive(Serialize)]
-struct Step {
+struct RestartRow {
     node: u32,
     roles: &'static str,
     address: Option<String>,
     state: &'static str,
 }
 
-impl TableRow for Step {
+impl TableRow for RestartRow {
     const HEADER: &'static [&'static str] = &["node", "roles", "address", "state"];
 
     fn cells(&self) -> Vec<String> {
         vec![
             self.node.to_string(),
             self.roles.to_owned(),
-            maybe(self.address.as_ref()),
+            or_dash(self.address.as_ref()),
             self.state.to_owned(),
         ]
     }
 }
 
-struct Roll {
+struct RollingRestart {
     /// Timeout for each wait, in seconds.
-    limit: u64,
+    timeout_secs: u64,
     admin: Admin,
     terminal: Terminal,
 }
@@ -73,17 +73,18 @@ pub(super) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let mut progress = Progress::read(&args.state, admin.describe_cluster().await?.id)?;
-    let mut all = in_order(admin, &progress).await?;
+    let mut nodes = nodes_in_restart_order(admin, &progress).await?;
     // Bootstrap from all brokers, because the one that the user specified is restarted too.
-    let roll = Roll { limit: args.wait, admin: asking(admin, &all), terminal };
-    let downtime = safety::downtime(admin, &all).await?;
+    let roll =
+        RollingRestart { timeout_secs: args.wait, admin: admin_via(admin, &nodes), terminal };
+    let downtime = safety::expected_downtime(admin, &nodes).await?;
     let Some(command) = &args.command else {
         downtime.iter().for_each(|text| terminal.warn(text));
-        terminal.print(&steps(&all, &progress))?;
+        terminal.print(&restart_rows(&nodes, &progress))?;
         // Long enough for every voter to fetch from the leader.
-        let waited = Roll { limit: 3, ..roll }.wait_in_sync(admin).await;
-        waited.map_err(|failure| failure.with_hint("It is not safe to restart a node now."))?;
-        terminal.say("All nodes are in sync. Pass --command to restart them in this order.");
+        let result = RollingRestart { timeout_secs: 3, ..roll }.wait_in_sync(admin).await;
+        result.map_err(|failure| failure.with_hint("It is not safe to restart a node now."))?;
+        terminal.info("All nodes are in sync. Pass --command to restart them in this order.");
         return Ok(Exit::Ok);
     };
     if let Some(text) = downtime.filter(|_| !args.allow_downtime) {
@@ -92,11 +93,11 @@ pub(super) async fn run(
     }
     progress.write(&args.state)?;
     roll.wait_in_sync(&roll.admin).await?;
-    while let Some(node) = all.iter().find(|node| !progress.has(node.id)) {
-        terminal.say(format!(
+    while let Some(node) = nodes.iter().find(|node| !progress.is_restarted(node.id)) {
+        terminal.info(format!(
             "[{}/{}] restarting node {} ({})",
             progress.done.len() + 1,
-            all.len(),
+            nodes.len(),
             node.id,
             node.roles()
         ));
@@ -105,10 +106,10 @@ pub(super) async fn run(
         progress.write(&args.state)?;
         if node.is_broker {
             // Other brokers may not have seen the restart yet, and may still report the node as in sync.
-            roll.wait_in_sync(&asking(admin, std::slice::from_ref(node))).await?;
+            roll.wait_in_sync(&admin_via(admin, std::slice::from_ref(node))).await?;
         }
         roll.wait_in_sync(&roll.admin).await?;
-        all = in_order(&roll.admin, &progress).await?;
+        nodes = nodes_in_restart_order(&roll.admin, &progress).await?;
     }
     // The broker that was restarted last leads no partitions now.
     if let Err(error) = roll.admin.elect_leaders(Election::Preferred, None).await {
@@ -117,31 +118,37 @@ pub(super) async fn run(
         ));
     }
     std::fs::remove_file(&args.state)?;
-    terminal.print(&steps(&all, &progress)).map(|()| Exit::Ok)
+    terminal.print(&restart_rows(&nodes, &progress)).map(|()| Exit::Ok)
 }
 
 /// The nodes in restart order: those already restarted, then brokers, then controllers, and the quorum leader last, so
 /// that only one election is needed.
-async fn in_order(admin: &Admin, progress: &Progress) -> Result<Vec<Member>, ClientError> {
-    let mut all = members(admin).await?;
-    let turn =
-        |node: &Member| progress.done.iter().position(|id| *id == node.id.0).unwrap_or(usize::MAX);
-    all.sort_by_key(|node| (turn(node), node.leads, node.is_voter, node.id));
-    Ok(all)
+async fn nodes_in_restart_order(
+    admin: &Admin,
+    progress: &Progress,
+) -> Result<Vec<ClusterNode>, ClientError> {
+    let mut nodes = list_nodes(admin).await?;
+    let restart_position = |node: &ClusterNode| {
+        progress.done.iter().position(|id| *id == node.id.0).unwrap_or(usize::MAX)
+    };
+    nodes.sort_by_key(|node| {
+        (restart_position(node), node.is_quorum_leader, node.is_voter, node.id)
+    });
+    Ok(nodes)
 }
 
-fn steps(all: &[Member], progress: &Progress) -> Vec<Step> {
-    let step = |node: &Member| Step {
+fn restart_rows(nodes: &[ClusterNode], progress: &Progress) -> Vec<RestartRow> {
+    let to_row = |node: &ClusterNode| RestartRow {
         node: node.id.0,
         roles: node.roles(),
         address: node.address.as_ref().map(ToString::to_string),
-        state: if progress.has(node.id) { "restarted" } else { "waiting" },
+        state: if progress.is_restarted(node.id) { "restarted" } else { "waiting" },
     };
-    all.iter().map(step).collect()
+    nodes.iter().map(to_row).collect()
 }
 
 /// An admin client with the same credentials that bootstraps from the brokers among `nodes`.
-fn asking(admin: &Admin, nodes: &[Member]) -> Admin {
+fn admin_via(admin: &Admin, nodes: &[ClusterNode]) -> Admin {
     let mut options = admin.client().options().clone();
     options.bootstrap = nodes
         .iter()
@@ -151,55 +158,56 @@ fn asking(admin: &Admin, nodes: &[Member]) -> Admin {
     Admin::new(Client::new(options))
 }
 
-impl Roll {
-    async fn restart(&self, node: &Member, command: &str) -> Result<(), Failure> {
+impl RollingRestart {
+    async fn restart(&self, node: &ClusterNode, command: &str) -> Result<(), Failure> {
         let id = node.id;
-        let before = node.connect(&self.admin).await;
-        if let Err(why) = &before {
+        let old_connection = node.connect(&self.admin).await;
+        if let Err(reason) = &old_connection {
             self.terminal.warn(format!(
-                "cannot monitor node {id}, so the command must not exit until the node has restarted: {why}"
+                "cannot monitor node {id}, so the command must not exit until the node has restarted: {reason}"
             ));
         }
-        execute(node, command).await?;
-        let Ok(before) = before else { return Ok(()) };
-        let runs = || Err(format!("node {id} has not stopped"));
-        self.wait(async || if is_open(&before).await { runs() } else { Ok(()) }).await?;
+        run_restart_command(node, command).await?;
+        let Ok(old_connection) = old_connection else { return Ok(()) };
+        let still_running = || Err(format!("node {id} has not stopped"));
+        self.wait(async || if is_open(&old_connection).await { still_running() } else { Ok(()) })
+            .await?;
         self.wait(async || {
             node.connect(&self.admin)
                 .await
                 .map(drop)
-                .map_err(|why| format!("node {id} has not come back up: {why}"))
+                .map_err(|reason| format!("node {id} has not come back up: {reason}"))
         })
         .await
     }
 
     async fn wait_in_sync(&self, admin: &Admin) -> Result<(), Failure> {
         let mut since = None;
-        self.wait(async || safety::check(admin, &mut since).await).await
+        self.wait(async || safety::check_safe_to_restart(admin, &mut since).await).await
     }
 
-    /// Polls `check` until it passes or the timeout expires, printing the reason for the wait every five seconds.
+    /// Polls `check_safe_to_restart` until it passes or the timeout expires, printing the reason for the wait every five seconds.
     async fn wait(
         &self,
         mut check: impl AsyncFnMut() -> Result<(), String>,
     ) -> Result<(), Failure> {
-        let (begun, mut told) = (Instant::now(), Instant::now());
-        while let Err(why) = check().await {
-            if self.limit <= begun.elapsed().as_secs() {
+        let (started, mut last_report) = (Instant::now(), Instant::now());
+        while let Err(reason) = check().await {
+            if self.timeout_secs <= started.elapsed().as_secs() {
                 return Err(Failure::new(
                     Exit::Unhealthy,
-                    format!("timed out after {} s: {why}", self.limit),
+                    format!("timed out after {} s: {reason}", self.timeout_secs),
                 )
-                .with_hint(RESUME));
+                .with_hint(RESUME_HINT));
             }
-            if Duration::from_secs(5) <= told.elapsed() {
+            if Duration::from_secs(5) <= last_report.elapsed() {
                 self.terminal
-                    .say(format!("      waiting for {} s: {why}", begun.elapsed().as_secs()));
-                told = Instant::now();
+                    .info(format!("      waiting for {} s: {reason}", started.elapsed().as_secs()));
+                last_report = Instant::now();
             }
             // Each check fetches the metadata of all partitions, so back off during long waits.
             tokio::time::sleep(
-                (begun.elapsed() / 10).clamp(Duration::from_millis(100), Duration::from_secs(3)),
+                (started.elapsed() / 10).clamp(Duration::from_millis(100), Duration::from_secs(3)),
             )
             .await;
         }
@@ -207,7 +215,7 @@ impl Roll {
     }
 }
 
-const RESUME: &str =
+const RESUME_HINT: &str =
     "No further nodes were restarted. Fix the problem, then run the same command to resume.";
 
 /// Checks the connection with a request, which also keeps the node from closing it as idle.
@@ -217,7 +225,7 @@ async fn is_open(connection: &Connection) -> bool {
 
 /// Runs the restart command. Node details come from the cluster, so they are passed as environment variables and never
 /// interpolated into the command.
-async fn execute(node: &Member, command: &str) -> Result<(), Failure> {
+async fn run_restart_command(node: &ClusterNode, command: &str) -> Result<(), Failure> {
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).stdout(std::io::stderr());
     shell.env("OTTLA_NODE_ID", node.id.to_string()).env("OTTLA_NODE_ROLES", node.roles());
@@ -232,5 +240,5 @@ async fn execute(node: &Member, command: &str) -> Result<(), Failure> {
         Exit::Failed,
         format!("the restart command for node {} failed with {status}", node.id),
     )
-    .with_hint(RESUME))
+    .with_hint(RESUME_HINT))
 }

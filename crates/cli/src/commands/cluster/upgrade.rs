@@ -11,9 +11,9 @@ use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use serde::Serialize;
 
-use super::nodes::{Member, members};
+use super::nodes::{ClusterNode, list_nodes};
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, list, maybe};
+use crate::output::{Render, Text, list, or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -25,24 +25,24 @@ pub(crate) enum UpgradeCommand {
     /// Enable the features of a release once every node supports them
     Finalize {
         /// Kafka release whose feature levels to use, such as 4.1; defaults to the latest
-        #[arg(long, value_name = "VERSION", value_parser = release)]
+        #[arg(long, value_name = "VERSION", value_parser = parse_release)]
         to: Option<MetadataVersion>,
         #[command(flatten)]
-        how: Consent,
+        how: ConfirmArgs,
     },
     /// Downgrade to the feature levels of an older release, or report what prevents it
     Downgrade {
         /// Kafka release whose feature levels to use, such as 4.1
-        #[arg(long, value_name = "VERSION", value_parser = release)]
+        #[arg(long, value_name = "VERSION", value_parser = parse_release)]
         to: MetadataVersion,
         #[command(flatten)]
-        how: Consent,
+        how: ConfirmArgs,
     },
 }
 
 /// The dry-run and confirmation options.
 #[derive(Debug, Args)]
-pub(crate) struct Consent {
+pub(crate) struct ConfirmArgs {
     /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Consent {
     yes: bool,
 }
 
-fn release(text: &str) -> Result<MetadataVersion, String> {
+fn parse_release(text: &str) -> Result<MetadataVersion, String> {
     let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST);
     let found = MetadataVersion::parse(text).filter(|version| *version <= newest);
     found.ok_or_else(|| {
@@ -73,7 +73,7 @@ struct NodeStatus {
 }
 
 #[derive(Debug, Serialize)]
-struct Change {
+struct LevelChange {
     feature: &'static str,
     from: i16,
     to: i16,
@@ -85,28 +85,30 @@ struct Change {
 }
 
 #[derive(Serialize)]
-struct Status {
+struct UpgradeStatus {
     nodes: Vec<NodeStatus>,
     levels: Levels,
-    changes: Vec<Change>,
+    changes: Vec<LevelChange>,
 }
 
-fn shown(feature: &str, level: i16) -> String {
+fn format_level(feature: &str, level: i16) -> String {
     let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
     version.map_or_else(|| level.to_string(), |version| version.to_string())
 }
 
-impl Render for Status {
+impl Render for UpgradeStatus {
     fn text(&self, text: &mut Text) {
         let mut table = Table::new(&["node", "roles", "software", "supports up to"]);
         for node in &self.nodes {
-            let newest =
-                node.supports.get(METADATA_VERSION).map(|range| shown(METADATA_VERSION, range.1));
+            let newest = node
+                .supports
+                .get(METADATA_VERSION)
+                .map(|range| format_level(METADATA_VERSION, range.1));
             table.row([
                 node.id.to_string(),
                 node.roles.to_owned(),
-                maybe(node.software.as_ref()),
-                maybe(newest),
+                or_dash(node.software.as_ref()),
+                or_dash(newest),
             ]);
         }
         text.table(&table);
@@ -115,21 +117,24 @@ impl Render for Status {
         {
             text.line(format!("Failed to query node {id}: {error}"));
         }
-        text.gap();
+        text.blank_line();
         if self.changes.is_empty() {
-            let level =
-                self.levels.get(METADATA_VERSION).map(|level| shown(METADATA_VERSION, *level));
-            return text.line(format!("Nothing to change: metadata.version is {}.", maybe(level)));
+            let level = self
+                .levels
+                .get(METADATA_VERSION)
+                .map(|level| format_level(METADATA_VERSION, *level));
+            return text
+                .line(format!("Nothing to change: metadata.version is {}.", or_dash(level)));
         }
         let mut table = Table::new(&["feature", "now", "then", "blocked by", "reversible", "for"]);
-        for Change { feature, from, to, effect, irreversible, waits_for } in &self.changes {
-            let back = if *irreversible { "no" } else { "yes" };
+        for LevelChange { feature, from, to, effect, irreversible, waits_for } in &self.changes {
+            let reversible = if *irreversible { "no" } else { "yes" };
             table.row([
                 (*feature).to_owned(),
-                shown(feature, *from),
-                shown(feature, *to),
+                format_level(feature, *from),
+                format_level(feature, *to),
                 list(waits_for),
-                back.to_owned(),
+                reversible.to_owned(),
                 effect.clone(),
             ]);
         }
@@ -142,7 +147,7 @@ pub(super) async fn run(
     admin: &Admin,
     terminal: Terminal,
 ) -> Result<(), Failure> {
-    let (to, direction, consent) = match command {
+    let (to, direction, confirmation) = match command {
         UpgradeCommand::Status => (None, FeatureUpgrade::Upgrade, None),
         UpgradeCommand::Finalize { to, how } => (to, FeatureUpgrade::Upgrade, Some(how)),
         UpgradeCommand::Downgrade { to, how } => {
@@ -150,40 +155,44 @@ pub(super) async fn run(
         }
     };
     let features = admin.describe_features().await?.into_iter();
-    let levels = features.filter_map(|one| Some((one.name, one.finalized?))).collect();
+    let levels = features.filter_map(|feature| Some((feature.name, feature.finalized?))).collect();
     let mut nodes = Vec::new();
-    for member in members(admin).await? {
-        nodes.push(ask(admin, &member).await);
+    for member in list_nodes(admin).await? {
+        nodes.push(query_node(admin, &member).await);
     }
     let mut changes = changes(&levels, &nodes, to.unwrap_or(MetadataVersion::LATEST));
     changes.retain(|change| (change.from < change.to) == (direction == FeatureUpgrade::Upgrade));
-    let status = Status { nodes, levels, changes };
+    let status = UpgradeStatus { nodes, levels, changes };
     terminal.print(&status)?;
-    let Some(consent) = consent.filter(|_| !status.changes.is_empty()) else { return Ok(()) };
-    status.changes.iter().try_for_each(Change::check)?;
+    let Some(confirmation) = confirmation.filter(|_| !status.changes.is_empty()) else {
+        return Ok(());
+    };
+    status.changes.iter().try_for_each(LevelChange::check)?;
     if status.changes.iter().any(|change| change.feature == Feature::Group.name() && change.to == 0)
     {
         check_groups(admin).await?;
     }
-    let wanted: Vec<_> = status.changes.iter().map(|change| (change.feature, change.to)).collect();
-    admin.update_features(&wanted, direction, true).await?;
-    if consent.dry_run {
-        terminal.say("The controller would accept this change. Nothing was changed.");
+    let updates: Vec<_> = status.changes.iter().map(|change| (change.feature, change.to)).collect();
+    admin.update_features(&updates, direction, true).await?;
+    if confirmation.dry_run {
+        terminal.info("The controller would accept this change. Nothing was changed.");
         return Ok(());
     }
-    terminal.confirm(consent.yes, "Change these feature levels?")?;
-    admin.update_features(&wanted, direction, false).await?;
-    terminal.say("Feature levels updated.");
+    terminal.confirm(confirmation.yes, "Change these feature levels?")?;
+    admin.update_features(&updates, direction, false).await?;
+    terminal.info("Feature levels updated.");
     Ok(())
 }
 
-async fn ask(admin: &Admin, member: &Member) -> NodeStatus {
+async fn query_node(admin: &Admin, member: &ClusterNode) -> NodeStatus {
     let mut status = NodeStatus { id: member.id.0, roles: member.roles(), ..NodeStatus::default() };
     match member.connect(admin).await {
         Ok(connection) => {
             let features = connection.offered().supported_features.iter();
             status.supports = features
-                .map(|one| (one.name.to_string(), (one.min_version, one.max_version)))
+                .map(|feature| {
+                    (feature.name.to_string(), (feature.min_version, feature.max_version))
+                })
                 .collect();
             status.software = software(&connection, member).await;
         }
@@ -194,15 +203,15 @@ async fn ask(admin: &Admin, member: &Member) -> NodeStatus {
 
 /// The node's software name and version, or `None` if the client is not allowed to read its configs. The Kafka protocol
 /// exposes a broker's version nowhere else.
-async fn software(connection: &Connection, member: &Member) -> Option<String> {
+async fn software(connection: &Connection, member: &ClusterNode) -> Option<String> {
     let resources = vec![DescribeConfigsResource {
         resource_type: ResourceType::Broker.code(),
         resource_name: member.id.to_string().into(),
         configuration_keys: Some(vec!["ottla.version".into(), "ottla.durability".into()]),
     }];
-    let answer =
+    let response =
         connection.send(&DescribeConfigsRequest { resources, ..Default::default() }).await.ok()?;
-    let configs = &answer.results.first().filter(|result| result.error_code == 0)?.configs;
+    let configs = &response.results.first().filter(|result| result.error_code == 0)?.configs;
     // Kafka hides the values of unknown keys.
     let value =
         |name: &str| configs.iter().find(|config| config.name.as_str() == name)?.value.as_deref();
@@ -212,14 +221,14 @@ async fn software(connection: &Connection, member: &Member) -> Option<String> {
 }
 
 /// The changes needed to reach the default feature levels of `release`.
-fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> Vec<Change> {
+fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> Vec<LevelChange> {
     let change = |feature, to, effect: String, irreversible| {
-        let lacks = |node: &&NodeStatus| {
+        let lacks_support = |node: &&NodeStatus| {
             let (min, max) = node.supports.get(feature).copied().unwrap_or_default();
             node.error.is_none() && !(min..=max).contains(&to)
         };
-        let waits_for = nodes.iter().filter(lacks).map(|node| node.id).collect();
-        Change {
+        let waits_for = nodes.iter().filter(lacks_support).map(|node| node.id).collect();
+        LevelChange {
             feature,
             from: levels.get(feature).copied().unwrap_or(0),
             to,
@@ -228,7 +237,7 @@ fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> V
             waits_for,
         }
     };
-    let now = levels
+    let current = levels
         .get(METADATA_VERSION)
         .copied()
         .and_then(MetadataVersion::from_level)
@@ -236,8 +245,8 @@ fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> V
     let mut all = vec![change(
         METADATA_VERSION,
         release.level(),
-        abilities(now, release),
-        now.formats_differ(release),
+        differing_capabilities(current, release),
+        current.formats_differ(release),
     )];
     for feature in Feature::ALL {
         let effect = match feature {
@@ -262,7 +271,7 @@ fn changes(levels: &Levels, nodes: &[NodeStatus], release: MetadataVersion) -> V
 }
 
 /// Lists the metadata capabilities that only one of the two versions supports.
-fn abilities(one: MetadataVersion, other: MetadataVersion) -> String {
+fn differing_capabilities(one: MetadataVersion, other: MetadataVersion) -> String {
     let differs = |has: fn(MetadataVersion) -> bool, name| (has(one) != has(other)).then_some(name);
     let names = [
         differs(MetadataVersion::scram, "SCRAM users"),
@@ -276,15 +285,15 @@ fn abilities(one: MetadataVersion, other: MetadataVersion) -> String {
     if names.is_empty() { "newer inter-node request versions".to_owned() } else { names.join(", ") }
 }
 
-impl Change {
+impl LevelChange {
     fn check(&self) -> Result<(), Failure> {
-        let (feature, to) = (self.feature, shown(self.feature, self.to));
-        if let Some(now) = MetadataVersion::from_level(self.from)
+        let (feature, to) = (self.feature, format_level(self.feature, self.to));
+        if let Some(current) = MetadataVersion::from_level(self.from)
             .filter(|_| self.irreversible && self.to < self.from)
         {
             let lowest = MetadataVersion::supported()
-                .find(|older| !older.formats_differ(now))
-                .unwrap_or(now);
+                .find(|older| !older.formats_differ(current))
+                .unwrap_or(current);
             let text = format!(
                 "cannot downgrade {feature} to {to}: since {lowest} the metadata log uses a newer record format"
             );
@@ -306,13 +315,14 @@ impl Change {
 /// Fails if any group uses the consumer protocol, which the controller would disable even with active members.
 async fn check_groups(admin: &Admin) -> Result<(), Failure> {
     let groups = admin.list_groups().await?.into_iter();
-    let using = groups
+    let active_groups = groups
         .filter(|group| group.kind.eq_ignore_ascii_case("consumer") && group.state != "Empty");
-    let using: Vec<_> = using.map(|group| group.id).collect();
-    if using.is_empty() {
+    let active_groups: Vec<_> = active_groups.map(|group| group.id).collect();
+    if active_groups.is_empty() {
         return Ok(());
     }
-    let text = format!("group.version 0 would stop the members of these groups: {}", list(&using));
+    let text =
+        format!("group.version 0 would stop the members of these groups: {}", list(&active_groups));
     Err(Failure::new(Exit::Conflict, text)
         .with_hint("Restart them with group.protocol=classic first."))
 }
@@ -322,15 +332,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_waits_for_the_nodes_that_lack_it() {
+    fn level_change_is_blocked_by_nodes_without_support() {
         let node = |id, newest| NodeStatus {
             id,
             supports: [(METADATA_VERSION.to_owned(), (7, newest))].into(),
             ..Default::default()
         };
         let levels = [(METADATA_VERSION.to_owned(), 25)].into();
-        let first =
-            |to| changes(&levels, &[node(1, 30), node(2, 27)], release(to).unwrap()).remove(0);
+        let first = |to| {
+            changes(&levels, &[node(1, 30), node(2, 27)], parse_release(to).unwrap()).remove(0)
+        };
         assert!(first("4.1").check().is_ok() && !first("4.1").irreversible);
         assert!(first("4.3").irreversible);
         assert_eq!(

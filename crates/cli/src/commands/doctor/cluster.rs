@@ -2,19 +2,19 @@
 
 use std::time::SystemTime;
 
+use ottla_cli_support::counted;
 use ottla_client::{
     Admin, ClientError, ClusterMetadata, ConfigResource, Node, QuorumDescription, ResourceType,
 };
-use ottla_console::counted;
 use ottla_protocol::MetadataRequest;
 use ottla_types::Timestamp;
 
 use super::node::LocalNode;
-use super::{Report, Verdict, endpoint, leaders, who_listens};
+use super::{Report, Verdict, describe_port_owner, endpoint, leaders};
 
 /// Adds findings about the cluster, stopping at the first failure that later checks depend on. Returns whether a broker
 /// responded.
-pub(super) async fn examine(admin: &Admin, local: Option<&LocalNode>, report: &mut Report) -> bool {
+pub(super) async fn check(admin: &Admin, local: Option<&LocalNode>, report: &mut Report) -> bool {
     let connection = match admin.client().bootstrap().await {
         Ok(connection) => connection,
         // Omit the error's hint, which suggests running `ottla doctor`. The caller probes the address next.
@@ -23,7 +23,7 @@ pub(super) async fn examine(admin: &Admin, local: Option<&LocalNode>, report: &m
             return false;
         }
         Err(error) => {
-            report.fail("bootstrap", &error);
+            report.add_error("bootstrap", &error);
             return false;
         }
     };
@@ -32,12 +32,12 @@ pub(super) async fn examine(admin: &Admin, local: Option<&LocalNode>, report: &m
     let metadata = match admin.client().metadata(None, false).await {
         Ok(metadata) => metadata,
         Err(error) => {
-            report.fail("metadata", &error);
+            report.add_error("metadata", &error);
             return true;
         }
     };
     if metadata.brokers.is_empty() {
-        report.advise(
+        report.add_with_advice(
             "metadata",
             Verdict::Failed,
             "no broker is registered and unfenced",
@@ -46,48 +46,58 @@ pub(super) async fn examine(admin: &Admin, local: Option<&LocalNode>, report: &m
         );
         return true;
     }
-    cluster(connection.address().port, &metadata, local, report);
+    check_cluster_id(connection.address().port, &metadata, local, report);
     for node in &metadata.brokers {
-        advertised(admin, node, &metadata, report).await;
+        check_advertised_listener(admin, node, &metadata, report).await;
     }
-    partitions(&metadata, report);
+    check_partitions(&metadata, report);
     for node in &metadata.brokers {
-        leaders::examine(admin, node, &metadata, report).await;
+        leaders::check(admin, node, &metadata, report).await;
     }
-    internal_topics(admin, &metadata, report).await;
+    check_internal_topics(admin, &metadata, report).await;
     quorum(admin, report).await;
     for node in &metadata.brokers {
-        log_dirs(admin, node, report).await;
+        check_log_dirs(admin, node, report).await;
     }
     for node in &metadata.brokers {
-        open_files(node, report).await;
+        check_open_files(node, report).await;
     }
     true
 }
 
-fn cluster(port: u16, metadata: &ClusterMetadata, local: Option<&LocalNode>, report: &mut Report) {
+fn check_cluster_id(
+    port: u16,
+    metadata: &ClusterMetadata,
+    local: Option<&LocalNode>,
+    report: &mut Report,
+) {
     let id = metadata.cluster_id.as_deref().unwrap_or("unknown");
     let (brokers, topics) = (metadata.brokers.len(), metadata.topics.len());
     let detail =
         format!("cluster {id}, {}, {}", counted(brokers, "broker"), counted(topics, "topic"));
     report.add("metadata", Verdict::Ok, detail);
-    let own = local.and_then(|local| local.cluster_id.as_deref());
-    if let Some(own) = own.filter(|own| *own != id) {
-        report.advise(
+    let local_id = local.and_then(|local| local.cluster_id.as_deref());
+    if let Some(local_id) = local_id.filter(|local_id| *local_id != id) {
+        report.add_with_advice(
             "metadata",
             Verdict::Failed,
-            format!("the responding broker belongs to cluster {id}, but the log directories belong to cluster {own}"),
-            format!("{} Stop it, or set another port in `listeners`.", who_listens(port)),
+            format!("the responding broker belongs to cluster {id}, but the log directories belong to cluster {local_id}"),
+            format!("{} Stop it, or set another port in `listeners`.", describe_port_owner(port)),
         );
     }
 }
 
 /// Checks a broker's advertised address. A common mistake is a working bootstrap address with unreachable advertised
 /// addresses.
-async fn advertised(admin: &Admin, node: &Node, metadata: &ClusterMetadata, report: &mut Report) {
+async fn check_advertised_listener(
+    admin: &Admin,
+    node: &Node,
+    metadata: &ClusterMetadata,
+    report: &mut Report,
+) {
     const CHECK: &str = "advertised listener";
     if ["0.0.0.0", "::"].contains(&node.address.host.as_str()) {
-        report.advise(
+        report.add_with_advice(
             CHECK,
             Verdict::Failed,
             format!("broker {} advertises {}", node.id, node.address),
@@ -97,22 +107,22 @@ async fn advertised(admin: &Admin, node: &Node, metadata: &ClusterMetadata, repo
     }
     let connection = match admin.client().node(node.id).await {
         Ok(connection) => connection,
-        Err(error) => return report.fail(CHECK, &error),
+        Err(error) => return report.add_error(CHECK, &error),
     };
     let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
-    let there = match connection.send(&request).await {
-        Ok(answer) => answer.cluster_id.as_deref().map(str::to_owned),
-        Err(error) => return report.fail(CHECK, &error),
+    let remote_cluster_id = match connection.send(&request).await {
+        Ok(response) => response.cluster_id.as_deref().map(str::to_owned),
+        Err(error) => return report.add_error(CHECK, &error),
     };
-    if there != metadata.cluster_id {
-        report.advise(
+    if remote_cluster_id != metadata.cluster_id {
+        report.add_with_advice(
             CHECK,
             Verdict::Failed,
             format!(
                 "broker {} advertises {}, but from this machine that address reaches a broker of cluster {}",
                 node.id,
                 node.address,
-                there.as_deref().unwrap_or("unknown")
+                remote_cluster_id.as_deref().unwrap_or("unknown")
             ),
             "Set advertised.listeners to an address at which all clients can reach this broker; localhost \
              resolves to each client's own machine.",
@@ -123,32 +133,33 @@ async fn advertised(admin: &Admin, node: &Node, metadata: &ClusterMetadata, repo
     report.add(CHECK, Verdict::Ok, detail);
 }
 
-fn partitions(metadata: &ClusterMetadata, report: &mut Report) {
-    let (mut all, mut leaderless, mut under, mut offline) = (0_usize, 0_usize, 0_usize, 0_usize);
+fn check_partitions(metadata: &ClusterMetadata, report: &mut Report) {
+    let (mut total, mut leaderless, mut under_replicated, mut offline) =
+        (0_usize, 0_usize, 0_usize, 0_usize);
     for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
-        all += 1;
+        total += 1;
         leaderless += usize::from(partition.leader.is_none());
-        under += usize::from(partition.isr.len() < partition.replicas.len());
+        under_replicated += usize::from(partition.isr.len() < partition.replicas.len());
         offline += usize::from(!partition.offline.is_empty());
     }
-    let verdict = match (leaderless, under + offline) {
+    let verdict = match (leaderless, under_replicated + offline) {
         (0, 0) => Verdict::Ok,
         (0, _) => Verdict::Warning,
         _ => Verdict::Failed,
     };
     let detail = format!(
-        "{all} total, {leaderless} without a leader, {under} under-replicated, {offline} with offline replicas"
+        "{total} total, {leaderless} without a leader, {under_replicated} under-replicated, {offline} with offline replicas"
     );
     if verdict == Verdict::Ok {
         return report.add("partitions", verdict, detail);
     }
     let advice = "Run `ottla topic describe` to see the affected brokers, then start them or check their logs.";
-    report.advise("partitions", verdict, detail, advice);
+    report.add_with_advice("partitions", verdict, detail, advice);
 }
 
 /// Checks that the offsets topic exists or can be created. Its default replication factor of 3 cannot be met with one
 /// broker, and no group works without the topic.
-async fn internal_topics(admin: &Admin, metadata: &ClusterMetadata, report: &mut Report) {
+async fn check_internal_topics(admin: &Admin, metadata: &ClusterMetadata, report: &mut Report) {
     const CHECK: &str = "internal topics";
     const TOPIC: &str = "__consumer_offsets";
     const KEY: &str = "offsets.topic.replication.factor";
@@ -160,7 +171,7 @@ async fn internal_topics(admin: &Admin, metadata: &ClusterMetadata, report: &mut
     let configs = match admin.describe_configs(&broker, Some(&[KEY]), false).await {
         Ok(configs) => configs,
         Err(ClientError::Advertised { .. }) => return,
-        Err(error) => return report.fail(CHECK, &error),
+        Err(error) => return report.add_error(CHECK, &error),
     };
     let value = configs
         .iter()
@@ -176,7 +187,7 @@ async fn internal_topics(admin: &Admin, metadata: &ClusterMetadata, report: &mut
     if replicas <= brokers {
         return report.add(CHECK, Verdict::Ok, detail);
     }
-    report.advise(
+    report.add_with_advice(
         CHECK,
         Verdict::Failed,
         detail,
@@ -188,14 +199,14 @@ async fn internal_topics(admin: &Admin, metadata: &ClusterMetadata, report: &mut
 }
 
 async fn quorum(admin: &Admin, report: &mut Report) {
-    let asked = SystemTime::now();
+    let sent_at = SystemTime::now();
     let quorum = match admin.describe_quorum().await {
         Ok(quorum) => quorum,
-        Err(error) => return report.fail("metadata quorum", &error),
+        Err(error) => return report.add_error("metadata quorum", &error),
     };
-    let answered = SystemTime::now();
+    let received_at = SystemTime::now();
     let Some(leader) = quorum.leader else {
-        return report.advise(
+        return report.add_with_advice(
             "metadata quorum",
             Verdict::Failed,
             "no leader",
@@ -210,26 +221,31 @@ async fn quorum(admin: &Admin, report: &mut Report) {
         counted(observers, "observer")
     );
     report.add("metadata quorum", Verdict::Ok, detail);
-    clock(&quorum, asked, answered, report);
+    check_clock(&quorum, sent_at, received_at, report);
 }
 
 /// Checks for clock skew. The quorum leader reports its current time as its own last caught-up time.
-fn clock(quorum: &QuorumDescription, asked: SystemTime, answered: SystemTime, report: &mut Report) {
+fn check_clock(
+    quorum: &QuorumDescription,
+    sent_at: SystemTime,
+    received_at: SystemTime,
+    report: &mut Report,
+) {
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
-    let Some((id, theirs)) = leader.and_then(|voter| Some((voter.id, voter.last_caught_up?)))
+    let Some((id, remote_time)) = leader.and_then(|voter| Some((voter.id, voter.last_caught_up?)))
     else {
         return report.add("clock", Verdict::Skipped, "the leader does not report its time");
     };
-    let Timestamp(theirs) = theirs;
-    let (verdict, ahead_ms) = judge_clock(millis(asked), theirs, millis(answered));
+    let Timestamp(remote_time) = remote_time;
+    let (verdict, ahead_ms) = rate_clock_skew(millis(sent_at), remote_time, millis(received_at));
     if verdict == Verdict::Ok {
         let detail = format!("this machine is in sync with node {id}");
         return report.add("clock", Verdict::Ok, detail);
     }
     let direction = if 0 < ahead_ms { "ahead of" } else { "behind" };
-    let by = ahead_ms.unsigned_abs() / 1000;
-    let detail = format!("node {id} is {by} s {direction} this machine");
-    report.advise(
+    let skew = ahead_ms.unsigned_abs() / 1000;
+    let detail = format!("node {id} is {skew} s {direction} this machine");
+    report.add_with_advice(
         "clock",
         verdict,
         detail,
@@ -238,13 +254,13 @@ fn clock(quorum: &QuorumDescription, asked: SystemTime, answered: SystemTime, re
     );
 }
 
-/// Rates a remote clock that read `theirs` at some time between `asked` and `answered`. Also returns how far ahead it
+/// Rates a remote clock that read `remote_time` at some time between `sent_at` and `received_at`. Also returns how far ahead it
 /// is, in milliseconds.
-fn judge_clock(asked: i64, theirs: i64, answered: i64) -> (Verdict, i64) {
-    let ahead = theirs.saturating_sub(theirs.clamp(asked, answered.max(asked)));
+fn rate_clock_skew(sent_at: i64, remote_time: i64, received_at: i64) -> (Verdict, i64) {
+    let ahead = remote_time.saturating_sub(remote_time.clamp(sent_at, received_at.max(sent_at)));
     let verdict = match ahead.unsigned_abs() {
-        by if CLOCK_FAILED_MS < by => Verdict::Failed,
-        by if CLOCK_WARNED_MS < by => Verdict::Warning,
+        skew if CLOCK_SKEW_FAIL_MS < skew => Verdict::Failed,
+        skew if CLOCK_SKEW_WARN_MS < skew => Verdict::Warning,
         _ => Verdict::Ok,
     };
     (verdict, ahead)
@@ -256,37 +272,37 @@ fn millis(time: SystemTime) -> i64 {
 }
 
 /// Clocks synchronized with NTP differ by only milliseconds.
-const CLOCK_WARNED_MS: u64 = 2_000;
-const CLOCK_FAILED_MS: u64 = 60_000;
+const CLOCK_SKEW_WARN_MS: u64 = 2_000;
+const CLOCK_SKEW_FAIL_MS: u64 = 60_000;
 
-async fn log_dirs(admin: &Admin, node: &Node, report: &mut Report) {
+async fn check_log_dirs(admin: &Admin, node: &Node, report: &mut Report) {
     const CHECK: &str = "log directories";
     let dirs = match admin.describe_log_dirs(node.id).await {
         Ok(dirs) => dirs,
         // Already reported as an unreachable address.
         Err(ClientError::Advertised { .. }) => return,
-        Err(error) => return report.fail(CHECK, &error),
+        Err(error) => return report.add_error(CHECK, &error),
     };
     for dir in dirs {
-        let what = format!("broker {} {}", node.id, dir.path);
+        let subject = format!("broker {} {}", node.id, dir.path);
         match (dir.error, dir.usable_bytes.zip(dir.total_bytes)) {
-            (Some(error), _) => report.advise(
+            (Some(error), _) => report.add_with_advice(
                 CHECK,
                 Verdict::Failed,
-                format!("{what}: {error}"),
+                format!("{subject}: {error}"),
                 "The disk failed and its partitions are offline: repair it and restart the broker. See the \
                  broker's log for details.",
             ),
-            (None, Some((usable, total))) => report.space(what, usable, total),
-            (None, None) => report.add(CHECK, Verdict::Ok, format!("{what}: free space unknown")),
+            (None, Some((usable, total))) => report.add_disk_space(subject, usable, total),
+            (None, None) => report.add(CHECK, Verdict::Ok, format!("{subject}: free space unknown")),
         }
     }
 }
 
 /// Checks the open file limit of a broker on this machine.
-async fn open_files(node: &Node, report: &mut Report) {
+async fn check_open_files(node: &Node, report: &mut Report) {
     const CHECK: &str = "open files";
-    if !endpoint::leads_here(&node.address).await {
+    if !endpoint::is_local_address(&node.address).await {
         let detail = format!("broker {} is on another machine", node.id);
         return report.add(CHECK, Verdict::Skipped, detail);
     }
@@ -305,9 +321,9 @@ async fn open_files(node: &Node, report: &mut Report) {
     let open = files.open.map_or_else(|| "unknown".to_owned(), |open| open.to_string());
     let max = files.max.map_or_else(|| "unlimited".to_owned(), |max| max.to_string());
     let detail = format!("broker {}, process {pid} ({name}): {open} of {max}", node.id);
-    match judge_files(files.open.unwrap_or(0), files.max) {
+    match rate_open_files(files.open.unwrap_or(0), files.max) {
         Verdict::Ok => report.add(CHECK, Verdict::Ok, detail),
-        verdict => report.advise(
+        verdict => report.add_with_advice(
             CHECK,
             verdict,
             detail,
@@ -317,25 +333,25 @@ async fn open_files(node: &Node, report: &mut Report) {
     }
 }
 
-fn judge_files(open: u64, max: Option<u64>) -> Verdict {
+fn rate_open_files(open: u64, max: Option<u64>) -> Verdict {
     match max {
-        Some(max) if max < FILES_FAILED || max - max / 10 < open => Verdict::Failed,
-        Some(max) if max < FILES_WARNED || max / 2 < open => Verdict::Warning,
+        Some(max) if max < FILE_LIMIT_FAIL || max - max / 10 < open => Verdict::Failed,
+        Some(max) if max < FILE_LIMIT_WARN || max / 2 < open => Verdict::Warning,
         _ => Verdict::Ok,
     }
 }
 
 /// Open file limits below these values are too low: a few hundred clients and partitions need more than 1024.
-const FILES_FAILED: u64 = 1024;
-const FILES_WARNED: u64 = 4096;
+const FILE_LIMIT_FAIL: u64 = 1024;
+const FILE_LIMIT_WARN: u64 = 4096;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn clocks_are_judged() {
-        for (asked, theirs, answered, expected) in [
+    fn clock_skew_determines_verdict() {
+        for (sent_at, remote_time, received_at, expected) in [
             (1000, 1001, 1002, (Verdict::Ok, 0)),
             (1000, 1001, 1000, (Verdict::Ok, 1)),
             (1000, 2900, 1002, (Verdict::Ok, 1898)),
@@ -344,12 +360,16 @@ mod tests {
             // This machine's clock was set back during the request.
             (10_000, 9_000, 5_000, (Verdict::Ok, -1_000)),
         ] {
-            assert_eq!(judge_clock(asked, theirs, answered), expected, "{asked} {theirs}");
+            assert_eq!(
+                rate_clock_skew(sent_at, remote_time, received_at),
+                expected,
+                "{sent_at} {remote_time}"
+            );
         }
     }
 
     #[test]
-    fn limits_on_files_are_judged() {
+    fn open_file_usage_determines_verdict() {
         for (open, max, verdict) in [
             (18, Some(20_000), Verdict::Ok),
             (18, None, Verdict::Ok),
@@ -358,7 +378,7 @@ mod tests {
             (11_000, Some(20_000), Verdict::Warning),
             (18_001, Some(20_000), Verdict::Failed),
         ] {
-            assert_eq!(judge_files(open, max), verdict, "{open} of {max:?}");
+            assert_eq!(rate_open_files(open, max), verdict, "{open} of {max:?}");
         }
     }
 }

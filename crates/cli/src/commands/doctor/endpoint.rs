@@ -13,28 +13,34 @@ use tokio::time::timeout;
 use super::{Report, Verdict};
 
 /// Timeout of each probe.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Adds a finding about the service that listens at an address.
-pub(super) async fn examine(address: &HostPort, report: &mut Report) {
+pub(super) async fn check(address: &HostPort, report: &mut Report) {
     let Some(stream) = connect(address).await else {
         if is_loopback(address) {
             let detail = format!("nothing is listening on port {} of this machine", address.port);
             let advice = "Start a node with `ottla server FILE`, or a throwaway one with `ottla dev`; the `listeners` \
                  config sets its port.";
-            report.advise("port", Verdict::Failed, detail, advice);
+            report.add_with_advice("port", Verdict::Failed, detail, advice);
         }
         return;
     };
     let local = is_local(&stream);
     drop(stream);
-    let (what, advice) = identify(address).await.describe();
-    let who = if local { format!("{} ", who_listens(address.port)) } else { String::new() };
-    report.advise("port", Verdict::Failed, format!("{address} {what}"), format!("{who}{advice}"));
+    let (description, advice) = identify(address).await.describe();
+    let owner =
+        if local { format!("{} ", describe_port_owner(address.port)) } else { String::new() };
+    report.add_with_advice(
+        "port",
+        Verdict::Failed,
+        format!("{address} {description}"),
+        format!("{owner}{advice}"),
+    );
 }
 
 /// A sentence that names the process listening on a local port.
-pub fn who_listens(port: u16) -> String {
+pub fn describe_port_owner(port: u16) -> String {
     let Ok(Some(holder)) = ottla_sys::port_holder(port) else {
         return format!("Port {port} is in use by another process.");
     };
@@ -48,7 +54,7 @@ pub fn who_listens(port: u16) -> String {
 }
 
 /// Whether an address belongs to this machine. Returns false behind NAT or a proxy.
-pub(super) async fn leads_here(address: &HostPort) -> bool {
+pub(super) async fn is_local_address(address: &HostPort) -> bool {
     connect(address).await.is_some_and(|stream| is_local(&stream))
 }
 
@@ -66,7 +72,7 @@ fn is_loopback(address: &HostPort) -> bool {
 
 async fn connect(address: &HostPort) -> Option<TcpStream> {
     let connecting = TcpStream::connect((address.host.as_str(), address.port));
-    timeout(PATIENCE, connecting).await.ok()?.ok()
+    timeout(PROBE_TIMEOUT, connecting).await.ok()?.ok()
 }
 
 /// The kind of service, as inferred from its responses.
@@ -94,8 +100,8 @@ impl Service {
                 "is an HTTP server, not a Kafka broker".to_owned(),
                 "Use the broker's port, or stop that process and start the broker.",
             ),
-            Self::Other(begins) => (
-                format!("is not a Kafka broker; it responded with {begins:?}"),
+            Self::Other(prefix) => (
+                format!("is not a Kafka broker; it responded with {prefix:?}"),
                 "Use the broker's port, or stop that process and start the broker.",
             ),
             Self::Closes => (
@@ -115,33 +121,33 @@ impl Service {
 async fn identify(address: &HostPort) -> Service {
     let first = probe(address, &client_hello()).await;
     match classify(&first) {
-        known @ (Service::Tls | Service::Http | Service::Other(_)) => known,
+        service @ (Service::Tls | Service::Http | Service::Other(_)) => service,
         unknown => {
             let second = probe(address, b"GET / HTTP/1.0\r\n\r\n").await;
             match (classify(&second), unknown) {
                 (Service::Closes | Service::Silent, Service::Silent) => Service::Silent,
-                (known, _) => known,
+                (service, _) => service,
             }
         }
     }
 }
 
-/// Sends `greeting` and returns the first bytes of the response, or `None` on timeout.
-async fn probe(address: &HostPort, greeting: &[u8]) -> Option<Vec<u8>> {
+/// Sends `request` and returns the first bytes of the response, or `None` on timeout.
+async fn probe(address: &HostPort, request: &[u8]) -> Option<Vec<u8>> {
     let mut stream = connect(address).await?;
-    let mut answer = vec![0; 64];
-    let asking = async {
+    let mut response = vec![0; 64];
+    let exchange = async {
         // Write errors are ignored: the read shows whether the service has closed the connection.
-        let _ = stream.write_all(greeting).await;
-        stream.read(&mut answer).await.unwrap_or(0)
+        let _ = stream.write_all(request).await;
+        stream.read(&mut response).await.unwrap_or(0)
     };
-    let len = timeout(PATIENCE, asking).await.ok()?;
-    answer.truncate(len);
-    Some(answer)
+    let len = timeout(PROBE_TIMEOUT, exchange).await.ok()?;
+    response.truncate(len);
+    Some(response)
 }
 
-fn classify(answer: &Option<Vec<u8>>) -> Service {
-    match answer.as_deref() {
+fn classify(response: &Option<Vec<u8>>) -> Service {
+    match response.as_deref() {
         None => Service::Silent,
         Some([]) => Service::Closes,
         // A TLS alert or handshake record of any version.
@@ -173,8 +179,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn services_are_told_by_how_they_answer() {
-        for (answer, service) in [
+    fn services_are_classified_by_response() {
+        for (response, service) in [
             (None, Service::Silent),
             (Some(&b""[..]), Service::Closes),
             (Some(b"\x15\x03\x03\x00\x02\x02\x28"), Service::Tls),
@@ -182,12 +188,12 @@ mod tests {
             (Some(b"HTTP/1.1 400 Bad Request\r\n"), Service::Http),
             (Some(b"SSH-2.0-OpenSSH_9.2\r\n"), Service::Other("SSH-2.0-OpenSSH_9.2".to_owned())),
         ] {
-            assert_eq!(classify(&answer.map(<[u8]>::to_vec)), service);
+            assert_eq!(classify(&response.map(<[u8]>::to_vec)), service);
         }
     }
 
     #[test]
-    fn the_greeting_of_tls_has_consistent_lengths() {
+    fn client_hello_has_consistent_lengths() {
         let hello = client_hello();
         assert_eq!(hello.len(), 5 + usize::from(hello[4]));
         assert_eq!(hello.len(), 9 + usize::from(hello[8]));

@@ -1,8 +1,8 @@
 //! Checks that each broker can read the logs of the partitions that it leads.
 
+use ottla_cli_support::counted;
 use ottla_client::{Admin, ClientError, ClusterMetadata, Node};
 use ottla_codec::Str;
-use ottla_console::counted;
 use ottla_protocol::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -11,10 +11,10 @@ use ottla_types::ErrorCode;
 use super::{Report, Verdict};
 
 /// The ListOffsets timestamp that requests the log start offset.
-const EARLIEST: i64 = -2;
+const EARLIEST_TIMESTAMP: i64 = -2;
 
 /// Adds a finding only if a leader reports a storage error, which the metadata does not reveal.
-pub(super) async fn examine(
+pub(super) async fn check(
     admin: &Admin,
     node: &Node,
     metadata: &ClusterMetadata,
@@ -25,7 +25,7 @@ pub(super) async fn examine(
         let led = topic.partitions.iter().filter(|partition| partition.leader == Some(node.id));
         let partitions = Vec::from_iter(led.map(|partition| ListOffsetsPartition {
             partition_index: partition.index.to_wire(),
-            timestamp: EARLIEST,
+            timestamp: EARLIEST_TIMESTAMP,
             ..Default::default()
         }));
         let name = Str::from(topic.name.as_str());
@@ -37,7 +37,7 @@ pub(super) async fn examine(
         Ok(response) => response,
         // Already reported as an unreachable address.
         Err(ClientError::Advertised { .. }) => return,
-        Err(error) => return report.fail(CHECK, &error),
+        Err(error) => return report.add_error(CHECK, &error),
     };
     let mut failed = response.topics.iter().flat_map(|topic| {
         let failed = topic
@@ -48,7 +48,7 @@ pub(super) async fn examine(
     });
     let Some(first) = failed.next() else { return };
     let count = counted(1 + failed.count(), "partition");
-    report.advise(
+    report.add_with_advice(
         CHECK,
         Verdict::Failed,
         format!("broker {} has a storage error in {count} that it leads, such as {first}", node.id),

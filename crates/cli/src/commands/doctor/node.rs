@@ -9,15 +9,15 @@ use ottla_client::HostPort;
 use ottla_config::{BrokerConfig, Input, Loaded, properties};
 use ottla_types::WallTime;
 
-use super::{Report, Verdict, certificates, who_listens};
+use super::{Report, Verdict, certificates, describe_port_owner};
 use crate::exit::Failure;
-use crate::settings::{advice, input, judge};
+use crate::settings::{config_hint, input, validate_config};
 
 /// The local node described by a configuration file.
 pub(super) struct LocalNode {
     config: BrokerConfig,
     /// Whether the metrics port is configured explicitly. If not, a port conflict is only a warning.
-    http_chosen: bool,
+    is_http_port_explicit: bool,
     /// The file's path, as given on the command line.
     file: String,
     /// The cluster that its directories belong to.
@@ -28,42 +28,42 @@ pub(super) struct LocalNode {
 ///
 /// # Errors
 /// Fails if the file cannot be read or an override is not of the form `key=value`.
-pub(super) fn examine(
+pub(super) fn check(
     file: &Path,
     overrides: &[String],
     report: &mut Report,
 ) -> Result<Option<LocalNode>, Failure> {
     let input = input(Some(file), overrides, false)?;
-    let Some(Loaded { settings, config, .. }) = configuration(&input, report) else {
+    let Some(Loaded { settings, config, .. }) = check_configuration(&input, report) else {
         return Ok(None);
     };
-    let http_chosen = settings.contains("ottla.http.listener");
+    let is_http_port_explicit = settings.contains("ottla.http.listener");
     let file = file.display().to_string();
-    let mut node = LocalNode { config, http_chosen, file, cluster_id: None };
+    let mut node = LocalNode { config, is_http_port_explicit, file, cluster_id: None };
     let mut paths: Vec<&String> = node.config.dirs.log_dirs.iter().collect();
     if !paths.contains(&&node.config.dirs.metadata_log_dir) {
         paths.push(&node.config.dirs.metadata_log_dir);
     }
     let mut clusters: Vec<(String, String)> = Vec::new();
     for path in paths {
-        if let Some(cluster) = directory(path, &node, report) {
+        if let Some(cluster) = check_directory(path, &node, report) {
             clusters.push((path.clone(), cluster));
         }
     }
     if let Some((first, cluster)) = clusters.first()
-        && let Some((other, foreign)) = clusters.iter().find(|(_, other)| other != cluster)
+        && let Some((other, other_cluster)) = clusters.iter().find(|(_, other)| other != cluster)
     {
-        report.advise(
+        report.add_with_advice(
             "log directories",
             Verdict::Failed,
             format!(
-                "{first} belongs to cluster {cluster}, but {other} belongs to cluster {foreign}"
+                "{first} belongs to cluster {cluster}, but {other} belongs to cluster {other_cluster}"
             ),
             "Remove the other cluster's directory from log.dirs.",
         );
     }
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    certificates::examine(
+    certificates::check(
         &node.config,
         &settings.texts(),
         WallTime::from_millis(0).plus(now),
@@ -73,9 +73,9 @@ pub(super) fn examine(
     Ok(Some(node))
 }
 
-fn configuration(input: &Input, report: &mut Report) -> Option<Loaded> {
+fn check_configuration(input: &Input, report: &mut Report) -> Option<Loaded> {
     let name = input.file.as_ref().map(|(name, _)| name.clone()).unwrap_or_default();
-    match judge(input) {
+    match validate_config(input) {
         Ok(loaded) => {
             report.add("configuration", Verdict::Ok, format!("{name} is valid"));
             for notice in &loaded.notices {
@@ -88,7 +88,7 @@ fn configuration(input: &Input, report: &mut Report) -> Option<Loaded> {
                 report.add("configuration", Verdict::Failed, problem.to_string());
             }
             if let Some(last) = report.findings.last_mut() {
-                last.advice = Some(advice(&rejected).to_owned());
+                last.advice = Some(config_hint(&rejected).to_owned());
             }
             None
         }
@@ -96,22 +96,27 @@ fn configuration(input: &Input, report: &mut Report) -> Option<Loaded> {
 }
 
 /// Adds findings about a directory, and returns the ID of the cluster that it belongs to.
-fn directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<String> {
+fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<String> {
     const CHECK: &str = "log directories";
-    let folder = Path::new(path);
-    if !folder.exists() {
+    let dir = Path::new(path);
+    if !dir.exists() {
         let detail = format!("{path} does not exist");
-        report.advise(CHECK, Verdict::Failed, detail, format_advice(&node.file));
+        report.add_with_advice(CHECK, Verdict::Failed, detail, format_advice(&node.file));
         return None;
     }
-    if !folder.is_dir() {
+    if !dir.is_dir() {
         let advice = "The path is a file: fix log.dirs.";
-        report.advise(CHECK, Verdict::Failed, format!("{path} is not a directory"), advice);
+        report.add_with_advice(
+            CHECK,
+            Verdict::Failed,
+            format!("{path} is not a directory"),
+            advice,
+        );
         return None;
     }
-    if !ottla_sys::is_writable(folder) {
+    if !ottla_sys::is_writable(dir) {
         // Only a warning: the node may run as another user.
-        report.advise(
+        report.add_with_advice(
             CHECK,
             Verdict::Warning,
             format!("the current user cannot write to {path}"),
@@ -119,16 +124,16 @@ fn directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<String
              writable directory; otherwise run `ottla doctor` as the node's user.",
         );
     }
-    match ottla_sys::disk_space(folder) {
-        Ok(space) => report.space(path.to_owned(), space.usable, space.total),
+    match ottla_sys::disk_space(dir) {
+        Ok(space) => report.add_disk_space(path.to_owned(), space.usable, space.total),
         Err(error) => report.add(
             CHECK,
             Verdict::Skipped,
             format!("failed to get the free space of {path}: {error}"),
         ),
     }
-    times(folder, SystemTime::now(), report);
-    owner(folder, node, report)
+    future_mtimes(dir, SystemTime::now(), report);
+    check_meta_properties(dir, node, report)
 }
 
 fn format_advice(file: &str) -> String {
@@ -139,12 +144,12 @@ fn format_advice(file: &str) -> String {
 }
 
 /// Checks in `meta.properties` that a directory belongs to this node, and returns its cluster ID.
-fn owner(folder: &Path, node: &LocalNode, report: &mut Report) -> Option<String> {
+fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> Option<String> {
     const CHECK: &str = "log directories";
-    let path = folder.display();
-    let Ok(text) = std::fs::read_to_string(folder.join("meta.properties")) else {
+    let path = dir.display();
+    let Ok(text) = std::fs::read_to_string(dir.join("meta.properties")) else {
         let detail = format!("{path} is not formatted");
-        report.advise(CHECK, Verdict::Failed, detail, format_advice(&node.file));
+        report.add_with_advice(CHECK, Verdict::Failed, detail, format_advice(&node.file));
         return None;
     };
     let entries = properties::parse(&text).unwrap_or_default();
@@ -152,11 +157,11 @@ fn owner(folder: &Path, node: &LocalNode, report: &mut Report) -> Option<String>
         let entry = entries.iter().rev().find(|entry| entry.key == key);
         entry.map(|entry| entry.value.clone())
     };
-    let own = node.config.node_id;
+    let node_id = node.config.node_id;
     if value("version").is_none_or(|version| version == "0")
         && !Path::new(&node.config.dirs.metadata_log_dir).join("__cluster_metadata-0").exists()
     {
-        report.advise(
+        report.add_with_advice(
             CHECK,
             Verdict::Failed,
             format!("{path} belongs to a ZooKeeper-mode broker"),
@@ -165,12 +170,12 @@ fn owner(folder: &Path, node: &LocalNode, report: &mut Report) -> Option<String>
         );
     }
     // Kafka called it broker.id before KRaft.
-    let found = value("node.id").or_else(|| value("broker.id")).unwrap_or_default();
-    if found != own.to_string() {
-        report.advise(
+    let stored_id = value("node.id").or_else(|| value("broker.id")).unwrap_or_default();
+    if stored_id != node_id.to_string() {
+        report.add_with_advice(
             CHECK,
             Verdict::Failed,
-            format!("{path} belongs to node {found}, not {own}"),
+            format!("{path} belongs to node {stored_id}, not {node_id}"),
             "Fix node.id or log.dirs.",
         );
     }
@@ -178,14 +183,17 @@ fn owner(folder: &Path, node: &LocalNode, report: &mut Report) -> Option<String>
 }
 
 /// Reports files with a modification time in the future: the clock was set back, or is wrong now.
-fn times(folder: &Path, now: SystemTime, report: &mut Report) {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let times = entries.filter_map(|entry| {
+fn future_mtimes(dir: &Path, now: SystemTime, report: &mut Report) {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let future_mtimes = entries.filter_map(|entry| {
         let modified = entry.metadata().ok()?.modified().ok()?;
         Some((modified.duration_since(now).ok()?, entry.path()))
     });
-    let Some((ahead, path)) = times.max().filter(|(ahead, _)| FUTURE < *ahead) else { return };
-    report.advise(
+    let Some((ahead, path)) = future_mtimes.max().filter(|(ahead, _)| MTIME_TOLERANCE < *ahead)
+    else {
+        return;
+    };
+    report.add_with_advice(
         "clock",
         Verdict::Failed,
         format!("{} has a modification time {} s in the future", path.display(), ahead.as_secs()),
@@ -194,10 +202,10 @@ fn times(folder: &Path, now: SystemTime, report: &mut Report) {
     );
 }
 
-const HTTP: &str = "ottla.http.listener";
+const HTTP_LISTENER_KEY: &str = "ottla.http.listener";
 
 /// How far in the future a file's modification time may be.
-const FUTURE: Duration = Duration::from_secs(10);
+const MTIME_TOLERANCE: Duration = Duration::from_secs(10);
 
 impl LocalNode {
     /// The address that local clients connect to.
@@ -208,27 +216,30 @@ impl LocalNode {
     }
 
     /// Reports which processes hold this node's ports. Called when the node did not respond.
-    pub(super) fn ports(&self, report: &mut Report) {
+    pub(super) fn check_ports(&self, report: &mut Report) {
         let listeners = self.config.listeners.all.iter();
-        let mut ports: Vec<_> =
-            listeners.map(|one| (format!("listener {}", one.name), one.port)).collect();
+        let mut ports: Vec<_> = listeners
+            .map(|listener| (format!("listener {}", listener.name), listener.port))
+            .collect();
         let http = self.config.http_listener.as_ref();
-        ports.extend(http.map(|http| (HTTP.to_owned(), http.port)));
-        for (what, port) in ports {
+        ports.extend(http.map(|http| (HTTP_LISTENER_KEY.to_owned(), http.port)));
+        for (purpose, port) in ports {
             match ottla_sys::port_holder(port) {
-                Ok(None) => report.add("port", Verdict::Ok, format!("{port} for {what} is free")),
+                Ok(None) => {
+                    report.add("port", Verdict::Ok, format!("{port} for {purpose} is free"))
+                }
                 Ok(Some(_)) => {
-                    let detail = format!("{port} for {what} is in use");
+                    let detail = format!("{port} for {purpose} is in use");
                     let advice = format!(
                         "{} If that is not this node, stop it or set another port.",
-                        who_listens(port)
+                        describe_port_owner(port)
                     );
-                    let optional = what == HTTP && !self.http_chosen;
+                    let optional = purpose == HTTP_LISTENER_KEY && !self.is_http_port_explicit;
                     let verdict = if optional { Verdict::Warning } else { Verdict::Failed };
-                    report.advise("port", verdict, detail, advice);
+                    report.add_with_advice("port", verdict, detail, advice);
                 }
                 Err(error) => {
-                    report.add("port", Verdict::Skipped, format!("{port} for {what}: {error}"));
+                    report.add("port", Verdict::Skipped, format!("{port} for {purpose}: {error}"));
                 }
             }
         }

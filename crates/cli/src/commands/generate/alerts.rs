@@ -8,7 +8,7 @@ use ottla_metrics::table::*;
 use super::expression::Expression;
 
 /// A group of related alerts.
-pub(super) struct Group {
+pub(super) struct AlertGroup {
     pub(super) name: &'static str,
     pub(super) alerts: &'static [Alert],
 }
@@ -19,7 +19,7 @@ pub(super) struct Alert {
     pub(super) name: &'static str,
     pub(super) severity: Severity,
     /// How long the expression must be true before the alert fires.
-    pub(super) wait: &'static str,
+    pub(super) pending_for: &'static str,
     pub(super) expression: Expression,
     pub(super) summary: &'static str,
     pub(super) description: &'static str,
@@ -33,18 +33,18 @@ pub(super) enum Severity {
     Warning,
 }
 
-pub(super) static ALL: &[Group] = &[
-    Group { name: "ottla-cluster", alerts: CLUSTER },
-    Group { name: "ottla-partitions", alerts: PARTITIONS },
-    Group { name: "ottla-disks", alerts: DISKS },
-    Group { name: "ottla-clients", alerts: CLIENTS },
+pub(super) static ALL: &[AlertGroup] = &[
+    AlertGroup { name: "ottla-cluster", alerts: CLUSTER },
+    AlertGroup { name: "ottla-partitions", alerts: PARTITIONS },
+    AlertGroup { name: "ottla-disks", alerts: DISKS },
+    AlertGroup { name: "ottla-clients", alerts: CLIENTS },
 ];
 
 static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaNodeDown",
         severity: Severity::Critical,
-        wait: "2m",
+        pending_for: "2m",
         // Only jobs that had an Ottla node within the last day.
         expression: promql(
             "up == 0 and on (job) count by (job) (last_over_time(%[1d]))",
@@ -56,7 +56,7 @@ static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaActiveControllers",
         severity: Severity::Critical,
-        wait: "1m",
+        pending_for: "1m",
         expression: promql("sum by (job) (%) != 1", &[&ACTIVE_CONTROLLERS]),
         summary: "{{ $labels.job }} has {{ $value }} active controllers instead of 1",
         description: "Without an active controller, topics cannot be created, partitions cannot be reassigned, and \
@@ -65,7 +65,7 @@ static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaQuorumWithoutLeader",
         severity: Severity::Critical,
-        wait: "1m",
+        pending_for: "1m",
         expression: promql("% < 0", &[&RAFT_LEADER]),
         summary: "{{ $labels.instance }} has no known metadata quorum leader",
         description: "A majority of the controllers is down, or this node cannot reach them.",
@@ -73,7 +73,7 @@ static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaMetadataBehind",
         severity: Severity::Warning,
-        wait: "5m",
+        pending_for: "5m",
         expression: promql(
             "max by (job) (%) - on (job) group_right () % > 500",
             &[&RAFT_LOG_END_OFFSET, &RAFT_LOG_END_OFFSET],
@@ -85,7 +85,7 @@ static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaBrokerFenced",
         severity: Severity::Warning,
-        wait: "5m",
+        pending_for: "5m",
         expression: promql("max by (job, broker) (%) == 10", &[&BROKER_REGISTRATION_STATE]),
         summary: "Broker {{ $labels.broker }} of {{ $labels.job }} is fenced",
         description: "The controller receives no heartbeats from the broker, so it leads no partitions.",
@@ -93,7 +93,7 @@ static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaOpenFiles",
         severity: Severity::Warning,
-        wait: "10m",
+        pending_for: "10m",
         // Other programs export metrics with the same names.
         expression: promql(
             "% / % > 0.8 and on (job, instance) %",
@@ -105,7 +105,7 @@ static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaCertificateExpires",
         severity: Severity::Warning,
-        wait: "1h",
+        pending_for: "1h",
         expression: promql("% - time() < 14 * 86400", &[&CERTIFICATE_EXPIRES]),
         summary: "The certificate for {{ $labels.listener }} on {{ $labels.instance }} expires in \
              {{ $value | humanizeDuration }}",
@@ -114,7 +114,7 @@ static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaAuthenticationFailures",
         severity: Severity::Warning,
-        wait: "15m",
+        pending_for: "15m",
         expression: promql("60 * rate(%[5m]) > 1", &[&FAILED_AUTHENTICATIONS]),
         summary: "{{ $labels.listener }} on {{ $labels.instance }} has {{ $value | humanize }} failed \
              authentications per minute",
@@ -123,7 +123,7 @@ static CLUSTER: &[Alert] = &[
     Alert {
         name: "OttlaSeriesDropped",
         severity: Severity::Warning,
-        wait: "15m",
+        pending_for: "15m",
         expression: promql("% > 0", &[&DROPPED_SERIES]),
         summary: "{{ $labels.instance }} is dropping {{ $value }} series",
         description: "A metric exceeds the node's series limit, so dashboards and alerts are incomplete.",
@@ -134,7 +134,7 @@ static PARTITIONS: &[Alert] = &[
     Alert {
         name: "OttlaPartitionsOffline",
         severity: Severity::Critical,
-        wait: "1m",
+        pending_for: "1m",
         expression: promql("max by (job) (%) > 0", &[&OFFLINE_PARTITIONS]),
         summary: "{{ $value }} partitions of {{ $labels.job }} have no leader",
         description: "Clients cannot produce to or consume from these partitions.",
@@ -142,7 +142,7 @@ static PARTITIONS: &[Alert] = &[
     Alert {
         name: "OttlaPartitionsUnderMinIsr",
         severity: Severity::Critical,
-        wait: "1m",
+        pending_for: "1m",
         expression: promql("% > 0", &[&UNDER_MIN_ISR]),
         summary: "{{ $value }} partitions led by {{ $labels.instance }} are under min ISR",
         description: "These partitions have fewer in-sync replicas than min.insync.replicas, so writes with acks=all fail.",
@@ -150,7 +150,7 @@ static PARTITIONS: &[Alert] = &[
     Alert {
         name: "OttlaPartitionsUnderReplicated",
         severity: Severity::Warning,
-        wait: "10m",
+        pending_for: "10m",
         expression: promql("% > 0", &[&UNDER_REPLICATED_PARTITIONS]),
         summary: "{{ $value }} partitions led by {{ $labels.instance }} are under-replicated",
         description: "Some followers are down or lagging; another failure may cause an outage.",
@@ -158,7 +158,7 @@ static PARTITIONS: &[Alert] = &[
     Alert {
         name: "OttlaUncleanElection",
         severity: Severity::Critical,
-        wait: "0m",
+        pending_for: "0m",
         // After a long outage, the counter's first sample may already include the election.
         expression: promql(
             "increase(%[15m]) > 0 or % > 0 and on (job, instance) time() - % < 900",
@@ -170,7 +170,7 @@ static PARTITIONS: &[Alert] = &[
     Alert {
         name: "OttlaFollowerStopped",
         severity: Severity::Warning,
-        wait: "5m",
+        pending_for: "5m",
         expression: promql("% > 0 or % > 0", &[&FETCHER_FAILED, &FETCHER_DEAD]),
         summary: "{{ $labels.instance }} has stopped replicating some partitions",
         description: "A follower's log failed, or a replica fetcher crashed.",
@@ -181,7 +181,7 @@ static DISKS: &[Alert] = &[
     Alert {
         name: "OttlaLogDirectoryOffline",
         severity: Severity::Critical,
-        wait: "0m",
+        pending_for: "0m",
         expression: promql("% > 0", &[&LOG_DIRECTORY_OFFLINE]),
         summary: "Log directory {{ $labels.logDirectory }} on {{ $labels.instance }} is offline",
         description: "Its replicas are offline until the disk is replaced.",
@@ -189,7 +189,7 @@ static DISKS: &[Alert] = &[
     Alert {
         name: "OttlaDiskFull",
         severity: Severity::Critical,
-        wait: "5m",
+        pending_for: "5m",
         expression: promql("% / % < 0.05", &[&DIRECTORY_FREE, &DIRECTORY_TOTAL]),
         summary: "Only {{ $value | humanizePercentage }} of {{ $labels.logDirectory }} on {{ $labels.instance }} is free",
         description: "Writes fail when the disk is full.",
@@ -197,7 +197,7 @@ static DISKS: &[Alert] = &[
     Alert {
         name: "OttlaDiskFilling",
         severity: Severity::Warning,
-        wait: "30m",
+        pending_for: "30m",
         expression: promql(
             "predict_linear(%[6h], 86400) < 0 and % / % < 0.4",
             &[&DIRECTORY_FREE, &DIRECTORY_FREE, &DIRECTORY_TOTAL],
@@ -208,7 +208,7 @@ static DISKS: &[Alert] = &[
     Alert {
         name: "OttlaRecordsDamaged",
         severity: Severity::Critical,
-        wait: "0m",
+        pending_for: "0m",
         expression: promql("% > 0", &[&SCRUB_DAMAGED]),
         summary: "{{ $value }} partitions on {{ $labels.instance }} have corrupt records",
         description: "Data read from the disk differs from what was written.",
@@ -216,7 +216,7 @@ static DISKS: &[Alert] = &[
     Alert {
         name: "OttlaCompactionFailed",
         severity: Severity::Warning,
-        wait: "15m",
+        pending_for: "15m",
         expression: promql("% > 0 or % > 0", &[&CLEANER_DEAD_THREADS, &UNCLEANABLE_PARTITIONS]),
         summary: "Log compaction has failed on {{ $labels.instance }}",
         description: "The affected compacted topics grow until the node is restarted.",
@@ -227,7 +227,7 @@ static CLIENTS: &[Alert] = &[
     Alert {
         name: "OttlaGroupFallsBehind",
         severity: Severity::Warning,
-        wait: "15m",
+        pending_for: "15m",
         expression: promql(
             "max by (job, consumergroup, topic) (%) > 300 \
              and sum by (job, consumergroup, topic) (deriv(%[15m])) > 0",
@@ -241,7 +241,7 @@ static CLIENTS: &[Alert] = &[
     Alert {
         name: "OttlaQueueFallsBehind",
         severity: Severity::Warning,
-        wait: "15m",
+        pending_for: "15m",
         expression: promql(
             "sum by (job, consumergroup, topic) (%) > 2000 \
              and sum by (job, consumergroup, topic) (deriv(%[15m])) > 0",
@@ -254,7 +254,7 @@ static CLIENTS: &[Alert] = &[
     Alert {
         name: "OttlaDeadLettersLost",
         severity: Severity::Warning,
-        wait: "0m",
+        pending_for: "0m",
         expression: promql("increase(%[15m]) > 0", &[&DEAD_LETTERS_LOST]),
         summary: "{{ $labels.instance }} has archived records without writing them to a dead letter topic",
         description: "A group's dead letter topic is missing or rejects the records; see the node's log for the topic \
@@ -263,7 +263,7 @@ static CLIENTS: &[Alert] = &[
     Alert {
         name: "OttlaStreamsGroupNotReady",
         severity: Severity::Warning,
-        wait: "10m",
+        pending_for: "10m",
         expression: promql("%{state='NotReady'} > 0", &[&STREAMS_GROUP_COUNT]),
         summary: "{{ $value }} streams groups on {{ $labels.instance }} have members but no tasks",
         description: "A topic in the group's topology is missing or has the wrong number of partitions.",
@@ -271,15 +271,15 @@ static CLIENTS: &[Alert] = &[
     Alert {
         name: "OttlaRequestErrors",
         severity: Severity::Warning,
-        wait: "10m",
-        expression: promql(ERROR_SHARE, &[&ERRORS_TOTAL, &ERRORS_TOTAL]),
+        pending_for: "10m",
+        expression: promql(ERROR_RATIO, &[&ERRORS_TOTAL, &ERRORS_TOTAL]),
         summary: "{{ $value | humanizePercentage }} of {{ $labels.request }} requests to {{ $labels.instance }} are failing",
         description: "Errors that are normal during leader changes and rebalances are not counted.",
     },
     Alert {
         name: "OttlaWritesSlow",
         severity: Severity::Warning,
-        wait: "10m",
+        pending_for: "10m",
         expression: promql("%{request='Produce',quantile='0.99'} > 1000", &[&TOTAL_TIME]),
         summary: "p99 produce latency on {{ $labels.instance }} is {{ $value | humanize }} ms",
         description: "The 99th percentile exceeds one second: the disk or a follower is slow.",
@@ -287,7 +287,7 @@ static CLIENTS: &[Alert] = &[
     Alert {
         name: "OttlaTransactionLost",
         severity: Severity::Warning,
-        wait: "5m",
+        pending_for: "5m",
         expression: promql("% > 0", &[&LATE_TRANSACTIONS]),
         summary: "{{ $value }} partitions led by {{ $labels.instance }} have a hanging transaction",
         description: "Consumers with isolation.level=read_committed cannot read past the transaction.",
@@ -295,7 +295,7 @@ static CLIENTS: &[Alert] = &[
 ];
 
 /// Fires on the fraction of failed requests, excluding errors that occur in normal operation and that clients handle.
-const ERROR_SHARE: &str = "\
+const ERROR_RATIO: &str = "\
 sum by (job, instance, request) (rate(%{error!~'NONE|NOT_LEADER_OR_FOLLOWER|FENCED_LEADER_EPOCH|\
 UNKNOWN_LEADER_EPOCH|NOT_COORDINATOR|COORDINATOR_LOAD_IN_PROGRESS|REBALANCE_IN_PROGRESS|\
 MEMBER_ID_REQUIRED|UNKNOWN_MEMBER_ID|ILLEGAL_GENERATION|FETCH_SESSION_ID_NOT_FOUND|\

@@ -12,15 +12,15 @@ pub(super) struct Dashboard {
     /// Name used on the command line, in file names and in the dashboard's URL.
     pub(super) name: &'static str,
     pub(super) title: &'static str,
-    pub(super) about: &'static str,
+    pub(super) description: &'static str,
     /// An extra template variable, in addition to cluster and node.
-    pub(super) choice: Option<Choice>,
+    pub(super) variable: Option<LabelVariable>,
     pub(super) rows: &'static [Row],
 }
 
 /// A template variable that ranges over a label's values; queries refer to it as `'$name'`.
 #[derive(Debug)]
-pub(super) struct Choice {
+pub(super) struct LabelVariable {
     pub(super) name: &'static str,
     pub(super) title: &'static str,
     pub(super) label: &'static str,
@@ -39,31 +39,31 @@ pub(super) struct Row {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Panel {
     pub(super) title: &'static str,
-    pub(super) form: Form,
+    pub(super) kind: PanelKind,
     /// Grafana's unit ID.
     pub(super) unit: &'static str,
-    pub(super) good: Good,
+    pub(super) healthy_range: HealthyRange,
     /// Description: what is shown, which values are bad, and what to do about them.
-    pub(super) about: &'static str,
+    pub(super) description: &'static str,
     pub(super) queries: &'static [Query],
 }
 
 /// How a panel displays its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum PanelKind {
     /// The latest value as a single large number.
-    Number,
+    Stat,
     /// A line chart over time.
-    Lines,
+    TimeSeries,
 }
 
 /// The range of healthy values; values outside it are shown in red.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Good {
+pub(super) enum HealthyRange {
     Any,
     Below(f64),
-    From(f64),
-    Only(f64),
+    AtLeast(f64),
+    Exactly(f64),
 }
 
 /// A panel query.
@@ -75,26 +75,33 @@ pub(super) struct Query {
 }
 
 impl Panel {
-    pub(super) const fn number(
+    pub(super) const fn stat(
         title: &'static str,
-        good: Good,
-        about: &'static str,
+        healthy_range: HealthyRange,
+        description: &'static str,
         queries: &'static [Query],
     ) -> Self {
-        Self { title, form: Form::Number, unit: "short", good, about, queries }
+        Self { title, kind: PanelKind::Stat, unit: "short", healthy_range, description, queries }
     }
 
-    pub(super) const fn lines(
+    pub(super) const fn time_series(
         title: &'static str,
         unit: &'static str,
-        about: &'static str,
+        description: &'static str,
         queries: &'static [Query],
     ) -> Self {
-        Self { title, form: Form::Lines, unit, good: Good::Any, about, queries }
+        Self {
+            title,
+            kind: PanelKind::TimeSeries,
+            unit,
+            healthy_range: HealthyRange::Any,
+            description,
+            queries,
+        }
     }
 
-    pub(super) const fn good(mut self, good: Good) -> Self {
-        self.good = good;
+    pub(super) const fn healthy_range(mut self, healthy_range: HealthyRange) -> Self {
+        self.healthy_range = healthy_range;
         self
     }
 }

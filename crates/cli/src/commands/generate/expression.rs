@@ -11,12 +11,12 @@ pub(super) struct Expression {
 
 impl Expression {
     /// Renders the expression without a label filter.
-    pub(super) fn everywhere(&self) -> String {
-        self.filled("")
+    pub(super) fn render(&self) -> String {
+        self.render_with_labels("")
     }
 
     /// Renders the expression with a label filter of the form `a='b',c='d'`.
-    pub(super) fn filled(&self, labels: &str) -> String {
+    pub(super) fn render_with_labels(&self, labels: &str) -> String {
         let mut parts = self.text.split('%');
         let mut out = parts.next().unwrap_or_default().to_owned();
         for (metric, part) in self.metrics.iter().zip(parts) {
@@ -27,7 +27,7 @@ impl Expression {
             out += suffix;
             match rest.strip_prefix('{') {
                 _ if labels.is_empty() => out += rest,
-                Some(more) => out += &format!("{{{labels},{more}"),
+                Some(other_labels) => out += &format!("{{{labels},{other_labels}"),
                 None => out += &format!("{{{labels}}}{rest}"),
             }
         }
@@ -46,10 +46,10 @@ mod tests {
         Expression { text: "%_sum / %_count", metrics: &[&TOTAL_TIME, &TOTAL_TIME] };
 
     #[test]
-    fn metrics_take_their_places() {
-        let check = |expression: &Expression, everywhere: &str, labelled: &str| {
-            assert_eq!(expression.everywhere(), everywhere);
-            assert_eq!(expression.filled("job='a'"), labelled);
+    fn placeholders_are_replaced_by_metric_names() {
+        let check = |expression: &Expression, unfiltered: &str, labelled: &str| {
+            assert_eq!(expression.render(), unfiltered);
+            assert_eq!(expression.render_with_labels("job='a'"), labelled);
         };
         check(
             &RATE,

@@ -4,13 +4,13 @@
 
 use serde_json::{Value as Json, json};
 
-use super::dashboard::{Choice, Dashboard, Form, Good, Panel, Query, Row};
+use super::dashboard::{Dashboard, HealthyRange, LabelVariable, Panel, PanelKind, Query, Row};
 
-const SCHEMA: u32 = 38;
+const SCHEMA_VERSION: u32 = 38;
 /// Number of columns in Grafana's grid.
-const WIDTH: usize = 24;
+const GRID_WIDTH: usize = 24;
 /// Label filter for the template variables that every dashboard has.
-const CHOSEN: &str = "job='$job',instance=~'$instance'";
+const NODE_FILTER: &str = "job='$job',instance=~'$instance'";
 
 /// Renders the dashboard as a JSON file for import into Grafana.
 pub(super) fn json(dashboard: &Dashboard) -> String {
@@ -19,12 +19,12 @@ pub(super) fn json(dashboard: &Dashboard) -> String {
         "includeVars": true, "keepTime": true, "targetBlank": false, "icon": "external link",
         "tooltip": "", "url": "",
     });
-    let whole = json!({
+    let document = json!({
         "uid": format!("ottla-{}", dashboard.name),
         "title": dashboard.title,
-        "description": dashboard.about,
+        "description": dashboard.description,
         "tags": ["ottla"],
-        "schemaVersion": SCHEMA,
+        "schemaVersion": SCHEMA_VERSION,
         "version": 1,
         "editable": true,
         "graphTooltip": 1,
@@ -33,13 +33,13 @@ pub(super) fn json(dashboard: &Dashboard) -> String {
         "timezone": "",
         "annotations": {"list": []},
         "links": [link],
-        "templating": {"list": variables(dashboard.choice.as_ref())},
+        "templating": {"list": variables(dashboard.variable.as_ref())},
         "panels": panels(dashboard.rows),
     });
-    format!("{whole:#}\n")
+    format!("{document:#}\n")
 }
 
-fn variables(choice: Option<&Choice>) -> Vec<Json> {
+fn variables(label_variable: Option<&LabelVariable>) -> Vec<Json> {
     // Every node has these series, regardless of its roles.
     let node = ottla_metrics::table::METADATA_HASH.prometheus_name();
     let mut all = vec![
@@ -56,16 +56,16 @@ fn variables(choice: Option<&Choice>) -> Vec<Json> {
             &format!("label_values({node}{{job='$job'}}, instance)"),
         ),
     ];
-    if let Some(Choice { name, title, label, metric }) = choice {
+    if let Some(LabelVariable { name, title, label, metric }) = label_variable {
         let values = format!("label_values({}{{job='$job'}}, {label})", metric.prometheus_name());
         all.push(variable(name, title, true, &values));
     }
     all
 }
 
-fn variable(name: &str, label: &str, several: bool, query: &str) -> Json {
+fn variable(name: &str, label: &str, is_multi: bool, query: &str) -> Json {
     // Not `.*`, which also matches series without the label: those are totals.
-    let (all, current) = match several {
+    let (all, current) = match is_multi {
         true => (json!(".+"), json!({"selected": true, "text": ["All"], "value": ["$__all"]})),
         false => (Json::Null, json!({})),
     };
@@ -73,7 +73,7 @@ fn variable(name: &str, label: &str, several: bool, query: &str) -> Json {
         "name": name, "label": label, "type": "query", "datasource": datasource(),
         "definition": query, "query": {"qryType": 1, "query": query, "refId": name},
         "hide": 0, "refresh": 2, "regex": "", "sort": 1, "options": [], "current": current,
-        "includeAll": several, "multi": several, "allValue": all, "skipUrlSync": false,
+        "includeAll": is_multi, "multi": is_multi, "allValue": all, "skipUrlSync": false,
     })
 }
 
@@ -88,19 +88,19 @@ fn panels(rows: &[Row]) -> Vec<Json> {
     for row in rows {
         out.push(json!({
             "id": out.len() + 1, "type": "row", "title": row.title, "collapsed": false,
-            "panels": [], "gridPos": {"x": 0, "y": top, "w": WIDTH, "h": 1},
+            "panels": [], "gridPos": {"x": 0, "y": top, "w": GRID_WIDTH, "h": 1},
         }));
         top += 1;
-        for line in row.panels.chunk_by(|one, next| one.form == next.form) {
-            let (across, height) = match line.first().map(|panel| panel.form) {
-                Some(Form::Number) => (6, 4),
+        for line in row.panels.chunk_by(|item, next| item.kind == next.kind) {
+            let (per_line, height) = match line.first().map(|panel| panel.kind) {
+                Some(PanelKind::Stat) => (6, 4),
                 _ => (3, 8),
             };
-            for panels in line.chunks(across) {
-                let width = WIDTH / panels.len();
-                for (at, one) in panels.iter().enumerate() {
-                    let place = json!({"x": at * width, "y": top, "w": width, "h": height});
-                    out.push(panel(one, out.len() + 1, &place));
+            for panels in line.chunks(per_line) {
+                let width = GRID_WIDTH / panels.len();
+                for (at, item) in panels.iter().enumerate() {
+                    let grid_pos = json!({"x": at * width, "y": top, "w": width, "h": height});
+                    out.push(panel(item, out.len() + 1, &grid_pos));
                 }
                 top += height;
             }
@@ -109,16 +109,16 @@ fn panels(rows: &[Row]) -> Vec<Json> {
     out
 }
 
-fn panel(panel: &Panel, id: usize, place: &Json) -> Json {
-    let is_number = panel.form == Form::Number;
+fn panel(panel: &Panel, id: usize, grid_pos: &Json) -> Json {
+    let is_number = panel.kind == PanelKind::Stat;
     let target = |(query, letter): (&Query, char)| {
         json!({
             "refId": letter, "datasource": datasource(), "editorMode": "code",
-            "expr": query.expression.filled(CHOSEN), "legendFormat": query.legend,
+            "expr": query.expression.render_with_labels(NODE_FILTER), "legendFormat": query.legend,
             "instant": is_number, "range": !is_number,
         })
     };
-    let thresholds = json!({"mode": "absolute", "steps": steps(panel.good)});
+    let thresholds = json!({"mode": "absolute", "steps": threshold_steps(panel.healthy_range)});
     let (kind, defaults, options) = if is_number {
         let defaults = json!({
             "unit": panel.unit, "color": {"mode": "thresholds"}, "thresholds": thresholds,
@@ -130,12 +130,13 @@ fn panel(panel: &Panel, id: usize, place: &Json) -> Json {
         });
         ("stat", defaults, options)
     } else {
-        let limit = if matches!(panel.good, Good::Any) { "off" } else { "dashed" };
+        let threshold_style =
+            if matches!(panel.healthy_range, HealthyRange::Any) { "off" } else { "dashed" };
         let defaults = json!({
             "unit": panel.unit, "color": {"mode": "palette-classic"}, "thresholds": thresholds,
             "custom": {
                 "drawStyle": "line", "lineWidth": 1, "fillOpacity": 10, "showPoints": "auto",
-                "spanNulls": false, "thresholdsStyle": {"mode": limit},
+                "spanNulls": false, "thresholdsStyle": {"mode": threshold_style},
             },
         });
         let options = json!({
@@ -145,25 +146,25 @@ fn panel(panel: &Panel, id: usize, place: &Json) -> Json {
         ("timeseries", defaults, options)
     };
     json!({
-        "id": id, "type": kind, "title": panel.title, "description": panel.about,
-        "datasource": datasource(), "gridPos": place,
+        "id": id, "type": kind, "title": panel.title, "description": panel.description,
+        "datasource": datasource(), "gridPos": grid_pos,
         "fieldConfig": {"defaults": defaults, "overrides": []}, "options": options,
         "targets": panel.queries.iter().zip('A'..).map(target).collect::<Vec<_>>(),
     })
 }
 
 /// Colour thresholds, in ascending order.
-fn steps(good: Good) -> Json {
+fn threshold_steps(range: HealthyRange) -> Json {
     let (green, red) = ("green", "red");
-    match good {
-        Good::Any => json!([{"color": green, "value": null}]),
-        Good::Below(limit) => {
+    match range {
+        HealthyRange::Any => json!([{"color": green, "value": null}]),
+        HealthyRange::Below(limit) => {
             json!([{"color": green, "value": null}, {"color": red, "value": limit}])
         }
-        Good::From(limit) => {
+        HealthyRange::AtLeast(limit) => {
             json!([{"color": red, "value": null}, {"color": green, "value": limit}])
         }
-        Good::Only(value) => json!([
+        HealthyRange::Exactly(value) => json!([
             {"color": red, "value": null}, {"color": green, "value": value},
             {"color": red, "value": value + 1.0},
         ]),

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::alerts::{Alert, Group, Severity};
+use super::alerts::{Alert, AlertGroup, Severity};
 use crate::exit::{Exit, Failure};
 
 #[derive(Serialize)]
-struct File {
-    groups: Vec<Rules>,
+struct RulesFile {
+    groups: Vec<RuleGroup>,
 }
 
 #[derive(Serialize)]
-struct Rules {
+struct RuleGroup {
     name: &'static str,
     rules: Vec<Rule>,
 }
@@ -35,11 +35,11 @@ struct Annotations {
 }
 
 /// Renders the rules as YAML, with runbook links relative to the URL `runbook`.
-pub(super) fn yaml(groups: &[Group], runbook: &str) -> Result<String, Failure> {
+pub(super) fn yaml(groups: &[AlertGroup], runbook: &str) -> Result<String, Failure> {
     let rule = |alert: &Alert| Rule {
         alert: alert.name,
-        expr: alert.expression.everywhere(),
-        r#for: alert.wait,
+        expr: alert.expression.render(),
+        r#for: alert.pending_for,
         labels: BTreeMap::from([("severity", severity(alert.severity))]),
         annotations: Annotations {
             summary: alert.summary,
@@ -47,9 +47,11 @@ pub(super) fn yaml(groups: &[Group], runbook: &str) -> Result<String, Failure> {
             runbook_url: format!("{}/{}.md", runbook.trim_end_matches('/'), alert.name),
         },
     };
-    let rules =
-        |group: &Group| Rules { name: group.name, rules: group.alerts.iter().map(rule).collect() };
-    let file = File { groups: groups.iter().map(rules).collect() };
+    let rules = |group: &AlertGroup| RuleGroup {
+        name: group.name,
+        rules: group.alerts.iter().map(rule).collect(),
+    };
+    let file = RulesFile { groups: groups.iter().map(rules).collect() };
     serde_norway::to_string(&file).map_err(|error| Failure::new(Exit::Failed, error.to_string()))
 }
 

@@ -10,12 +10,12 @@ use super::expression::Expression;
 use super::{alerts, dashboards, grafana, rules};
 use crate::args::Cli;
 
-fn documents() -> PathBuf {
+fn docs_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
 }
 
 fn panels() -> impl Iterator<Item = &'static Panel> {
-    dashboards::ALL.iter().flat_map(|one| one.rows).flat_map(|row| row.panels)
+    dashboards::ALL.iter().flat_map(|dashboard| dashboard.rows).flat_map(|row| row.panels)
 }
 
 fn all_alerts() -> impl Iterator<Item = &'static alerts::Alert> {
@@ -28,16 +28,16 @@ fn expressions() -> impl Iterator<Item = &'static Expression> {
 }
 
 #[test]
-fn each_alert_has_its_page() {
-    let pages = std::fs::read_dir(documents().join("runbook")).unwrap();
+fn each_alert_has_runbook_page() {
+    let pages = std::fs::read_dir(docs_dir().join("runbook")).unwrap();
     let pages = pages.map(|page| page.unwrap().file_name().into_string().unwrap());
     let expected = all_alerts().map(|alert| format!("{}.md", alert.name));
     assert_eq!(pages.collect::<BTreeSet<_>>(), expected.collect::<BTreeSet<_>>());
 }
 
 #[test]
-fn the_list_of_alerts_is_current() {
-    let path = documents().join("monitoring.md");
+fn alert_list_in_docs_is_up_to_date() {
+    let path = docs_dir().join("monitoring.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (head, _) = page.split_once("| alert | severity | says |\n|---|---|---|\n").unwrap();
     let mut expected = format!("{head}| alert | severity | says |\n|---|---|---|\n");
@@ -57,36 +57,36 @@ fn the_list_of_alerts_is_current() {
 }
 
 #[test]
-fn metrics_are_in_the_table() {
+fn expressions_use_only_known_metrics() {
     let known = ottla_metrics::table::ALL.iter().flat_map(|area| area.metrics);
     let known = known.map(|metric| metric.prometheus_name());
     let known: BTreeSet<String> = known.collect();
     for expression in expressions() {
-        let places = expression.text.matches('%').count();
-        assert_eq!(places, expression.metrics.len(), "{}", expression.text);
+        let placeholders = expression.text.matches('%').count();
+        assert_eq!(placeholders, expression.metrics.len(), "{}", expression.text);
         // Also check metric names that are written literally in the expression.
-        let filled = expression.everywhere();
-        let names = filled.split(|char: char| char != '_' && !char.is_ascii_alphanumeric());
+        let rendered = expression.render();
+        let names = rendered.split(|char: char| char != '_' && !char.is_ascii_alphanumeric());
         for name in
-            names.filter(|name| ["kafka_", "ottla_"].iter().any(|own| name.starts_with(own)))
+            names.filter(|name| ["kafka_", "ottla_"].iter().any(|prefix| name.starts_with(prefix)))
         {
             let family = ["_sum", "_count"].iter().find_map(|part| name.strip_suffix(part));
             let is_known = known.contains(name) || family.is_some_and(|name| known.contains(name));
-            assert!(is_known, "{name} in {filled}");
+            assert!(is_known, "{name} in {rendered}");
         }
     }
 }
 
 /// Inline commands in backticks may omit required arguments.
 #[test]
-fn commands_in_texts_exist() {
-    let check = |text: &str, line: &str, is_whole: bool| {
+fn commands_in_descriptions_and_runbooks_parse() {
+    let check = |text: &str, line: &str, is_complete: bool| {
         // Placeholders for numeric arguments need a value that parses.
         let word = |word| if ["ID", "OFFSET", "PARTITION"].contains(&word) { "1" } else { word };
         let words = line.split_whitespace().map(word);
         match Cli::from_arguments(words).map_err(|error| error.kind()) {
             Ok(_) => {}
-            Err(ErrorKind::MissingRequiredArgument) if !is_whole => {}
+            Err(ErrorKind::MissingRequiredArgument) if !is_complete => {}
             Err(kind) => panic!("{line}: {kind:?}, in {text}"),
         }
     };
@@ -97,10 +97,10 @@ fn commands_in_texts_exist() {
             }
         }
     };
-    panels().for_each(|panel| spans(panel.about));
-    dashboards::ALL.iter().for_each(|dashboard| spans(dashboard.about));
+    panels().for_each(|panel| spans(panel.description));
+    dashboards::ALL.iter().for_each(|dashboard| spans(dashboard.description));
     for alert in all_alerts() {
-        let path = documents().join(format!("runbook/{}.md", alert.name));
+        let path = docs_dir().join(format!("runbook/{}.md", alert.name));
         let page = std::fs::read_to_string(path).unwrap();
         let (before, rest) = page.split_once("```sh\n").unwrap();
         let (commands, after) = rest.split_once("```\n").unwrap();
@@ -110,16 +110,16 @@ fn commands_in_texts_exist() {
 }
 
 #[test]
-fn dashboards_are_json_without_gaps() {
+fn dashboard_panels_fill_the_grid() {
     for dashboard in dashboards::ALL {
         let json: serde_json::Value = serde_json::from_str(&grafana::json(dashboard)).unwrap();
         let panels = json["panels"].as_array().unwrap();
-        let mut across = 0;
+        let mut total_width = 0;
         for panel in panels {
             let at = |name: &str| panel["gridPos"][name].as_u64().unwrap();
-            assert_eq!(at("x"), across % 24, "{}: {}", dashboard.name, panel["title"]);
-            across += at("w");
+            assert_eq!(at("x"), total_width % 24, "{}: {}", dashboard.name, panel["title"]);
+            total_width += at("w");
         }
-        assert_eq!(across % 24, 0, "{}", dashboard.name);
+        assert_eq!(total_width % 24, 0, "{}", dashboard.name);
     }
 }

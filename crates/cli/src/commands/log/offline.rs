@@ -13,22 +13,23 @@ use ottla_types::{Offset, TopicPartition, WallTime};
 
 use crate::exit::{Exit, Failure, with_causes};
 
-pub(super) struct Offline {
+pub(super) struct OfflinePartition {
     pub(super) partition: TopicPartition,
     pub(super) dir: PathBuf,
     directory: LogDirectory<FsStorage>,
-    points: Offsets,
+    recovery_points: Offsets,
 }
 
-impl Offline {
+impl OfflinePartition {
     /// Locks the log directory that contains the partition directory `dir`.
     pub(super) fn open(dir: &Path) -> Result<Self, Failure> {
-        let cannot = |error| Failure::new(Exit::NotFound, format!("{}: {error}", dir.display()));
-        let resolved = dir.canonicalize().map_err(cannot)?;
+        let to_failure =
+            |error| Failure::new(Exit::NotFound, format!("{}: {error}", dir.display()));
+        let resolved = dir.canonicalize().map_err(to_failure)?;
         // Do not follow a symlink in the last component: the link belongs to the log directory that contains it, and
         // uses that directory's lock and journal.
         let dir = match dir.parent().zip(dir.file_name()) {
-            Some((parent, name)) => parent.join(".").canonicalize().map_err(cannot)?.join(name),
+            Some((parent, name)) => parent.join(".").canonicalize().map_err(to_failure)?.join(name),
             None => resolved,
         };
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
@@ -41,7 +42,7 @@ impl Offline {
         };
         let parent = dir.parent().unwrap_or(&dir);
         let directory = LogDirectory::open(Arc::new(FsStorage::default()), parent)?;
-        let entries = directory.storage().list(&dir).map_err(cannot)?;
+        let entries = directory.storage().list(&dir).map_err(to_failure)?;
         let journalled = entries.iter().any(|entry| entry.name.ends_with(INCARNATION_SUFFIX));
         if journalled && directory.meta().is_none() && directory.folded().is_none() {
             let message =
@@ -50,35 +51,35 @@ impl Offline {
                 "Specify the partition by its path inside that log directory, even if the path is a symbolic link.",
             ));
         }
-        let points = directory.read_checkpoint(Checkpoint::RecoveryPoints)?;
-        Ok(Self { partition, dir, directory, points })
+        let recovery_points = directory.read_checkpoint(Checkpoint::RecoveryPoints)?;
+        Ok(Self { partition, dir, directory, recovery_points })
     }
 
     /// The recovery point: records below this offset are known to be on disk.
     pub(super) fn recovery_point(&self) -> Offset {
-        self.points.get(&self.partition).copied().unwrap_or_default()
+        self.recovery_points.get(&self.partition).copied().unwrap_or_default()
     }
 
     /// Validates and repairs the log, starting at the recovery point.
     pub(super) fn recover(
         &self,
         recovery_point: Offset,
-        accept_damage: bool,
+        accept_corruption: bool,
         config: LogConfig,
     ) -> Result<(PartitionLog<FsStorage>, RecoveryReport), Failure> {
-        if !accept_damage {
+        if !accept_corruption {
             self.check_size()?;
         }
-        let starts = self.directory.read_checkpoint(Checkpoint::LogStarts)?;
+        let log_start_offsets = self.directory.read_checkpoint(Checkpoint::LogStarts)?;
         let info = OpenInfo {
             partition: self.partition.clone(),
             topic_id: None,
             clean: false,
             recovery_point,
-            log_start: starts.get(&self.partition).copied().unwrap_or_default(),
+            log_start: log_start_offsets.get(&self.partition).copied().unwrap_or_default(),
             // The topic's cleanup policy is unknown here; `compact` tolerates offset gaps.
             config: Arc::new(LogConfig { compact: true, ..config }),
-            accept_damage,
+            accept_damage: accept_corruption,
             now: now(),
         };
         let storage = Arc::clone(self.directory.storage());
@@ -104,29 +105,29 @@ impl Offline {
     }
 
     /// Reads the partition's offset from one of the directory's checkpoint files.
-    pub(super) fn checkpoint(&self, which: Checkpoint) -> Result<Option<Offset>, Failure> {
-        Ok(self.directory.read_checkpoint(which)?.get(&self.partition).copied())
+    pub(super) fn read_checkpoint(&self, kind: Checkpoint) -> Result<Option<Offset>, Failure> {
+        Ok(self.directory.read_checkpoint(kind)?.get(&self.partition).copied())
     }
 
     /// Writes the partition's offset to one of the directory's checkpoint files.
-    pub(super) fn note(&self, which: Checkpoint, offset: Offset) -> Result<(), Failure> {
-        let mut offsets = self.directory.read_checkpoint(which)?;
+    pub(super) fn write_checkpoint(&self, kind: Checkpoint, offset: Offset) -> Result<(), Failure> {
+        let mut offsets = self.directory.read_checkpoint(kind)?;
         offsets.insert(self.partition.clone(), offset);
-        Ok(self.directory.write_checkpoint(which, &offsets)?)
+        Ok(self.directory.write_checkpoint(kind, &offsets)?)
     }
 
     /// Syncs and closes the log, and sets the recovery point to the log end offset.
     pub(super) fn close(&self, log: &mut PartitionLog<FsStorage>) -> Result<Offset, Failure> {
-        let cannot = |error| {
+        let to_failure = |error| {
             Failure::new(Exit::Failed, format!("failed to close {}: {error}", self.dir.display()))
         };
         let end = log.end_offset();
         // Lower the recovery point first, so that it is not beyond the log end offset if the process dies here.
         if end < self.recovery_point() {
-            self.note(Checkpoint::RecoveryPoints, end)?;
+            self.write_checkpoint(Checkpoint::RecoveryPoints, end)?;
         }
-        log.close().map_err(cannot)?;
-        self.note(Checkpoint::RecoveryPoints, end)?;
+        log.close().map_err(to_failure)?;
+        self.write_checkpoint(Checkpoint::RecoveryPoints, end)?;
         Ok(end)
     }
 }

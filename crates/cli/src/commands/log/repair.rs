@@ -12,10 +12,10 @@ use ottla_log::{
 use ottla_types::Offset;
 use serde::Serialize;
 
-use super::offline::{Offline, now};
-use super::verify::{Report, segment_bytes};
+use super::offline::{OfflinePartition, now};
+use super::verify::{PartitionReport, segment_bytes};
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, bytes};
+use crate::output::{Render, Text, format_bytes};
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla log repair`.
@@ -55,13 +55,15 @@ pub(crate) struct CompactArgs {
 }
 
 pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let offline = Offline::open(&args.dir)?;
+    let offline = OfflinePartition::open(&args.dir)?;
     if args.dry_run {
-        let verified = look(&offline, terminal)?;
-        terminal.print(&Report::new(&offline.dir, &verified))?;
+        let verified = verify_partition(&offline, terminal)?;
+        terminal.print(&PartitionReport::new(&offline.dir, &verified))?;
         return match args.accept_damage {
             true => Ok(Exit::Ok),
-            false if lost(&verified, offline.recovery_point()) => Err(refusal(&offline)),
+            false if has_lost_flushed_records(&verified, offline.recovery_point()) => {
+                Err(data_loss_error(&offline))
+            }
             false => offline.check_size().map(|()| Exit::Ok),
         };
     }
@@ -69,16 +71,16 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
     let (mut log, report) =
         offline.recover(offline.recovery_point(), args.accept_damage, config)?;
     let end = offline.close(&mut log)?;
-    terminal.print(&Repaired::new(&offline, end, &report))?;
+    terminal.print(&RepairReport::new(&offline, end, &report))?;
     Ok(Exit::Ok)
 }
 
 pub(super) fn rebuild(args: &RebuildArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let offline = Offline::open(&args.dir)?;
-    let verified = look(&offline, terminal)?;
-    let derived = |problem: &Problem| problem.remedy() == Remedy::Rebuild;
-    if !verified.findings.iter().all(|finding| derived(&finding.problem)) {
-        terminal.print(&Report::new(&offline.dir, &verified))?;
+    let offline = OfflinePartition::open(&args.dir)?;
+    let verified = verify_partition(&offline, terminal)?;
+    let is_rebuildable = |problem: &Problem| problem.remedy() == Remedy::Rebuild;
+    if !verified.findings.iter().all(|finding| is_rebuildable(&finding.problem)) {
+        terminal.print(&PartitionReport::new(&offline.dir, &verified))?;
         let message = format!("{} is corrupt, so its indexes were not rebuilt", offline.partition);
         return Err(
             Failure::new(Exit::Unhealthy, message).with_hint("Run `ottla log repair` first.")
@@ -87,34 +89,34 @@ pub(super) fn rebuild(args: &RebuildArgs, terminal: Terminal) -> Result<Exit, Fa
     // Only the batches are known to be intact, so recovery starts at the beginning of the log.
     let (mut log, report) = offline.recover(Offset::ZERO, false, LogConfig::default())?;
     let end = offline.close(&mut log)?;
-    terminal.print(&Repaired::new(&offline, end, &report))?;
+    terminal.print(&RepairReport::new(&offline, end, &report))?;
     Ok(Exit::Ok)
 }
 
 pub(super) fn compact(args: &CompactArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let offline = Offline::open(&args.dir)?;
+    let offline = OfflinePartition::open(&args.dir)?;
     let config = LogConfig {
         segment_bytes: args.segment_bytes,
         delete_retention: std::time::Duration::from_millis(args.delete_retention),
         ..LogConfig::default()
     };
     let (mut log, _) = offline.recover(offline.recovery_point(), false, config)?;
-    log.flush().map_err(failed)?;
+    log.flush().map_err(log_failure)?;
     let before = log.size_bytes();
     // Compact only committed records; later ones may still be truncated.
-    let committed = match offline.checkpoint(Checkpoint::HighWatermarks)? {
+    let committed = match offline.read_checkpoint(Checkpoint::HighWatermarks)? {
         Some(high_watermark) => high_watermark.min(log.end_offset()),
         None => log.end_offset(),
     };
-    let from = offline.checkpoint(Checkpoint::CleanerOffsets)?;
-    let cleaned = passes(&mut log, from, committed, (args.memory, terminal));
+    let from = offline.read_checkpoint(Checkpoint::CleanerOffsets)?;
+    let cleaned = run_compaction_passes(&mut log, from, committed, (args.memory, terminal));
     // Segments compacted before an error are kept, so close the log even on failure.
     let end = offline.close(&mut log)?;
     let (cleaned_to, invalid_records) = cleaned?;
     if let Some(cleaned_to) = cleaned_to {
-        offline.note(Checkpoint::CleanerOffsets, cleaned_to)?;
+        offline.write_checkpoint(Checkpoint::CleanerOffsets, cleaned_to)?;
     }
-    terminal.print(&Compacted {
+    terminal.print(&CompactionReport {
         partition: offline.partition.to_string(),
         end_offset: end.0,
         cleaned_to: cleaned_to.map(|offset| offset.0),
@@ -126,60 +128,62 @@ pub(super) fn compact(args: &CompactArgs, terminal: Terminal) -> Result<Exit, Fa
 }
 
 /// Compacts until no dirty records are left, in several passes if the keys do not fit in the offset map.
-fn passes(
+fn run_compaction_passes(
     log: &mut PartitionLog<FsStorage>,
     mut from: Option<Offset>,
     committed: Offset,
     (memory, terminal): (usize, Terminal),
 ) -> Result<(Option<Offset>, u64), Failure> {
-    let (mut done, mut invalid) = (None, 0);
+    let (mut cleaned_up_to, mut invalid) = (None, 0);
     // Each segment is read twice: once to build the offset map, and once to clean it.
     let bar = terminal.byte_progress(2 * log.size_bytes() as u64);
-    let mut pace = |bytes| {
+    let mut on_progress = |bytes| {
         bar.inc(bytes as u64);
         ControlFlow::Continue(())
     };
     loop {
-        let cleanable = log.cleanable(from, committed, now()).map_err(failed)?;
-        let Some(mut job) = log.prepare_compaction(cleanable, now()).map_err(failed)? else {
+        let cleanable = log.cleanable(from, committed, now()).map_err(log_failure)?;
+        let Some(mut job) = log.prepare_compaction(cleanable, now()).map_err(log_failure)? else {
             break;
         };
         let mut map = job.offset_map(MapSettings { memory, load: 0.9, seed: 0 });
-        job.index(&mut map, &mut pace).map_err(uncompacted)?;
-        while let Some(cleaned) = job.clean_next(&map, &mut pace).map_err(uncompacted)? {
-            log.complete_compaction(cleaned).map_err(uncompacted)?.remove()?;
+        job.index(&mut map, &mut on_progress).map_err(compaction_failure)?;
+        while let Some(cleaned) =
+            job.clean_next(&map, &mut on_progress).map_err(compaction_failure)?
+        {
+            log.complete_compaction(cleaned).map_err(compaction_failure)?.remove()?;
         }
         invalid += job.stats().invalid_records;
         let reached = Some(job.cleaned_to());
         if reached == from {
             break;
         }
-        (from, done) = (reached, reached);
+        (from, cleaned_up_to) = (reached, reached);
     }
     bar.finish_and_clear();
-    Ok((done, invalid))
+    Ok((cleaned_up_to, invalid))
 }
 
-fn look(offline: &Offline, terminal: Terminal) -> Result<Verified, Failure> {
+fn verify_partition(offline: &OfflinePartition, terminal: Terminal) -> Result<Verified, Failure> {
     let bar = terminal.byte_progress(segment_bytes(&offline.dir)?.unwrap_or(0));
-    let mut pace = |read| {
+    let mut on_progress = |read| {
         bar.inc(read as u64);
         ControlFlow::Continue(())
     };
-    let verified = verify(&FsStorage::default(), &offline.dir, &mut pace)?;
+    let verified = verify(&FsStorage::default(), &offline.dir, &mut on_progress)?;
     bar.finish_and_clear();
     Ok(verified)
 }
 
 /// Whether the corruption affects records below the recovery point, which had been flushed to disk.
-fn lost(verified: &Verified, recovery_point: Offset) -> bool {
+fn has_lost_flushed_records(verified: &Verified, recovery_point: Offset) -> bool {
     verified.findings.iter().any(|finding| match &finding.problem {
         Problem::TornTail { end, .. } => *end < recovery_point,
         problem => problem.remedy() == Remedy::Replica,
     })
 }
 
-fn refusal(offline: &Offline) -> Failure {
+fn data_loss_error(offline: &OfflinePartition) -> Failure {
     let message = format!("{} has lost flushed records", offline.partition);
     Failure::new(Exit::Unhealthy, message).with_hint(
         "Restore the partition from another replica or a backup, or pass `--accept-damage` to truncate the log \
@@ -187,17 +191,17 @@ fn refusal(offline: &Offline) -> Failure {
     )
 }
 
-fn failed(error: LogError) -> Failure {
+fn log_failure(error: LogError) -> Failure {
     Failure::new(Exit::Failed, error.to_string())
 }
 
-fn uncompacted(error: CompactionError) -> Failure {
+fn compaction_failure(error: CompactionError) -> Failure {
     let source = std::error::Error::source(&error).map(|source| format!(": {source}"));
     Failure::new(Exit::Failed, format!("{error}{}", source.unwrap_or_default()))
 }
 
 #[derive(Serialize)]
-struct Repaired {
+struct RepairReport {
     partition: String,
     end_offset: u64,
     checked_bytes: u64,
@@ -206,8 +210,8 @@ struct Repaired {
     kept_in: Vec<String>,
 }
 
-impl Repaired {
-    fn new(offline: &Offline, end: Offset, report: &RecoveryReport) -> Self {
+impl RepairReport {
+    fn new(offline: &OfflinePartition, end: Offset, report: &RecoveryReport) -> Self {
         Self {
             partition: offline.partition.to_string(),
             end_offset: end.0,
@@ -219,10 +223,10 @@ impl Repaired {
     }
 }
 
-impl Render for Repaired {
+impl Render for RepairReport {
     fn text(&self, text: &mut Text) {
         let Self { partition, end_offset, checked_bytes, rebuilt_segments, .. } = self;
-        let checked = bytes(*checked_bytes);
+        let checked = format_bytes(*checked_bytes);
         text.line(format!(
             "{partition}: checked {checked}, rebuilt the indexes of {rebuilt_segments} segments, log end offset \
              is {end_offset}"
@@ -237,7 +241,7 @@ impl Render for Repaired {
 }
 
 #[derive(Serialize)]
-struct Compacted {
+struct CompactionReport {
     partition: String,
     end_offset: u64,
     /// Offset at which the next pass starts; null if there was nothing to compact.
@@ -247,7 +251,7 @@ struct Compacted {
     records_without_key: u64,
 }
 
-impl Render for Compacted {
+impl Render for CompactionReport {
     fn text(&self, text: &mut Text) {
         let Self { partition, bytes_before, bytes_after, .. } = self;
         let Some(cleaned_to) = self.cleaned_to else {
@@ -256,7 +260,7 @@ impl Render for Compacted {
             ));
             return;
         };
-        let (before, after) = (bytes(*bytes_before), bytes(*bytes_after));
+        let (before, after) = (format_bytes(*bytes_before), format_bytes(*bytes_after));
         text.line(format!(
             "{partition}: compacted from {before} to {after}, up to offset {cleaned_to}"
         ));

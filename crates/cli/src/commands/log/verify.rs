@@ -9,7 +9,7 @@ use ottla_log::{DirectoryError, Finding, FsStorage, LogDirectory, Remedy, Verifi
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, bytes};
+use crate::output::{Render, Text, format_bytes};
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla log verify`.
@@ -24,35 +24,36 @@ pub(crate) struct VerifyArgs {
 pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let mut partitions = Vec::new();
     for dir in &args.dirs {
-        partitions.extend(partitions_of(dir, terminal)?);
+        partitions.extend(find_partitions(dir, terminal)?);
     }
     let total = partitions.iter().map(|(_, bytes)| bytes).sum();
     let bar = terminal.byte_progress(total);
-    let (mut damaged, mut reports) = (0, Vec::new());
+    let (mut corrupt, mut reports) = (0, Vec::new());
     for (dir, _) in &partitions {
-        let mut pace = |read| {
+        let mut on_progress = |read| {
             bar.inc(read as u64);
             ControlFlow::Continue(())
         };
-        let verified = verify(&FsStorage::default(), dir, &mut pace).map_err(|e| cannot(dir, e))?;
-        damaged += usize::from(!verified.findings.is_empty());
-        reports.push(Report::new(dir, &verified));
+        let verified =
+            verify(&FsStorage::default(), dir, &mut on_progress).map_err(|e| io_failure(dir, e))?;
+        corrupt += usize::from(!verified.findings.is_empty());
+        reports.push(PartitionReport::new(dir, &verified));
     }
     bar.finish_and_clear();
     terminal.print(&reports)?;
-    if damaged == 0 {
+    if corrupt == 0 {
         return Ok(Exit::Ok);
     }
-    let message = format!("{damaged} of {} partitions are corrupt", partitions.len());
+    let message = format!("{corrupt} of {} partitions are corrupt", partitions.len());
     Err(Failure::new(Exit::Unhealthy, message)
         .with_hint("Run `ottla log repair --dry-run DIR` to see what can be repaired."))
 }
 
 /// The partition directories at or directly under `dir`, each with its total segment size in bytes.
-fn partitions_of(dir: &Path, terminal: Terminal) -> Result<Vec<(PathBuf, u64)>, Failure> {
-    let own = segment_bytes(dir).map_err(|error| cannot(dir, error))?;
-    warn_if_used(if own.is_some() { dir.parent() } else { Some(dir) }, terminal);
-    if let Some(bytes) = own {
+fn find_partitions(dir: &Path, terminal: Terminal) -> Result<Vec<(PathBuf, u64)>, Failure> {
+    let own_bytes = segment_bytes(dir).map_err(|error| io_failure(dir, error))?;
+    warn_if_locked(if own_bytes.is_some() { dir.parent() } else { Some(dir) }, terminal);
+    if let Some(bytes) = own_bytes {
         return Ok(vec![(dir.to_path_buf(), bytes)]);
     }
     let mut found = Vec::new();
@@ -88,7 +89,7 @@ pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<Option<u64>> {
     Ok(sum)
 }
 
-fn warn_if_used(parent: Option<&Path>, terminal: Terminal) {
+fn warn_if_locked(parent: Option<&Path>, terminal: Terminal) {
     let Some(parent) = parent.filter(|parent| parent.join(ottla_log::format::LOCK_FILE).exists())
     else {
         return;
@@ -101,7 +102,7 @@ fn warn_if_used(parent: Option<&Path>, terminal: Terminal) {
     }
 }
 
-fn cannot(dir: &Path, error: std::io::Error) -> Failure {
+fn io_failure(dir: &Path, error: std::io::Error) -> Failure {
     let exit = match error.kind() {
         std::io::ErrorKind::NotFound => Exit::NotFound,
         std::io::ErrorKind::PermissionDenied => Exit::Denied,
@@ -110,7 +111,7 @@ fn cannot(dir: &Path, error: std::io::Error) -> Failure {
     Failure::new(exit, format!("{}: {error}", dir.display()))
 }
 
-impl Render for Vec<Report> {
+impl Render for Vec<PartitionReport> {
     fn text(&self, text: &mut Text) {
         self.iter().for_each(|report| report.text(text));
     }
@@ -118,25 +119,25 @@ impl Render for Vec<Report> {
 
 /// The verification result for one partition.
 #[derive(Serialize)]
-pub(super) struct Report {
+pub(super) struct PartitionReport {
     partition: String,
     segments: u64,
     batches: u64,
     bytes: u64,
     /// Preallocated bytes after the last batch.
     preallocated: u64,
-    findings: Vec<Line>,
+    findings: Vec<FindingRow>,
 }
 
 #[derive(Serialize)]
-struct Line {
+struct FindingRow {
     file: String,
     position: u64,
     problem: String,
     remedy: &'static str,
 }
 
-impl Report {
+impl PartitionReport {
     pub(super) fn new(dir: &Path, verified: &Verified) -> Self {
         let Verified { segments, batches, bytes, reserved, findings, .. } = verified;
         Self {
@@ -145,12 +146,12 @@ impl Report {
             batches: *batches,
             bytes: *bytes,
             preallocated: *reserved,
-            findings: findings.iter().map(Line::new).collect(),
+            findings: findings.iter().map(FindingRow::new).collect(),
         }
     }
 }
 
-impl Line {
+impl FindingRow {
     fn new(finding: &Finding) -> Self {
         Self {
             file: name(&finding.path),
@@ -171,18 +172,18 @@ fn name(path: &Path) -> String {
     path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
 }
 
-impl Render for Report {
+impl Render for PartitionReport {
     fn text(&self, text: &mut Text) {
         let Self { partition, segments, batches, .. } = self;
         let verdict = if self.findings.is_empty() { "whole" } else { "CORRUPT" };
-        let mut size = bytes(self.bytes);
+        let mut size = format_bytes(self.bytes);
         if self.preallocated > 0 {
-            size.push_str(&format!(" and {} preallocated", bytes(self.preallocated)));
+            size.push_str(&format!(" and {} preallocated", format_bytes(self.preallocated)));
         }
         text.line(format!(
             "{partition}: {segments} segments, {batches} batches, {size}: {verdict}"
         ));
-        for Line { file, position, problem, remedy } in &self.findings {
+        for FindingRow { file, position, problem, remedy } in &self.findings {
             text.line(format!("  {file}, at byte {position}: {problem} ({remedy})"));
         }
     }

@@ -11,14 +11,14 @@ use serde_json::json;
 /// The user that nodes authenticate as with each other.
 pub(super) const NODE_USER: &str = "node";
 /// Name of the per-node file with the cluster's initial SCRAM credentials.
-pub(super) const FIRST_USERS: &str = "first-users";
+pub(super) const INITIAL_USERS_FILE: &str = "first-users";
 
-const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
-const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
-const PORT: u16 = 9092;
+const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+const SCRAM_LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+const BASE_PORT: u16 = 9092;
 
 /// Everything that determines the file contents.
-pub(super) struct Plan {
+pub(super) struct SecurityPlan {
     /// Absolute path.
     pub(super) directory: String,
     pub(super) cluster_id: String,
@@ -35,7 +35,7 @@ pub(super) struct Node {
     pub(super) host: String,
     /// The client port; the controller listens on the next port.
     pub(super) port: u16,
-    pub(super) own: Issued,
+    pub(super) identity: Issued,
 }
 
 /// A user.
@@ -43,40 +43,40 @@ pub(super) struct User {
     pub(super) name: String,
     pub(super) password: Secret,
     /// A PKCS12 trust store that contains the CA certificate.
-    pub(super) store: Vec<u8>,
+    pub(super) trust_store_bytes: Vec<u8>,
     pub(super) store_password: Secret,
 }
 
 /// A file to be written.
-pub(super) struct File {
+pub(super) struct OutputFile {
     /// Path relative to the output directory.
     pub(super) name: String,
     pub(super) content: Vec<u8>,
     pub(super) secret: bool,
 }
 
-fn secret(name: String, content: String) -> File {
-    File { name, content: content.into_bytes(), secret: true }
+fn secret_file(name: String, content: String) -> OutputFile {
+    OutputFile { name, content: content.into_bytes(), secret: true }
 }
 
-fn public(name: String, content: &[u8]) -> File {
-    File { name, content: content.to_vec(), secret: false }
+fn public_file(name: String, content: &[u8]) -> OutputFile {
+    OutputFile { name, content: content.to_vec(), secret: false }
 }
 
 /// Assigns a client port to each node; nodes on the same host get successive port pairs.
-pub(super) fn ports(hosts: &[String]) -> Vec<(String, u16)> {
+pub(super) fn assign_ports(hosts: &[String]) -> Vec<(String, u16)> {
     let mut next = BTreeMap::new();
     let port = |host: &String| {
-        let port = next.entry(host.clone()).or_insert(PORT);
-        let own = *port;
+        let port = next.entry(host.clone()).or_insert(BASE_PORT);
+        let assigned = *port;
         *port = port.saturating_add(2);
-        (host.clone(), own)
+        (host.clone(), assigned)
     };
     hosts.iter().map(port).collect()
 }
 
 /// The host names for a node's certificate, including loopback for commands run on the node's machine.
-pub(super) fn names(host: &str) -> Vec<String> {
+pub(super) fn certificate_hosts(host: &str) -> Vec<String> {
     let mut all = vec![host.trim_start_matches('[').trim_end_matches(']').to_owned()];
     for local in ["localhost", "127.0.0.1", "::1"] {
         if !all.iter().any(|name| name == local) {
@@ -86,38 +86,41 @@ pub(super) fn names(host: &str) -> Vec<String> {
     all
 }
 
-impl Plan {
+impl SecurityPlan {
     /// All files to write.
-    pub(super) fn files(&self) -> Vec<File> {
+    pub(super) fn files(&self) -> Vec<OutputFile> {
         let ca = self.authority.certificate.as_bytes();
         let mut files = vec![
-            public("ca.pem".to_owned(), ca),
-            secret("ca-key.pem".to_owned(), self.authority.key.expose().to_owned()),
+            public_file("ca.pem".to_owned(), ca),
+            secret_file("ca-key.pem".to_owned(), self.authority.key.expose().to_owned()),
         ];
         for node in &self.nodes {
             let name = |file: &str| format!("node-{}/{file}", node.id);
-            let own = format!("{}{}", node.own.key.expose(), node.own.certificate);
+            let pem = format!("{}{}", node.identity.key.expose(), node.identity.certificate);
             files.extend([
-                secret(name("server.properties"), self.server_properties(node)),
-                secret(name("controller-client.properties"), self.controller_client()),
-                secret(name("node.pem"), own),
-                secret(name(FIRST_USERS), self.first_users()),
-                public(name("ca.pem"), ca),
+                secret_file(name("server.properties"), self.server_properties(node)),
+                secret_file(name("controller-client.properties"), self.controller_client()),
+                secret_file(name("node.pem"), pem),
+                secret_file(name(INITIAL_USERS_FILE), self.initial_credentials()),
+                public_file(name("ca.pem"), ca),
             ]);
         }
         for user in &self.users {
             let name = |file: &str| format!("user-{}/{file}", user.name);
             files.extend([
-                secret(name("client.properties"), self.java(user, &self.inline_trust())),
-                secret(
-                    name("client-before-2.7.properties"),
-                    self.java(user, &self.stored_trust(user)),
+                secret_file(
+                    name("client.properties"),
+                    self.java_properties(user, &self.inline_trust()),
                 ),
-                secret(name("librdkafka.properties"), self.librdkafka(user)),
-                secret(name("confluent-kafka.json"), self.confluent_kafka(user)),
-                secret(name("kafka-python.json"), self.kafka_python(user)),
-                public(name("ca.pem"), ca),
-                public(name("ca.p12"), &user.store),
+                secret_file(
+                    name("client-before-2.7.properties"),
+                    self.java_properties(user, &self.pkcs12_trust(user)),
+                ),
+                secret_file(name("librdkafka.properties"), self.librdkafka(user)),
+                secret_file(name("confluent-kafka.json"), self.confluent_kafka(user)),
+                secret_file(name("kafka-python.json"), self.kafka_python(user)),
+                public_file(name("ca.pem"), ca),
+                public_file(name("ca.p12"), &user.trust_store_bytes),
             ]);
         }
         files
@@ -129,8 +132,8 @@ impl Plan {
 
     /// The path of a user's file, or of the user's directory if `file` is empty.
     pub(super) fn user_file(&self, user: &User, file: &str) -> String {
-        let folder = format!("{}/user-{}", self.directory, user.name);
-        if file.is_empty() { folder } else { format!("{folder}/{file}") }
+        let dir = format!("{}/user-{}", self.directory, user.name);
+        if file.is_empty() { dir } else { format!("{dir}/{file}") }
     }
 
     /// The `bootstrap.servers` value.
@@ -140,7 +143,7 @@ impl Plan {
     }
 
     /// The credentials that `ottla storage format --add-scram` adds to a new cluster.
-    fn first_users(&self) -> String {
+    fn initial_credentials(&self) -> String {
         let line = |user: &User| {
             format!("SCRAM-SHA-512=[name={},password={}]\n", user.name, user.password.expose())
         };
@@ -151,7 +154,7 @@ impl Plan {
     fn controller_client(&self) -> String {
         format!(
             "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n\
-             sasl.jaas.config={PLAIN} username=\"{NODE_USER}\" password=\"{}\";\n{}",
+             sasl.jaas.config={PLAIN_LOGIN_MODULE} username=\"{NODE_USER}\" password=\"{}\";\n{}",
             self.node_password.expose(),
             self.inline_trust()
         )
@@ -162,16 +165,16 @@ impl Plan {
         let controller = |node: &Node| format!("{}@{}:{}", node.id, node.host, node.port + 1);
         let voters = self.nodes.iter().map(controller).collect::<Vec<_>>().join(",");
         let secret = self.node_password.expose();
-        let login = format!(
-            "{PLAIN} username=\"{NODE_USER}\" password=\"{secret}\" user_{NODE_USER}=\"{secret}\";"
+        let jaas_config = format!(
+            "{PLAIN_LOGIN_MODULE} username=\"{NODE_USER}\" password=\"{secret}\" user_{NODE_USER}=\"{secret}\";"
         );
         let file = |name: &str| self.node_file(node, name);
-        let (own, ca, data) = (file("node.pem"), file("ca.pem"), file("data"));
+        let (key_store, ca, data) = (file("node.pem"), file("ca.pem"), file("data"));
         let admin =
             self.users.first().map(|user| format!(";User:{}", user.name)).unwrap_or_default();
-        let copies = self.nodes.len().min(3);
+        let replication_factor = self.nodes.len().min(3);
         // Stay available with one node down.
-        let safe = copies.saturating_sub(1).max(1);
+        let min_isr = replication_factor.saturating_sub(1).max(1);
         format!(
             "\
 # Node {id} of cluster {cluster}. It has passwords: keep it readable for the node's user alone.
@@ -184,28 +187,28 @@ advertised.listeners=CLIENTS://{host}:{port}
 # Where the records are: give them a disk with room.
 log.dirs={data}
 # How many nodes have a copy of each record, and how many must have it before it is acknowledged.
-default.replication.factor={copies}
-min.insync.replicas={safe}
-offsets.topic.replication.factor={copies}
-transaction.state.log.replication.factor={copies}
-transaction.state.log.min.isr={safe}
-share.coordinator.state.topic.replication.factor={copies}
-share.coordinator.state.topic.min.isr={safe}
+default.replication.factor={replication_factor}
+min.insync.replicas={min_isr}
+offsets.topic.replication.factor={replication_factor}
+transaction.state.log.replication.factor={replication_factor}
+transaction.state.log.min.isr={min_isr}
+share.coordinator.state.topic.replication.factor={replication_factor}
+share.coordinator.state.topic.min.isr={min_isr}
 
 # What protects it. A node that has a file already needs only this part, and the names of its listeners in it.
 listener.security.protocol.map=CLIENTS:SASL_SSL,CONTROLLER:SASL_SSL
 inter.broker.listener.name=CLIENTS
 ssl.keystore.type=PEM
-ssl.keystore.location={own}
+ssl.keystore.location={key_store}
 ssl.truststore.type=PEM
 ssl.truststore.location={ca}
 listener.name.clients.sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN
 listener.name.controller.sasl.enabled.mechanisms=PLAIN
 sasl.mechanism.inter.broker.protocol=PLAIN
 sasl.mechanism.controller.protocol=PLAIN
-listener.name.clients.scram-sha-512.sasl.jaas.config={SCRAM};
-listener.name.clients.plain.sasl.jaas.config={login}
-listener.name.controller.plain.sasl.jaas.config={login}
+listener.name.clients.scram-sha-512.sasl.jaas.config={SCRAM_LOGIN_MODULE};
+listener.name.clients.plain.sasl.jaas.config={jaas_config}
+listener.name.controller.plain.sasl.jaas.config={jaas_config}
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:{NODE_USER}{admin}
 ",
@@ -215,13 +218,13 @@ super.users=User:{NODE_USER}{admin}
     }
 
     /// Config for Java clients, Kafka's tools and `ottla`.
-    fn java(&self, user: &User, trust: &str) -> String {
+    fn java_properties(&self, user: &User, trust: &str) -> String {
         format!(
             "\
 bootstrap.servers={}
 security.protocol=SASL_SSL
 sasl.mechanism=SCRAM-SHA-512
-sasl.jaas.config={SCRAM} username=\"{}\" password=\"{}\";
+sasl.jaas.config={SCRAM_LOGIN_MODULE} username=\"{}\" password=\"{}\";
 {trust}",
             self.bootstrap(),
             user.name,
@@ -235,7 +238,7 @@ sasl.jaas.config={SCRAM} username=\"{}\" password=\"{}\";
         format!("ssl.truststore.type=PEM\nssl.truststore.certificates={certificate}\n")
     }
 
-    fn stored_trust(&self, user: &User) -> String {
+    fn pkcs12_trust(&self, user: &User) -> String {
         let (path, password) = (self.user_file(user, "ca.p12"), user.store_password.expose());
         format!(
             "ssl.truststore.type=PKCS12\nssl.truststore.location={path}\nssl.truststore.password={password}\n"
@@ -291,11 +294,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_of_one_host_have_their_own_ports() {
+    fn nodes_on_same_host_get_distinct_ports() {
         let hosts = ["a", "b", "a"].map(str::to_owned);
-        let ports: Vec<u16> = ports(&hosts).into_iter().map(|(_, port)| port).collect();
+        let ports: Vec<u16> = assign_ports(&hosts).into_iter().map(|(_, port)| port).collect();
         assert_eq!(ports, [9092, 9092, 9094]);
-        assert_eq!(names("b1.example"), ["b1.example", "localhost", "127.0.0.1", "::1"]);
-        assert_eq!(names("[::1]"), ["::1", "localhost", "127.0.0.1"]);
+        assert_eq!(
+            certificate_hosts("b1.example"),
+            ["b1.example", "localhost", "127.0.0.1", "::1"]
+        );
+        assert_eq!(certificate_hosts("[::1]"), ["::1", "localhost", "127.0.0.1"]);
     }
 }

@@ -10,7 +10,7 @@ use ottla_tls::{Authority, CertificateFacts, ServerTls, StoreType, TlsSettings};
 use ottla_types::Secret;
 use serde::Serialize;
 
-use super::{AUTHORITY_DAYS, DAYS, unmade, validity};
+use super::{CA_VALIDITY_DAYS, DEFAULT_CERT_DAYS, tls_failure, validity};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 
@@ -24,18 +24,18 @@ pub(crate) struct RenewArgs {
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
     /// Validity of the new certificates, in days
-    #[arg(long, value_name = "DAYS", default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS))]
+    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = clap::value_parser!(u32).range(1..=CA_VALIDITY_DAYS))]
     days: u32,
 }
 
 /// The files that were written.
 #[derive(Serialize)]
-pub(super) struct Renewed {
+pub(super) struct RenewReport {
     days: u32,
     files: Vec<String>,
 }
 
-pub(super) fn run(args: &RenewArgs) -> Result<Renewed, Failure> {
+pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
     let directory = &args.directory;
     let key = args.ca_key.clone().unwrap_or_else(|| directory.join("ca-key.pem"));
     let authority = Authority::open(
@@ -43,7 +43,7 @@ pub(super) fn run(args: &RenewArgs) -> Result<Renewed, Failure> {
         &Secret::from(read(&key)?),
         &key.display().to_string(),
     );
-    let authority = authority.map_err(unmade)?;
+    let authority = authority.map_err(tls_failure)?;
     let nodes =
         fs::read_dir(directory)?.filter_map(|entry| Some(entry.ok()?.path().join("node.pem")));
     let mut nodes: Vec<PathBuf> = nodes.filter(|path| path.is_file()).collect();
@@ -54,13 +54,14 @@ pub(super) fn run(args: &RenewArgs) -> Result<Renewed, Failure> {
     }
     let mut files = Vec::new();
     for path in nodes {
-        let CertificateFacts { name, hosts, .. } = facts(&path)?;
+        let CertificateFacts { name, hosts, .. } = certificate_facts(&path)?;
         let name = name.strip_prefix("CN=").unwrap_or(&name);
-        let own = authority.issue(name, &hosts, validity(args.days.into())).map_err(unmade)?;
-        replace(&path, &format!("{}{}", own.key.expose(), own.certificate))?;
+        let issued =
+            authority.issue(name, &hosts, validity(args.days.into())).map_err(tls_failure)?;
+        replace_secret_file(&path, &format!("{}{}", issued.key.expose(), issued.certificate))?;
         files.push(path.display().to_string());
     }
-    Ok(Renewed { days: args.days, files })
+    Ok(RenewReport { days: args.days, files })
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
@@ -72,41 +73,42 @@ fn read(path: &Path) -> Result<String, Failure> {
 }
 
 /// Reads the subject and hosts of the certificate being replaced.
-fn facts(path: &Path) -> Result<CertificateFacts, Failure> {
+fn certificate_facts(path: &Path) -> Result<CertificateFacts, Failure> {
     let mut settings = TlsSettings::default();
     settings.key_store = Some(path.to_owned());
     settings.key_store_type = StoreType::Pem;
-    let facts = ServerTls::server(settings).map_err(unmade)?.certificate();
-    facts.ok_or_else(|| {
+    let certificate_facts = ServerTls::server(settings).map_err(tls_failure)?.certificate();
+    certificate_facts.ok_or_else(|| {
         Failure::new(Exit::Failed, format!("{} contains no certificate", path.display()))
     })
 }
 
 /// Atomically replaces a secret file, preserving its owner and permissions, since the node may run as a different user.
-fn replace(path: &Path, content: &str) -> Result<(), Failure> {
+fn replace_secret_file(path: &Path, content: &str) -> Result<(), Failure> {
     let write = || -> io::Result<()> {
-        let (new, old) = (path.with_extension("new"), fs::metadata(path)?);
+        let (temp_path, old) = (path.with_extension("new"), fs::metadata(path)?);
         let mut options = fs::OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        let mut file =
+            options.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
         file.write_all(content.as_bytes())?;
-        let made = file.metadata()?;
-        if (made.uid(), made.gid()) != (old.uid(), old.gid()) {
+        let created = file.metadata()?;
+        if (created.uid(), created.gid()) != (old.uid(), old.gid()) {
             fchown(&file, Some(old.uid()), Some(old.gid()))?;
         }
         file.set_permissions(old.permissions())?;
-        fs::rename(&new, path)
+        fs::rename(&temp_path, path)
     };
     write().map_err(|error| {
         Failure::new(Exit::Failed, format!("failed to write {}: {error}", path.display()))
     })
 }
 
-impl Render for Renewed {
+impl Render for RenewReport {
     fn text(&self, text: &mut Text) {
         for file in &self.files {
             text.line(file);
         }
-        text.gap();
+        text.blank_line();
         text.line(format!(
             "Valid for {} days. Copy each file to the same path on its node's machine; the node reloads it \
              within a minute.",

@@ -7,14 +7,14 @@ use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{Cluster, wait_until};
 use serde_json::json;
 
-use super::{create, three};
+use super::{create_topic, start_cluster};
 
-const CLERKS: u32 = 3;
+const PRODUCERS: u32 = 3;
 const TRANSFERS: u32 = 200;
-const LIMIT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Returns the amounts that a `read_committed` consumer currently sees.
-fn amounts(cluster: &Cluster) -> Result<Vec<i64>> {
+fn committed_amounts(cluster: &Cluster) -> Result<Vec<i64>> {
     let consume = ["consume", "bank", "--from-beginning", "--exit-at-end", "--read-committed"];
     let text = cluster.ottla(&consume, "")?;
     text.lines().map(|line| line.parse().with_context(|| line.to_owned())).collect()
@@ -25,44 +25,45 @@ fn amounts(cluster: &Cluster) -> Result<Vec<i64>> {
 #[test]
 fn sums_are_constant_in_every_snapshot() -> Result<()> {
     ensure_java!();
-    let cluster = three()?;
-    create(&cluster, "bank", "1")?;
+    let cluster = start_cluster()?;
+    create_topic(&cluster, "bank", "1")?;
     let mut snapshots = 0;
     std::thread::scope(|scope| -> Result<()> {
-        let mut clerks = Vec::new();
-        for clerk in 0..CLERKS {
+        let mut producers = Vec::new();
+        for producer in 0..PRODUCERS {
             let mut driver = Driver::start(cluster.bootstrap())?;
             let config = json!({
-                "transactional.id": format!("clerk{clerk}"), "transaction.timeout.ms": "6000",
+                "transactional.id": format!("clerk{producer}"), "transaction.timeout.ms": "6000",
                 "request.timeout.ms": "5000",
             });
-            let transfer = json!({"do": "transfer", "topic": "bank", "count": TRANSFERS, "seed": clerk, "config": config});
-            clerks.push(scope.spawn(move || driver.call(&transfer)));
+            let transfer = json!({"do": "transfer", "topic": "bank", "count": TRANSFERS, "seed": producer, "config": config});
+            producers.push(scope.spawn(move || driver.call(&transfer)));
         }
-        let mut count = |more: usize| {
-            let before = amounts(&cluster)?.len();
-            wait_until("more transfers", LIMIT, || {
-                let Ok(found) = amounts(&cluster) else { return false };
+        let mut wait_for_entries = |more: usize| {
+            let before = committed_amounts(&cluster)?.len();
+            wait_until("more transfers", TIMEOUT, || {
+                let Ok(found) = committed_amounts(&cluster) else { return false };
                 assert_eq!(found.iter().sum::<i64>(), 0, "after {} entries", found.len());
                 snapshots += 1;
-                before + more <= found.len() || clerks.iter().all(|clerk| clerk.is_finished())
+                before + more <= found.len()
+                    || producers.iter().all(|producer| producer.is_finished())
             })
         };
         for node in cluster.ids() {
-            count(50)?;
+            wait_for_entries(50)?;
             cluster.kill9(node)?;
-            count(1)?;
+            wait_for_entries(1)?;
             cluster.start_node(node)?;
             cluster.wait_ready()?;
         }
-        for clerk in clerks {
-            let report = clerk.join().ok().context("a producer thread panicked")??;
+        for producer in producers {
+            let report = producer.join().ok().context("a producer thread panicked")??;
             ensure!(report["done"] == json!(TRANSFERS), "{report}");
         }
         Ok(())
     })?;
-    let found = amounts(&cluster)?;
-    ensure!(usize::try_from(2 * CLERKS * TRANSFERS)? <= found.len(), "{} entries", found.len());
+    let found = committed_amounts(&cluster)?;
+    ensure!(usize::try_from(2 * PRODUCERS * TRANSFERS)? <= found.len(), "{} entries", found.len());
     assert_eq!(found.iter().sum::<i64>(), 0);
     eprintln!("{snapshots} snapshots, {} entries", found.len());
     cluster.stop()

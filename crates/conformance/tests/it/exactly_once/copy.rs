@@ -11,59 +11,61 @@ use ottla_testkit::{Cluster, ottla_at, wait_for, wait_until};
 use ottla_types::java_string_hash;
 use serde_json::{Value, json};
 
-use super::{LIMIT, create, three};
+use super::{TIMEOUT, create_topic, start_cluster};
 
 /// `transaction.timeout.ms`, and the extra time within which the coordinator must have aborted the transaction.
-pub(crate) const OPEN_AT_MOST: Duration = Duration::from_secs(6);
-pub(crate) const GRACE: Duration = Duration::from_secs(30);
-const COORDINATORS: usize = 3;
+pub(crate) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(6);
+pub(crate) const ABORT_GRACE: Duration = Duration::from_secs(30);
+const COORDINATOR_PARTITIONS: usize = 3;
 
 /// Starts three nodes and uses each kind of coordinator once, because the first request creates the coordinator's
 /// internal topic.
-pub(crate) fn three_with_coordinators() -> Result<Cluster> {
-    let cluster = three()?;
+pub(crate) fn start_cluster_with_coordinators() -> Result<Cluster> {
+    let cluster = start_cluster()?;
     let mut driver = Driver::start(cluster.bootstrap())?;
-    let first = Copy {
+    let first = CopyJob {
         from: "in".into(),
         to: "out".into(),
-        id: "x".into(),
+        transactional_id: "x".into(),
         group: "x".into(),
         aborts: false,
     };
-    first.create(&cluster)?;
+    first.create_topics(&cluster)?;
     first.fill(&mut driver, 1)?;
     driver.call(&first.command(None))?;
     Ok(cluster)
 }
 
 /// A job that copies one topic to another in transactions.
-pub(crate) struct Copy {
+pub(crate) struct CopyJob {
     from: String,
     to: String,
     /// The transactional id.
-    id: String,
+    transactional_id: String,
     group: String,
     aborts: bool,
 }
 
-impl Copy {
+impl CopyJob {
     /// Creates a job with its transaction coordinator on node 1, its group coordinator on node 2, and the leader of one
     /// output partition on node 3.
     pub(crate) fn new(cluster: &Cluster, number: u32, aborts: bool) -> Result<Self> {
         // A node that was down must rejoin the ISR before it can become leader.
-        wait_until("preferred leaders", LIMIT, || {
+        wait_until("preferred leaders", TIMEOUT, || {
             cluster.ottla(&["partition", "elect"], "").is_ok()
         })?;
         let (from, to) = (format!("in{number}"), format!("out{number}"));
-        let mut copy = Self { from, to, id: String::new(), group: String::new(), aborts };
-        copy.create(cluster)?;
-        copy.id = named(cluster, "__transaction_state", "copier", 1)?;
-        copy.group = named(cluster, "__consumer_offsets", &format!("copiers{number}"), 2)?;
+        let mut copy =
+            Self { from, to, transactional_id: String::new(), group: String::new(), aborts };
+        copy.create_topics(cluster)?;
+        copy.transactional_id = id_with_coordinator(cluster, "__transaction_state", "copier", 1)?;
+        copy.group =
+            id_with_coordinator(cluster, "__consumer_offsets", &format!("copiers{number}"), 2)?;
         Ok(copy)
     }
 
-    fn create(&self, cluster: &Cluster) -> Result<()> {
-        [&self.from, &self.to].into_iter().try_for_each(|topic| create(cluster, topic, "3"))
+    fn create_topics(&self, cluster: &Cluster) -> Result<()> {
+        [&self.from, &self.to].into_iter().try_for_each(|topic| create_topic(cluster, topic, "3"))
     }
 
     pub(crate) fn fill(&self, driver: &mut Driver, records: u32) -> Result<()> {
@@ -72,9 +74,9 @@ impl Copy {
     }
 
     pub(crate) fn command(&self, count: Option<u32>) -> Value {
-        let timeout = OPEN_AT_MOST.as_millis().to_string();
+        let timeout = TRANSACTION_TIMEOUT.as_millis().to_string();
         let config = json!({
-            "transactional.id": self.id, "transaction.timeout.ms": timeout, "request.timeout.ms": "5000",
+            "transactional.id": self.transactional_id, "transaction.timeout.ms": timeout, "request.timeout.ms": "5000",
         });
         let mut copy = json!({
             "do": "copy", "from": self.from, "to": self.to, "group": self.group, "poll": "400", "config": config,
@@ -100,33 +102,34 @@ impl Copy {
     }
 
     /// Returns the sum of the group's committed offsets, as reported by one broker.
-    fn progress(&self, cluster: &Cluster, asked: u64) -> Option<u64> {
+    fn progress(&self, cluster: &Cluster, via_node: u64) -> Option<u64> {
         let describe = ["--timeout", "5", "--output", "json", "group", "describe", &self.group];
-        let text = ottla_at(cluster.bootstrap_of(asked), &describe, "").ok()?;
+        let text = ottla_at(cluster.bootstrap_of(via_node), &describe, "").ok()?;
         let found: Value = serde_json::from_str(&text).ok()?;
         let offsets = found[0]["offsets"].as_array()?;
-        Some(offsets.iter().filter_map(|one| one["committed"].as_u64()).sum())
+        Some(offsets.iter().filter_map(|offset| offset["committed"].as_u64()).sum())
     }
 
     /// Waits until `more` additional records have been copied or the job has finished.
-    pub(crate) fn wait_for_more(
+    pub(crate) fn wait_for_progress(
         &self,
         cluster: &Cluster,
-        asked: u64,
+        via_node: u64,
         more: u64,
-        is_over: impl Fn() -> bool,
+        is_finished: impl Fn() -> bool,
     ) -> Result<()> {
-        let before = wait_for("the group's offsets", LIMIT, || self.progress(cluster, asked))?;
-        wait_until("more records to be copied", LIMIT, || {
-            is_over() || self.progress(cluster, asked).is_some_and(|now| before + more <= now)
+        let before = wait_for("the group's offsets", TIMEOUT, || self.progress(cluster, via_node))?;
+        wait_until("more records to be copied", TIMEOUT, || {
+            is_finished()
+                || self.progress(cluster, via_node).is_some_and(|now| before + more <= now)
         })
     }
 
     /// Waits until the job has no open transaction, because it completed or the coordinator aborted it after its
     /// timeout.
-    pub(crate) fn wait_for_end(&self, cluster: &Cluster) -> Result<()> {
-        wait_until("the transaction to complete", OPEN_AT_MOST + GRACE, || {
-            let describe = ["--output", "json", "txn", "describe", &self.id];
+    pub(crate) fn wait_for_transaction_end(&self, cluster: &Cluster) -> Result<()> {
+        wait_until("the transaction to complete", TRANSACTION_TIMEOUT + ABORT_GRACE, || {
+            let describe = ["--output", "json", "txn", "describe", &self.transactional_id];
             let text = cluster.ottla(&describe, "").unwrap_or_default();
             let found: Value = serde_json::from_str(&text).unwrap_or_default();
             let state = found[0]["state"].as_str().unwrap_or_default();
@@ -135,7 +138,7 @@ impl Copy {
     }
 
     pub(crate) fn check(&self, cluster: &Cluster, records: u32) -> Result<()> {
-        wait_until("all transactions to complete", OPEN_AT_MOST + GRACE, || {
+        wait_until("all transactions to complete", TRANSACTION_TIMEOUT + ABORT_GRACE, || {
             let open = cluster.ottla(&["--output", "json", "txn", "open"], "");
             open.is_ok_and(|open| open.trim() == "[]")
         })?;
@@ -143,33 +146,38 @@ impl Copy {
             ["consume", &self.to, "--from-beginning", "--exit-at-end", "--read-committed"];
         let found = cluster.ottla(&consume, "")?;
         let found: Vec<&str> = found.lines().collect();
-        let different: BTreeSet<&&str> = found.iter().collect();
+        let distinct: BTreeSet<&&str> = found.iter().collect();
         let expected = usize::try_from(records)?;
         ensure!(
-            (found.len(), different.len()) == (expected, expected),
+            (found.len(), distinct.len()) == (expected, expected),
             "got {} records ({} distinct), expected {expected}",
             found.len(),
-            different.len()
+            distinct.len()
         );
         Ok(())
     }
 }
 
 /// Returns an id with the prefix `name` whose coordinator is `node`.
-pub(crate) fn named(cluster: &Cluster, topic: &str, name: &str, node: u64) -> Result<String> {
+pub(crate) fn id_with_coordinator(
+    cluster: &Cluster,
+    topic: &str,
+    name: &str,
+    node: u64,
+) -> Result<String> {
     let partitions = cluster.wait_in_sync(topic)?;
-    let led = |name: &String| {
+    let leader_if_node = |name: &String| {
         let hash = java_string_hash(name).unsigned_abs();
-        let partition = partitions.get(usize::try_from(hash).ok()? % COORDINATORS)?;
+        let partition = partitions.get(usize::try_from(hash).ok()? % COORDINATOR_PARTITIONS)?;
         partition.leader.filter(|leader| *leader == node)
     };
     let mut names = (0..1000).map(|number| format!("{name}-{number}"));
     names
-        .find(|name| led(name).is_some())
+        .find(|name| leader_if_node(name).is_some())
         .with_context(|| format!("node {node} leads no coordinator partition"))
 }
 
 /// Waits for a copy job to finish.
-pub(crate) fn join(copying: ScopedJoinHandle<'_, Result<Value>>) -> Result<Value> {
-    copying.join().ok().context("the copy job panicked")?
+pub(crate) fn join(handle: ScopedJoinHandle<'_, Result<Value>>) -> Result<Value> {
+    handle.join().ok().context("the copy job panicked")?
 }

@@ -10,11 +10,11 @@ use std::thread::{Scope, ScopedJoinHandle};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use ottla_conformance::{Driver, Proxy, ensure_java, repeat};
-use ottla_testkit::{Cluster, Random, Signal, seed, signal_to};
+use ottla_conformance::{Driver, Proxy, ensure_java, repetitions};
+use ottla_testkit::{Cluster, Random, Signal, seed, send_signal};
 use serde_json::{Value, json};
 
-use super::copy::{Copy, join, three_with_coordinators};
+use super::copy::{CopyJob, join, start_cluster_with_coordinators};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -44,7 +44,7 @@ const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Stop, Fault::Restart, Fault::Cut
 const VICTIMS: [Victim; 4] = [Victim::Client, Victim::Coordinator, Victim::Leader, Victim::Group];
 
 #[derive(Clone, Copy, Debug)]
-struct Cell {
+struct Scenario {
     fault: Fault,
     victim: Victim,
     /// Whether every second transaction is aborted.
@@ -52,67 +52,68 @@ struct Cell {
 }
 
 /// Returns the combinations to run, for each level of `transaction.version`.
-fn cells() -> [(u8, Vec<Cell>); 2] {
+fn scenarios() -> [(u8, Vec<Scenario>); 2] {
     let all = FAULTS.into_iter().flat_map(|fault| {
-        let both = VICTIMS.into_iter().flat_map(|victim| [(victim, false), (victim, true)]);
-        both.map(move |(victim, aborts)| Cell { fault, victim, aborts })
+        let variants = VICTIMS.into_iter().flat_map(|victim| [(victim, false), (victim, true)]);
+        variants.map(move |(victim, aborts)| Scenario { fault, victim, aborts })
     });
-    if let Ok(wanted) = std::env::var("OTTLA_MATRIX") {
-        let named = |cell: &Cell| {
-            let names = [format!("{:?}", cell.fault), format!("{:?}", cell.victim)];
-            wanted == "all" || wanted.split(',').all(|word| names.contains(&word.to_owned()))
+    if let Ok(filter) = std::env::var("OTTLA_MATRIX") {
+        let is_selected = |scenario: &Scenario| {
+            let names = [format!("{:?}", scenario.fault), format!("{:?}", scenario.victim)];
+            filter == "all" || filter.split(',').all(|word| names.contains(&word.to_owned()))
         };
-        return [2, 1].map(|version| (version, all.clone().filter(named).collect()));
+        return [2, 1].map(|version| (version, all.clone().filter(is_selected).collect()));
     }
     let mut random = Random::new(seed(1));
     let mut victims = VICTIMS;
     random.shuffle(&mut victims);
-    let drawn = FAULTS.into_iter().zip(victims);
-    let mut drawn: Vec<Cell> =
-        drawn.map(|(fault, victim)| Cell { fault, victim, aborts: random.once_in(2) }).collect();
-    random.shuffle(&mut drawn);
-    let others = drawn.split_off(2);
-    [(2, drawn), (1, others)]
+    let sampled = FAULTS.into_iter().zip(victims);
+    let mut sampled: Vec<Scenario> = sampled
+        .map(|(fault, victim)| Scenario { fault, victim, aborts: random.once_in(2) })
+        .collect();
+    random.shuffle(&mut sampled);
+    let others = sampled.split_off(2);
+    [(2, sampled), (1, others)]
 }
 
 #[test]
-fn every_record_arrives_once_whatever_fails() -> Result<()> {
+fn every_record_arrives_exactly_once_under_faults() -> Result<()> {
     ensure_java!();
-    let cluster = three_with_coordinators()?;
-    let whole = std::env::var_os("OTTLA_MATRIX").is_some();
-    let records = repeat("OTTLA_COPIED", if whole { 20_000 } else { 2_000 });
+    let cluster = start_cluster_with_coordinators()?;
+    let is_full_run = std::env::var_os("OTTLA_MATRIX").is_some();
+    let records = repetitions("OTTLA_COPIED", if is_full_run { 20_000 } else { 2_000 });
     let mut feeder = Driver::start(cluster.bootstrap())?;
     let (mut number, mut failed) = (0, Vec::new());
-    for (version, cells) in cells() {
+    for (version, selected) in scenarios() {
         let level = format!("transaction.version={version}");
-        let lowered = ["cluster", "features", "--downgrade", &level];
+        let downgrade = ["cluster", "features", "--downgrade", &level];
         if version == 1 {
-            cluster.ottla(&lowered, "")?;
+            cluster.ottla(&downgrade, "")?;
         }
-        for cell in cells {
+        for scenario in selected {
             number += 1;
-            let copy = Copy::new(&cluster, number, cell.aborts)?;
-            copy.fill(&mut feeder, records)?;
-            let begun = Instant::now();
-            let played = play(&cluster, &copy, cell, records);
-            let seconds = (begun.elapsed().as_secs_f64() * 10.0).round() / 10.0;
-            let played = played.and_then(|report| copy.check(&cluster, records).map(|()| report));
-            let outcome = match played {
+            let job = CopyJob::new(&cluster, number, scenario.aborts)?;
+            job.fill(&mut feeder, records)?;
+            let started = Instant::now();
+            let result = run_scenario(&cluster, &job, scenario, records);
+            let seconds = (started.elapsed().as_secs_f64() * 10.0).round() / 10.0;
+            let result = result.and_then(|report| job.check(&cluster, records).map(|()| report));
+            let outcome = match result {
                 Ok(report) => report,
                 Err(error) => {
-                    failed.push(format!("{cell:?} with version {version}: {error:#}"));
+                    failed.push(format!("{scenario:?} with version {version}: {error:#}"));
                     // Undo the faults, so that the next combination starts with a healthy cluster.
-                    cluster.order("heal")?;
+                    cluster.inject_fault("heal")?;
                     for node in cluster.ids() {
-                        cluster.cont(node).or_else(|_| cluster.start_node(node)).ok();
+                        cluster.resume(node).or_else(|_| cluster.start_node(node)).ok();
                     }
                     cluster.wait_ready()?;
                     json!({"error": format!("{error:#}")})
                 }
             };
             let line = json!({
-                "fault": format!("{:?}", cell.fault), "victim": format!("{:?}", cell.victim),
-                "aborts": cell.aborts, "transaction.version": version, "records": records,
+                "fault": format!("{:?}", scenario.fault), "victim": format!("{:?}", scenario.victim),
+                "aborts": scenario.aborts, "transaction.version": version, "records": records,
                 "seconds": seconds, "outcome": outcome,
             });
             eprintln!("{line}");
@@ -124,33 +125,38 @@ fn every_record_arrives_once_whatever_fails() -> Result<()> {
 
 /// `transaction.version` is downgraded and upgraded while a copy job runs.
 #[test]
-fn transaction_version_changes_under_way() -> Result<()> {
+fn transaction_version_changes_during_a_copy() -> Result<()> {
     ensure_java!();
-    let cluster = three_with_coordinators()?;
+    let cluster = start_cluster_with_coordinators()?;
     let mut driver = Driver::start(cluster.bootstrap())?;
-    let copy = Copy::new(&cluster, 1, true)?;
-    copy.fill(&mut driver, 20_000)?;
+    let job = CopyJob::new(&cluster, 1, true)?;
+    job.fill(&mut driver, 20_000)?;
     std::thread::scope(|scope| -> Result<()> {
-        let copying = copy.start(scope, driver, None);
+        let handle = job.start(scope, driver, None);
         for change in ["--downgrade", "--upgrade", "--downgrade"] {
-            copy.wait_for_more(&cluster, 1, 1000, || copying.is_finished())?;
+            job.wait_for_progress(&cluster, 1, 1000, || handle.is_finished())?;
             let level = if change == "--upgrade" { "2" } else { "1" };
             let level = format!("transaction.version={level}");
             cluster.ottla(&["cluster", "features", change, &level], "")?;
         }
-        let report = join(copying)?;
+        let report = join(handle)?;
         ensure!(report["done"] == json!(true), "{report}");
         Ok(())
     })?;
-    copy.check(&cluster, 20_000)?;
+    job.check(&cluster, 20_000)?;
     cluster.stop()
 }
 
-fn play(cluster: &Cluster, copy: &Copy, cell: Cell, records: u32) -> Result<Value> {
+fn run_scenario(
+    cluster: &Cluster,
+    job: &CopyJob,
+    scenario: Scenario,
+    records: u32,
+) -> Result<Value> {
     let proxy = Proxy::start(cluster.bootstrap())?;
     let driver = Driver::start(proxy.bootstrap())?;
     let pid = driver.pid();
-    let node = match cell.victim {
+    let node = match scenario.victim {
         Victim::Client => None,
         Victim::Coordinator => Some(1),
         Victim::Group => Some(2),
@@ -158,63 +164,69 @@ fn play(cluster: &Cluster, copy: &Copy, cell: Cell, records: u32) -> Result<Valu
     };
     let part = records / 5;
     std::thread::scope(|scope| {
-        let restarts = node.is_none() && matches!(cell.fault, Fault::Restart);
-        let copying = copy.start(scope, driver, restarts.then_some(part));
-        let asked = node.map_or(1, |node| node % 3 + 1);
-        copy.wait_for_more(cluster, asked, part.into(), || copying.is_finished())?;
+        let restarts = node.is_none() && matches!(scenario.fault, Fault::Restart);
+        let handle = job.start(scope, driver, restarts.then_some(part));
+        let via_node = node.map_or(1, |node| node % 3 + 1);
+        job.wait_for_progress(cluster, via_node, part.into(), || handle.is_finished())?;
         let Some(node) = node else {
-            return hit_client(cluster, copy, cell.fault, (pid, &proxy), (scope, copying));
+            return inject_client_fault(
+                cluster,
+                job,
+                scenario.fault,
+                (pid, &proxy),
+                (scope, handle),
+            );
         };
-        match cell.fault {
+        match scenario.fault {
             Fault::Kill => cluster.kill9(node)?,
             Fault::Stop => cluster.pause(node)?,
             Fault::Restart => cluster.stop_node(node)?,
-            Fault::Cut => cluster.order(&format!("cut/{node}")).map(drop)?,
+            Fault::Cut => cluster.inject_fault(&format!("cut/{node}")).map(drop)?,
         }
-        copy.wait_for_more(cluster, asked, part.into(), || copying.is_finished())?;
-        match cell.fault {
+        job.wait_for_progress(cluster, via_node, part.into(), || handle.is_finished())?;
+        match scenario.fault {
             Fault::Kill | Fault::Restart => cluster.start_node(node)?,
-            Fault::Stop => cluster.cont(node)?,
-            Fault::Cut => cluster.order("heal").map(drop)?,
+            Fault::Stop => cluster.resume(node)?,
+            Fault::Cut => cluster.inject_fault("heal").map(drop)?,
         }
         cluster.wait_ready()?;
-        let report = join(copying)?;
+        let report = join(handle)?;
         ensure!(report["done"] == json!(true), "{report}");
         Ok(report)
     })
 }
 
 /// Injects the fault into the client, then resumes it or starts a replacement.
-fn hit_client<'scope>(
+fn inject_client_fault<'scope>(
     cluster: &Cluster,
-    copy: &Copy,
+    job: &CopyJob,
     fault: Fault,
     (pid, proxy): (u32, &Proxy),
-    (scope, copying): (&'scope Scope<'scope, '_>, ScopedJoinHandle<'scope, Result<Value>>),
+    (scope, handle): (&'scope Scope<'scope, '_>, ScopedJoinHandle<'scope, Result<Value>>),
 ) -> Result<Value> {
-    let copying = match fault {
+    let handle = match fault {
         Fault::Kill | Fault::Restart => {
             if matches!(fault, Fault::Kill) {
-                signal_to(pid, Signal::KILL)?;
+                send_signal(pid, Signal::KILL)?;
             }
-            let ended = join(copying);
-            ensure!(ended.is_ok() == matches!(fault, Fault::Restart), "{ended:?}");
-            copy.start(scope, Driver::start(cluster.bootstrap())?, None)
+            let result = join(handle);
+            ensure!(result.is_ok() == matches!(fault, Fault::Restart), "{result:?}");
+            job.start(scope, Driver::start(cluster.bootstrap())?, None)
         }
         Fault::Stop => {
-            signal_to(pid, Signal::STOP)?;
-            let ended = copy.wait_for_end(cluster);
-            signal_to(pid, Signal::CONT)?;
-            ended.map(|()| copying)?
+            send_signal(pid, Signal::STOP)?;
+            let result = job.wait_for_transaction_end(cluster);
+            send_signal(pid, Signal::CONT)?;
+            result.map(|()| handle)?
         }
         Fault::Cut => {
-            proxy.cut();
-            let ended = copy.wait_for_end(cluster);
-            proxy.heal();
-            ended.map(|()| copying)?
+            proxy.block();
+            let result = job.wait_for_transaction_end(cluster);
+            proxy.unblock();
+            result.map(|()| handle)?
         }
     };
-    let report = join(copying)?;
+    let report = join(handle)?;
     ensure!(report["done"] == json!(true), "{report}");
     Ok(report)
 }

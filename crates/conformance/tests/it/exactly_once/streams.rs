@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
-use ottla_testkit::{Cluster, Folder, wait_until};
+use ottla_testkit::{Cluster, TempDir, wait_until};
 use serde_json::{Value, json};
 
-use super::{create, three};
+use super::{create_topic, start_cluster};
 
 const WORDS: u64 = 7;
 /// The number of two-word lines produced between faults.
 const LINES: u64 = 700;
-const LIMIT: Duration = Duration::from_secs(150);
+const TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Returns all counts of each word, in the order in which a `read_committed` consumer sees them.
 fn counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
@@ -37,10 +37,10 @@ fn counts(cluster: &Cluster) -> Result<BTreeMap<String, Vec<u64>>> {
 }
 
 /// Starts an application instance. Its state directory is kept for the next instance with the same name.
-fn start(cluster: &Cluster, folder: &Folder, name: &str, protocol: &str) -> Result<Driver> {
+fn start_instance(cluster: &Cluster, dir: &TempDir, name: &str, protocol: &str) -> Result<Driver> {
     let mut driver = Driver::start(cluster.bootstrap())?;
     let mut config = json!({
-        "application.id": "words", "state.dir": folder.path().join(name).display().to_string(),
+        "application.id": "words", "state.dir": dir.path().join(name).display().to_string(),
         "num.stream.threads": "1", "commit.interval.ms": "100", "replication.factor": "3",
         "auto.offset.reset": "earliest", "request.timeout.ms": "5000",
         "producer.transaction.timeout.ms": "6000", "group.protocol": protocol,
@@ -54,21 +54,21 @@ fn start(cluster: &Cluster, folder: &Folder, name: &str, protocol: &str) -> Resu
 }
 
 /// A cluster with the application's topics, and the number of words in its input.
-struct Words {
+struct WordCountFixture {
     cluster: Cluster,
-    folder: Folder,
+    dir: TempDir,
     written: u64,
 }
 
-impl Words {
+impl WordCountFixture {
     fn new() -> Result<Self> {
-        let cluster = three()?;
-        create(&cluster, "lines", "3")?;
-        create(&cluster, "counts", "1")?;
-        Ok(Self { cluster, folder: Folder::new("streams")?, written: 0 })
+        let cluster = start_cluster()?;
+        create_topic(&cluster, "lines", "3")?;
+        create_topic(&cluster, "counts", "1")?;
+        Ok(Self { cluster, dir: TempDir::new("streams")?, written: 0 })
     }
 
-    fn write(&mut self) -> Result<()> {
+    fn produce_lines(&mut self) -> Result<()> {
         let mut lines = String::new();
         for line in self.written / 2..self.written / 2 + LINES {
             writeln!(lines, "word{} word{}", line % WORDS, (line / 2) % WORDS)?;
@@ -78,24 +78,24 @@ impl Words {
     }
 
     /// Produces more input and waits until all of it has been counted.
-    fn goes_on(&mut self) -> Result<()> {
-        self.write()?;
-        wait_until("all words to be counted", LIMIT, || {
+    fn check_progress(&mut self) -> Result<()> {
+        self.produce_lines()?;
+        wait_until("all words to be counted", TIMEOUT, || {
             let found = counts(&self.cluster).unwrap_or_default();
             found.values().map(|counts| counts.len() as u64).sum::<u64>() >= self.written
         })
     }
 
     /// Kills and restarts each broker in turn, and thereby every coordinator.
-    fn lose_brokers(&mut self) -> Result<()> {
+    fn kill_each_broker(&mut self) -> Result<()> {
         for node in self.cluster.ids() {
-            self.write()?;
+            self.produce_lines()?;
             self.cluster.kill9(node)?;
-            self.goes_on()?;
+            self.check_progress()?;
             self.cluster.start_node(node)?;
             self.cluster.wait_ready()?;
         }
-        self.goes_on()
+        self.check_progress()
     }
 
     /// Checks that each word's counts run from 1 without gaps or duplicates.
@@ -111,9 +111,9 @@ impl Words {
 
     /// Waits until the group is stable with `members` members and six active tasks, plus a standby for each stateful
     /// task if there is more than one member.
-    fn settles_with(&self, members: usize) -> Result<()> {
+    fn wait_until_stable(&self, members: usize) -> Result<()> {
         let mut last = String::new();
-        let settled = wait_until("a stable group", LIMIT, || {
+        let settled = wait_until("a stable group", TIMEOUT, || {
             last = self
                 .cluster
                 .ottla(&["group", "describe", "words", "--json"], "")
@@ -131,54 +131,57 @@ impl Words {
 
 /// Two instances share the work. One is killed and restarted with its state, and then each broker is.
 #[test]
-fn words_are_counted_exactly_while_the_application_and_brokers_die() -> Result<()> {
+fn word_counts_stay_exact_when_instances_and_brokers_are_killed() -> Result<()> {
     ensure_java!();
-    let mut words = Words::new()?;
-    let run = |words: &Words, name| start(&words.cluster, &words.folder, name, "classic");
-    let mut first = run(&words, "first")?;
-    let _second = run(&words, "second")?;
-    words.goes_on()?;
-    words.write()?;
+    let mut fixture = WordCountFixture::new()?;
+    let run = |fixture: &WordCountFixture, name| {
+        start_instance(&fixture.cluster, &fixture.dir, name, "classic")
+    };
+    let mut first = run(&fixture, "first")?;
+    let _second = run(&fixture, "second")?;
+    fixture.check_progress()?;
+    fixture.produce_lines()?;
     drop(first);
-    first = run(&words, "first")?;
-    words.goes_on()?;
-    words.lose_brokers()?;
+    first = run(&fixture, "first")?;
+    fixture.check_progress()?;
+    fixture.kill_each_broker()?;
     first.call(&json!({"do": "closeStreams"}))?;
-    words.check()
+    fixture.check()
 }
 
 /// The application stops using the classic protocol and resumes in a streams group. It scales to five instances, of
 /// which two are killed and two shut down, while the brokers are killed in turn.
 #[test]
-fn a_streams_group_counts_exactly_while_it_grows_shrinks_and_loses_brokers() -> Result<()> {
+fn streams_group_counts_stay_exact_during_scaling_and_broker_kills() -> Result<()> {
     ensure_java!();
-    let mut words = Words::new()?;
-    let run = |words: &Words, name: u32, protocol| {
-        start(&words.cluster, &words.folder, &name.to_string(), protocol)
+    let mut fixture = WordCountFixture::new()?;
+    let run = |fixture: &WordCountFixture, name: u32, protocol| {
+        start_instance(&fixture.cluster, &fixture.dir, &name.to_string(), protocol)
     };
-    let (mut old, close) = (run(&words, 0, "classic")?, json!({"do": "closeStreams"}));
-    words.goes_on()?;
+    let (mut old, close) = (run(&fixture, 0, "classic")?, json!({"do": "closeStreams"}));
+    fixture.check_progress()?;
     old.call(&close)?;
     drop(old);
-    let described = || words.cluster.ottla(&["group", "describe", "words"], "").unwrap_or_default();
-    wait_until("an empty classic group", LIMIT, || described().contains("Empty"))?;
-    let mut all = vec![run(&words, 0, "streams")?];
-    words.goes_on()?;
-    words.settles_with(1)?;
+    let described =
+        || fixture.cluster.ottla(&["group", "describe", "words"], "").unwrap_or_default();
+    wait_until("an empty classic group", TIMEOUT, || described().contains("Empty"))?;
+    let mut instances = vec![run(&fixture, 0, "streams")?];
+    fixture.check_progress()?;
+    fixture.wait_until_stable(1)?;
     for name in 1..5 {
-        words.write()?;
-        all.push(run(&words, name, "streams")?);
+        fixture.produce_lines()?;
+        instances.push(run(&fixture, name, "streams")?);
     }
-    words.settles_with(5)?;
-    words.write()?;
-    all.truncate(3);
-    words.lose_brokers()?;
-    words.settles_with(3)?;
-    for mut process in all.drain(1..) {
-        words.write()?;
+    fixture.wait_until_stable(5)?;
+    fixture.produce_lines()?;
+    instances.truncate(3);
+    fixture.kill_each_broker()?;
+    fixture.wait_until_stable(3)?;
+    for mut process in instances.drain(1..) {
+        fixture.produce_lines()?;
         process.call(&close)?;
     }
-    words.goes_on()?;
-    words.settles_with(1)?;
-    words.check()
+    fixture.check_progress()?;
+    fixture.wait_until_stable(1)?;
+    fixture.check()
 }

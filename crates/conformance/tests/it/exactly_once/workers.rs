@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
-use ottla_testkit::{Signal, signal_to, wait_until};
+use ottla_testkit::{Signal, send_signal, wait_until};
 use serde_json::json;
 
-use super::copy::{Copy, GRACE, OPEN_AT_MOST, join, named, three_with_coordinators};
+use super::copy::{
+    ABORT_GRACE, CopyJob, TRANSACTION_TIMEOUT, id_with_coordinator, join,
+    start_cluster_with_coordinators,
+};
 
 const RECORDS: u32 = 5_000;
 
@@ -15,17 +18,17 @@ const RECORDS: u32 = 5_000;
 /// isolated during a commit, and the second member is killed, so the group rebalances while a transaction has pending
 /// offsets. The partition's new owner waits for that transaction to complete.
 #[test]
-fn members_of_a_group_share_the_copying() -> Result<()> {
+fn group_copies_exactly_once_across_a_rebalance() -> Result<()> {
     ensure_java!();
-    let cluster = three_with_coordinators()?;
-    let copy = Copy::new(&cluster, 1, true)?;
-    copy.fill(&mut Driver::start(cluster.bootstrap())?, RECORDS)?;
+    let cluster = start_cluster_with_coordinators()?;
+    let job = CopyJob::new(&cluster, 1, true)?;
+    job.fill(&mut Driver::start(cluster.bootstrap())?, RECORDS)?;
     std::thread::scope(|scope| -> Result<()> {
         let start = |number: u64| -> Result<_> {
             let mut driver = Driver::start(cluster.bootstrap())?;
-            let mut command = copy.command(None);
+            let mut command = job.command(None);
             command["config"]["transactional.id"] =
-                json!(named(&cluster, "__transaction_state", "worker", number)?);
+                json!(id_with_coordinator(&cluster, "__transaction_state", "worker", number)?);
             // Use small transactions, so that the job outlasts all faults.
             command["poll"] = json!("25");
             if number == 3 {
@@ -37,26 +40,26 @@ fn members_of_a_group_share_the_copying() -> Result<()> {
         let (_, first) = start(1)?;
         let (second_pid, second) = start(2)?;
         let (_, third) = start(3)?;
-        copy.wait_for_more(&cluster, 2, 500, || false)?;
-        cluster.order("cut/1")?;
-        signal_to(second_pid, Signal::KILL)?;
+        job.wait_for_progress(&cluster, 2, 500, || false)?;
+        cluster.inject_fault("cut/1")?;
+        send_signal(second_pid, Signal::KILL)?;
         ensure!(join(second).is_err(), "the killed member should fail");
-        copy.wait_for_more(&cluster, 2, 500, || first.is_finished() || third.is_finished())?;
-        cluster.order("heal")?;
+        job.wait_for_progress(&cluster, 2, 500, || first.is_finished() || third.is_finished())?;
+        cluster.inject_fault("heal")?;
         let (_, fourth) = start(2)?;
-        for copying in [first, third, fourth] {
-            join(copying)?;
+        for handle in [first, third, fourth] {
+            join(handle)?;
         }
         Ok(())
     })?;
-    copy.check(&cluster, RECORDS)?;
+    job.check(&cluster, RECORDS)?;
     cluster.stop()
 }
 
 /// J11: clients are killed at every step of a transaction, and then each node is. No transaction blocks consumers for
 /// longer than its timeout.
 #[test]
-fn nothing_hangs_after_clients_die_at_any_step() -> Result<()> {
+fn no_transaction_hangs_after_a_client_dies_at_any_step() -> Result<()> {
     const STEPS: [&[&str]; 6] = [
         &["init"],
         &["init", "begin"],
@@ -66,7 +69,7 @@ fn nothing_hangs_after_clients_die_at_any_step() -> Result<()> {
         &["init", "begin", "send", "abort", "begin", "offsets"],
     ];
     ensure_java!();
-    let cluster = three_with_coordinators()?;
+    let cluster = start_cluster_with_coordinators()?;
     for node in cluster.ids() {
         let mut driver = Driver::start(cluster.bootstrap())?;
         for (number, steps) in STEPS.iter().enumerate() {
@@ -80,19 +83,22 @@ fn nothing_hangs_after_clients_die_at_any_step() -> Result<()> {
                 driver.call(&command).with_context(|| format!("{steps:?}"))?;
             }
         }
-        signal_to(driver.pid(), Signal::KILL)?;
+        send_signal(driver.pid(), Signal::KILL)?;
         cluster.kill9(node)?;
         cluster.start_node(node)?;
     }
     wait_until(
         "all transactions to complete",
-        OPEN_AT_MOST + GRACE + Duration::from_secs(10),
+        TRANSACTION_TIMEOUT + ABORT_GRACE + Duration::from_secs(10),
         || {
             let open = cluster.ottla(&["--output", "json", "txn", "open"], "");
             open.is_ok_and(|open| open.trim() == "[]")
         },
     )?;
-    let hanging = cluster.ottla(&["--output", "json", "txn", "list"], "")?;
-    ensure!(!hanging.contains("Ongoing") && !hanging.contains("Prepare"), "{hanging}");
+    let transactions = cluster.ottla(&["--output", "json", "txn", "list"], "")?;
+    ensure!(
+        !transactions.contains("Ongoing") && !transactions.contains("Prepare"),
+        "{transactions}"
+    );
     cluster.stop()
 }

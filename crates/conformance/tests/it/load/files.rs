@@ -3,14 +3,14 @@
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{Load, node};
+use super::{LoadFixture, node};
 
 /// A dry run does not contact any broker.
-const NOWHERE: &str = "127.0.0.1:1";
+const UNUSED_ADDRESS: &str = "127.0.0.1:1";
 
 #[test]
-fn mistakes_are_explained_before_the_run() -> Result<()> {
-    for (inside, beside, said) in [
+fn invalid_plans_are_explained_before_the_run() -> Result<()> {
+    for (scenario_part, top_level_part, message) in [
         ("durration: 1s", "", "scenarios.a: unknown key `durration`; did you mean `duration`?"),
         ("max_vus: 5", "", "did you mean `maxVUs`?"),
         ("executor: constant-arival-rate", "", "did you mean `constant-arrival-rate`?"),
@@ -38,59 +38,61 @@ fn mistakes_are_explained_before_the_run() -> Result<()> {
         ),
         ("", "thresholds: {iterations: [count=1]}", "is no comparison"),
     ] {
-        let plan =
-            format!("scenarios: {{a: {{topic: t, rate: 1, duration: 1s, {inside}}}}}\n{beside}");
-        let ran = Load::new(NOWHERE, &plan)?.ends_with(104, "run plan.yaml --dry-run")?;
+        let plan = format!(
+            "scenarios: {{a: {{topic: t, rate: 1, duration: 1s, {scenario_part}}}}}\n{top_level_part}"
+        );
+        let output = LoadFixture::new(UNUSED_ADDRESS, &plan)?
+            .run_expecting(104, "run plan.yaml --dry-run")?;
         ensure!(
-            ran.stderr.starts_with("error: plan.yaml: ") && ran.stderr.contains(said),
-            ran.stderr
+            output.stderr.starts_with("error: plan.yaml: ") && output.stderr.contains(message),
+            output.stderr
         );
     }
     Ok(())
 }
 
 #[test]
-fn a_file_means_the_same_however_it_was_saved() -> Result<()> {
+fn encoding_and_line_endings_do_not_change_a_plan() -> Result<()> {
     let plan = include_str!("../../../../../docs/load/restart.yaml");
-    let load = Load::new(NOWHERE, plan)?;
-    let clean = load.ends_with(0, "run plan.yaml --dry-run")?.stderr;
+    let load = LoadFixture::new(UNUSED_ADDRESS, plan)?;
+    let clean = load.run_expecting(0, "run plan.yaml --dry-run")?.stderr;
     let windows = format!("\u{feff}{}", plan.replace('\n', "\r\n"));
     for bytes in
         [windows.clone().into_bytes(), windows.encode_utf16().flat_map(u16::to_be_bytes).collect()]
     {
         load.write("PLAN.YML", bytes)?;
-        assert_eq!(load.ends_with(0, "run PLAN.YML --dry-run")?.stderr, clean);
+        assert_eq!(load.run_expecting(0, "run PLAN.YML --dry-run")?.stderr, clean);
     }
     load.write("a.TOML", "\u{feff}client.linger.ms = 1\r\n[scenarios.a]\r\ntopic = 't'\r\nrate = 1_000\r\nduration = '1m'")?;
     ensure!(
-        load.ends_with(0, "run a.TOML --dry-run")?
+        load.run_expecting(0, "run a.TOML --dry-run")?
             .stderr
             .ends_with("* a: produce, 1k iterations/s for 1m0s\n")
     );
     load.write("a.toml", "[client]\nssl.key.password = hunter2")?;
-    let said = load.ends_with(104, "run a.toml --dry-run")?.stderr;
-    ensure!(said.contains("line 2") && !said.contains("hunter2"), said);
+    let message = load.run_expecting(104, "run a.toml --dry-run")?.stderr;
+    ensure!(message.contains("line 2") && !message.contains("hunter2"), message);
     Ok(())
 }
 
 #[test]
-fn workloads_of_open_messaging_run() -> Result<()> {
+fn open_messaging_workloads_run() -> Result<()> {
     let node = node()?;
     let workload = "{name: w, topics: 2, partitionsPerTopic: 2, messageSize: 4, payloadFile: p.data, keyDistributor: RANDOM_NANO, \
         subscriptionsPerTopic: 2, consumerPerSubscription: 1, producersPerTopic: 1, producerRate: 100, consumerBacklogSizeGB: 0, \
         warmupDurationMinutes: 0, testDurationMinutes: 0.025}";
-    let load = Load::new(node.bootstrap(), workload)?;
+    let load = LoadFixture::new(node.bootstrap(), workload)?;
     load.write("p.data", "four")?;
     load.write(
         "d.yaml",
         "name: d\ndriverClass: io.openmessaging.benchmark.driver.kafka.KafkaBenchmarkDriver\nreplicationFactor: 1\n\
          producerConfig: |\n  acks=all\n  retries=5\nconsumerConfig: |\n  heartbeat.interval.ms=100\n",
     )?;
-    let ran =
-        load.ends_with(0, "run --omb-workload plan.yaml --omb-driver d.yaml --out omb --json")?;
-    ensure!(ran.stderr.contains("no effect here: retries"), ran.stderr);
+    let output =
+        load.run_expecting(0, "run --omb-workload plan.yaml --omb-driver d.yaml --out omb --json")?;
+    ensure!(output.stderr.contains("no effect here: retries"), output.stderr);
     assert_eq!(
-        serde_json::from_str::<Value>(&ran.stdout)?["metrics"]["kafka_records_received"]["count"],
+        serde_json::from_str::<Value>(&output.stdout)?["metrics"]["kafka_records_received"]["count"],
         300
     );
     let result: Value = serde_json::from_str(&load.read("result.json")?)?;

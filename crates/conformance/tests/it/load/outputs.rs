@@ -6,11 +6,11 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::http;
-use ottla_testkit::{Process, free_port, run_bounded, wait_until};
+use ottla_conformance::http_request;
+use ottla_testkit::{Process, free_port, run_with_timeout, wait_until};
 use serde_json::Value;
 
-use super::{LIMIT, Load, node};
+use super::{LoadFixture, TIMEOUT, node};
 
 const PLAN: &str = r#"
 name: <script>
@@ -25,10 +25,10 @@ thresholds:
 "#;
 
 #[test]
-fn lines_have_the_format_of_k6_and_add_up_to_the_summary() -> Result<()> {
+fn samples_use_the_k6_format_and_match_the_summary() -> Result<()> {
     let node = node()?;
-    let load = Load::new(node.bootstrap(), PLAN)?;
-    let ours = load.summary(99, "--out json=l.json.gz --out csv --out html --xk6-names")?;
+    let load = LoadFixture::new(node.bootstrap(), PLAN)?;
+    let summary = load.run_summary(99, "--out json=l.json.gz --out csv --out html --xk6-names")?;
     let (csv, page) = (load.read("file.csv")?, load.read("report.html")?);
     let latencies = csv.lines().filter(|line| line.starts_with("kafka_e2e_latency,"));
     assert_eq!(
@@ -41,26 +41,30 @@ fn lines_have_the_format_of_k6_and_add_up_to_the_summary() -> Result<()> {
             && !["<script", "NaN", "//"].iter().any(|it| page.contains(it))
     );
     ensure!(
-        load.ends_with(99, "run plan.yaml --out json=/dev/full")?
+        load.run_expecting(99, "run plan.yaml --out json=/dev/full")?
             .stderr
             .contains("/dev/full is incomplete")
     );
 
     let mut gzip = Command::new("gzip");
-    let lines = run_bounded(gzip.arg("-dc").arg(load.folder.path().join("l.json.gz")), "", LIMIT)?;
+    let lines =
+        run_with_timeout(gzip.arg("-dc").arg(load.dir.path().join("l.json.gz")), "", TIMEOUT)?;
     let mut points = points_of(&lines.stdout)?;
     points.values_mut().for_each(|values| values.sort_by(f64::total_cmp));
     let sum = |metric: &str| points[metric].iter().sum::<f64>();
-    for (metric, stat, of_lines) in [
+    for (metric, stat, from_samples) in [
         ("kafka_e2e_latency", "avg", sum("kafka_e2e_latency") / 201.0),
         ("kafka_e2e_latency", "med", points["kafka_e2e_latency"][100]),
         ("kafka_produce_duration", "p(95)", points["kafka_produce_duration"][190]),
         ("data_sent", "count", sum("data_sent")),
         ("kafka_records_sent", "count", sum("kafka_writer_message_count")),
     ] {
-        let ours = ours["metrics"][metric][stat].as_f64().context(metric)?;
-        let is_near = (ours - of_lines).abs() < of_lines / 500.0 + 0.001;
-        ensure!(is_near, "{metric} {stat}: {ours} in the summary, {of_lines} from the samples");
+        let summary = summary["metrics"][metric][stat].as_f64().context(metric)?;
+        let is_near = (summary - from_samples).abs() < from_samples / 500.0 + 0.001;
+        ensure!(
+            is_near,
+            "{metric} {stat}: {summary} in the summary, {from_samples} from the samples"
+        );
     }
     Ok(())
 }
@@ -68,11 +72,11 @@ fn lines_have_the_format_of_k6_and_add_up_to_the_summary() -> Result<()> {
 /// Returns the values of each metric. Every line must have exactly the fields of k6's format, and each metric must be
 /// declared once, before its points.
 fn points_of(lines: &str) -> Result<BTreeMap<String, Vec<f64>>> {
-    let keys = |of: &Value| {
-        let all = of.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
+    let keys = |object: &Value| {
+        let all = object.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
         Vec::from_iter(all.collect::<BTreeSet<_>>()).join(" ")
     };
-    let is_in = |value: &Value, words: &str| words.split(' ').any(|word| value == word);
+    let is_one_of = |value: &Value, choices: &str| choices.split(' ').any(|word| value == word);
     let mut points = BTreeMap::new();
     for text in lines.lines() {
         let line: Value = serde_json::from_str(text)?;
@@ -80,13 +84,13 @@ fn points_of(lines: &str) -> Result<BTreeMap<String, Vec<f64>>> {
         ensure!(keys(&line) == "data metric type", "{text}");
         if line["type"] == "Metric" {
             let mut parts = data["submetrics"].as_array().into_iter().flatten();
-            let is_right = keys(data) == "contains name submetrics thresholds type"
+            let is_valid = keys(data) == "contains name submetrics thresholds type"
                 && data["name"] == metric
-                && is_in(&data["type"], "counter gauge rate trend")
-                && is_in(&data["contains"], "default time data")
+                && is_one_of(&data["type"], "counter gauge rate trend")
+                && is_one_of(&data["contains"], "default time data")
                 && data["thresholds"].is_array()
                 && parts.all(|part| keys(part) == "name suffix tags");
-            ensure!(is_right && points.insert(metric.to_owned(), Vec::new()).is_none(), "{text}");
+            ensure!(is_valid && points.insert(metric.to_owned(), Vec::new()).is_none(), "{text}");
             continue;
         }
         ensure!(line["type"] == "Point" && keys(data) == "tags time value", "{text}");
@@ -99,7 +103,7 @@ fn points_of(lines: &str) -> Result<BTreeMap<String, Vec<f64>>> {
 }
 
 /// Accepts one POST request and returns its body.
-fn collect(listener: &TcpListener) -> Result<Vec<u8>> {
+fn receive_post(listener: &TcpListener) -> Result<Vec<u8>> {
     let mut stream = BufReader::new(listener.accept()?.0);
     let head = stream.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
     let length = head.filter_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).last();
@@ -111,51 +115,53 @@ fn collect(listener: &TcpListener) -> Result<Vec<u8>> {
 
 #[test]
 fn prometheus_and_collectors_get_the_totals() -> Result<()> {
-    let Some(program) = crate::dashboards::program("load test totals", "prometheus") else {
+    let Some(program) = crate::dashboards::binary_path("load test totals", "prometheus") else {
         return Ok(());
     };
     let (node, address, port) = (node()?, format!("127.0.0.1:{}", free_port()?), free_port()?);
-    let load = Load::new(
+    let load = LoadFixture::new(
         node.bootstrap(),
         &PLAN.replace("iterations: 67", "rate: 67, timeUnit: 3s, duration: 3s"),
     )?;
     load.write("prometheus.yml", "")?;
     let mut command = Command::new(program);
-    command.current_dir(load.folder.path()).args([
+    command.current_dir(load.dir.path()).args([
         "--config.file=prometheus.yml",
         "--storage.tsdb.path=data",
         "--web.enable-remote-write-receiver",
     ]);
     let prometheus = Process::start(
         command.arg(format!("--web.listen-address={address}")),
-        &load.folder.path().join("prometheus.log"),
+        &load.dir.path().join("prometheus.log"),
     )?;
-    wait_until("Prometheus", LIMIT, || prometheus.output().contains("ready to receive"))?;
+    wait_until("Prometheus", TIMEOUT, || prometheus.output().contains("ready to receive"))?;
     let (collector, (sender, pushes)) =
         (TcpListener::bind("127.0.0.1:0")?, std::sync::mpsc::channel());
     let otlp = collector.local_addr()?;
-    std::thread::spawn(move || while sender.send(collect(&collector)).is_ok() {});
+    std::thread::spawn(move || while sender.send(receive_post(&collector)).is_ok() {});
 
-    let words = format!(
+    let choices = format!(
         "run plan.yaml --out prometheus=:{port} --out prometheus-rw=http://{address}/api/v1/write --out otlp=http://{otlp}/v1/metrics"
     );
-    let mut running = Process::start(&mut load.command(&words)?, &load.folder.path().join("log"))?;
+    let mut running = Process::start(&mut load.command(&choices)?, &load.dir.path().join("log"))?;
     let series = r#"k6_vus_max{my_tag="a\"b",scenario="=1+1"} 100000"#;
-    wait_until("a scrape", LIMIT, || {
-        http(&format!("127.0.0.1:{port}"), "GET", "/metrics", "")
+    wait_until("a scrape", TIMEOUT, || {
+        http_request(&format!("127.0.0.1:{port}"), "GET", "/metrics", "")
             .is_ok_and(|it| it.contains(series))
     })?;
-    ensure!(running.wait(LIMIT)?.code() == Some(99), running.tail());
-    let answer: Value = serde_json::from_str(&http(
+    ensure!(running.wait(TIMEOUT)?.code() == Some(99), running.tail());
+    let response: Value = serde_json::from_str(&http_request(
         &address,
         "GET",
         "/api/v1/query?query=k6_kafka_records_sent_total",
         "",
     )?)?;
-    ensure!(answer["data"]["result"][0]["value"][1] == "201", "{answer} {}", running.tail());
+    ensure!(response["data"]["result"][0]["value"][1] == "201", "{response} {}", running.tail());
     let is_final = |it: &ottla_metrics::Point| {
         it.name.starts_with("k6_kafka_records_sent") && it.is_counter && it.value == 201.0
     };
-    while !ottla_metrics::read_otlp(&pushes.recv_timeout(LIMIT)??, 1 << 20)?.iter().any(is_final) {}
+    while !ottla_metrics::read_otlp(&pushes.recv_timeout(TIMEOUT)??, 1 << 20)?.iter().any(is_final)
+    {
+    }
     Ok(())
 }

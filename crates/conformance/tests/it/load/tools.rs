@@ -2,34 +2,34 @@
 //! numbers.
 
 use anyhow::{Result, ensure};
-use ottla_conformance::{Tools, ensure_java};
+use ottla_conformance::{ToolRunner, ensure_java};
 
-use super::{Load, node};
+use super::{LoadFixture, node};
 
 /// Replaces each number with `N` and each decimal place with `d`. Omits periodic progress lines.
-fn shape(text: &str) -> String {
+fn masked_output(text: &str) -> String {
     let lines = text.lines().filter(|line| {
         !line.ends_with("max latency.") && !line.contains('\t') && !line.starts_with("In steady")
     });
-    let letters: Vec<char> = lines.collect::<Vec<_>>().join("\n").chars().collect();
-    letters.chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit()).fold(
+    let chars: Vec<char> = lines.collect::<Vec<_>>().join("\n").chars().collect();
+    chars.chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit()).fold(
         String::new(),
-        |shape, run| match run[0] {
-            '0'..='9' if shape.ends_with("N.") => shape + &"d".repeat(run.len()),
-            '0'..='9' => shape + "N",
-            _ => shape + &String::from_iter(run),
+        |masked_output, run| match run[0] {
+            '0'..='9' if masked_output.ends_with("N.") => masked_output + &"d".repeat(run.len()),
+            '0'..='9' => masked_output + "N",
+            _ => masked_output + &String::from_iter(run),
         },
     )
 }
 
 #[test]
-fn they_print_what_kafkas_print() -> Result<()> {
+fn perf_tools_print_the_same_lines_as_kafka() -> Result<()> {
     ensure_java!();
     let node = node()?;
     let (load, mut java) =
-        (Load::new(node.bootstrap(), "one\ntwo\n")?, Tools::start(node.folder())?);
-    let file = load.folder.path().join("plan.yaml").display().to_string();
-    for (tool, words, has) in [
+        (LoadFixture::new(node.bootstrap(), "one\ntwo\n")?, ToolRunner::start(node.dir())?);
+    let file = load.dir.path().join("plan.yaml").display().to_string();
+    for (tool, args, expected) in [
         (
             "producer",
             "--topic t# --num-records 50 --record-size 9 --throughput -1 --producer-props bootstrap.servers=@ acks=1",
@@ -68,22 +68,28 @@ fn they_print_what_kafkas_print() -> Result<()> {
             "0\t",
         ),
     ] {
-        let words =
-            |side| words.replace('@', node.bootstrap()).replace('#', side).replace("FILE", &file);
+        let args =
+            |side| args.replace('@', node.bootstrap()).replace('#', side).replace("FILE", &file);
         let name = if tool == "e2e" {
             "kafka-e2e-latency".to_owned()
         } else {
             format!("kafka-{tool}-perf-test")
         };
-        let theirs =
-            java.run(&name, &words("1").split(' ').map(String::from).collect::<Vec<_>>(), "")?;
-        let ours = load.ends_with(theirs.code.unwrap_or(-1), &format!("{tool} {}", words("2")))?;
-        assert_eq!(shape(&ours.stdout), shape(&theirs.stdout), "{}", words("#"));
-        for ran in [ours, theirs] {
+        let kafka =
+            java.run(&name, &args("1").split(' ').map(String::from).collect::<Vec<_>>(), "")?;
+        let ottla =
+            load.run_expecting(kafka.code.unwrap_or(-1), &format!("{tool} {}", args("2")))?;
+        assert_eq!(masked_output(&ottla.stdout), masked_output(&kafka.stdout), "{}", args("#"));
+        for output in [ottla, kafka] {
             ensure!(
-                ran.stdout.contains(has)
-                    || ran.stderr.split_whitespace().collect::<Vec<_>>().join(" ").contains(has),
-                "{has}: {ran:?}"
+                output.stdout.contains(expected)
+                    || output
+                        .stderr
+                        .split_whitespace()
+                        .collect::<Vec<_>>()
+                        .join(" ")
+                        .contains(expected),
+                "{expected}: {output:?}"
             );
         }
     }

@@ -8,7 +8,7 @@ use ottla_conformance::Driver;
 use ottla_testkit::{Node, ottla_at, wait_until};
 use serde_json::{Value, json};
 
-const SETTLE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PARTITIONS: usize = 6;
 
 /// A node and the driver of one library.
@@ -20,16 +20,16 @@ pub(crate) struct Row<'a> {
 /// The result of testing one capability.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Cell {
-    Works,
+    Supported,
     /// The library itself lacks the capability, for the given reason.
-    Lacks(String),
+    Unsupported(String),
 }
 
 impl Display for Cell {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Works => f.write_str("yes"),
-            Self::Lacks(why) => write!(f, "no: {why}"),
+            Self::Supported => f.write_str("yes"),
+            Self::Unsupported(reason) => write!(f, "no: {reason}"),
         }
     }
 }
@@ -40,35 +40,35 @@ pub(crate) const COLUMNS: [(&str, Column); 10] = [
     ("admin", admin),
     ("records", records),
     ("codecs", codecs),
-    ("large records", large),
-    ("seek by time", by_time),
+    ("large records", large_records),
+    ("seek by time", seek_by_time),
     ("pause", pause),
     ("classic group", |row| group(row, "classic")),
     ("consumer group (KIP-848)", |row| group(row, "consumer")),
     ("transactions", transactions),
-    ("kill -9", kills),
+    ("kill -9", broker_kills),
 ];
 
 fn admin(row: &mut Row<'_>) -> Result<Cell> {
     let configs = json!({"retention.ms": "7200000"});
     let create = json!({"do": "create", "topic": "made", "partitions": 3, "configs": configs});
     row.driver.call(&create)?;
-    ensure!(row.driver.attempt(&create)?.is_err(), "a topic was created twice");
+    ensure!(row.driver.try_call(&create)?.is_err(), "a topic was created twice");
     // The next request may reach a broker that does not have the topic's metadata yet.
     let describe = json!({"do": "describe", "topic": "made"});
-    wait_until("three partitions", SETTLE, || {
+    wait_until("three partitions", TIMEOUT, || {
         row.driver.call(&describe).is_ok_and(|partitions| partitions == json!(3))
     })?;
     let configs = row.driver.call(&json!({"do": "configs", "topic": "made"}))?;
     ensure!(configs["retention.ms"] == json!("7200000"), "{configs}");
     ensure!(row.has_topic("made")?, "the created topic is not listed");
     row.driver.call(&json!({"do": "delete", "topic": "made"}))?;
-    wait_until("the topic to be deleted", SETTLE, || matches!(row.has_topic("made"), Ok(false)))?;
-    Ok(Cell::Works)
+    wait_until("the topic to be deleted", TIMEOUT, || matches!(row.has_topic("made"), Ok(false)))?;
+    Ok(Cell::Supported)
 }
 
 fn records(row: &mut Row<'_>) -> Result<Cell> {
-    row.topic("records", 2)?;
+    row.create_topic("records", 2)?;
     let mut sent = json!([
         {"partition": 0, "key": "k", "value": "v", "timestamp": an_hour_ago()?, "headers": [["h", "1"], ["h", "2"], ["ü", ""]]},
         {"partition": 0, "key": null, "value": "no key"},
@@ -76,22 +76,22 @@ fn records(row: &mut Row<'_>) -> Result<Cell> {
         {"partition": 0, "key": "", "value": ""},
         {"partition": 1, "key": "other", "value": "partition"},
     ]);
-    let mut cell = Cell::Works;
+    let mut cell = Cell::Supported;
     for acks in ["all", "1"] {
         let mut produce =
             json!({"do": "produce", "topic": "records", "records": sent, "acks": acks});
-        let places = match row.supported(&produce)? {
-            Ok(places) => places,
-            Err(lacks) => {
+        let offsets = match row.call_if_supported(&produce)? {
+            Ok(offsets) => offsets,
+            Err(unsupported) => {
                 null_for_empty(&mut sent);
-                (produce["records"], cell) = (sent.clone(), lacks);
+                (produce["records"], cell) = (sent.clone(), unsupported);
                 row.driver.call(&produce)?
             }
         };
         let base = if acks == "all" { 0 } else { 4 };
         let expected =
             json!([[0, base], [0, base + 1], [0, base + 2], [0, base + 3], [1, base / 4]]);
-        ensure!(places == expected, "acks={acks}: {places}");
+        ensure!(offsets == expected, "acks={acks}: {offsets}");
     }
     let consume = json!({"do": "consume", "topic": "records", "partitions": [0], "count": 8});
     let seen = row.driver.call(&consume)?;
@@ -121,62 +121,65 @@ fn null_for_empty(value: &mut Value) {
 
 /// The client compresses records, the broker stores them unchanged, and the client reads them back.
 fn codecs(row: &mut Row<'_>) -> Result<Cell> {
-    let (mut plain, mut lacking) = (0, Vec::new());
+    let (mut uncompressed_size, mut missing_codecs) = (0, Vec::new());
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let topic = format!("codec-{codec}");
-        row.topic(&topic, 1)?;
+        row.create_topic(&topic, 1)?;
         let generate =
             json!({"do": "generate", "topic": topic, "count": 1000, "size": 300, "codec": codec});
-        match row.driver.attempt(&generate)? {
-            Err(refused) if refused.error == "Unsupported" => {
-                lacking.push(format!("{codec} ({})", refused.message));
+        match row.driver.try_call(&generate)? {
+            Err(rejected) if rejected.error == "Unsupported" => {
+                missing_codecs.push(format!("{codec} ({})", rejected.message));
                 continue;
             }
-            Err(refused) => bail!("{codec}: {refused:?}"),
+            Err(rejected) => bail!("{codec}: {rejected:?}"),
             Ok(acked) => ensure!(acked == json!(1000), "{codec}: {acked}"),
         }
-        row.count(&topic, 1000, 300)?;
+        row.check_count(&topic, 1000, 300)?;
         let segment = format!("{topic}-0/00000000000000000000.log");
-        let mut places = row.node.all_data().into_iter().map(|data| data.join(&segment));
-        let size = places.find_map(|path| path.metadata().ok()).context("no segment")?.len();
+        let mut segments = row.node.all_data_dirs().into_iter().map(|data| data.join(&segment));
+        let size = segments.find_map(|path| path.metadata().ok()).context("no segment")?.len();
         if codec == "none" {
-            plain = size;
+            uncompressed_size = size;
         } else {
-            ensure!(size * 2 < plain, "{codec} takes {size} bytes, uncompressed {plain}");
+            ensure!(
+                size * 2 < uncompressed_size,
+                "{codec} takes {size} bytes, uncompressed {uncompressed_size}"
+            );
         }
     }
-    Ok(match lacking.is_empty() {
-        true => Cell::Works,
-        false => Cell::Lacks(lacking.join(", ")),
+    Ok(match missing_codecs.is_empty() {
+        true => Cell::Supported,
+        false => Cell::Unsupported(missing_codecs.join(", ")),
     })
 }
 
-fn large(row: &mut Row<'_>) -> Result<Cell> {
-    row.topic("large", 1)?;
+fn large_records(row: &mut Row<'_>) -> Result<Cell> {
+    row.create_topic("large", 1)?;
     let generate =
         json!({"do": "generate", "topic": "large", "count": 5, "size": 900_000, "codec": "none"});
     ensure!(row.driver.call(&generate)? == json!(5), "not every record was acknowledged");
-    row.count("large", 5, 900_000)?;
+    row.check_count("large", 5, 900_000)?;
     // The client sends the oversized record. The broker rejects it and accepts the next one.
     let create = json!({
         "do": "create", "topic": "small", "partitions": 1, "configs": {"max.message.bytes": "2000"},
     });
     row.driver.call(&create)?;
-    wait_until("the topic to be listed", SETTLE, || row.has_topic("small").unwrap_or(false))?;
+    wait_until("the topic to be listed", TIMEOUT, || row.has_topic("small").unwrap_or(false))?;
     let mut generate = json!({"do": "generate", "topic": "small", "count": 1, "codec": "none"});
     generate["size"] = json!(3000);
     ensure!(
-        row.driver.attempt(&generate)?.is_err(),
+        row.driver.try_call(&generate)?.is_err(),
         "a record above the topic's limit was accepted"
     );
     generate["size"] = json!(1000);
     row.driver.call(&generate)?;
-    row.count("small", 1, 1000)?;
-    Ok(Cell::Works)
+    row.check_count("small", 1, 1000)?;
+    Ok(Cell::Supported)
 }
 
-fn by_time(row: &mut Row<'_>) -> Result<Cell> {
-    row.topic("time", 1)?;
+fn seek_by_time(row: &mut Row<'_>) -> Result<Cell> {
+    row.create_topic("time", 1)?;
     let start = an_hour_ago()?;
     let records: Vec<Value> = (0..10)
         .map(|n| json!({"partition": 0, "value": n.to_string(), "timestamp": start + n * 1000}))
@@ -189,32 +192,32 @@ fn by_time(row: &mut Row<'_>) -> Result<Cell> {
         let offset = row.driver.call(&since)?;
         ensure!(offset == expected, "{timestamp} ms after the first record: offset {offset}");
     }
-    Ok(Cell::Works)
+    Ok(Cell::Supported)
 }
 
 fn pause(row: &mut Row<'_>) -> Result<Cell> {
-    row.topic("pause", 2)?;
+    row.create_topic("pause", 2)?;
     let records: Vec<Value> =
         (0..20).map(|n| json!({"partition": n % 2, "value": n.to_string()})).collect();
     row.driver.call(&json!({"do": "produce", "topic": "pause", "records": records}))?;
     let pause = json!({"do": "pause", "topic": "pause", "count": 10});
-    row.supported(&pause)?.map_or_else(Ok, |seen| {
+    row.call_if_supported(&pause)?.map_or_else(Ok, |seen| {
         ensure!(seen == json!([[0], [1]]), "{seen}");
-        Ok(Cell::Works)
+        Ok(Cell::Supported)
     })
 }
 
 /// Members join and leave while records are written; every acknowledged record is delivered.
 fn group(row: &mut Row<'_>, protocol: &str) -> Result<Cell> {
     let name = format!("group-{protocol}");
-    row.topic(&name, PARTITIONS)?;
-    if let Err(lacks) = row.member(&name, "a", protocol)? {
-        return Ok(lacks);
+    row.create_topic(&name, PARTITIONS)?;
+    if let Err(unsupported) = row.start_member(&name, "a", protocol)? {
+        return Ok(unsupported);
     }
     row.driver.call(&json!({"do": "load.start", "load": name, "topic": name}))?;
     row.wait_for_balance(&["a"])?;
     for member in ["b", "c"] {
-        let joined = row.member(&name, member, protocol)?;
+        let joined = row.start_member(&name, member, protocol)?;
         ensure!(joined.is_ok(), "{joined:?}");
     }
     row.wait_for_balance(&["a", "b", "c"])?;
@@ -226,13 +229,13 @@ fn group(row: &mut Row<'_>, protocol: &str) -> Result<Cell> {
 /// Consumers see committed records but no aborted ones. A group's offsets are committed or aborted together with the
 /// records.
 fn transactions(row: &mut Row<'_>) -> Result<Cell> {
-    row.topic("exactly", 1)?;
+    row.create_topic("exactly", 1)?;
     let all = json!([["commit", "a", "b"], ["abort", "c"], ["commit", "d"], ["abort", "e", "f"]]);
     let transact =
         json!({"do": "transact", "topic": "exactly", "group": "exactly", "transactions": all});
-    let offsets = match row.supported(&transact)? {
+    let offsets = match row.call_if_supported(&transact)? {
         Ok(offsets) => offsets,
-        Err(lacks) => return Ok(lacks),
+        Err(unsupported) => return Ok(unsupported),
     };
     let committed = || {
         let consume = ["consume", "exactly", "--from-beginning", "--exit-at-end"];
@@ -240,7 +243,7 @@ fn transactions(row: &mut Row<'_>) -> Result<Cell> {
     };
     // The commit may be acknowledged before all its markers are written.
     let all = || committed().is_ok_and(|seen| seen == "a\nb\nd\n");
-    wait_until("the committed records", SETTLE, all)
+    wait_until("the committed records", TIMEOUT, all)
         .with_context(|| format!("{:?}", committed()))?;
     if offsets == json!(true) {
         let stored = || {
@@ -248,23 +251,23 @@ fn transactions(row: &mut Row<'_>) -> Result<Cell> {
             let text = ottla_at(row.node.bootstrap(), &describe, "")?;
             Ok(serde_json::from_str::<Value>(&text)?[0]["offsets"][0]["committed"].clone())
         };
-        let right = || stored().is_ok_and(|offset: Value| offset == json!(3));
-        let waited = wait_until("the offset of the last commit", SETTLE, right);
+        let is_expected = || stored().is_ok_and(|offset: Value| offset == json!(3));
+        let waited = wait_until("the offset of the last commit", TIMEOUT, is_expected);
         waited.with_context(|| format!("{:?}", stored() as Result<Value>))?;
     }
-    Ok(Cell::Works)
+    Ok(Cell::Supported)
 }
 
 /// A producer and a member survive two kills of the node; every acknowledged record is delivered.
-fn kills(row: &mut Row<'_>) -> Result<Cell> {
-    row.topic("kills", PARTITIONS)?;
-    let joined = row.member("kills", "k", "classic")?;
+fn broker_kills(row: &mut Row<'_>) -> Result<Cell> {
+    row.create_topic("kills", PARTITIONS)?;
+    let joined = row.start_member("kills", "k", "classic")?;
     ensure!(joined.is_ok(), "{joined:?}");
     row.driver.call(&json!({"do": "load.start", "load": "kills", "topic": "kills"}))?;
     for _ in 0..2 {
-        let before = row.seen("kills")?;
-        wait_until("more records to be consumed", SETTLE, || {
-            row.seen("kills").is_ok_and(|now| now >= before + 50)
+        let before = row.consumed_count("kills")?;
+        wait_until("more records to be consumed", TIMEOUT, || {
+            row.consumed_count("kills").is_ok_and(|now| now >= before + 50)
         })?;
         row.node.kill9()?;
         row.node.restart()?;
@@ -279,11 +282,11 @@ fn an_hour_ago() -> Result<u128> {
 }
 
 impl Row<'_> {
-    fn topic(&mut self, name: &str, partitions: usize) -> Result<()> {
+    fn create_topic(&mut self, name: &str, partitions: usize) -> Result<()> {
         let create =
             json!({"do": "create", "topic": name, "partitions": partitions, "configs": {}});
         self.driver.call(&create)?;
-        wait_until("the topic to be listed", SETTLE, || self.has_topic(name).unwrap_or(false))
+        wait_until("the topic to be listed", TIMEOUT, || self.has_topic(name).unwrap_or(false))
     }
 
     fn has_topic(&mut self, name: &str) -> Result<bool> {
@@ -292,15 +295,17 @@ impl Row<'_> {
     }
 
     /// Returns the response, or the cell for a library that lacks the feature.
-    fn supported(&mut self, command: &Value) -> Result<std::result::Result<Value, Cell>> {
-        match self.driver.attempt(command)? {
-            Ok(answer) => Ok(Ok(answer)),
-            Err(refused) if refused.error == "Unsupported" => Ok(Err(Cell::Lacks(refused.message))),
-            Err(refused) => bail!("{command}: {refused:?}"),
+    fn call_if_supported(&mut self, command: &Value) -> Result<std::result::Result<Value, Cell>> {
+        match self.driver.try_call(command)? {
+            Ok(response) => Ok(Ok(response)),
+            Err(rejected) if rejected.error == "Unsupported" => {
+                Ok(Err(Cell::Unsupported(rejected.message)))
+            }
+            Err(rejected) => bail!("{command}: {rejected:?}"),
         }
     }
 
-    fn count(&mut self, topic: &str, count: u64, size: u64) -> Result<()> {
+    fn check_count(&mut self, topic: &str, count: u64, size: u64) -> Result<()> {
         let count_all = json!({"do": "count", "topic": topic, "partitions": [0], "count": count});
         let seen = self.driver.call(&count_all)?;
         let sum = count * (count - 1) / 2;
@@ -309,13 +314,13 @@ impl Row<'_> {
         Ok(())
     }
 
-    fn member(
+    fn start_member(
         &mut self,
         group: &str,
         member: &str,
         protocol: &str,
     ) -> Result<std::result::Result<Value, Cell>> {
-        self.supported(&json!({
+        self.call_if_supported(&json!({
             "do": "member.start", "member": member, "group": group, "topic": group, "protocol": protocol,
         }))
     }
@@ -323,22 +328,23 @@ impl Row<'_> {
     /// Waits until all partitions are distributed across these members and each member has at least one.
     fn wait_for_balance(&mut self, members: &[&str]) -> Result<()> {
         let mut last = Vec::new();
-        let waited = wait_until("a balanced group", SETTLE, || {
-            let ask =
+        let waited = wait_until("a balanced group", TIMEOUT, || {
+            let member_state =
                 |member: &&str| self.driver.call(&json!({"do": "member.state", "member": member}));
-            last = members.iter().map(ask).filter_map(Result::ok).collect();
-            let own = last.iter().map(|state| state["assigned"].as_array().cloned());
-            let own: Vec<Vec<Value>> = own.map(Option::unwrap_or_default).collect();
-            let mut all: Vec<String> = own.iter().flatten().map(Value::to_string).collect();
+            last = members.iter().map(member_state).filter_map(Result::ok).collect();
+            let assignments = last.iter().map(|state| state["assigned"].as_array().cloned());
+            let assignments: Vec<Vec<Value>> = assignments.map(Option::unwrap_or_default).collect();
+            let mut all: Vec<String> = assignments.iter().flatten().map(Value::to_string).collect();
             all.sort();
             all.dedup();
-            let total: usize = own.iter().map(Vec::len).sum();
-            own.iter().all(|o| !o.is_empty()) && (all.len(), total) == (PARTITIONS, PARTITIONS)
+            let total: usize = assignments.iter().map(Vec::len).sum();
+            assignments.iter().all(|o| !o.is_empty())
+                && (all.len(), total) == (PARTITIONS, PARTITIONS)
         });
         waited.with_context(|| format!("{last:?}"))
     }
 
-    fn seen(&mut self, group: &str) -> Result<u64> {
+    fn consumed_count(&mut self, group: &str) -> Result<u64> {
         let seen = self.driver.call(&json!({"do": "group.seen", "group": group}))?;
         seen["records"].as_u64().with_context(|| seen.to_string())
     }
@@ -349,14 +355,14 @@ impl Row<'_> {
         ensure!(load["failed"] == json!([]), "{load}");
         let acknowledged = load["acknowledged"].as_u64().unwrap_or_default();
         ensure!(acknowledged >= 100, "{load}");
-        let all = || self.seen(name).is_ok_and(|seen| seen == acknowledged);
-        wait_until("every record to be delivered", SETTLE, all)
-            .with_context(|| format!("{:?} of {acknowledged}", self.seen(name)))?;
+        let all = || self.consumed_count(name).is_ok_and(|seen| seen == acknowledged);
+        wait_until("every record to be delivered", TIMEOUT, all)
+            .with_context(|| format!("{:?} of {acknowledged}", self.consumed_count(name)))?;
         for member in members {
             let state = self.driver.call(&json!({"do": "member.state", "member": member}))?;
             ensure!(state["error"].is_null(), "{member}: {state}");
             self.driver.call(&json!({"do": "member.stop", "member": member}))?;
         }
-        Ok(Cell::Works)
+        Ok(Cell::Supported)
     }
 }

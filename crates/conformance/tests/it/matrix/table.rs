@@ -6,13 +6,13 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result, ensure};
 
 // Serializes the tests of one process, which all modify the same file.
-static FILE: Mutex<()> = Mutex::new(());
+static FILE_LOCK: Mutex<()> = Mutex::new(());
 
 /// One table on the page.
 #[derive(Debug)]
 pub(crate) struct Table<'a> {
     /// The header of the first column, which is unique among the page's tables.
-    pub(crate) first: &'a str,
+    pub(crate) first_column: &'a str,
     /// The headers of the other columns.
     pub(crate) columns: &'a [&'a str],
 }
@@ -20,16 +20,16 @@ pub(crate) struct Table<'a> {
 impl Table<'_> {
     /// Compares a library's row with the results; `UPDATE_EXPECT=1` writes the row.
     pub(crate) fn check(&self, library: &str, cells: &[String]) -> Result<()> {
-        let _guard = FILE.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = FILE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
         let page = std::fs::read_to_string(&path).context("docs/compatibility.md")?;
         let row = format!("| {library} | {} |", cells.join(" | "));
-        let next = self.with_row(&page, library, &row)?;
+        let updated = self.with_row(&page, library, &row)?;
         if std::env::var_os("UPDATE_EXPECT").is_some() {
-            return Ok(std::fs::write(&path, next)?);
+            return Ok(std::fs::write(&path, updated)?);
         }
         ensure!(
-            page == next,
+            page == updated,
             "docs/compatibility.md is out of date (run with UPDATE_EXPECT=1 to rewrite it)\nactual row: {row}"
         );
         Ok(())
@@ -37,27 +37,27 @@ impl Table<'_> {
 
     /// Returns the page with the library's row replaced, or inserted in alphabetical order.
     fn with_row(&self, page: &str, library: &str, row: &str) -> Result<String> {
-        let begin = |name: &str| format!("| {name} |");
+        let row_prefix = |name: &str| format!("| {name} |");
         let mut lines: Vec<&str> = page.lines().collect();
-        let top = lines.iter().position(|line| line.starts_with(&begin(self.first)));
-        let top = top.with_context(|| format!("no table begins with {}", self.first))?;
+        let top = lines.iter().position(|line| line.starts_with(&row_prefix(self.first_column)));
+        let top = top.with_context(|| format!("no table begins with {}", self.first_column))?;
         let end = lines.iter().skip(top).take_while(|line| line.starts_with('|')).count() + top;
         let old = lines.iter().take(end).skip(top + 2).copied();
         let mut rows: Vec<&str> =
-            old.filter(|old| !old.starts_with(&begin(library))).chain([row]).collect();
+            old.filter(|old| !old.starts_with(&row_prefix(library))).chain([row]).collect();
         rows.sort_by_key(|row| row.to_lowercase());
-        let head = format!("| {} | {} |", self.first, self.columns.join(" | "));
+        let header = format!("| {} | {} |", self.first_column, self.columns.join(" | "));
         let rule = format!("|{}", "---|".repeat(self.columns.len() + 1));
-        lines.splice(top..end, [head.as_str(), rule.as_str()].into_iter().chain(rows));
+        lines.splice(top..end, [header.as_str(), rule.as_str()].into_iter().chain(rows));
         Ok(lines.join("\n") + "\n")
     }
 }
 
 #[test]
-fn a_row_is_written_into_its_own_table() {
+fn row_is_written_to_the_matching_table() {
     let page = "| a | x |\n|---|---|\n| lib | 1 |\n\n| b | x |\n|---|---|\n| zoo | 1 |\n";
-    let table = Table { first: "b", columns: &["x"] };
-    let next = table.with_row(page, "lib", "| lib | 2 |").unwrap();
-    assert_eq!(next, page.replace("| zoo | 1 |", "| lib | 2 |\n| zoo | 1 |"));
-    assert_eq!(table.with_row(&next, "lib", "| lib | 2 |").unwrap(), next);
+    let table = Table { first_column: "b", columns: &["x"] };
+    let updated = table.with_row(page, "lib", "| lib | 2 |").unwrap();
+    assert_eq!(updated, page.replace("| zoo | 1 |", "| lib | 2 |\n| zoo | 1 |"));
+    assert_eq!(table.with_row(&updated, "lib", "| lib | 2 |").unwrap(), updated);
 }

@@ -56,41 +56,43 @@ const OFFSETS: &[(&str, &str)] = &[
 ];
 
 /// Writes the files in [`OFFSETS`].
-pub(crate) fn offsets(folder: &Path, sides: &[&str]) -> Result<()> {
+pub(crate) fn write_offset_files(dir: &Path, sides: &[&str]) -> Result<()> {
     for side in sides {
         for (name, text) in OFFSETS {
-            std::fs::write(folder.join(format!("{name}-{side}.csv")), text.replace("{x}", side))?;
+            std::fs::write(dir.join(format!("{name}-{side}.csv")), text.replace("{x}", side))?;
         }
     }
     Ok(())
 }
 
 /// Writes all config files and auxiliary files to a directory.
-pub(crate) fn write(folder: &Path, sides: &[&str]) -> Result<()> {
+pub(crate) fn write(dir: &Path, sides: &[&str]) -> Result<()> {
     // Without short timeouts, an unreachable address takes a minute to fail.
-    let impatient = "request.timeout.ms=500\ndefault.api.timeout.ms=1000\n";
-    std::fs::write(folder.join("impatient.properties"), impatient)?;
-    std::fs::write(folder.join("topic.properties"), "retention.ms=2000\nsegment.ms = 5000\n")?;
-    std::fs::write(folder.join("random-uuid.arguments"), "random-uuid\n--help\n")?;
+    let short_timeouts = "request.timeout.ms=500\ndefault.api.timeout.ms=1000\n";
+    std::fs::write(dir.join("impatient.properties"), short_timeouts)?;
+    std::fs::write(dir.join("topic.properties"), "retention.ms=2000\nsegment.ms = 5000\n")?;
+    std::fs::write(dir.join("random-uuid.arguments"), "random-uuid\n--help\n")?;
     for side in sides {
-        nodes(&folder.join(side))?;
+        write_node_configs(&dir.join(side))?;
     }
-    nodes(&folder.join("both"))?;
-    logs(&folder.join("logs"))
+    write_node_configs(&dir.join("both"))?;
+    write_corrupt_logs(&dir.join("logs"))
 }
 
 /// Writes segments and indexes that are corrupt or inconsistent.
-fn logs(folder: &Path) -> Result<()> {
-    std::fs::create_dir_all(folder)?;
+fn write_corrupt_logs(dir: &Path) -> Result<()> {
+    std::fs::create_dir_all(dir)?;
     let digits = BATCH.as_bytes().chunks(2);
     let batch: Vec<u8> = digits
         .map(|pair| u8::from_str_radix(std::str::from_utf8(pair)?, 16).map_err(Into::into))
         .collect::<Result<_>>()?;
     let mut flipped = batch.clone();
     flipped[68] ^= 1;
-    let name = |first: u64, ending: &str| folder.join(format!("{first:020}.{ending}"));
-    let write =
-        |first, ending, parts: &[&[u8]]| std::fs::write(name(first, ending), parts.concat());
+    let name =
+        |base_offset: u64, extension: &str| dir.join(format!("{base_offset:020}.{extension}"));
+    let write = |base_offset, extension, parts: &[&[u8]]| {
+        std::fs::write(name(base_offset, extension), parts.concat())
+    };
     write(1, "log", &[&batch, b"8 bytes."])?;
     // Entries for offset 9 at position 0, and offset 1 at position 0.
     write(1, "index", &[&[0, 0, 0, 8, 0, 0, 0, 0], &[0; 8]])?;
@@ -112,18 +114,19 @@ fn logs(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-fn nodes(folder: &Path) -> Result<()> {
+fn write_node_configs(dir: &Path) -> Result<()> {
     for (name, meta) in
         [("foreign", "version=1\ncluster.id=other\nnode.id=1\n"), ("garbage", "garbage\n")]
     {
-        std::fs::create_dir_all(folder.join(name))?;
-        std::fs::write(folder.join(name).join("meta.properties"), meta)?;
+        std::fs::create_dir_all(dir.join(name))?;
+        std::fs::write(dir.join(name).join("meta.properties"), meta)?;
     }
-    std::fs::write(folder.join("file"), "no directory")?;
-    std::fs::write(folder.join("empty.properties"), "")?;
-    let own = folder.display().to_string();
+    std::fs::write(dir.join("file"), "no directory")?;
+    std::fs::write(dir.join("empty.properties"), "")?;
+    let base_dir = dir.display().to_string();
     for (name, lines, directories) in NODES {
-        let directories: Vec<String> = directories.iter().map(|d| format!("{own}/{d}")).collect();
+        let directories: Vec<String> =
+            directories.iter().map(|d| format!("{base_dir}/{d}")).collect();
         let mut all: Vec<String> = BASE.iter().map(ToString::to_string).collect();
         all.push(format!("log.dirs={}", directories.join(",")));
         for line in *lines {
@@ -132,10 +135,10 @@ fn nodes(folder: &Path) -> Result<()> {
             };
             all.retain(|other| key(other) != key(line));
             if !line.starts_with('-') {
-                all.push(line.replace("{dir}", &own));
+                all.push(line.replace("{dir}", &base_dir));
             }
         }
-        std::fs::write(folder.join(format!("{name}.properties")), all.join("\n"))?;
+        std::fs::write(dir.join(format!("{name}.properties")), all.join("\n"))?;
     }
     Ok(())
 }

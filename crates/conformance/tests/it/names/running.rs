@@ -3,16 +3,17 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{Setup, Tools, ensure_java};
+use ottla_conformance::{Setup, ToolRunner, ensure_java};
 use ottla_testkit::{
-    Cluster, Kind, Node, NodeOptions, Process, free_port, ottla_at, run_bounded, wait_until,
+    Cluster, Node, NodeKind, NodeOptions, Process, free_port, ottla_at, run_with_timeout,
+    wait_until,
 };
 use serde_json::json;
 
-use super::{LIMIT, SIDES, compare, links};
+use super::{SIDES, TIMEOUT, compare, links};
 
 #[test]
-fn transactions_and_metadata_as_by_kafkas_own() -> Result<()> {
+fn transaction_and_metadata_tools_match_kafka() -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()
         .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
@@ -20,7 +21,7 @@ fn transactions_and_metadata_as_by_kafkas_own() -> Result<()> {
         .with("transaction.state.log.num.partitions", "1");
     let (mut setup, links) = (Setup::with(options)?, links()?);
     for name in SIDES.into_iter().chain(["open"]) {
-        setup.topic(name, 1)?;
+        setup.create_topic(name, 1)?;
         let config = json!({"transactional.id": name, "transaction.timeout.ms": 600_000});
         setup.call(json!({"do": "producer", "name": name, "step": "init", "config": config}))?;
         for step in ["begin", "send"] {
@@ -31,7 +32,7 @@ fn transactions_and_metadata_as_by_kafkas_own() -> Result<()> {
     }
     let node = &setup.node;
     ottla_at(node.bootstrap(), &["acl", "grant", "ada", "read", "--topic", "open"], "")?;
-    let mut tools = Tools::start(links.path())?;
+    let mut tools = ToolRunner::start(links.path())?;
     let quota = "kafka-configs --bootstrap-server {bs} --alter --user ada --client a(b --add-config producer_byte_rate=9";
     compare(
         node,
@@ -43,14 +44,14 @@ fn transactions_and_metadata_as_by_kafkas_own() -> Result<()> {
     let copy = links.path().join("copy/of");
     std::fs::create_dir_all(&copy)?;
     std::fs::copy(
-        node.data().join("__cluster_metadata-0/00000000000000000000.log"),
+        node.data_dir().join("__cluster_metadata-0/00000000000000000000.log"),
         copy.join("0.log"),
     )?;
     compare(node, &links, &mut tools, [("metadata shell", include_str!("metadata_shell.txt"))])
 }
 
 #[test]
-fn replicas_are_verified_to_their_end() -> Result<()> {
+fn replica_verification_reports_lag() -> Result<()> {
     let (cluster, links) = (Cluster::start(3, &[])?, links()?);
     cluster.ottla(&["topic", "create", "t", "--replication-factor", "3"], "")?;
     cluster.ottla(&["produce", "t"], "a\nb\nc\n")?;
@@ -66,17 +67,17 @@ fn replicas_are_verified_to_their_end() -> Result<()> {
         "50",
     ]);
     let tool = Process::start(&mut command, &links.path().join("log"))?;
-    let says = |text| {
-        wait_until(text, LIMIT, || tool.output().contains(text)).with_context(|| tool.tail())
+    let wait_for_output = |text| {
+        wait_until(text, TIMEOUT, || tool.output().contains(text)).with_context(|| tool.tail())
     };
-    says("max lag is 0 for partition t-0 at offset 3 among 1 partitions")?;
+    wait_for_output("max lag is 0 for partition t-0 at offset 3 among 1 partitions")?;
     cluster.stop_node(3)?;
     cluster.ottla(&["produce", "t"], "d\ne\n")?;
-    says("max lag is 2 for partition t-0 at offset 3")
+    wait_for_output("max lag is 2 for partition t-0 at offset 3")
 }
 
 #[test]
-fn a_node_is_started_read_and_stopped_by_kafkas_scripts() -> Result<()> {
+fn kafka_scripts_start_monitor_and_stop_a_node() -> Result<()> {
     // No other node on this machine has this id, so the stop script cannot hit another node.
     let port = free_port()?.to_string();
     let options = NodeOptions::default()
@@ -84,30 +85,33 @@ fn a_node_is_started_read_and_stopped_by_kafkas_scripts() -> Result<()> {
         .with("controller.quorum.voters", "")
         .with("ottla.http.listener", &format!("127.0.0.1:{port}"));
     let (node, links) = (Node::prepare(options)?, links()?);
-    node.format(Kind::Ottla)?;
+    node.format(NodeKind::Ottla)?;
     let script = |name: &str| Command::new(links.path().join(format!("kafka-{name}.sh")));
-    let run = |name: &str, words: &str| run_bounded(script(name).args(words.split(' ')), "", LIMIT);
+    let run =
+        |name: &str, args: &str| run_with_timeout(script(name).args(args.split(' ')), "", TIMEOUT);
     let mut server = Process::start(
         script("server-start").arg(node.properties_file()),
-        &node.folder().join("log"),
+        &node.dir().join("log"),
     )?;
-    wait_until("the node to start", LIMIT, || server.output().contains(" ready"))?;
+    wait_until("the node to start", TIMEOUT, || server.output().contains(" ready"))?;
     ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "3"], "")?;
     let bean = "kafka.server:type=ReplicaManager,name=LeaderCount";
     let jmx = format!(
         "--jmx-url service:jmx:rmi:///jndi/rmi://:{port}/jmxrmi --one-time true --date-format 'now' --object-name {bean}"
     );
     let expected = format!("\"time\",\"{bean}:Value\"\nnow,3\n");
-    wait_until(&expected, LIMIT, || run("jmx", &jmx).is_ok_and(|ran| ran.stdout == expected))
-        .with_context(|| format!("{:?}", run("jmx", &jmx)))?;
+    wait_until(&expected, TIMEOUT, || {
+        run("jmx", &jmx).is_ok_and(|output| output.stdout == expected)
+    })
+    .with_context(|| format!("{:?}", run("jmx", &jmx)))?;
     assert_eq!(
         run("jmx", &format!("{jmx}* --report-format properties"))?.stdout,
         format!("time=now\n{bean}:Value=3\n")
     );
     assert_eq!(run("jmx", &format!("{jmx}s"))?.code, Some(1));
-    let own = format!("--node-id={port}");
-    assert_eq!(run("server-stop", &own)?.code, Some(0));
-    ensure!(server.wait(LIMIT)?.success());
-    assert_eq!(run("server-stop", &own)?.stdout, "No kafka server to stop\n");
+    let node_id_arg = format!("--node-id={port}");
+    assert_eq!(run("server-stop", &node_id_arg)?.code, Some(0));
+    ensure!(server.wait(TIMEOUT)?.success());
+    assert_eq!(run("server-stop", &node_id_arg)?.stdout, "No kafka server to stop\n");
     Ok(())
 }

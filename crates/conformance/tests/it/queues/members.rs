@@ -6,16 +6,16 @@ use anyhow::{Result, ensure};
 use ottla_client::{
     Acknowledgement, Client, ClientOptions, HostPort, ShareConsumer, ShareOptions, SharedRecord,
 };
-use ottla_conformance::repeat;
+use ottla_conformance::repetitions;
 use ottla_testkit::{Node, ottla_at, wait_until};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::{LIMIT, options};
+use super::{TIMEOUT, options};
 use crate::matrix::{self, Language};
 
 /// Creates a topic with these lines, and a share group of the same name that starts at the earliest offset.
-pub(super) fn queue(bootstrap: &str, name: &str, lines: &str) -> Result<()> {
+pub(super) fn create_share_group(bootstrap: &str, name: &str, lines: &str) -> Result<()> {
     ottla_at(bootstrap, &["topic", "create", name], "")?;
     ottla_at(
         bootstrap,
@@ -26,7 +26,7 @@ pub(super) fn queue(bootstrap: &str, name: &str, lines: &str) -> Result<()> {
 }
 
 /// Creates a member of the share group named after this topic.
-pub(super) fn member(bootstrap: &str, topic: &str, records: u32) -> Result<ShareConsumer> {
+pub(super) fn share_consumer(bootstrap: &str, topic: &str, records: u32) -> Result<ShareConsumer> {
     let mut options = ShareOptions::default();
     (options.max_records, options.is_record_limit, options.max_wait) =
         (records, true, Duration::from_millis(100));
@@ -35,107 +35,116 @@ pub(super) fn member(bootstrap: &str, topic: &str, records: u32) -> Result<Share
 }
 
 /// Polls and checks the records against `expected`, a list of offset x delivery count.
-pub(super) async fn takes(member: &mut ShareConsumer, expected: &str) -> Result<Vec<SharedRecord>> {
-    let records = member.poll(LIMIT).await?;
-    let got =
+pub(super) async fn expect_poll(
+    consumer: &mut ShareConsumer,
+    expected: &str,
+) -> Result<Vec<SharedRecord>> {
+    let records = consumer.poll(TIMEOUT).await?;
+    let actual =
         Vec::from_iter(records.iter().map(|it| format!("{}x{}", it.record.offset, it.deliveries)))
             .join(" ");
-    ensure!(got == expected, "got {got:?}, expected {expected:?}");
+    ensure!(actual == expected, "got {actual:?}, expected {expected:?}");
     Ok(records)
 }
 
-fn is_done(node: &Node, group: &str) -> Result<()> {
+fn wait_until_drained(node: &Node, group: &str) -> Result<()> {
     let described =
         || ottla_at(node.bootstrap(), &["group", "describe", group], "").unwrap_or_default();
-    wait_until("the group to have no members and no lag", LIMIT, || {
+    wait_until("the group to have no members and no lag", TIMEOUT, || {
         described().contains("members         0\nlag             0\n")
     })
 }
 
 /// Tests Ottla's share consumer. Also uses the Java script's topic `isolation`, whose transactions leave offsets
 /// without records.
-pub(super) fn rusts_member_works(node: &Node) -> Result<()> {
+pub(super) fn check_rust_share_consumer(node: &Node) -> Result<()> {
     use Acknowledgement::{Accept, Reject, Release, Renew};
-    queue(node.bootstrap(), "rust", "a\nb\nc\nd\ne\n")?;
+    create_share_group(node.bootstrap(), "rust", "a\nb\nc\nd\ne\n")?;
     ottla_at(
         node.bootstrap(),
         &["group", "reset-offsets", "isolation", "--to-earliest", "--yes"],
         "",
     )?;
     tokio::runtime::Runtime::new()?.block_on(async {
-        let mut first = member(node.bootstrap(), "rust", 4)?;
-        let records = takes(&mut first, "0x1 1x1 2x1 3x1").await?;
+        let mut first = share_consumer(node.bootstrap(), "rust", 4)?;
+        let records = expect_poll(&mut first, "0x1 1x1 2x1 3x1").await?;
         assert_eq!(records[1].record.value.as_deref(), Some(&b"b"[..]));
         records
             .iter()
             .zip([Accept, Release, Reject, Renew])
-            .for_each(|(it, answer)| first.acknowledge(it, answer));
+            .for_each(|(it, ack)| first.acknowledge(it, ack));
         first.commit().await?;
-        takes(&mut first, "1x2 4x1").await?;
+        expect_poll(&mut first, "1x2 4x1").await?;
         first.acknowledge(&records[0], Accept);
         first.acknowledge(&records[2], Accept);
         ensure!(first.commit().await.is_err(), "a rejected record was accepted");
         first.acknowledge(&records[3], Accept);
         first.close().await?;
-        let mut second = member(node.bootstrap(), "rust", 4)?;
-        takes(&mut second, "1x3 4x2").await?.iter().for_each(|it| second.acknowledge(it, Accept));
+        let mut second = share_consumer(node.bootstrap(), "rust", 4)?;
+        expect_poll(&mut second, "1x3 4x2")
+            .await?
+            .iter()
+            .for_each(|it| second.acknowledge(it, Accept));
         // The poll carries the acknowledgements.
         ensure!(second.poll(Duration::from_millis(200)).await?.is_empty());
         second.close().await?;
-        let mut third = member(node.bootstrap(), "isolation", 100)?;
-        takes(&mut third, "2x1 6x1").await?.iter().for_each(|it| third.acknowledge(it, Accept));
+        let mut third = share_consumer(node.bootstrap(), "isolation", 100)?;
+        expect_poll(&mut third, "2x1 6x1")
+            .await?
+            .iter()
+            .for_each(|it| third.acknowledge(it, Accept));
         Ok(third.close().await?)
     })?;
-    ["rust", "isolation"].into_iter().try_for_each(|group| is_done(node, group))
+    ["rust", "isolation"].into_iter().try_for_each(|group| wait_until_drained(node, group))
 }
 
-fn works(language: &Language, library: &str) -> Result<()> {
+fn check_library(language: &Language, library: &str) -> Result<()> {
     if !matrix::is_fetched(language, library) {
         return Ok(());
     }
     let node = Node::start_target(options())?;
-    queue(node.bootstrap(), "jobs", "a\nb\nc\nd\n")?;
+    create_share_group(node.bootstrap(), "jobs", "a\nb\nc\nd\n")?;
     let command = json!({"do": "queue", "group": "jobs", "topic": "jobs", "count": 4});
-    let got = matrix::start(language, library, node.bootstrap())?.call(&command)?;
-    assert_eq!(got, json!([[0, 1], [1, 1], [2, 1], [3, 1], [1, 2], [3, 2]]));
-    is_done(&node, "jobs")
+    let actual = matrix::start(language, library, node.bootstrap())?.call(&command)?;
+    assert_eq!(actual, json!([[0, 1], [1, 1], [2, 1], [3, 1], [1, 2], [3, 2]]));
+    wait_until_drained(&node, "jobs")
 }
 
 #[test]
-fn librdkafkas_member_works() -> Result<()> {
-    works(&matrix::PYTHON, "confluent-kafka")
+fn librdkafka_share_consumer_works() -> Result<()> {
+    check_library(&matrix::PYTHON, "confluent-kafka")
 }
 
 #[test]
-fn franz_gos_member_works() -> Result<()> {
-    works(&matrix::GO, "franz-go")
+fn franz_go_share_consumer_works() -> Result<()> {
+    check_library(&matrix::GO, "franz-go")
 }
 
 /// Runs fifty members at a time, each of which processes one record. Set `OTTLA_MEMBERS=10000` for a long run.
 #[test]
-fn members_come_and_go_and_each_record_is_done_once() -> Result<()> {
+fn each_record_is_processed_once_under_member_churn() -> Result<()> {
     let (node, members) =
-        (Node::start_target(options())?, repeat("OTTLA_MEMBERS", 200).next_multiple_of(50));
-    queue(node.bootstrap(), "jobs", &"job\n".repeat(members as usize))?;
-    let turns = |_| {
+        (Node::start_target(options())?, repetitions("OTTLA_MEMBERS", 200).next_multiple_of(50));
+    create_share_group(node.bootstrap(), "jobs", &"job\n".repeat(members as usize))?;
+    let worker = |_| {
         let bootstrap = node.bootstrap().to_owned();
         async move {
-            let mut done = Vec::new();
+            let mut processed = Vec::new();
             for _ in 0..members / 50 {
-                let mut one = member(&bootstrap, "jobs", 1)?;
-                for it in one.poll(LIMIT).await? {
-                    one.acknowledge(&it, Acknowledgement::Accept);
-                    done.push((it.record.offset.0, it.deliveries));
+                let mut consumer = share_consumer(&bootstrap, "jobs", 1)?;
+                for it in consumer.poll(TIMEOUT).await? {
+                    consumer.acknowledge(&it, Acknowledgement::Accept);
+                    processed.push((it.record.offset.0, it.deliveries));
                 }
-                one.close().await?;
+                consumer.close().await?;
             }
-            Ok(done)
+            Ok(processed)
         }
     };
     let all = tokio::runtime::Runtime::new()?
-        .block_on(async { JoinSet::from_iter((0..50).map(turns)).join_all().await });
-    let mut done = all.into_iter().collect::<Result<Vec<_>>>()?.concat();
-    done.sort_unstable();
-    ensure!(done.into_iter().eq((0..members).map(|offset| (u64::from(offset), 1))));
-    is_done(&node, "jobs")
+        .block_on(async { JoinSet::from_iter((0..50).map(worker)).join_all().await });
+    let mut processed = all.into_iter().collect::<Result<Vec<_>>>()?.concat();
+    processed.sort_unstable();
+    ensure!(processed.into_iter().eq((0..members).map(|offset| (u64::from(offset), 1))));
+    wait_until_drained(&node, "jobs")
 }

@@ -4,17 +4,17 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use ottla_client::Acknowledgement::{Accept, Reject, Release};
-use ottla_testkit::{Cluster, Folder, ottla_at, ottla_binary, run_bounded, wait_until};
+use ottla_testkit::{Cluster, TempDir, ottla_at, ottla_binary, run_with_timeout, wait_until};
 
-use super::members::{member, queue, takes};
-use super::{LIMIT, SETTINGS};
+use super::members::{create_share_group, expect_poll, share_consumer};
+use super::{SETTINGS, TIMEOUT};
 
-struct Queue {
+struct Fixture {
     cluster: Cluster,
     runtime: tokio::runtime::Runtime,
 }
 
-impl Queue {
+impl Fixture {
     /// Starts a cluster with the share group `jobs` and a delivery limit of two. Its dead-letter topic is only on
     /// broker 3.
     fn start(lines: &str) -> Result<Self> {
@@ -28,16 +28,16 @@ impl Queue {
             .map(String::from),
         );
         let cluster = Cluster::start(3, &Vec::from_iter(settings.iter().map(String::as_str)))?;
-        tool(&cluster, "features", "upgrade --feature share.version=2")?;
-        tool(
+        run_kafka_script(&cluster, "features", "upgrade --feature share.version=2")?;
+        run_kafka_script(
             &cluster,
             "topics",
             "--create --topic dlq.jobs --replica-assignment 3 --config errors.deadletterqueue.group.enable=true --config min.insync.replicas=1 --config max.message.bytes=1000",
         )?;
-        queue(cluster.bootstrap(), "jobs", lines)?;
-        let it = Self { cluster, runtime: tokio::runtime::Runtime::new()? };
-        it.ottla("config alter group jobs --set share.delivery.count.limit=2 --set errors.deadletterqueue.topic.name=dlq.jobs --set errors.deadletterqueue.copy.record.enable=true")?;
-        Ok(it)
+        create_share_group(cluster.bootstrap(), "jobs", lines)?;
+        let fixture = Self { cluster, runtime: tokio::runtime::Runtime::new()? };
+        fixture.ottla("config alter group jobs --set share.delivery.count.limit=2 --set errors.deadletterqueue.topic.name=dlq.jobs --set errors.deadletterqueue.copy.record.enable=true")?;
+        Ok(fixture)
     }
 
     fn ottla(&self, line: &str) -> Result<String> {
@@ -45,26 +45,30 @@ impl Queue {
         Ok(Vec::from_iter(text.split_whitespace()).join(" "))
     }
 
-    fn shows(&self, part: &str) -> Result<()> {
+    fn wait_for_description(&self, part: &str) -> Result<()> {
         let described =
             || self.ottla("group describe jobs").unwrap_or_else(|error| error.to_string());
-        wait_until(part, LIMIT, || described().contains(part))
+        wait_until(part, TIMEOUT, || described().contains(part))
             .map_err(|error| error.context(described()))
     }
 }
 
-fn tool(cluster: &Cluster, name: &str, line: &str) -> Result<()> {
-    let links = Folder::new("links")?;
-    run_bounded(Command::new(ottla_binary()?).arg("link-tools").arg(links.path()), "", LIMIT)?;
+fn run_kafka_script(cluster: &Cluster, name: &str, line: &str) -> Result<()> {
+    let links = TempDir::new("links")?;
+    run_with_timeout(
+        Command::new(ottla_binary()?).arg("link-tools").arg(links.path()),
+        "",
+        TIMEOUT,
+    )?;
     let mut command = Command::new(links.path().join(format!("kafka-{name}.sh")));
     command.args(["--bootstrap-server", cluster.bootstrap()]).args(line.split(' '));
-    let ran = run_bounded(&mut command, "", LIMIT)?;
-    ensure!(ran.code == Some(0), "{ran:?}");
+    let output = run_with_timeout(&mut command, "", TIMEOUT)?;
+    ensure!(output.code == Some(0), "{output:?}");
     Ok(())
 }
 
 /// Formats an expected dead letter, with the headers that Kafka 4.4.0 writes.
-fn letter(value: &str, offset: u64, deliveries: u16, cause: &str) -> String {
+fn dead_letter(value: &str, offset: u64, deliveries: u16, cause: &str) -> String {
     let fields = [
         "topic=jobs,",
         "partition=0,",
@@ -77,22 +81,22 @@ fn letter(value: &str, offset: u64, deliveries: u16, cause: &str) -> String {
 }
 
 #[test]
-fn dead_letters_wait_for_their_topic_and_outlive_the_leader() -> Result<()> {
-    let it = Queue::start(&format!("a\nb\n{}\nd\n", "large".repeat(400)))?;
+fn dead_letters_wait_for_their_topic_and_survive_leader_failover() -> Result<()> {
+    let it = Fixture::start(&format!("a\nb\n{}\nd\n", "large".repeat(400)))?;
     it.cluster.kill9(3)?;
     it.runtime.block_on(async {
-        let mut one = member(it.cluster.bootstrap(), "jobs", 10)?;
-        let records = takes(&mut one, "0x1 1x1 2x1 3x1").await?;
+        let mut consumer = share_consumer(it.cluster.bootstrap(), "jobs", 10)?;
+        let records = expect_poll(&mut consumer, "0x1 1x1 2x1 3x1").await?;
         records
             .iter()
             .zip([Reject, Release, Reject, Accept])
-            .for_each(|(it, answer)| one.acknowledge(it, answer));
-        one.commit().await?;
-        let again = takes(&mut one, "1x2").await?;
-        one.acknowledge(&again[0], Release);
-        anyhow::Ok(one.close().await?)
+            .for_each(|(it, ack)| consumer.acknowledge(it, ack));
+        consumer.commit().await?;
+        let redelivered = expect_poll(&mut consumer, "1x2").await?;
+        consumer.acknowledge(&redelivered[0], Release);
+        anyhow::Ok(consumer.close().await?)
     })?;
-    it.shows("jobs 0 0 4 3")?;
+    it.wait_for_description("jobs 0 0 4 3")?;
     // Kill every broker that holds the pending dead letters in memory. Describing the group makes the next leader load
     // the state.
     for node in [1, 2] {
@@ -100,10 +104,13 @@ fn dead_letters_wait_for_their_topic_and_outlive_the_leader() -> Result<()> {
     }
     (1..=3).try_for_each(|node| it.cluster.start_node(node))?;
     it.cluster.wait_ready()?;
-    it.shows("jobs 0 4 4 0")?;
+    it.wait_for_description("jobs 0 4 4 0")?;
     let (rejected, exceeded) = ("rejected by client", "delivery count exceeded the threshold");
-    let expected =
-        [letter("a", 0, 1, rejected), letter("b", 1, 2, exceeded), letter("", 2, 1, rejected)];
+    let expected = [
+        dead_letter("a", 0, 1, rejected),
+        dead_letter("b", 1, 2, exceeded),
+        dead_letter("", 2, 1, rejected),
+    ];
     assert_eq!(
         it.ottla("consume dlq.jobs --from-beginning --exit-at-end --format [%s]%h\\n")?,
         expected.join(" ")
@@ -112,24 +119,24 @@ fn dead_letters_wait_for_their_topic_and_outlive_the_leader() -> Result<()> {
 }
 
 #[test]
-fn an_administrator_sees_frees_and_gives_up_a_record() -> Result<()> {
-    let it = Queue::start("a\nb\nc\n")?;
-    let _inside = it.runtime.enter();
-    let mut hung = member(it.cluster.bootstrap(), "jobs", 10)?;
-    let records = it.runtime.block_on(takes(&mut hung, "0x1 1x1 2x1"))?;
+fn administrator_inspects_releases_and_archives_a_record() -> Result<()> {
+    let it = Fixture::start("a\nb\nc\n")?;
+    let _guard = it.runtime.enter();
+    let mut hung = share_consumer(it.cluster.bootstrap(), "jobs", 10)?;
+    let records = it.runtime.block_on(expect_poll(&mut hung, "0x1 1x1 2x1"))?;
     hung.acknowledge(&records[1], Accept);
     it.runtime.block_on(hung.commit())?;
-    it.shows("IN FLIGHT OLDEST DELIVERIES CLIENT MEMBER jobs 0 2 0 1 ottla")?;
+    it.wait_for_description("IN FLIGHT OLDEST DELIVERIES CLIENT MEMBER jobs 0 2 0 1 ottla")?;
     ensure!(
         it.ottla("group archive jobs jobs 0 1 --yes").is_err(),
         "an accepted record was archived"
     );
     it.ottla("group release jobs jobs 0 0 --yes")?;
-    it.shows("MEMBER jobs 0 2 0 1 - -")?;
-    it.runtime.block_on(takes(&mut hung, "0x2"))?;
+    it.wait_for_description("MEMBER jobs 0 2 0 1 - -")?;
+    it.runtime.block_on(expect_poll(&mut hung, "0x2"))?;
     it.ottla("group archive jobs jobs 0 0 --yes")?;
     it.runtime.block_on(hung.close())?;
-    it.shows("MEMBER jobs 0 1 2 1 - -")?;
+    it.wait_for_description("MEMBER jobs 0 1 2 1 - -")?;
     assert!(it.ottla("consume dlq.jobs --from-beginning --exit-at-end")? == "a");
 
     // As in Kafka, a topic that does not accept dead letters does not block the share-partition.
@@ -138,42 +145,43 @@ fn an_administrator_sees_frees_and_gives_up_a_record() -> Result<()> {
     let config = || {
         ottla_at(it.cluster.bootstrap_of(leader), &["config", "describe", "topic", "dlq.jobs"], "")
     };
-    wait_until("the leader to apply the config", LIMIT, || {
+    wait_until("the leader to apply the config", TIMEOUT, || {
         config().is_ok_and(|it| it.contains("false"))
     })?;
     it.ottla("group archive jobs jobs 0 2 --yes")?;
-    it.shows("jobs 0 3 3 0")?;
-    let metrics = it.cluster.get(leader, "/metrics")?;
+    it.wait_for_description("jobs 0 3 3 0")?;
+    let metrics = it.cluster.http_get(leader, "/metrics")?;
     let written = "deadletterqueuerecordcount_total{group=\"jobs\"} 1";
     ensure!(
         metrics.contains("ottla_dead_letters_lost_total 1") && metrics.contains(written),
         metrics
     );
 
-    tool(&it.cluster, "features", "downgrade --feature share.version=0")?;
-    it.shows("jobs is a share group, and the cluster has turned those off")
+    run_kafka_script(&it.cluster, "features", "downgrade --feature share.version=0")?;
+    it.wait_for_description("jobs is a share group, and the cluster has turned those off")
 }
 
 #[test]
-fn metrics_show_what_a_silent_member_holds_up() -> Result<()> {
-    let it = Queue::start("a\nb\nc\n")?;
+fn metrics_show_records_held_by_an_unresponsive_member() -> Result<()> {
+    let it = Fixture::start("a\nb\nc\n")?;
     it.ottla("config alter group jobs --set share.record.lock.duration.ms=1000")?;
     let leader = it.cluster.partitions("jobs")?[0].leader.unwrap_or_default();
     let line = ["config", "describe", "group", "jobs"];
     let config = || ottla_at(it.cluster.bootstrap_of(leader), &line, "");
-    wait_until("the leader to apply the config", LIMIT, || {
+    wait_until("the leader to apply the config", TIMEOUT, || {
         config().is_ok_and(|it| it.contains("lock.duration"))
     })?;
-    let _inside = it.runtime.enter();
-    let mut silent = member(it.cluster.bootstrap(), "jobs", 10)?;
-    it.runtime.block_on(takes(&mut silent, "0x1 1x1 2x1"))?;
+    let _guard = it.runtime.enter();
+    let mut silent = share_consumer(it.cluster.bootstrap(), "jobs", 10)?;
+    it.runtime.block_on(expect_poll(&mut silent, "0x1 1x1 2x1"))?;
     for name in [
         "kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total{",
         "kafka_server_sharepartitionmetrics_inflightmessagecount{",
         "ottla_share_group_lag{",
     ] {
-        let has = |text: String| text.lines().any(|it| it.starts_with(name) && it.ends_with(" 3"));
-        wait_until(name, LIMIT, || it.cluster.get(leader, "/metrics").is_ok_and(has))?;
+        let has_value =
+            |text: String| text.lines().any(|it| it.starts_with(name) && it.ends_with(" 3"));
+        wait_until(name, TIMEOUT, || it.cluster.http_get(leader, "/metrics").is_ok_and(has_value))?;
     }
     Ok(())
 }

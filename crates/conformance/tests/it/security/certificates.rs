@@ -5,18 +5,18 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Kind, Node, NodeOptions};
+use ottla_testkit::{Node, NodeKind, NodeOptions};
 use ottla_tls::rustls::{ClientConnection, StreamOwned};
 use ottla_tls::{StoreType, TlsSettings};
 
 use super::*;
 
-pub(super) fn store(name: &str) -> PathBuf {
+pub(super) fn store_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/stores").join(name)
 }
 
 /// Returns options for a node whose listener `TLS` requires client certificates.
-pub(super) fn demanding(key_store: &Path, trust_store: &Path) -> NodeOptions {
+pub(super) fn mtls_options(key_store: &Path, trust_store: &Path) -> NodeOptions {
     NodeOptions { listeners: vec!["TLS"], ..NodeOptions::default() }
         .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL")
         .with("ssl.client.auth", "required")
@@ -38,40 +38,42 @@ pub(super) fn is_served(
     settings.trust_store = Some(trust_store.to_owned());
     let session = ClientConnection::new(settings.client_config()?, "localhost".try_into()?)?;
     let socket = TcpStream::connect(address)?;
-    socket.set_read_timeout(Some(LIMIT))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let mut stream = StreamOwned::new(session, socket);
     let api_versions = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
     Ok(stream.write_all(&api_versions).and_then(|()| stream.read_exact(&mut [0; 10])).is_ok())
 }
 
 #[test]
-fn client_certificates_are_accepted_and_rejected_as_by_kafka() -> Result<()> {
-    let trust = store("certificates/trust.pem");
-    let node =
-        Node::start(Kind::target(), demanding(&store("certificates/accept-p521.pem"), &trust))?;
-    let (mut count, mut wrong) = (0, Vec::new());
-    for file in std::fs::read_dir(store("certificates"))? {
+fn client_certificate_validation_matches_kafka() -> Result<()> {
+    let trust = store_path("certificates/trust.pem");
+    let node = Node::start(
+        NodeKind::target(),
+        mtls_options(&store_path("certificates/accept-p521.pem"), &trust),
+    )?;
+    let (mut count, mut mismatches) = (0, Vec::new());
+    for file in std::fs::read_dir(store_path("certificates"))? {
         let (path, name) = file.map(|it| (it.path(), it.file_name().display().to_string()))?;
         let is_expected = match name.split('-').next() {
             Some("accept") => true,
             Some("reject") => false,
-            Some("strict") => node.kind() == Kind::Kafka,
+            Some("strict") => node.kind() == NodeKind::Kafka,
             _ => continue,
         };
         count += 1;
         if is_served(node.listener("TLS")?, Some(&path), &trust)? != is_expected {
-            wrong.push(name);
+            mismatches.push(name);
         }
     }
     ensure!(
-        40 < count && wrong.is_empty(),
-        "unexpected results among {count} certificates: {wrong:?}"
+        40 < count && mismatches.is_empty(),
+        "unexpected results among {count} certificates: {mismatches:?}"
     );
     Ok(())
 }
 
 #[test]
-fn stores_in_ber_with_empty_passwords_and_without_entries_load() -> Result<()> {
+fn ber_encoded_passwordless_and_empty_stores_load() -> Result<()> {
     let stores = [
         ("BER", "server-ber.p12", "secret", ""),
         // The testkit removes a key whose value is empty, and a properties file ignores this space.
@@ -82,19 +84,19 @@ fn stores_in_ber_with_empty_passwords_and_without_entries_load() -> Result<()> {
     let mut options =
         NodeOptions { listeners: stores.map(|it| it.0).into(), ..NodeOptions::default() }
             .with("listener.security.protocol.map", map)
-            .with("ssl.truststore.location", &store("trust-empty.p12").display().to_string())
+            .with("ssl.truststore.location", &store_path("trust-empty.p12").display().to_string())
             .with("ssl.truststore.password", "secret");
     for (listener, file, password, key_password) in stores {
         let key = |name| format!("listener.name.{}.ssl.{name}", listener.to_lowercase());
         options = options
-            .with(&key("keystore.location"), &store(file).display().to_string())
+            .with(&key("keystore.location"), &store_path(file).display().to_string())
             .with(&key("keystore.type"), "PKCS12")
             .with(&key("keystore.password"), password)
             .with(&key("key.password"), key_password);
     }
-    let node = Node::start(Kind::target(), options)?;
+    let node = Node::start(NodeKind::target(), options)?;
     for (listener, ..) in stores {
-        ensure!(is_served(node.listener(listener)?, None, &store("ca.pem"))?, "{listener}");
+        ensure!(is_served(node.listener(listener)?, None, &store_path("ca.pem"))?, "{listener}");
     }
     Ok(())
 }

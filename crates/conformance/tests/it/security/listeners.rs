@@ -4,9 +4,11 @@ use std::net::{TcpListener, TcpStream};
 
 use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
-use ottla_testkit::{Folder, Kind, Node, NodeOptions, answers_api_versions, free_port, wait_until};
+use ottla_testkit::{
+    Node, NodeKind, NodeOptions, TempDir, free_port, responds_to_api_versions, wait_until,
+};
 
-use super::certificates::{is_served, store};
+use super::certificates::{is_served, store_path};
 use super::*;
 
 const MAP: &str = "listener.security.protocol.map";
@@ -21,12 +23,12 @@ fn free_address() -> Result<String> {
 
 #[test]
 fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
-    let node = Node::start(Kind::target(), NodeOptions::default())?;
+    let node = Node::start(NodeKind::target(), NodeOptions::default())?;
     let (mut admin, fixed) = (admin(&node)?, static_listeners(&node));
     let (users, tls) = (free_address()?, free_address()?);
     let added = format!("{fixed},USERS://{users},TLS://{tls}");
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT,TLS:SSL";
-    for (configs, why) in [
+    for (configs, case) in [
         (
             [("listeners", &*added), (MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT")],
             "no security protocol",
@@ -43,9 +45,9 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
             "advertised",
         ),
     ] {
-        ensure!(alter(&mut admin, 1, &configs)?.is_some(), "{why}");
+        ensure!(alter_broker_configs(&mut admin, 1, &configs)?.is_some(), "{case}");
     }
-    let error = alter(
+    let error = alter_broker_configs(
         &mut admin,
         1,
         &[
@@ -54,26 +56,33 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
             ("listener.name.users.sasl.enabled.mechanisms", "PLAIN"),
             (USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD};")),
             ("listener.name.tls.ssl.keystore.type", "PEM"),
-            ("listener.name.tls.ssl.keystore.location", &store("server.pem").display().to_string()),
+            (
+                "listener.name.tls.ssl.keystore.location",
+                &store_path("server.pem").display().to_string(),
+            ),
         ],
     )?;
     ensure!(error.is_none(), "{error:?}");
-    let log_in =
-        |name| RawClient::connect(&users).and_then(|mut it| it.log_in(name, PASSWORD).map(|_| it));
-    wait_until("both listeners", LIMIT, || {
-        log_in("ada").is_ok() && is_served(&tls, None, &store("ca.pem")).unwrap_or(false)
+    let authenticate = |name| {
+        RawClient::connect(&users).and_then(|mut it| it.authenticate(name, PASSWORD).map(|_| it))
+    };
+    wait_until("both listeners", TIMEOUT, || {
+        authenticate("ada").is_ok() && is_served(&tls, None, &store_path("ca.pem")).unwrap_or(false)
     })
     .with_context(|| node.tail())?;
-    ensure!(log_in("eve").is_err());
+    ensure!(authenticate("eve").is_err());
 
     let mut connected = client(&node, &users, Some("ada"))?;
-    run(&mut connected, "ApiVersions 0")?;
-    ensure!(alter(&mut admin, 1, &[("listeners", &format!("{fixed},TLS://{tls}"))])?.is_none());
-    wait_until("the listener to close", LIMIT, || TcpStream::connect(&users).is_err())?;
-    wait_until("its connections to close", LIMIT, || {
-        run(&mut connected, "ApiVersions 0").is_err()
+    run_script(&mut connected, "ApiVersions 0")?;
+    ensure!(
+        alter_broker_configs(&mut admin, 1, &[("listeners", &format!("{fixed},TLS://{tls}"))])?
+            .is_none()
+    );
+    wait_until("the listener to close", TIMEOUT, || TcpStream::connect(&users).is_err())?;
+    wait_until("its connections to close", TIMEOUT, || {
+        run_script(&mut connected, "ApiVersions 0").is_err()
     })?;
-    ensure!(is_served(&tls, None, &store("ca.pem"))?);
+    ensure!(is_served(&tls, None, &store_path("ca.pem"))?);
     Ok(())
 }
 
@@ -81,70 +90,80 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
 #[test]
 fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
     let mut node =
-        Node::start(Kind::Ottla, NodeOptions::default().with("advertised.listeners", ""))?;
-    let (fixed, address, taken) =
+        Node::start(NodeKind::Ottla, NodeOptions::default().with("advertised.listeners", ""))?;
+    let (fixed, address, occupied) =
         (static_listeners(&node), free_address()?, TcpListener::bind("127.0.0.1:0")?);
     let add = |node: &Node, address: &str, protocol| {
         let map = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NEW:{protocol}");
         let configs = [("listeners", &*format!("{fixed},NEW://{address}")), (MAP, &map)];
-        alter(&mut admin(node)?, 1, &configs).map(Option::unwrap_or_default)
+        alter_broker_configs(&mut admin(node)?, 1, &configs).map(Option::unwrap_or_default)
     };
-    ensure!(add(&node, &taken.local_addr()?.to_string(), "PLAINTEXT")?.contains("in use"));
+    ensure!(add(&node, &occupied.local_addr()?.to_string(), "PLAINTEXT")?.contains("in use"));
     ensure!(add(&node, &address, "SSL")?.contains("needs ssl.keystore.location"));
     ensure!(add(&node, &address, "PLAINTEXT")?.is_empty());
     let is_advertised = |node: &Node| {
         let metadata = client(node, &address, None)
-            .and_then(|mut it| run(&mut it, r#"Metadata 9 {"topics": []}"#));
+            .and_then(|mut it| run_script(&mut it, r#"Metadata 9 {"topics": []}"#));
         metadata.is_ok_and(|it| it["brokers"].as_array().is_some_and(|all| all.len() == 1))
     };
-    wait_until("the listener to be advertised", LIMIT, || is_advertised(&node))?;
+    wait_until("the listener to be advertised", TIMEOUT, || is_advertised(&node))?;
     ensure!(add(&node, &free_address()?, "PLAINTEXT")?.contains("Address cannot be updated"));
     node.kill9()?;
     node.restart()?;
-    wait_until("the listener after a restart", LIMIT, || is_advertised(&node))?;
-    ensure!(alter(&mut admin(&node)?, 1, &[("listeners", &fixed)])?.is_none());
-    wait_until("the listener to close", LIMIT, || TcpStream::connect(&address).is_err())
+    wait_until("the listener after a restart", TIMEOUT, || is_advertised(&node))?;
+    ensure!(alter_broker_configs(&mut admin(&node)?, 1, &[("listeners", &fixed)])?.is_none());
+    wait_until("the listener to close", TIMEOUT, || TcpStream::connect(&address).is_err())
 }
 
 /// The dynamic key store has a different DN than the static one, which the listener has never used.
 #[test]
-fn ottla_applies_stored_stores_at_a_start_and_validates_only_changed_listeners() -> Result<()> {
-    let folder = Folder::new("stores")?;
-    let (own, other) = (folder.path().join("own.pem"), folder.path().join("other.pem"));
-    std::fs::copy(store("server.pem"), &own)?;
-    std::fs::copy(&own, &other)?;
+fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listeners() -> Result<()>
+{
+    let dir = TempDir::new("stores")?;
+    let (dynamic_store, static_store) = (dir.path().join("own.pem"), dir.path().join("other.pem"));
+    std::fs::copy(store_path("server.pem"), &dynamic_store)?;
+    std::fs::copy(&dynamic_store, &static_store)?;
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT,TLS:SSL";
     let options = NodeOptions { listeners: vec!["USERS", "TLS"], ..options() }
         .with(MAP, map)
         .with("ssl.keystore.type", "PEM")
-        .with("ssl.keystore.location", &other.display().to_string());
-    let first = Node::start(Kind::Ottla, options.clone())?;
-    let mut node = Node::start_broker(Kind::Ottla, &first, options.with("node.id", "2"))?;
-    let key_store = ("listener.name.tls.ssl.keystore.location", &*own.display().to_string());
-    ensure!(alter(&mut admin(&node)?, 2, &[key_store])?.is_none());
+        .with("ssl.keystore.location", &static_store.display().to_string());
+    let first = Node::start(NodeKind::Ottla, options.clone())?;
+    let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
+    let key_store =
+        ("listener.name.tls.ssl.keystore.location", &*dynamic_store.display().to_string());
+    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &[key_store])?.is_none());
     node.stop()?;
-    std::fs::copy(store("self-signed.pem"), &other)?;
+    std::fs::copy(store_path("self-signed.pem"), &static_store)?;
     node.restart()?;
-    ensure!(is_served(node.listener("TLS")?, None, &store("ca.pem"))?);
+    ensure!(is_served(node.listener("TLS")?, None, &store_path("ca.pem"))?);
 
     // The controller cannot validate this for another node, so the running listener must reject it.
-    let expired = (key_store.0, &*store("expired.pem").display().to_string());
-    ensure!(alter(&mut client(&first, first.controller(), None)?, 2, &[expired])?.is_none());
-    wait_until("the error to be logged", LIMIT, || {
-        node.tail().contains("the old certificates stay in use")
-    })?;
-    ensure!(is_served(node.listener("TLS")?, None, &store("ca.pem"))?);
-    ensure!(alter(&mut admin(&node)?, 2, &[key_store])?.is_none());
-
-    std::fs::remove_file(&own)?;
+    let expired = (key_store.0, &*store_path("expired.pem").display().to_string());
     ensure!(
-        alter(&mut admin(&node)?, 2, &[key_store])?.is_some_and(|it| it.contains("No such file"))
-    );
-    ensure!(
-        alter(&mut admin(&node)?, 2, &[(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD};"))])?
+        alter_broker_configs(&mut client(&first, first.controller(), None)?, 2, &[expired])?
             .is_none()
     );
-    wait_until("the user to be removed", LIMIT, || user(&node, "eve").is_err())
+    wait_until("the error to be logged", TIMEOUT, || {
+        node.tail().contains("the old certificates stay in use")
+    })?;
+    ensure!(is_served(node.listener("TLS")?, None, &store_path("ca.pem"))?);
+    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &[key_store])?.is_none());
+
+    std::fs::remove_file(&dynamic_store)?;
+    ensure!(
+        alter_broker_configs(&mut admin(&node)?, 2, &[key_store])?
+            .is_some_and(|it| it.contains("No such file"))
+    );
+    ensure!(
+        alter_broker_configs(
+            &mut admin(&node)?,
+            2,
+            &[(USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD};"))]
+        )?
+        .is_none()
+    );
+    wait_until("the user to be removed", TIMEOUT, || user(&node, "eve").is_err())
 }
 
 #[test]
@@ -154,14 +173,14 @@ fn a_controller_listener_that_does_not_start_early_waits_for_the_acls() -> Resul
         .with("controller.listener.names", "CONTROLLER,LATE")
         .with(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LATE:PLAINTEXT")
         .with("early.start.listeners", "CONTROLLER");
-    let mut nodes = Node::prepare_together(2, &options)?;
-    nodes.iter().try_for_each(|node| node.format(Kind::target()))?;
-    nodes[0].start_as(Kind::target())?;
+    let mut nodes = Node::prepare_quorum(2, &options)?;
+    nodes.iter().try_for_each(|node| node.format(NodeKind::target()))?;
+    nodes[0].start_as(NodeKind::target())?;
     let late = nodes[0].listener("LATE")?.replace("localhost", "127.0.0.1");
-    let responds = || answers_api_versions(&late, Duration::from_secs(1));
+    let responds = || responds_to_api_versions(&late, Duration::from_secs(1));
     ensure!(!responds(), "the listener opened without a quorum");
-    nodes[1].start_as(Kind::target())?;
-    wait_until("the listener to open", LIMIT, responds)
+    nodes[1].start_as(NodeKind::target())?;
+    wait_until("the listener to open", TIMEOUT, responds)
 }
 
 #[test]
@@ -171,10 +190,13 @@ fn ottla_validates_a_controllers_own_stores() -> Result<()> {
         .with("controller.listener.names", "CONTROLLER,TLS")
         .with(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL")
         .with("ssl.keystore.type", "PEM")
-        .with("ssl.keystore.location", &store("server.pem").display().to_string());
-    let node = Node::start(Kind::Ottla, options)?;
-    let error =
-        alter(&mut admin(&node)?, 1, &[("listener.name.tls.ssl.keystore.location", "/missing")])?;
+        .with("ssl.keystore.location", &store_path("server.pem").display().to_string());
+    let node = Node::start(NodeKind::Ottla, options)?;
+    let error = alter_broker_configs(
+        &mut admin(&node)?,
+        1,
+        &[("listener.name.tls.ssl.keystore.location", "/missing")],
+    )?;
     ensure!(error.as_ref().is_some_and(|it| it.contains("/missing cannot be read")), "{error:?}");
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
-use ottla_testkit::{Kind, Node, NodeOptions, free_port, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, free_port, wait_until};
 
 use super::*;
 
@@ -16,8 +16,8 @@ fn count_lines(node: &mut Node, text: &str) -> Result<usize> {
 }
 
 #[test]
-fn the_audit_log_has_every_change_and_allowed_requests_on_demand() -> Result<()> {
-    let mut node = Node::start(Kind::Ottla, options())?;
+fn audit_log_records_every_change_and_optionally_allowed_requests() -> Result<()> {
+    let mut node = Node::start(NodeKind::Ottla, options())?;
     let mut admin = admin(&node)?;
     let acls =
         Vec::from_iter((0..1_500).map(|n| acl("ada", DENY, READ, (TOPIC, &format!("t{n}")))));
@@ -26,14 +26,14 @@ fn the_audit_log_has_every_change_and_allowed_requests_on_demand() -> Result<()>
     for change in ["created StandardAcl", "deleted StandardAcl"] {
         ensure!(count_lines(&mut node, change)? == acls.len(), "{change}");
     }
-    run(&mut user(&node, "eve")?, r#"InitProducerId 4 {"transactionalId": null}"#)?;
+    run_script(&mut user(&node, "eve")?, r#"InitProducerId 4 {"transactionalId": null}"#)?;
     ensure!(count_lines(&mut node, "User:eve is Denied operation = IdempotentWrite")? == 1);
     let quota = r#"AlterClientQuotas 1 {"entries": [{"entity": [{"entityType": "user", "entityName": "quoted"}], "ops": [{"key": "producer_byte_rate", "value": 9}]}]}"#;
-    run(&mut admin, quota)?;
+    run_script(&mut admin, quota)?;
     ensure!(count_lines(&mut node, "quoted")? == 1, "{}", node.tail());
     ensure!(count_lines(&mut node, "is Allowed")? == 0);
     let level = r#"IncrementalAlterConfigs 1 {"resources": [{"resourceType": 8, "resourceName": "1", "configs": [{"name": "kafka.authorizer.logger", "configOperation": 0, "value": "DEBUG"}]}]}"#;
-    ensure!(run(&mut admin, level)?["responses"][0]["errorCode"] == 0);
+    ensure!(run_script(&mut admin, level)?["responses"][0]["errorCode"] == 0);
     ensure!(count_lines(&mut node, "set the level of logger")? == 1);
     create_acls(&mut admin, &[acl("ada", ALLOW, READ, (CLUSTER, "kafka-cluster"))])?;
     ensure!(0 < count_lines(&mut node, "User:ANONYMOUS is Allowed operation = Alter")?);
@@ -42,12 +42,19 @@ fn the_audit_log_has_every_change_and_allowed_requests_on_demand() -> Result<()>
 
 #[test]
 fn a_client_cannot_forge_a_log_line() -> Result<()> {
-    let mut node = Node::start(Kind::Ottla, options())?;
+    let mut node = Node::start(NodeKind::Ottla, options())?;
     let forged = "x\nFORGED\rFORGED";
     create_acls(&mut admin(&node)?, &[acl("ada", ALLOW, READ, (GROUP, forged))])?;
-    run(&mut user(&node, "eve")?, &format!("DeleteGroups 2 {}", json!({"groupsNames": [forged]})))?;
-    ensure!(RawClient::connect(node.listener("USERS")?)?.log_in(forged, "wrong-password").is_err());
-    wait_until("three log lines", LIMIT, || {
+    run_script(
+        &mut user(&node, "eve")?,
+        &format!("DeleteGroups 2 {}", json!({"groupsNames": [forged]})),
+    )?;
+    ensure!(
+        RawClient::connect(node.listener("USERS")?)?
+            .authenticate(forged, "wrong-password")
+            .is_err()
+    );
+    wait_until("three log lines", TIMEOUT, || {
         count_lines(&mut node, r"x\nFORGED\rFORGED").is_ok_and(|it| it == 3)
     })?;
     let log = node.process()?.output();
@@ -59,10 +66,10 @@ fn a_client_cannot_forge_a_log_line() -> Result<()> {
 #[test]
 fn authentications_are_counted_for_each_listener() -> Result<()> {
     let http = format!("127.0.0.1:{}", free_port()?);
-    let node = Node::start(Kind::Ottla, options().with("ottla.http.listener", &http))?;
+    let node = Node::start(NodeKind::Ottla, options().with("ottla.http.listener", &http))?;
     for password in [PASSWORD, "wrong", "wrong"] {
         let is_accepted =
-            RawClient::connect(node.listener("USERS")?)?.log_in("ada", password).is_ok();
+            RawClient::connect(node.listener("USERS")?)?.authenticate("ada", password).is_ok();
         ensure!(is_accepted == (password == PASSWORD));
     }
     let mut stream = TcpStream::connect(&http)?;
@@ -89,23 +96,29 @@ fn unknown_cipher_suites_and_other_settings_without_effect_are_logged() -> Resul
         )
         .with("ssl.cipher.suites", "TLS_AES_128_GCM_SHA256,TLS_STATIC")
         .with("ssl.keystore.type", "PEM")
-        .with("ssl.keystore.location", &certificates::store("server.pem").display().to_string());
-    let mut node = Node::start(Kind::Ottla, options)?;
+        .with(
+            "ssl.keystore.location",
+            &certificates::store_path("server.pem").display().to_string(),
+        );
+    let mut node = Node::start(NodeKind::Ottla, options)?;
     let configs = [
         ("listener.name.tls.ssl.cipher.suites", "TLS_AES_128_GCM_SHA256,TLS_DYNAMIC"),
         ("listener.name.tls.ssl.protocol", "TLSv1.2"),
         ("listener.name.later.ssl.client.auth", "required"),
     ];
-    let error = alter(&mut admin(&node)?, 1, &configs)?;
+    let error = alter_broker_configs(&mut admin(&node)?, 1, &configs)?;
     ensure!(error.is_none(), "{error:?}");
     for text in
         ["TLS_STATIC", "TLS_DYNAMIC", "ssl.protocol has no effect", "ssl.client.auth has no effect"]
     {
-        wait_until(text, LIMIT, || count_lines(&mut node, text).is_ok_and(|it| it == 1))?;
+        wait_until(text, TIMEOUT, || count_lines(&mut node, text).is_ok_and(|it| it == 1))?;
     }
-    let plain = Node::start(Kind::Ottla, NodeOptions::default())?;
-    let error =
-        alter(&mut admin(&plain)?, 1, &[("listener.name.plaintext.ssl.client.auth", "required")])?;
+    let plain = Node::start(NodeKind::Ottla, NodeOptions::default())?;
+    let error = alter_broker_configs(
+        &mut admin(&plain)?,
+        1,
+        &[("listener.name.plaintext.ssl.client.auth", "required")],
+    )?;
     ensure!(error.as_ref().is_some_and(|it| it.contains("no effect")), "{error:?}");
     Ok(())
 }
@@ -113,7 +126,7 @@ fn unknown_cipher_suites_and_other_settings_without_effect_are_logged() -> Resul
 #[test]
 fn other_users_cannot_read_the_metadata() -> Result<()> {
     let mut node = Node::prepare(options())?;
-    let data = node.data();
+    let data = node.data_dir();
     let files = || -> Result<Vec<PathBuf>> {
         let mut files =
             Vec::from(["bootstrap.checkpoint", "ottla-quorum.wal"].map(|it| data.join(it)));
@@ -125,9 +138,9 @@ fn other_users_cannot_read_the_metadata() -> Result<()> {
     let is_readable =
         |file: &Path| file.metadata().is_ok_and(|it| it.permissions().mode() & 0o007 != 0);
     let readable = || files().map(|all| all.into_iter().find(|it| is_readable(it)));
-    node.format(Kind::Ottla)?;
+    node.format(NodeKind::Ottla)?;
     ensure!(readable()?.is_none(), "after formatting: {:?}", readable());
-    node.start_as(Kind::Ottla)?;
+    node.start_as(NodeKind::Ottla)?;
     node.stop()?;
     ensure!(4 < files()?.len() && readable()?.is_none(), "after a run: {:?}", readable());
     // The permissions that Kafka and release 0.1.1 leave behind.

@@ -14,10 +14,12 @@ use openssl::hash::MessageDigest;
 use openssl::pkey::{PKey, Private};
 use openssl::x509::extension::{AuthorityKeyIdentifier, CrlNumber};
 use openssl::x509::{X509, X509CrlBuilder, X509Extension, X509Name, X509RevokedBuilder};
-use ottla_testkit::{Folder, Kind, Node, free_port, ottla_binary, run_bounded, wait_until};
+use ottla_testkit::{
+    Node, NodeKind, TempDir, free_port, ottla_binary, run_with_timeout, wait_until,
+};
 use ottla_tls::Authority;
 
-use super::certificates::{demanding, is_served};
+use super::certificates::{is_served, mtls_options};
 use super::rotation::validity;
 use super::*;
 
@@ -25,7 +27,7 @@ const CHECK_REVOCATION: &str = "-Dcom.sun.net.ssl.checkRevocation=true";
 
 /// A CA that publishes its CRL on loopback.
 struct Ca {
-    folder: Folder,
+    dir: TempDir,
     certificate: X509,
     key: PKey<Private>,
     url: String,
@@ -34,19 +36,19 @@ struct Ca {
 
 impl Ca {
     fn start() -> Result<Self> {
-        let (folder, authority) = (Folder::new("crls")?, Authority::new("ca", validity()?)?);
+        let (dir, authority) = (TempDir::new("crls")?, Authority::new("ca", validity()?)?);
         let files = authority.files();
-        std::fs::write(folder.path().join("ca.pem"), &files.certificate)?;
+        std::fs::write(dir.path().join("ca.pem"), &files.certificate)?;
         let server = TcpListener::bind("127.0.0.1:0")?;
         let (url, published) =
             (format!("http://{}", server.local_addr()?), Arc::<Mutex<Vec<u8>>>::default());
-        let theirs = published.clone();
+        let served_crl = published.clone();
         std::thread::spawn(move || {
             for mut stream in server.incoming().flatten().take(1_000) {
                 let lines = BufReader::new(&stream).lines().map_while(Result::ok);
                 let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
                 let is_known = head.first().is_some_and(|line| line.starts_with("GET /ca.crl "));
-                let body = theirs.lock().map(|it| it.clone()).unwrap_or_default();
+                let body = served_crl.lock().map(|it| it.clone()).unwrap_or_default();
                 let status = if is_known { "200 OK" } else { "404 Not Found" };
                 let head = format!(
                     "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
@@ -58,11 +60,11 @@ impl Ca {
         });
         let certificate = X509::from_pem(files.certificate.as_bytes())?;
         let key = PKey::private_key_from_pem(files.key.expose().as_bytes())?;
-        Ok(Self { folder, certificate, key, url, published })
+        Ok(Self { dir, certificate, key, url, published })
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Returns the JVM options that make this the only CA in the default trust store.
@@ -83,7 +85,7 @@ impl Ca {
         let key = PKey::ec_gen("prime256v1")?;
         let mut builder = X509::builder()?;
         builder.set_version(2)?;
-        builder.set_serial_number(&*number(serial)?)?;
+        builder.set_serial_number(&*asn1_integer(serial)?)?;
         builder.set_subject_name(&name.build())?;
         builder.set_issuer_name(self.certificate.subject_name())?;
         builder.set_not_before(self.certificate.not_before())?;
@@ -112,13 +114,13 @@ impl Ca {
         builder.set_issuer_name(self.certificate.subject_name())?;
         builder.set_last_update(self.certificate.not_before())?;
         builder.set_next_update(&*Asn1Time::days_from_now(7)?)?;
-        let of_context = X509::builder()?;
-        let context = of_context.x509v3_context(Some(&self.certificate), None);
+        let context_builder = X509::builder()?;
+        let context = context_builder.x509v3_context(Some(&self.certificate), None);
         builder.append_extension(AuthorityKeyIdentifier::new().keyid(true).build(&context)?)?;
         builder.append_extension(CrlNumber::new(BigNum::from_u32(1)?)?.build()?)?;
         for serial in serials {
             let mut entry = X509RevokedBuilder::new()?;
-            entry.set_serial_number(&*number(*serial)?)?;
+            entry.set_serial_number(&*asn1_integer(*serial)?)?;
             entry.set_revocation_date(self.certificate.not_before())?;
             builder.add_revoked(entry.build())?;
         }
@@ -130,26 +132,26 @@ impl Ca {
     }
 }
 
-fn number(value: u32) -> Result<Asn1Integer> {
+fn asn1_integer(value: u32) -> Result<Asn1Integer> {
     Ok(BigNum::from_u32(value)?.to_asn1_integer()?)
 }
 
 #[test]
-fn javas_options_check_certificates_at_their_distribution_points() -> Result<()> {
+fn jvm_options_enable_crl_distribution_point_checks() -> Result<()> {
     let ca = Ca::start()?;
     ca.revoke(&[3])?;
     let trust = ca.path("ca.pem");
-    let mut options = demanding(&ca.issue(1, "ca.crl")?, &trust);
+    let mut options = mtls_options(&ca.issue(1, "ca.crl")?, &trust);
     options.jvm =
         vec![CHECK_REVOCATION.to_owned(), "-Dcom.sun.security.enableCRLDP=true".to_owned()];
     options.environment = vec![("KAFKA_OPTS".to_owned(), options.jvm.join(" "))];
-    let node = Node::start(Kind::target(), options)?;
+    let node = Node::start(NodeKind::target(), options)?;
     for (serial, crl_name, is_expected) in
         [(2, "ca.crl", true), (3, "ca.crl", false), (4, "missing.crl", false)]
     {
-        let own = ca.issue(serial, crl_name)?;
+        let client_store = ca.issue(serial, crl_name)?;
         ensure!(
-            is_served(node.listener("TLS")?, Some(&own), &trust)? == is_expected,
+            is_served(node.listener("TLS")?, Some(&client_store), &trust)? == is_expected,
             "{serial}: {}",
             node.tail()
         );
@@ -158,26 +160,27 @@ fn javas_options_check_certificates_at_their_distribution_points() -> Result<()>
 }
 
 #[test]
-fn javas_trust_store_applies_to_a_listener_without_one() -> Result<()> {
+fn jvm_trust_store_applies_to_a_listener_without_one() -> Result<()> {
     let (ca, other) = (Ca::start()?, Ca::start()?);
-    let mut options = demanding(&ca.issue(1, "")?, Path::new("")).with("ssl.truststore.type", "");
+    let mut options =
+        mtls_options(&ca.issue(1, "")?, Path::new("")).with("ssl.truststore.type", "");
     options.jvm = ca.java_trust_store()?;
     options.jvm.push("-Djdk.tls.server.protocols=TLSv1.3,TLSv1.2".to_owned());
     options.environment = vec![("KAFKA_OPTS".to_owned(), options.jvm.join(" "))];
-    let node = Node::start(Kind::target(), options)?;
+    let node = Node::start(NodeKind::target(), options)?;
     let (address, trust) = (node.listener("TLS")?, ca.path("ca.pem"));
     ensure!(is_served(address, Some(&ca.issue(2, "")?), &trust)?);
     ensure!(!is_served(address, Some(&other.issue(2, "")?), &trust)?);
-    let log = std::fs::read_to_string(node.folder().join("log"))?;
+    let log = std::fs::read_to_string(node.dir().join("log"))?;
     let is_warned = log.contains("-Djdk.tls.server.protocols has no effect");
-    if node.kind() == Kind::Kafka {
+    if node.kind() == NodeKind::Kafka {
         return Ok(());
     }
     ensure!(is_warned && !log.contains("trustStore"), "{log}");
     std::fs::copy(other.path("ca.pem"), ca.path("ca.p12"))?;
     let key_store =
         ("listener.name.tls.ssl.keystore.location", &*ca.path("1.pem").display().to_string());
-    ensure!(alter(&mut admin(&node)?, 1, &[key_store])?.is_none());
+    ensure!(alter_broker_configs(&mut admin(&node)?, 1, &[key_store])?.is_none());
     ensure!(!is_served(address, Some(&ca.path("2.pem")), &trust)?, "the store was not reloaded");
     ensure!(is_served(address, Some(&other.path("2.pem")), &trust)?);
     Ok(())
@@ -187,20 +190,21 @@ fn javas_trust_store_applies_to_a_listener_without_one() -> Result<()> {
 fn ottla_applies_a_new_crl_file_and_its_tools_reject_a_revoked_broker() -> Result<()> {
     let ca = Ca::start()?;
     ca.revoke(&[9])?;
-    let (trust, crls, own) =
+    let (trust, crls, client_store) =
         (ca.path("ca.pem"), ca.path("ca.crl").display().to_string(), ca.issue(2, "ca.crl")?);
-    let options = demanding(&ca.issue(1, "ca.crl")?, &trust).with("ottla.ssl.crl.location", &crls);
-    let node = Node::start(Kind::Ottla, options)?;
+    let options =
+        mtls_options(&ca.issue(1, "ca.crl")?, &trust).with("ottla.ssl.crl.location", &crls);
+    let node = Node::start(NodeKind::Ottla, options)?;
     let (address, mut admin) = (node.listener("TLS")?, admin(&node)?);
-    ensure!(is_served(address, Some(&own), &trust)?);
+    ensure!(is_served(address, Some(&client_store), &trust)?);
     let key = "listener.name.tls.ottla.ssl.crl.location";
-    let error = alter(&mut admin, 1, &[(key, &trust.display().to_string())])?;
+    let error = alter_broker_configs(&mut admin, 1, &[(key, &trust.display().to_string())])?;
     ensure!(error.as_ref().is_some_and(|it| it.contains("no CRL")), "{error:?}");
     ca.revoke(&[1, 2])?;
-    ensure!(alter(&mut admin, 1, &[(key, &crls)])?.is_none());
-    ensure!(!is_served(address, Some(&own), &trust)?);
+    ensure!(alter_broker_configs(&mut admin, 1, &[(key, &crls)])?.is_none());
+    ensure!(!is_served(address, Some(&client_store), &trust)?);
     let reason = "it is revoked (serial number 02)";
-    wait_until("the revocation to be logged", LIMIT, || node.tail().contains(reason))?;
+    wait_until("the revocation to be logged", TIMEOUT, || node.tail().contains(reason))?;
 
     let settings = format!(
         "security.protocol=SSL\nssl.keystore.type=PEM\nssl.truststore.type=PEM\nssl.keystore.location={}\n\
@@ -215,10 +219,10 @@ fn ottla_applies_a_new_crl_file_and_its_tools_reject_a_revoked_broker() -> Resul
         std::fs::write(ca.path("client"), format!("{settings}{setting}"))?;
         let mut command = Command::new(ottla_binary()?);
         command.args(["topic", "list", "-b", address, "--command-config"]).arg(ca.path("client"));
-        let ran = run_bounded(command.env("KAFKA_OPTS", java_option), "", LIMIT)?;
+        let result = run_with_timeout(command.env("KAFKA_OPTS", java_option), "", TIMEOUT)?;
         let outcome =
-            (ran.code == Some(0), ran.stderr.contains("it is revoked (serial number 01)"));
-        ensure!(outcome == (!is_checked, is_checked), "{java_option}{setting}: {}", ran.stderr);
+            (result.code == Some(0), result.stderr.contains("it is revoked (serial number 01)"));
+        ensure!(outcome == (!is_checked, is_checked), "{java_option}{setting}: {}", result.stderr);
     }
     Ok(())
 }
@@ -250,9 +254,9 @@ fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
                 path("ca.crl")
             ),
         );
-    let node = Node::start(Kind::Ottla, https)?;
+    let node = Node::start(NodeKind::Ottla, https)?;
     let reason = "it is revoked (serial number 01)";
-    wait_until("the JWKS request to fail", LIMIT, || node.tail().contains(reason))?;
+    wait_until("the JWKS request to fail", TIMEOUT, || node.tail().contains(reason))?;
 
     let write_client = |name, option: &str| {
         let settings = format!(
@@ -269,13 +273,13 @@ fn ottla_rejects_a_revoked_https_server_on_every_path() -> Result<()> {
     let trust = ca.java_trust_store()?.join(" ");
     let run = |arguments: &str, java_option| {
         let mut command = Command::new(ottla_binary()?);
-        let mut words = arguments.split(' ');
+        let mut parts = arguments.split(' ');
         command
-            .arg0(words.next().context("no program name")?)
-            .args(words)
-            .current_dir(ca.folder.path());
+            .arg0(parts.next().context("no program name")?)
+            .args(parts)
+            .current_dir(ca.dir.path());
         command.env("KAFKA_OPTS", format!("{trust} {java_option}"));
-        run_bounded(&mut command, "", LIMIT).map(|ran| ran.stdout + &ran.stderr)
+        run_with_timeout(&mut command, "", TIMEOUT).map(|result| result.stdout + &result.stderr)
     };
     let list =
         format!("ottla topic list --timeout 2 -b {} --command-config", node.listener("USERS")?);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Folder, Kind, Node, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, wait_until};
 use ottla_tls::{Authority, Validity};
 use ottla_types::WallTime;
 
@@ -24,8 +24,8 @@ pub(super) fn validity() -> Result<Validity> {
 
 /// Issues a certificate for `host` and writes it as a PEM key store.
 fn issue(path: &Path, authority: &Authority, host: &str) -> Result<String> {
-    let own = authority.issue("node", &[host.to_owned()], validity()?)?;
-    std::fs::write(path, format!("{}{}", own.key.expose(), own.certificate))?;
+    let issued = authority.issue("node", &[host.to_owned()], validity()?)?;
+    std::fs::write(path, format!("{}{}", issued.key.expose(), issued.certificate))?;
     Ok(path.display().to_string())
 }
 
@@ -38,7 +38,7 @@ fn trust(path: PathBuf, authorities: &[&Authority]) -> Result<String> {
 }
 
 /// Returns options for brokers that replicate over mutual TLS.
-fn replicating(key_store: &str, trust_store: &str) -> NodeOptions {
+fn inter_broker_tls_options(key_store: &str, trust_store: &str) -> NodeOptions {
     NodeOptions { listeners: vec!["INNER"], ..NodeOptions::default() }
         .with(
             "listener.security.protocol.map",
@@ -53,40 +53,46 @@ fn replicating(key_store: &str, trust_store: &str) -> NodeOptions {
 }
 
 #[test]
-fn a_key_store_that_cannot_be_used_is_rejected() -> Result<()> {
-    let folder = Folder::new("stores")?;
-    let path = |name: &str| folder.path().join(name);
-    let (own, other) = (Authority::new("own", validity()?)?, Authority::new("other", validity()?)?);
-    let key_store = issue(&path("node"), &own, "localhost")?;
-    let node =
-        Node::start(Kind::target(), replicating(&key_store, &trust(path("trust"), &[&own])?))?;
+fn unusable_key_store_is_rejected() -> Result<()> {
+    let dir = TempDir::new("stores")?;
+    let path = |name: &str| dir.path().join(name);
+    let (trusted_ca, other_ca) =
+        (Authority::new("own", validity()?)?, Authority::new("other", validity()?)?);
+    let key_store = issue(&path("node"), &trusted_ca, "localhost")?;
+    let node = Node::start(
+        NodeKind::target(),
+        inter_broker_tls_options(&key_store, &trust(path("trust"), &[&trusted_ca])?),
+    )?;
     let mut admin = admin(&node)?;
     for (key, store) in [
         (KEY_STORE, path("missing").display().to_string()),
-        (KEY_STORE, issue(&path("another-host"), &own, "elsewhere.example")?),
-        (KEY_STORE, issue(&path("untrusted"), &other, "localhost")?),
+        (KEY_STORE, issue(&path("another-host"), &trusted_ca, "elsewhere.example")?),
+        (KEY_STORE, issue(&path("untrusted"), &other_ca, "localhost")?),
         (TRUST_STORE, path("missing").display().to_string()),
-        (TRUST_STORE, trust(path("without-own"), &[&other])?),
+        (TRUST_STORE, trust(path("without-own"), &[&other_ca])?),
     ] {
-        ensure!(alter(&mut admin, 1, &[(key, &store)])?.is_some(), "{key}={store}");
+        ensure!(alter_broker_configs(&mut admin, 1, &[(key, &store)])?.is_some(), "{key}={store}");
     }
-    let renewed = issue(&path("renewed"), &own, "localhost")?;
-    ensure!(alter(&mut admin, 1, &[(KEY_STORE, &renewed)])?.is_none());
+    let renewed = issue(&path("renewed"), &trusted_ca, "localhost")?;
+    ensure!(alter_broker_configs(&mut admin, 1, &[(KEY_STORE, &renewed)])?.is_none());
     Ok(())
 }
 
 #[test]
-fn ottla_validates_the_certificate_that_a_broker_shows_to_controllers() -> Result<()> {
-    let folder = Folder::new("stores")?;
-    let (path, own) = (|name: &str| folder.path().join(name), Authority::new("own", validity()?)?);
-    let options =
-        replicating(&issue(&path("node"), &own, "localhost")?, &trust(path("trust"), &[&own])?)
-            .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
-            .with("ssl.endpoint.identification.algorithm", " ");
-    let controller = Node::start(Kind::Ottla, options.clone())?;
-    let broker = Node::start_broker(Kind::Ottla, &controller, options.with("node.id", "2"))?;
-    let other = issue(&path("another-host"), &own, "elsewhere.example")?;
-    let error = alter(
+fn ottla_validates_the_certificate_that_a_broker_presents_to_controllers() -> Result<()> {
+    let dir = TempDir::new("stores")?;
+    let (path, trusted_ca) =
+        (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
+    let options = inter_broker_tls_options(
+        &issue(&path("node"), &trusted_ca, "localhost")?,
+        &trust(path("trust"), &[&trusted_ca])?,
+    )
+    .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
+    .with("ssl.endpoint.identification.algorithm", " ");
+    let controller = Node::start(NodeKind::Ottla, options.clone())?;
+    let broker = Node::start_broker(NodeKind::Ottla, &controller, options.with("node.id", "2"))?;
+    let other = issue(&path("another-host"), &trusted_ca, "elsewhere.example")?;
+    let error = alter_broker_configs(
         &mut admin(&broker)?,
         2,
         &[("listener.name.controller.ssl.keystore.location", &other)],
@@ -98,51 +104,56 @@ fn ottla_validates_the_certificate_that_a_broker_shows_to_controllers() -> Resul
 /// The static key store is for a different host than the dynamic one, and the dynamic one is missing at startup.
 #[test]
 fn ottla_gives_outgoing_connections_the_stores_that_the_listener_takes() -> Result<()> {
-    let folder = Folder::new("stores")?;
+    let folder = TempDir::new("stores")?;
     let (path, own) = (|name: &str| folder.path().join(name), Authority::new("own", validity()?)?);
     let (fixed, trust) =
         (issue(&path("static"), &own, "localhost")?, trust(path("trust"), &[&own])?);
-    let options = replicating(&fixed, &trust);
-    let first = Node::start(Kind::Ottla, options.clone())?;
-    let mut node = Node::start_broker(Kind::Ottla, &first, options.with("node.id", "2"))?;
+    let options = inter_broker_tls_options(&fixed, &trust);
+    let first = Node::start(NodeKind::Ottla, options.clone())?;
+    let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
     let key = "listener.name.inner.ssl.keystore.location";
     let stored = issue(&path("stored"), &own, "localhost")?;
-    ensure!(alter(&mut admin(&node)?, 2, &[(key, &stored)])?.is_none());
+    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &[(key, &stored)])?.is_none());
     node.stop()?;
     issue(&path("static"), &own, "elsewhere.example")?;
     std::fs::remove_file(&stored)?;
-    let log = node.folder().join("log");
+    let log = node.dir().join("log");
     let is_logged = |text| std::fs::read_to_string(&log).is_ok_and(|it| it.contains(text));
     std::thread::scope(|scope| {
         let started = scope.spawn(|| node.restart());
-        wait_until("the error to be logged", LIMIT, || is_logged("the listener stays closed"))?;
+        wait_until("the error to be logged", TIMEOUT, || is_logged("the listener stays closed"))?;
         issue(&path("stored"), &own, "localhost")?;
         started.join().ok().context("the restart thread panicked")?
     })?;
-    let error = alter(&mut admin(&node)?, 2, &[(key, &stored)])?;
+    let error = alter_broker_configs(&mut admin(&node)?, 2, &[(key, &stored)])?;
     ensure!(error.is_none(), "{error:?}");
 
     // The controller does not validate this key store.
     std::fs::write(&log, "")?;
     let untrusted = issue(&path("untrusted"), &Authority::new("other", validity()?)?, "localhost")?;
     ensure!(
-        alter(&mut client(&first, first.controller(), None)?, 2, &[(key, &untrusted)])?.is_none()
+        alter_broker_configs(
+            &mut client(&first, first.controller(), None)?,
+            2,
+            &[(key, &untrusted)]
+        )?
+        .is_none()
     );
-    wait_until("the rejection", LIMIT, || is_logged("other nodes keep their old settings"))
+    wait_until("the rejection", TIMEOUT, || is_logged("other nodes keep their old settings"))
 }
 
 fn are_all_in_sync(node: &Node) -> Result<bool> {
-    let response = run(&mut admin(node)?, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
+    let response = run_script(&mut admin(node)?, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
     let partitions = response["topics"][0]["partitions"].as_array().context("partitions")?;
     let is_in_sync = |it: &Json| it["isrNodes"].as_array().is_some_and(|isr| isr.len() == 3);
     Ok(partitions.len() == 3 && partitions.iter().all(is_in_sync))
 }
 
 /// Produces one record to each partition with `acks=all`, and returns how many this broker acknowledged.
-fn produce(admin: &mut Side) -> Result<usize> {
+fn produce(admin: &mut ScriptRunner) -> Result<usize> {
     let partitions = [0, 1, 2].map(|index| json!({"index": index, "records": "batch:count=1"}));
     let request = json!({"acks": -1, "timeoutMs": 5_000, "topicData": [{"name": "t", "partitionData": partitions}]});
-    let response = run(admin, &format!("Produce 9 {request}"))?;
+    let response = run_script(admin, &format!("Produce 9 {request}"))?;
     let results = response["responses"][0]["partitionResponses"].as_array().context("results")?;
     Ok(results.iter().filter(|it| it["errorCode"] == 0).count())
 }
@@ -151,37 +162,37 @@ fn produce(admin: &mut Side) -> Result<usize> {
 /// node restarts, so that the others must connect with the stores they have loaded. The trust stores contain 250
 /// additional CAs, which a server lists in its handshake.
 #[test]
-fn three_nodes_change_their_certificate_authority_under_load() -> Result<()> {
-    let folder = Folder::new("stores")?;
+fn three_nodes_rotate_their_certificate_authority_under_load() -> Result<()> {
+    let dir = TempDir::new("stores")?;
     let name = |n| format!("Example Trust Services Incorporated, Root Certification Authority {n}");
     let others =
         (0..250).map(|n| Ok(Authority::new(&name(n), validity()?)?)).collect::<Result<Vec<_>>>()?;
     let (old, new) = (Authority::new("old", validity()?)?, Authority::new("new", validity()?)?);
     let write = |issuer, trusted: &[&Authority]| {
         let trusted = Vec::from_iter(others.iter().chain(trusted.iter().copied()));
-        let key_store = issue(&folder.path().join("node"), issuer, "localhost")?;
-        anyhow::Ok((key_store, trust(folder.path().join("trust"), &trusted)?))
+        let key_store = issue(&dir.path().join("node"), issuer, "localhost")?;
+        anyhow::Ok((key_store, trust(dir.path().join("trust"), &trusted)?))
     };
     let (key_store, trust_store) = write(&old, &[&old])?;
-    let unchanged = folder.path().join("static").display().to_string();
+    let unchanged = dir.path().join("static").display().to_string();
     std::fs::copy(&trust_store, &unchanged)?;
-    let first = Node::start(Kind::target(), replicating(&key_store, &unchanged))?;
+    let first = Node::start(NodeKind::target(), inter_broker_tls_options(&key_store, &unchanged))?;
     let broker = |id, trust_store| {
         Node::start_broker(
-            Kind::target(),
+            NodeKind::target(),
             &first,
-            replicating(&key_store, trust_store).with("node.id", id),
+            inter_broker_tls_options(&key_store, trust_store).with("node.id", id),
         )
     };
     let (second, mut third) = (broker("2", &unchanged)?, broker("3", &trust_store)?);
     let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 3}], "timeoutMs": 20000}
   until topics[0].errorCode = 0"#;
-    run(&mut admin(&first)?, create)?;
-    let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    run_script(&mut admin(&first)?, create)?;
+    let (is_done, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         let load = scope.spawn(|| {
             let mut producers = [admin(&first)?, admin(&second)?];
-            while !is_over.load(Ordering::Relaxed) {
+            while !is_done.load(Ordering::Relaxed) {
                 for producer in &mut producers {
                     acknowledged.fetch_add(produce(producer)?, Ordering::Relaxed);
                 }
@@ -193,20 +204,20 @@ fn three_nodes_change_their_certificate_authority_under_load() -> Result<()> {
         let rotated = steps.into_iter().try_for_each(|(issuer, trusted)| {
             write(issuer, trusted)?;
             for (id, node) in (1..).zip([&first, &second, &third]) {
-                let error = alter(&mut admin(node)?, id, &[(KEY_STORE, &key_store), (TRUST_STORE, &trust_store)])?;
+                let error = alter_broker_configs(&mut admin(node)?, id, &[(KEY_STORE, &key_store), (TRUST_STORE, &trust_store)])?;
                 ensure!(error.is_none(), "broker {id}: {error:?}");
             }
             third.stop()?;
             third.restart()?;
             // The other brokers must also fetch from the restarted broker.
             let elect = r#"ElectLeaders 2 {"electionType": 0, "topicPartitions": null, "timeoutMs": 20000}"#;
-            wait_until("the third broker to become a leader", LIMIT, || {
-                let leads = || admin(&third).and_then(|mut it| run(&mut it, elect).and_then(|_| produce(&mut it)));
+            wait_until("the third broker to become a leader", TIMEOUT, || {
+                let leads = || admin(&third).and_then(|mut it| run_script(&mut it, elect).and_then(|_| produce(&mut it)));
                 leads().is_ok_and(|count| 0 < count) && are_all_in_sync(&first).unwrap_or(false)
             })
             .with_context(|| first.tail())
         });
-        is_over.store(true, Ordering::Relaxed);
+        is_done.store(true, Ordering::Relaxed);
         load.join().ok().context("the producer thread panicked")?.and(rotated)
     })?;
     ensure!(0 < acknowledged.into_inner());

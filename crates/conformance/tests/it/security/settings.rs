@@ -1,14 +1,14 @@
 //! SASL configs that Kafka accepts, and changing them while a node runs.
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Folder, Kind, Node, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, wait_until};
 
 use super::*;
 
 #[test]
 fn a_jaas_file_may_have_system_properties_and_several_plain_modules() -> Result<()> {
-    let folder = Folder::new("jaas")?;
-    let file = folder.path().join("jaas.conf");
+    let dir = TempDir::new("jaas")?;
+    let file = dir.path().join("jaas.conf");
     let modules = format!("{PLAIN} user_ada=\"${{word}}\";\r\n{PLAIN} user_eve=\"{PASSWORD}\";");
     std::fs::write(&file, format!("KafkaServer {{\r\n{modules}\r\n}};"))?;
     let mut options = options().with(USERS_JAAS, "");
@@ -17,7 +17,7 @@ fn a_jaas_file_may_have_system_properties_and_several_plain_modules() -> Result<
         format!("-Dword={PASSWORD}"),
     ];
     options.environment = vec![("KAFKA_OPTS".to_owned(), options.jvm.join(" "))];
-    let node = Node::start(Kind::target(), options)?;
+    let node = Node::start(NodeKind::target(), options)?;
     user(&node, "ada").and_then(|_| user(&node, "eve")).map(drop)
 }
 
@@ -34,17 +34,17 @@ fn a_node_needs_no_settings_for_the_listeners_of_other_nodes() -> Result<()> {
         .with("process.roles", "controller")
         .with("inter.broker.listener.name", "INNER")
         .with("listener.name.controller.sasl.enabled.mechanisms", "PLAIN");
-    let controller = Node::start(Kind::target(), controller)?;
-    Node::start_broker(Kind::target(), &controller, shared.with("node.id", "2")).map(drop)
+    let controller = Node::start(NodeKind::target(), controller)?;
+    Node::start_broker(NodeKind::target(), &controller, shared.with("node.id", "2")).map(drop)
 }
 
 /// Kafka accepts these changes but applies them only after a restart.
 #[test]
-fn ottla_applies_dynamic_sasl_settings_at_once() -> Result<()> {
-    let mut node = Node::start(Kind::Ottla, options())?;
+fn ottla_applies_dynamic_sasl_configs_immediately() -> Result<()> {
+    let mut node = Node::start(NodeKind::Ottla, options())?;
     let mut admin = admin(&node)?;
     let mechanisms = "listener.name.users.sasl.enabled.mechanisms";
-    for (config, says) in [
+    for (config, expected) in [
         ((USERS_JAAS, "a.PlainLoginModule"), "sasl.jaas.config"),
         ((USERS_JAAS, "a.PlainLoginModule required user_ada=\"${env:HOME}\";"), "does not declare"),
         ((mechanisms, "NONE"), "NONE"),
@@ -54,40 +54,49 @@ fn ottla_applies_dynamic_sasl_settings_at_once() -> Result<()> {
         ),
         (("listener.name.users.sasl.jaas.config", "a.PlainLoginModule required;"), "precedence"),
     ] {
-        let error = alter(&mut admin, 1, &[config])?.unwrap_or_default();
-        ensure!(error.contains(says), "{config:?}: {error}");
+        let error = alter_broker_configs(&mut admin, 1, &[config])?.unwrap_or_default();
+        ensure!(error.contains(expected), "{config:?}: {error}");
     }
     let only_ada = format!("{PLAIN} user_ada={PASSWORD};");
-    let denied = alter(&mut user(&node, "eve")?, 1, &[(USERS_JAAS, "a.PlainLoginModule")])?;
+    let denied =
+        alter_broker_configs(&mut user(&node, "eve")?, 1, &[(USERS_JAAS, "a.PlainLoginModule")])?;
     ensure!(
         denied.is_some_and(|it| it.contains("authorization")),
         "the config was validated before authorization"
     );
-    ensure!(alter(&mut admin, 1, &[(USERS_JAAS, &only_ada)])?.is_none());
-    wait_until("the config change to apply", LIMIT, || user(&node, "eve").is_err())?;
+    ensure!(alter_broker_configs(&mut admin, 1, &[(USERS_JAAS, &only_ada)])?.is_none());
+    wait_until("the config change to apply", TIMEOUT, || user(&node, "eve").is_err())?;
     node.stop()?;
     node.restart()?;
     ensure!(user(&node, "eve").is_err() && user(&node, "ada").is_ok());
-    ensure!(alter(&mut super::admin(&node)?, 1, &[(mechanisms, "SCRAM-SHA-256")])?.is_none());
-    wait_until("PLAIN to be disabled", LIMIT, || user(&node, "ada").is_err())
+    ensure!(
+        alter_broker_configs(&mut super::admin(&node)?, 1, &[(mechanisms, "SCRAM-SHA-256")])?
+            .is_none()
+    );
+    wait_until("PLAIN to be disabled", TIMEOUT, || user(&node, "ada").is_err())
 }
 
 #[test]
 fn ottla_resolves_references_again_when_a_controller_gets_an_unchanged_value() -> Result<()> {
-    let folder = Folder::new("secrets")?;
-    let secrets = folder.path().join("secrets");
+    let dir = TempDir::new("secrets")?;
+    let secrets = dir.path().join("secrets");
     std::fs::write(&secrets, format!("eve={PASSWORD}"))?;
-    let first = Node::start(Kind::Ottla, with_file_provider(options()))?;
+    let first = Node::start(NodeKind::Ottla, with_file_provider(options()))?;
     let options = with_file_provider(options()).with("node.id", "2");
-    let node = Node::start_broker(Kind::Ottla, &first, options)?;
+    let node = Node::start_broker(NodeKind::Ottla, &first, options)?;
     let only_eve = format!("{PLAIN} user_eve=\"${{file:{}:eve}}\";", secrets.display());
-    let set =
-        || alter(&mut client(&first, first.controller(), None)?, 2, &[(USERS_JAAS, &only_eve)]);
+    let set = || {
+        alter_broker_configs(
+            &mut client(&first, first.controller(), None)?,
+            2,
+            &[(USERS_JAAS, &only_eve)],
+        )
+    };
     ensure!(set()?.is_none());
-    wait_until("the config change to apply", LIMIT, || user(&node, "ada").is_err())?;
+    wait_until("the config change to apply", TIMEOUT, || user(&node, "ada").is_err())?;
     std::fs::write(&secrets, "eve=rotated")?;
     ensure!(user(&node, "eve").is_ok() && set()?.is_none());
-    wait_until("the new password", LIMIT, || user(&node, "eve").is_err())
+    wait_until("the new password", TIMEOUT, || user(&node, "eve").is_err())
 }
 
 fn with_file_provider(options: NodeOptions) -> NodeOptions {
@@ -98,21 +107,21 @@ fn with_file_provider(options: NodeOptions) -> NodeOptions {
 /// The static config still contains the user that the dynamic config removed.
 #[test]
 fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> Result<()> {
-    let folder = Folder::new("secrets")?;
-    let [secrets, unmounted] = ["secrets", "unmounted"].map(|name| folder.path().join(name));
+    let dir = TempDir::new("secrets")?;
+    let [secrets, unmounted] = ["secrets", "unmounted"].map(|name| dir.path().join(name));
     std::fs::write(&secrets, format!("ada={PASSWORD}"))?;
     let options = with_file_provider(options());
-    let first = Node::start(Kind::Ottla, options.clone())?;
-    let mut node = Node::start_broker(Kind::Ottla, &first, options.with("node.id", "2"))?;
+    let first = Node::start(NodeKind::Ottla, options.clone())?;
+    let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
     let only_ada = |password: &str| format!("{PLAIN} user_ada=\"{password}\";");
-    let referring = only_ada(&format!("${{file:{}:ada}}", secrets.display()));
-    let configs = [("a.reporter.token", "${file:/missing:key}"), (USERS_JAAS, &referring)];
-    ensure!(alter(&mut admin(&node)?, 2, &configs)?.is_none());
-    let (log, address) = (node.folder().join("log"), node.listener("USERS")?.to_owned());
+    let with_reference = only_ada(&format!("${{file:{}:ada}}", secrets.display()));
+    let configs = [("a.reporter.token", "${file:/missing:key}"), (USERS_JAAS, &with_reference)];
+    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &configs)?.is_none());
+    let (log, address) = (node.dir().join("log"), node.listener("USERS")?.to_owned());
     let restore = || Ok(std::fs::rename(&unmounted, &secrets)?);
     let reconfigure = || {
         let mut controller = client(&first, first.controller(), None)?;
-        alter(&mut controller, 2, &[(USERS_JAAS, &only_ada(PASSWORD))]).map(drop)
+        alter_broker_configs(&mut controller, 2, &[(USERS_JAAS, &only_ada(PASSWORD))]).map(drop)
     };
     let repairs: [&dyn Fn() -> Result<()>; 2] = [&restore, &reconfigure];
     for repair in repairs {
@@ -125,8 +134,8 @@ fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> R
                 std::fs::read_to_string(&log)
                     .is_ok_and(|it| it.contains("the listener stays closed"))
             };
-            wait_until("the error to be logged", LIMIT, is_logged)?;
-            let brokers = run(&mut admin(&first)?, r#"Metadata 9 {"topics": []}"#)?;
+            wait_until("the error to be logged", TIMEOUT, is_logged)?;
+            let brokers = run_script(&mut admin(&first)?, r#"Metadata 9 {"topics": []}"#)?;
             ensure!(brokers["brokers"].as_array().is_some_and(|all| all.len() == 1), "{brokers}");
             let removed = scope.spawn(|| client(&first, &address, Some("eve")).is_err());
             repair()?;
@@ -141,13 +150,13 @@ fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> R
 /// The config that Strimzi generates for a node with an internal SCRAM listener. Strimzi's Kubernetes secret provider
 /// is declared, but mounted files stand in for it.
 #[test]
-fn ottla_starts_from_strimzis_settings() -> Result<()> {
-    let folder = Folder::new("strimzi")?;
+fn ottla_starts_from_a_strimzi_config() -> Result<()> {
+    let dir = TempDir::new("strimzi")?;
     let authority = ottla_tls::Authority::new("cluster-ca", rotation::validity()?)?;
-    let own = authority.issue("kafka", &["localhost".to_owned()], rotation::validity()?)?;
+    let issued = authority.issue("kafka", &["localhost".to_owned()], rotation::validity()?)?;
     let mounted = |name: &str, text: &str| {
-        std::fs::write(folder.path().join(name), text)?;
-        anyhow::Ok(format!("${{strimzidir:{}:{name}}}", folder.path().display()))
+        std::fs::write(dir.path().join(name), text)?;
+        anyhow::Ok(format!("${{strimzidir:{}:{name}}}", dir.path().display()))
     };
     let [control, replication, users] = [(); 3].map(|()| ottla_testkit::free_port());
     let (control, replication, users) = (control?, replication?, users?);
@@ -172,13 +181,13 @@ fn ottla_starts_from_strimzis_settings() -> Result<()> {
         class("EnvVar"),
         class("File"),
         class("Directory"),
-        root = folder.path().display(),
+        root = dir.path().display(),
     );
     for listener in ["controlplane-9090", "replication-9091"] {
         for (key, value) in [
             ("truststore.certificates", &*mounted("ca.crt", &authority.files().certificate)?),
-            ("keystore.certificate.chain", &mounted("node.crt", &own.certificate)?),
-            ("keystore.key", &mounted("node.key", own.key.expose())?),
+            ("keystore.certificate.chain", &mounted("node.crt", &issued.certificate)?),
+            ("keystore.key", &mounted("node.key", issued.key.expose())?),
             ("truststore.type", "PEM"),
             ("keystore.type", "PEM"),
             ("client.auth", "required"),
@@ -186,13 +195,16 @@ fn ottla_starts_from_strimzis_settings() -> Result<()> {
             text += &format!("listener.name.{listener}.ssl.{key}={value}\n");
         }
     }
-    let file = folder.path().join("strimzi.properties");
+    let file = dir.path().join("strimzi.properties");
     std::fs::write(&file, text)?;
     let mut command = std::process::Command::new(ottla_testkit::ottla_binary()?);
     command.arg("server").arg(file).env("CLUSTER_ID", "b3R0bGEtdGVzdC1jbHVzdA");
-    let node = ottla_testkit::Process::start(&mut command, &folder.path().join("log"))?;
+    let node = ottla_testkit::Process::start(&mut command, &dir.path().join("log"))?;
     let responds = || {
-        ottla_testkit::answers_api_versions(&format!("127.0.0.1:{users}"), Duration::from_secs(1))
+        ottla_testkit::responds_to_api_versions(
+            &format!("127.0.0.1:{users}"),
+            Duration::from_secs(1),
+        )
     };
-    wait_until("the node to serve", LIMIT, responds).with_context(|| node.tail())
+    wait_until("the node to serve", TIMEOUT, responds).with_context(|| node.tail())
 }

@@ -6,7 +6,7 @@ use ottla_protocol::{
     ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
-use ottla_testkit::{Kind, Node, NodeOptions, wait_for, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, wait_for, wait_until};
 
 use super::*;
 
@@ -21,25 +21,25 @@ fn fetch_request(offset: i64, wait_ms: i32) -> String {
     )
 }
 
-fn fetch_error(side: &mut Side, offset: i64, wait_ms: i32) -> Result<i64> {
-    let response = run(side, &fetch_request(offset, wait_ms))?;
+fn fetch_error(runner: &mut ScriptRunner, offset: i64, wait_ms: i32) -> Result<i64> {
+    let response = run_script(runner, &fetch_request(offset, wait_ms))?;
     response["responses"][0]["partitions"][0]["errorCode"]
         .as_i64()
         .context("the response has no error code")
 }
 
-fn produce(admin: &mut Side) -> Result<()> {
+fn produce(admin: &mut ScriptRunner) -> Result<()> {
     let request = r#"Produce 9 {"acks": -1, "timeoutMs": 20000, "topicData": [{"name": "t", "partitionData": [{"index": 0, "records": "batch:count=1"}]}]}
   until responses[0].partitionResponses[0].errorCode = 0"#;
-    run(admin, request).map(drop)
+    run_script(admin, request).map(drop)
 }
 
 /// Creates the topic on one broker, with one record.
-fn create_topic(on: &Node, id: i32) -> Result<()> {
+fn create_topic(node: &Node, id: i32) -> Result<()> {
     let assignments = json!([{"partitionIndex": 0, "brokerIds": [id]}]);
     let topic = json!({"name": "t", "numPartitions": -1, "replicationFactor": -1, "assignments": assignments});
-    let mut admin = admin(on)?;
-    run(
+    let mut admin = admin(node)?;
+    run_script(
         &mut admin,
         &format!("CreateTopics 7 {}", json!({"topics": [topic], "timeoutMs": 20_000})),
     )?;
@@ -48,15 +48,16 @@ fn create_topic(on: &Node, id: i32) -> Result<()> {
 
 /// Clients connect while the broker starts, and send Fetch as their first request.
 #[test]
-fn acls_that_changed_while_a_broker_was_down_decide_its_first_requests() -> Result<()> {
+fn acls_changed_while_a_broker_was_down_apply_to_its_first_requests() -> Result<()> {
     for allows_everyone in ["false", "true"] {
         let options = options().with("allow.everyone.if.no.acl.found", allows_everyone);
-        let first = Node::start(Kind::target(), options.clone())?;
-        let mut second = Node::start_broker(Kind::target(), &first, options.with("node.id", "2"))?;
+        let first = Node::start(NodeKind::target(), options.clone())?;
+        let mut second =
+            Node::start_broker(NodeKind::target(), &first, options.with("node.id", "2"))?;
         create_topic(&second, 2)?;
         let (mut admin, address) = (admin(&first)?, second.listener("USERS")?.to_owned());
         create_acls(&mut admin, &[acl("eve", ALLOW, READ, (TOPIC, "t"))])?;
-        wait_until("the ACL", LIMIT, || {
+        wait_until("the ACL", TIMEOUT, || {
             let error = |name| fetch_error(&mut user(&second, name).ok()?, 0, 0).ok();
             (error("eve"), error("ada")) == (Some(0), Some(DENIED))
         })?;
@@ -66,7 +67,7 @@ fn acls_that_changed_while_a_broker_was_down_decide_its_first_requests() -> Resu
         let errors = std::thread::scope(|scope| {
             let first_fetch = |name| {
                 let connect = || client(&first, &address, Some(name)).ok();
-                fetch_error(&mut wait_for("a connection", LIMIT, connect)?, 0, 0)
+                fetch_error(&mut wait_for("a connection", TIMEOUT, connect)?, 0, 0)
             };
             let fetches = ["eve", "ada"].map(|name| scope.spawn(move || first_fetch(name)));
             second.restart()?;
@@ -92,20 +93,20 @@ fn a_controller_without_acls_serves_only_super_users() -> Result<()> {
         .with("sasl.mechanism.controller.protocol", "PLAIN")
         .with("super.users", "User:node")
         .with("allow.everyone.if.no.acl.found", "true");
-    let mut nodes = Node::prepare_together(2, &options)?;
+    let mut nodes = Node::prepare_quorum(2, &options)?;
     let is_served = |node: &Node, name| -> Result<bool> {
         let request = r#"DescribeConfigs 4 {"resources": [{"resourceType": 4, "resourceName": "1", "configurationKeys": null}]}"#;
-        let response = run(&mut client(node, node.controller(), Some(name))?, request)?;
+        let response = run_script(&mut client(node, node.controller(), Some(name))?, request)?;
         Ok(response["results"][0]["errorCode"] == 0)
     };
-    nodes.iter().try_for_each(|node| node.format(Kind::target()))?;
-    nodes[0].start_as(Kind::target())?;
+    nodes.iter().try_for_each(|node| node.format(NodeKind::target()))?;
+    nodes[0].start_as(NodeKind::target())?;
     ensure!(
         !is_served(&nodes[0], "eve")? && is_served(&nodes[0], "node")?,
         "only super users should be served without a quorum"
     );
-    nodes[1].start_as(Kind::target())?;
-    wait_until("the ACLs to be loaded", LIMIT, || is_served(&nodes[0], "eve").unwrap_or(false))?;
+    nodes[1].start_as(NodeKind::target())?;
+    wait_until("the ACLs to be loaded", TIMEOUT, || is_served(&nodes[0], "eve").unwrap_or(false))?;
     // The ACLs on the controller's disk may be stale.
     nodes.iter_mut().try_for_each(Node::kill9)?;
     nodes[0].restart()?;
@@ -118,18 +119,18 @@ fn a_controller_without_acls_serves_only_super_users() -> Result<()> {
 
 #[test]
 fn ottla_denies_a_waiting_fetch_whose_acl_was_deleted() -> Result<()> {
-    let node = Node::start(Kind::Ottla, options())?;
+    let node = Node::start(NodeKind::Ottla, options())?;
     create_topic(&node, 1)?;
     let mut admin = admin(&node)?;
     create_acls(&mut admin, &[acl("eve", ALLOW, READ, (TOPIC, "t"))])?;
     let mut eve = user(&node, "eve")?;
-    wait_until("the ACL", LIMIT, || fetch_error(&mut eve, 0, 0).is_ok_and(|error| error == 0))?;
+    wait_until("the ACL", TIMEOUT, || fetch_error(&mut eve, 0, 0).is_ok_and(|error| error == 0))?;
     let error = std::thread::scope(|scope| {
         // If the ACL is deleted first, the fetch is denied immediately.
         let waiting = scope.spawn(|| fetch_error(&mut eve, 1, 20_000));
         delete_acls_of(&mut admin, "eve")?;
         let mut other = user(&node, "eve")?;
-        wait_until("the ACL deletion", LIMIT, || {
+        wait_until("the ACL deletion", TIMEOUT, || {
             fetch_error(&mut other, 0, 0).is_ok_and(|it| it == DENIED)
         })?;
         produce(&mut admin)?;
@@ -141,14 +142,14 @@ fn ottla_denies_a_waiting_fetch_whose_acl_was_deleted() -> Result<()> {
 
 #[test]
 fn ottla_denies_a_waiting_share_fetch_whose_acl_was_deleted() -> Result<()> {
-    let node = Node::start(Kind::Ottla, options())?;
+    let node = Node::start(NodeKind::Ottla, options())?;
     create_topic(&node, 1)?;
     let mut admin = admin(&node)?;
     create_acls(
         &mut admin,
         &[acl("eve", ALLOW, READ, (TOPIC, "t")), acl("eve", ALLOW, READ, (GROUP, "g"))],
     )?;
-    let id = run(&mut admin, r#"Metadata 12 {"topics": [{"name": "t"}]}"#)?["topics"][0]["topicId"]
+    let id = run_script(&mut admin, r#"Metadata 12 {"topics": [{"name": "t"}]}"#)?["topics"][0]["topicId"]
         .clone();
     let share_fetch = |epoch: i32, wait_ms: i32| {
         let request = json!({
@@ -163,7 +164,7 @@ fn ottla_denies_a_waiting_share_fetch_whose_acl_was_deleted() -> Result<()> {
   until errorCode = 0
 ShareGroupHeartbeat 1 {"groupId": "g", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "subscribedTopicNames": ["t"]}
   until assignment.topicPartitions[0].partitions[0] = 0"#;
-    run(
+    run_script(
         &mut eve,
         &format!(
             "{join}\n{}\n  until responses[0].partitions[0].errorCode = 0",
@@ -172,10 +173,10 @@ ShareGroupHeartbeat 1 {"groupId": "g", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "me
     )?;
     let response = std::thread::scope(|scope| {
         // If the ACL is deleted first, the fetch is denied immediately.
-        let waiting = scope.spawn(|| run(&mut eve, &share_fetch(1, 20_000)));
+        let waiting = scope.spawn(|| run_script(&mut eve, &share_fetch(1, 20_000)));
         delete_acls_of(&mut admin, "eve")?;
         let mut other = user(&node, "eve")?;
-        wait_until("the ACL deletion", LIMIT, || {
+        wait_until("the ACL deletion", TIMEOUT, || {
             fetch_error(&mut other, 0, 0).is_ok_and(|it| it == DENIED)
         })?;
         produce(&mut admin)?;
@@ -196,9 +197,9 @@ fn re_authentication_cannot_change_the_mechanism() -> Result<()> {
         .with("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256")
         .with("listener.name.users.scram-sha-256.sasl.jaas.config", scram)
         .with("connections.max.reauth.ms", "600000");
-    let node = Node::start(Kind::target(), options)?;
+    let node = Node::start(NodeKind::target(), options)?;
     let mut client = RawClient::connect(node.listener("USERS")?)?;
-    client.log_in("ada", PASSWORD)?;
+    client.authenticate("ada", PASSWORD)?;
     let request = SaslHandshakeRequest { mechanism: "SCRAM-SHA-256".into() };
     let _: SaslHandshakeResponse = client.call(ApiKey::SaslHandshake, 1, &request)?;
     let request = SaslAuthenticateRequest { auth_bytes: "n,,n=ada,r=nonce".into() };
@@ -213,16 +214,16 @@ fn re_authentication_cannot_change_the_mechanism() -> Result<()> {
 fn automatic_topic_creation_uses_up_the_clients_mutation_quota() -> Result<()> {
     let options =
         options().with("allow.everyone.if.no.acl.found", "true").with("num.partitions", "20");
-    let node = Node::start(Kind::target(), options)?;
+    let node = Node::start(NodeKind::target(), options)?;
     let quota = r#"AlterClientQuotas 1 {"entries": [{"entity": [{"entityType": "user", "entityName": "eve"}], "ops": [{"key": "controller_mutation_rate", "value": 0.01}]}]}
 DescribeClientQuotas 1 {"components": []}
   until entries[0].entity[0].entityName = "eve""#;
-    run(&mut admin(&node)?, quota)?;
+    run_script(&mut admin(&node)?, quota)?;
     let mut eve = user(&node, "eve")?;
     let script = r#"Metadata 9 {"topics": [{"name": "automatic"}], "allowAutoTopicCreation": true}
   until topics[0].errorCode = 0
 CreateTopics 7 {"topics": [{"name": "explicit", "numPartitions": 1, "replicationFactor": 1}], "timeoutMs": 20000}"#;
-    let response = run(&mut eve, script)?;
+    let response = run_script(&mut eve, script)?;
     ensure!(
         response["topics"][0]["errorCode"] == 89,
         "expected THROTTLING_QUOTA_EXCEEDED: {response}"

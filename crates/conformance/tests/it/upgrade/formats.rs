@@ -8,10 +8,12 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::RawClient;
 use ottla_record::{Batches, crc32c};
-use ottla_testkit::{Kind, Node, NodeOptions, ottla_at, ottla_binary, run_bounded, wait_until};
+use ottla_testkit::{
+    Node, NodeKind, NodeOptions, ottla_at, ottla_binary, run_with_timeout, wait_until,
+};
 
 use super::golden::{archives, unpack};
-use super::nodes::LIMIT;
+use super::nodes::TIMEOUT;
 
 /// Each format's name, its magic bytes, and the length of the version field that follows them.
 const FORMATS: [(&str, &[u8], usize); 3] = [
@@ -20,8 +22,8 @@ const FORMATS: [(&str, &[u8], usize); 3] = [
     ("ottla-journal", b"OTLJ", 2),
 ];
 
-fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     paths
         .flat_map(|path| {
             std::fs::read(&path)
@@ -31,7 +33,7 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 fn versions(node: &Node) -> BTreeSet<(&'static str, u32)> {
-    let files = files(&node.data());
+    let files = files(&node.data_dir());
     let found = files.values().flat_map(|bytes| {
         FORMATS.map(|(name, magic, len)| {
             let digits = bytes.strip_prefix(magic)?.get(..len)?;
@@ -44,15 +46,15 @@ fn versions(node: &Node) -> BTreeSet<(&'static str, u32)> {
 /// Ensures that a format version cannot be bumped without adding a golden directory, while the old directories must
 /// still open.
 #[test]
-fn every_version_that_is_written_is_recorded() -> Result<()> {
+fn every_written_format_version_has_a_golden_directory() -> Result<()> {
     let mut recorded = BTreeSet::new();
     for archive in archives()? {
         recorded.extend(unpack(&archive)?.all.iter().flat_map(versions));
     }
-    let node = Node::start(Kind::Ottla, NodeOptions::default())?;
+    let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
     ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "16"], "")?;
     let keyed: String = (0..200).map(|key| format!("{key}:v\n")).collect();
-    wait_until("a group commit to create the journal", LIMIT, || {
+    wait_until("a group commit to create the journal", TIMEOUT, || {
         ottla_at(node.bootstrap(), &["produce", "t", "--key-separator", ":"], &keyed).is_ok()
             && versions(&node).len() == FORMATS.len()
     })?;
@@ -71,25 +73,25 @@ fn every_version_that_is_written_is_recorded() -> Result<()> {
 }
 
 /// Modifies a file of a stopped node, which must then refuse to start with this message and leave all files unchanged.
-fn check_refusal(
+fn check_refuses_to_start(
     file: &str,
-    said: &str,
+    message: &str,
     change: impl Fn(&mut Vec<u8>) -> Result<()>,
 ) -> Result<()> {
-    let mut node = Node::start(Kind::Ottla, NodeOptions::default())?;
+    let mut node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
     node.stop()?;
-    let path = node.data().join(file);
+    let path = node.data_dir().join(file);
     let mut bytes = std::fs::read(&path)?;
     change(&mut bytes)?;
     std::fs::write(&path, bytes)?;
-    let before = files(&node.data());
-    let ran = run_bounded(
+    let before = files(&node.data_dir());
+    let output = run_with_timeout(
         Command::new(ottla_binary()?).arg("server").arg(node.properties_file()),
         "",
-        LIMIT,
+        TIMEOUT,
     )?;
-    ensure!(ran.code == Some(1) && ran.stderr.contains(said), "{ran:?}");
-    let after = files(&node.data());
+    ensure!(output.code == Some(1) && output.stderr.contains(message), "{output:?}");
+    let after = files(&node.data_dir());
     let changed: Vec<_> = before
         .keys()
         .chain(after.keys())
@@ -100,9 +102,9 @@ fn check_refusal(
 }
 
 #[test]
-fn files_of_a_newer_release_are_refused() -> Result<()> {
+fn files_of_a_newer_release_are_rejected() -> Result<()> {
     for (file, header) in [("ottla-quorum.state", usize::MAX), ("ottla-quorum.wal", 24)] {
-        check_refusal(
+        check_refuses_to_start(
             file,
             &format!("{file} has version 99, and this release reads up to"),
             |bytes| {
@@ -118,16 +120,16 @@ fn files_of_a_newer_release_are_refused() -> Result<()> {
 }
 
 #[test]
-fn a_node_that_is_too_old_or_too_new_says_so() -> Result<()> {
+fn unsupported_feature_level_is_reported_at_startup() -> Result<()> {
     for (feature, level, age) in [
         ("metadata.version", 99, "old"),
         ("metadata.version", 6, "new"),
         ("later.version", 1, "old"),
     ] {
-        let said = format!(
+        let message = format!(
             "error: this release is too {age} for the cluster: {feature} is at level {level},"
         );
-        check_refusal("__cluster_metadata-0/00000000000000000000.log", &said, |log| {
+        check_refuses_to_start("__cluster_metadata-0/00000000000000000000.log", &message, |log| {
             let last = Batches::new(log.clone().into()).last().context("no batch")??;
             // A FeatureLevelRecord. A batch's base offset and leader epoch are not covered by its checksum.
             let record =
@@ -144,11 +146,11 @@ fn a_node_that_is_too_old_or_too_new_says_so() -> Result<()> {
 }
 
 #[test]
-fn messages_of_a_newer_controller_are_refused() -> Result<()> {
-    let node = Node::start(Kind::Ottla, NodeOptions::default())?;
+fn messages_of_a_newer_controller_are_rejected() -> Result<()> {
+    let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
     // Length, API 20000, version 2, correlation id, an empty client id.
     RawClient::connect(node.controller())?
-        .blurt(&[0, 0, 0, 10, 0x4e, 0x20, 0, 2, 0, 0, 0, 1, 0, 0], LIMIT);
-    let said = "a controller sends messages of version 2, and this release reads up to 1";
-    wait_until(said, LIMIT, || node.tail().contains(said)).with_context(|| node.tail())
+        .send_bytes(&[0, 0, 0, 10, 0x4e, 0x20, 0, 2, 0, 0, 0, 1, 0, 0], TIMEOUT);
+    let message = "a controller sends messages of version 2, and this release reads up to 1";
+    wait_until(message, TIMEOUT, || node.tail().contains(message)).with_context(|| node.tail())
 }

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Folder, Kind, Node, NodeOptions, ottla_at, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, ottla_at, wait_until};
 use serde_json::json;
 
-use super::nodes::{LIMIT, Nodes, Program, TODAY};
-use super::workload::{OUTPUTS, Workload, committed};
-use crate::promises::{recording, released};
+use super::nodes::{CURRENT, Nodes, Program, TIMEOUT};
+use super::workload::{OUTPUTS, Workload, committed_records};
+use crate::promises::{recording_target, release_dirs};
 
 /// Returns options under which nothing expires, however old the directories are.
 fn options() -> NodeOptions {
@@ -26,9 +26,9 @@ fn options() -> NodeOptions {
 }
 
 #[test]
-fn directories_of_every_release_open_whole() -> Result<()> {
-    if let Some((binary, folder)) = recording() {
-        return record(binary, &folder);
+fn directories_of_every_release_open_without_data_loss() -> Result<()> {
+    if let Some((binary, dir)) = recording_target() {
+        return record(binary, &dir);
     }
     for archive in archives()? {
         check(&archive).with_context(|| archive.display().to_string())?;
@@ -37,9 +37,9 @@ fn directories_of_every_release_open_whole() -> Result<()> {
 }
 
 pub(super) fn archives() -> Result<Vec<PathBuf>> {
-    Ok(released()?
+    Ok(release_dirs()?
         .iter()
-        .flat_map(|folder| ["stopped.tar.gz", "killed.tar.gz"].map(|name| folder.join(name)))
+        .flat_map(|dir| ["stopped.tar.gz", "killed.tar.gz"].map(|name| dir.join(name)))
         .collect())
 }
 
@@ -51,23 +51,23 @@ pub(super) fn unpack(archive: &Path) -> Result<Nodes> {
         Command::new("tar")
             .arg("-xzf")
             .arg(archive)
-            .current_dir(nodes.folder.path())
+            .current_dir(nodes.dir.path())
             .status()?
             .success()
     );
     for (id, node) in (1..).zip(&nodes.all) {
-        std::fs::rename(nodes.folder.path().join(format!("node-{id}")), node.data())?;
+        std::fs::rename(nodes.dir.path().join(format!("node-{id}")), node.data_dir())?;
     }
     Ok(nodes)
 }
 
 fn check(archive: &Path) -> Result<()> {
     let mut nodes = unpack(archive)?;
-    nodes.start(&TODAY)?;
+    nodes.start(&CURRENT)?;
     let expected = std::fs::read_to_string(archive.with_file_name("contents.txt"))?;
     let mut found = String::new();
     // New leaders expose records only once their followers have fetched.
-    let _ = wait_until("all contents", LIMIT, || {
+    let _ = wait_until("all contents", TIMEOUT, || {
         found = contents(&nodes).unwrap_or_else(|error| format!("{error:#}"));
         found == expected
     });
@@ -75,8 +75,8 @@ fn check(archive: &Path) -> Result<()> {
     // Only a coordinator that has restored the open transaction can abort it, which unblocks consumers.
     nodes.ottla("txn fence mixed --yes")?;
     ottla_at(&nodes.brokers(), &["produce", "mixed"], "later\n")?;
-    wait_until("the end of the open transaction", LIMIT, || {
-        committed(&nodes, "mixed", "%v").is_ok_and(|values| values == ["commit", "later"])
+    wait_until("the end of the open transaction", TIMEOUT, || {
+        committed_records(&nodes, "mixed", "%v").is_ok_and(|values| values == ["commit", "later"])
     })
 }
 
@@ -84,7 +84,7 @@ fn check(archive: &Path) -> Result<()> {
 fn contents(nodes: &Nodes) -> Result<String> {
     let mut lines = Vec::new();
     for topic in OUTPUTS.into_iter().chain(["numbers", "count-counts-changelog"]) {
-        let records = committed(
+        let records = committed_records(
             nodes,
             topic,
             if topic.ends_with("changelog") { "%p,%o,%T,%k" } else { "%p,%o,%T,%k,%v" },
@@ -99,29 +99,31 @@ fn contents(nodes: &Nodes) -> Result<String> {
         lines.push(format!("topic {topic} configs {}", described[0]["configs"]));
     }
     // The topic's last transaction is open, so a `read_committed` read to the end would block.
-    for how in ["--exit-at-end", "--read-committed --count 1"] {
+    for flags in ["--exit-at-end", "--read-committed --count 1"] {
         let records =
-            nodes.ottla(&format!("consume mixed --from-beginning {how} --format %o=%v;"))?;
-        lines.push(format!("topic mixed {how}: {}", records.replace('\n', "")));
+            nodes.ottla(&format!("consume mixed --from-beginning {flags} --format %o=%v;"))?;
+        lines.push(format!("topic mixed {flags}: {}", records.replace('\n', "")));
     }
     for group in ["classic", "consumer", "count"] {
         let described = nodes.json(&format!("group describe {group}"))?;
-        for one in described[0]["offsets"].as_array().context("offsets")? {
+        for entry in described[0]["offsets"].as_array().context("offsets")? {
             lines.push(format!(
                 "group {group} {} {} at {}",
-                one["topic"], one["partition"], one["committed"]
+                entry["topic"], entry["partition"], entry["committed"]
             ));
         }
     }
-    for one in nodes.json("txn list")?.as_array().context("transactions")? {
-        lines.push(format!("transactional id {} of producer {}", one["id"], one["producer_id"]));
+    for entry in nodes.json("txn list")?.as_array().context("transactions")? {
+        lines
+            .push(format!("transactional id {} of producer {}", entry["id"], entry["producer_id"]));
     }
     ensure!(!lines.concat().contains("null"), "{lines:#?}");
     Ok(lines.join("\n") + "\n")
 }
 
 fn record(binary: PathBuf, to: &Path) -> Result<()> {
-    let (mut nodes, release) = (Nodes::prepare(0, &options())?, Program(Kind::Ottla, Some(binary)));
+    let (mut nodes, release) =
+        (Nodes::prepare(0, &options())?, Program(NodeKind::Ottla, Some(binary)));
     nodes.start(&release)?;
     let mut workload = Workload::start(&nodes, 30)?;
     nodes.roll(&release, &[])?;
@@ -137,22 +139,22 @@ fn record(binary: PathBuf, to: &Path) -> Result<()> {
     workload.finish(&nodes)?;
     drop(workload);
     std::fs::write(to.join("contents.txt"), contents(&nodes)?)?;
-    nodes.each(Node::kill9)?;
+    nodes.for_each_concurrently(Node::kill9)?;
     pack(&nodes, &to.join("killed.tar.gz"))?;
     nodes.start(&release)?;
-    nodes.each(|node| node.stop().map(drop))?;
+    nodes.for_each_concurrently(|node| node.stop().map(drop))?;
     pack(&nodes, &to.join("stopped.tar.gz"))
 }
 
 fn pack(nodes: &Nodes, archive: &Path) -> Result<()> {
-    let links = Folder::new("golden")?;
+    let links = TempDir::new("golden")?;
     for (id, node) in (1..).zip(&nodes.all) {
-        std::os::unix::fs::symlink(node.data(), links.path().join(format!("node-{id}")))?;
+        std::os::unix::fs::symlink(node.data_dir(), links.path().join(format!("node-{id}")))?;
     }
-    pack_folder(links.path(), archive)
+    pack_dir(links.path(), archive)
 }
 
-pub(super) fn pack_folder(folder: &Path, archive: &Path) -> Result<()> {
+pub(super) fn pack_dir(dir: &Path, archive: &Path) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.args([
         "--dereference",
@@ -164,6 +166,6 @@ pub(super) fn pack_folder(folder: &Path, archive: &Path) -> Result<()> {
     ])
     .arg(archive)
     .arg(".");
-    ensure!(tar.current_dir(folder).status()?.success());
+    ensure!(tar.current_dir(dir).status()?.success());
     Ok(())
 }

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Kind, Node, NodeOptions, ottla_at};
+use ottla_testkit::{Node, NodeKind, NodeOptions, ottla_at};
 
-use crate::promises::{recording, released};
+use crate::promises::{recording_target, release_dirs};
 
 const ARCHIVE: &str = "journal.tar.gz";
 const PARTITIONS: usize = 8;
@@ -26,13 +26,13 @@ fn records(round: usize) -> impl Iterator<Item = String> {
 
 #[test]
 fn journals_of_every_release_are_replayed() -> Result<()> {
-    if let Some((binary, folder)) = recording() {
+    if let Some((binary, dir)) = recording_target() {
         // Whether the last records go through the journal depends on timing.
-        let archive = folder.join(ARCHIVE);
+        let archive = dir.join(ARCHIVE);
         let attempt = || record(binary.clone(), &archive).and_then(|()| check(&archive));
         return (1..20).fold(attempt(), |result, _| result.or_else(|_| attempt()));
     }
-    let archives = released()?.into_iter().map(|folder| folder.join(ARCHIVE));
+    let archives = release_dirs()?.into_iter().map(|dir| dir.join(ARCHIVE));
     let archives: Vec<_> = archives.filter(|archive| archive.exists()).collect();
     ensure!(!archives.is_empty(), "no release has a recorded journal");
     archives
@@ -42,16 +42,21 @@ fn journals_of_every_release_are_replayed() -> Result<()> {
 
 fn check(archive: &Path) -> Result<()> {
     let mut node = node()?;
-    std::fs::create_dir_all(node.data())?;
+    std::fs::create_dir_all(node.data_dir())?;
     ensure!(
-        Command::new("tar").arg("-xzf").arg(archive).current_dir(node.data()).status()?.success()
+        Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .current_dir(node.data_dir())
+            .status()?
+            .success()
     );
-    let files = std::fs::read_dir(node.data().join("ottla-journal"))?;
+    let files = std::fs::read_dir(node.data_dir().join("ottla-journal"))?;
     let journal =
         files.map(|file| std::fs::read(file?.path())).collect::<Result<Vec<_>, _>>()?.concat();
     let mut removed = 0;
     for partition in 0..PARTITIONS {
-        let path = node.data().join(format!("t-{partition}/{:020}.log", 0));
+        let path = node.data_dir().join(format!("t-{partition}/{:020}.log", 0));
         let segment = std::fs::read(&path)?;
         let mut batches: Vec<_> =
             ottla_record::Batches::new(segment.into()).collect::<Result<_, _>>()?;
@@ -70,7 +75,7 @@ fn check(archive: &Path) -> Result<()> {
         PARTITIONS <= removed,
         "only {removed} batches at the ends of segments are in the journal"
     );
-    node.start_as(Kind::Ottla)?;
+    node.start_as(NodeKind::Ottla)?;
     let consume = ["consume", "t", "--from-beginning", "--exit-at-end", "--format", "%k:%v\\n"];
     let found = ottla_at(node.bootstrap(), &consume, "")?;
     let mut found: Vec<_> = found.lines().collect();
@@ -84,8 +89,8 @@ fn check(archive: &Path) -> Result<()> {
 fn record(binary: PathBuf, archive: &Path) -> Result<()> {
     let mut node = node()?;
     node.use_program(Some(binary));
-    node.format(Kind::Ottla)?;
-    node.start_as(Kind::Ottla)?;
+    node.format(NodeKind::Ottla)?;
+    node.start_as(NodeKind::Ottla)?;
     ottla_at(
         node.bootstrap(),
         &["topic", "create", "t", "--partitions", &PARTITIONS.to_string()],
@@ -96,5 +101,5 @@ fn record(binary: PathBuf, archive: &Path) -> Result<()> {
         ottla_at(node.bootstrap(), &["produce", "t", "--key-separator", ":"], &lines)?;
     }
     node.kill9()?;
-    super::golden::pack_folder(&node.data(), archive)
+    super::golden::pack_dir(&node.data_dir(), archive)
 }

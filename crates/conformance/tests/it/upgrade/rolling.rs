@@ -4,53 +4,53 @@
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
-use ottla_testkit::Kind;
+use ottla_testkit::NodeKind;
 
-use super::nodes::{Nodes, Program, TODAY, options};
+use super::nodes::{CURRENT, Nodes, Program, options};
 use super::workload::Workload;
 
-const GAP_MAX_MS: u64 = 3_000;
+const MAX_GAP_MS: u64 = 3_000;
 
-fn former(kind: Kind) -> Program {
+fn previous(kind: NodeKind) -> Program {
     Program(kind, std::env::var_os("OTTLA_UPGRADE_FROM").map(Into::into))
 }
 
 #[test]
-fn ottla_combined() -> Result<()> {
+fn ottla_combined_nodes_roll_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(0, &options())?, &former(Kind::Ottla))
+    check(Nodes::prepare(0, &options())?, &previous(NodeKind::Ottla))
 }
 
 #[test]
-fn ottla_apart() -> Result<()> {
+fn ottla_brokers_and_controllers_roll_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(3, &options())?, &former(Kind::Ottla))
+    check(Nodes::prepare(3, &options())?, &previous(NodeKind::Ottla))
 }
 
 /// Kafka's controller is not rolled, because Kafka and Ottla controllers cannot share a quorum.
 #[test]
-fn kafka_brokers() -> Result<()> {
+fn kafka_brokers_roll_to_ottla_under_load() -> Result<()> {
     ensure_java!();
-    check(Nodes::prepare(1, &options())?, &former(Kind::Kafka))
+    check(Nodes::prepare(1, &options())?, &previous(NodeKind::Kafka))
 }
 
-fn check(mut nodes: Nodes, former: &Program) -> Result<()> {
+fn check(mut nodes: Nodes, previous: &Program) -> Result<()> {
     let rounds: Option<usize> =
         std::env::var("OTTLA_UPGRADE_ROUNDS").ok().map(|text| text.parse()).transpose()?;
     let rolls = rounds.map_or(1, |rounds| 2 * rounds);
-    let of_kafka = former.0 == Kind::Kafka;
-    nodes.start(former)?;
+    let is_from_kafka = previous.0 == NodeKind::Kafka;
+    nodes.start(previous)?;
     let mut workload = Workload::start(&nodes, 200)?;
-    for (roll, to) in (1..=rolls).zip([&TODAY, former].into_iter().cycle()) {
-        if of_kafka {
+    for (roll, to) in (1..=rolls).zip([&CURRENT, previous].into_iter().cycle()) {
+        if is_from_kafka {
             nodes.mark_done(1)?;
         }
-        let order = nodes.roll(to, if of_kafka { &["--allow-downtime"] } else { &[] })?;
-        assert_eq!(order.len(), nodes.all.len() - usize::from(of_kafka));
+        let order = nodes.roll(to, if is_from_kafka { &["--allow-downtime"] } else { &[] })?;
+        assert_eq!(order.len(), nodes.all.len() - usize::from(is_from_kafka));
         workload.wait_for_progress(&nodes).with_context(|| nodes.tails())?;
         let status = nodes.json("cluster upgrade status")?;
         let software = &status["nodes"][nodes.all.len() - 1]["software"];
-        assert_eq!(software == "Apache Kafka", to.0 == Kind::Kafka, "{status}");
+        assert_eq!(software == "Apache Kafka", to.0 == NodeKind::Kafka, "{status}");
         eprintln!(
             "roll {roll} of {rolls} to {software}, nodes {order:?}: longest gap {} ms",
             workload.state()?["longest_gap_ms"]
@@ -59,10 +59,10 @@ fn check(mut nodes: Nodes, former: &Program) -> Result<()> {
     let state = workload.finish(&nodes)?;
     eprintln!("{state}");
     // Before 4.3 (KIP-1251), Kafka rejects offset commits from a member whose epoch it has just bumped.
-    ensure!(state["others"]["aborted"] == 0 || of_kafka && former.1.is_some(), "{state}");
+    ensure!(state["others"]["aborted"] == 0 || is_from_kafka && previous.1.is_some(), "{state}");
     let gap = state["longest_gap_ms"].as_u64().context("gap")?;
     ensure!(
-        rounds.is_none() || of_kafka || gap <= GAP_MAX_MS,
+        rounds.is_none() || is_from_kafka || gap <= MAX_GAP_MS,
         "a partition accepted no writes for {gap} ms"
     );
     Ok(())

@@ -6,7 +6,7 @@ use ottla_conformance::Driver;
 use ottla_testkit::wait_until;
 use serde_json::{Value, json};
 
-use super::nodes::{LIMIT, Nodes};
+use super::nodes::{Nodes, TIMEOUT};
 
 /// The output topics. Each must receive every number exactly once, as a key with the value 1.
 pub(super) const OUTPUTS: [&str; 3] = ["classic", "consumer", "counts"];
@@ -20,7 +20,7 @@ impl Workload {
             nodes.ottla(&format!("topic create {topic} --partitions 3 --config retention.ms=-1 --config segment.ms=4000"))?;
         }
         let mut driver = Driver::start(&nodes.brokers())?;
-        let streams = json!({"application.id": "count", "state.dir": nodes.folder.path().join("state"), "commit.interval.ms": 500});
+        let streams = json!({"application.id": "count", "state.dir": nodes.dir.path().join("state"), "commit.interval.ms": 500});
         for command in [
             json!({"do": "steady.copy", "from": "numbers", "protocol": "classic"}),
             json!({"do": "steady.copy", "from": "numbers", "protocol": "consumer"}),
@@ -53,11 +53,11 @@ impl Workload {
             let committed = || {
                 let described = nodes.json(&format!("group describe {group}")).unwrap_or_default();
                 let all = described[0]["offsets"].as_array().into_iter().flatten();
-                all.filter(|one| one["topic"] == "numbers")
-                    .filter_map(|one| one["committed"].as_u64())
+                all.filter(|entry| entry["topic"] == "numbers")
+                    .filter_map(|entry| entry["committed"].as_u64())
                     .sum::<u64>()
             };
-            wait_until(group, LIMIT, || self.state().is_err() || sent <= committed())
+            wait_until(group, TIMEOUT, || self.state().is_err() || sent <= committed())
                 .with_context(|| nodes.tails())?;
         }
         self.state().map(drop)
@@ -78,8 +78,8 @@ impl Workload {
         expected.sort();
         for topic in OUTPUTS {
             let mut read = Vec::new();
-            wait_until(topic, LIMIT, || {
-                read = committed(nodes, topic, "%k=%v").unwrap_or_default();
+            wait_until(topic, TIMEOUT, || {
+                read = committed_records(nodes, topic, "%k=%v").unwrap_or_default();
                 expected.len() <= read.len()
             })?;
             ensure!(
@@ -96,7 +96,7 @@ impl Workload {
 }
 
 /// Returns a topic's committed records in this format, sorted.
-pub(super) fn committed(nodes: &Nodes, topic: &str, format: &str) -> Result<Vec<String>> {
+pub(super) fn committed_records(nodes: &Nodes, topic: &str, format: &str) -> Result<Vec<String>> {
     let text = nodes.ottla(&format!(
         "consume {topic} --from-beginning --exit-at-end --read-committed --format {format}\\n"
     ))?;

@@ -5,33 +5,33 @@ use std::collections::BTreeMap;
 
 use ottla_types::{PartitionIndex, TopicId};
 
-use super::{MemberSpec, Spec};
+use super::{GroupSpec, MemberSpec};
 use crate::consumer::member::Partitions;
 use crate::names::MemberId;
 
-struct Topic {
+struct TopicRanges {
     partitions: u32,
     quota: u32,
     extra: u32,
     next: u32,
 }
 
-pub(super) fn assign(group: &Spec) -> BTreeMap<MemberId, Partitions> {
+pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     let mut members: Vec<(&MemberId, &MemberSpec)> = group.members.iter().collect();
     members.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), *id));
     let mut subscribers: BTreeMap<TopicId, u32> = BTreeMap::new();
     for topic in members.iter().flat_map(|(_, member)| &member.topics) {
         *subscribers.entry(*topic).or_default() += 1;
     }
-    let mut topics: BTreeMap<TopicId, Topic> = BTreeMap::new();
+    let mut topics: BTreeMap<TopicId, TopicRanges> = BTreeMap::new();
     for (id, subscribers) in subscribers {
         let partitions = group.partitions.get(&id).copied().unwrap_or(0);
         let (quota, extra) = (partitions / subscribers, partitions % subscribers);
-        topics.insert(id, Topic { partitions, quota, extra, next: 0 });
+        topics.insert(id, TopicRanges { partitions, quota, extra, next: 0 });
     }
-    let mut all = BTreeMap::new();
+    let mut assignment = BTreeMap::new();
     for (id, member) in members {
-        let mut mine = Partitions::new();
+        let mut member_partitions = Partitions::new();
         for topic_id in &member.topics {
             let Some(topic) = topics.get_mut(topic_id) else { continue };
             let start = topic.next;
@@ -40,10 +40,10 @@ pub(super) fn assign(group: &Spec) -> BTreeMap<MemberId, Partitions> {
             topic.next = (start + topic.quota + one_more).min(topic.partitions);
             if start < topic.next {
                 let range = (start..topic.next).map(PartitionIndex);
-                mine.insert(*topic_id, range.collect());
+                member_partitions.insert(*topic_id, range.collect());
             }
         }
-        all.insert(id.clone(), mine);
+        assignment.insert(id.clone(), member_partitions);
     }
-    all
+    assignment
 }

@@ -10,80 +10,82 @@ use ottla_group::{
 };
 use ottla_types::{Generation, PartitionIndex, Uuid};
 
-use super::wire::{assignment, given, owned_of, subscription};
-use super::{Client, Owned, SESSION_MILLIS, Speech, TOPIC, World};
+use super::wire::{assignment, decode_assignment, decode_owned_partitions, subscription};
+use super::{Client, Owned, Protocol, SESSION_MILLIS, TOPIC, World};
 use crate::consumer::id;
 
 impl World {
-    pub(super) fn start(&mut self, number: usize, speech: Speech) {
+    pub(super) fn start(&mut self, number: usize, protocol: Protocol) {
         self.members += 1;
         let member = format!("m{}", self.members);
         let client = &mut self.clients[number];
         // A restarted process owns nothing, and a dynamic member gets a new id.
-        let consumes = speech == Speech::Consumer;
-        let member = if consumes { member.as_str().into() } else { MemberId::default() };
-        let (instance, heard_at) = (client.instance.clone(), self.now);
-        let (owned, told) = (Owned::new(), Owned::new());
+        let uses_consumer_protocol = protocol == Protocol::Consumer;
+        let member =
+            if uses_consumer_protocol { member.as_str().into() } else { MemberId::default() };
+        let (instance, last_response_at) = (client.instance.clone(), self.now);
+        let (owned, assigned) = (Owned::new(), Owned::new());
         *client = Client {
             alive: true,
-            speech,
+            protocol,
             member,
             instance,
             epoch: None,
-            waits: None,
+            in_flight: None,
             owned,
-            told,
-            heard_at,
-            told_at: 0,
-            unsure: false,
-            stale: false,
+            assigned,
+            last_response_at,
+            assigned_at_step: 0,
+            response_lost: false,
+            needs_rejoin: false,
         };
-        self.beat(number);
+        self.heartbeat(number);
     }
 
-    pub(super) fn beat(&mut self, number: usize) {
+    pub(super) fn heartbeat(&mut self, number: usize) {
         let client = &mut self.clients[number];
         // The client revokes partitions before the next request acknowledges the revocation.
-        client.owned = client.owned.intersection(&client.told).copied().collect();
-        match (client.speech, client.epoch) {
-            (Speech::Consumer, _) => self.consumer_beat(number),
-            (_, Some(generation)) if !client.stale => {
+        client.owned = client.owned.intersection(&client.assigned).copied().collect();
+        match (client.protocol, client.epoch) {
+            (Protocol::Consumer, _) => self.consumer_heartbeat(number),
+            (_, Some(generation)) if !client.needs_rejoin => {
                 let request = Heartbeat {
                     group: "g".into(),
                     generation: Generation::from_wire(generation),
                     member: client.member.clone(),
                     instance: client.instance.as_deref().map(Into::into),
                 };
-                self.ask(number, Request::Heartbeat(request));
+                self.send(number, Request::Heartbeat(request));
             }
             _ => self.join(number),
         }
     }
 
-    fn consumer_beat(&mut self, number: usize) {
+    fn consumer_heartbeat(&mut self, number: usize) {
         let client = &self.clients[number];
         let joining = client.epoch.is_none();
-        let whole = joining || client.unsure;
+        let full_request = joining || client.response_lost;
         let owned: Vec<PartitionIndex> = match joining {
             true => Vec::new(),
             false => client.owned.iter().map(|index| PartitionIndex(*index)).collect(),
         };
         let owned = if owned.is_empty() { Vec::new() } else { vec![(id(1), owned)] };
-        let beat = ConsumerGroupHeartbeat {
-            rebalance_timeout: whole.then_some(Duration::from_secs(60)),
-            topics: whole.then(|| vec![TOPIC.into()]),
+        let heartbeat = ConsumerGroupHeartbeat {
+            rebalance_timeout: full_request.then_some(Duration::from_secs(60)),
+            topics: full_request.then(|| vec![TOPIC.into()]),
             owned: Some(owned),
-            ..self.empty_beat(number, client.epoch.map_or(Beat::Join, |e| Beat::Stay(Epoch(e))))
+            ..self
+                .empty_heartbeat(number, client.epoch.map_or(Beat::Join, |e| Beat::Stay(Epoch(e))))
         };
-        self.ask(number, Request::ConsumerGroupHeartbeat(Box::new(beat)));
+        self.send(number, Request::ConsumerGroupHeartbeat(Box::new(heartbeat)));
     }
 
-    fn empty_beat(&self, number: usize, beat: Beat) -> ConsumerGroupHeartbeat {
+    fn empty_heartbeat(&self, number: usize, heartbeat: Beat) -> ConsumerGroupHeartbeat {
         let client = &self.clients[number];
         ConsumerGroupHeartbeat {
             group: "g".into(),
             member: client.member.clone(),
-            beat,
+            beat: heartbeat,
             instance: client.instance.as_deref().map(Into::into),
             rack: None,
             rebalance_timeout: None,
@@ -98,10 +100,10 @@ impl World {
 
     fn join(&mut self, number: usize) {
         let client = &mut self.clients[number];
-        (client.epoch, client.stale) = (None, false);
-        if client.speech == Speech::Eager {
+        (client.epoch, client.needs_rejoin) = (None, false);
+        if client.protocol == Protocol::Eager {
             client.owned.clear();
-            client.told.clear();
+            client.assigned.clear();
         }
         let metadata = subscription(&client.owned);
         let request = JoinGroup {
@@ -119,12 +121,12 @@ impl World {
             skip_assignment: true,
             reason: None,
         };
-        self.ask(number, Request::JoinGroup(request));
+        self.send(number, Request::JoinGroup(request));
     }
 
     fn sync(&mut self, number: usize, joined: &JoinGroupResponse) {
-        let leads = joined.leader == joined.member && !joined.skip_assignment;
-        let assignments = if leads { self.assign(joined) } else { Vec::new() };
+        let is_leader = joined.leader == joined.member && !joined.skip_assignment;
+        let assignments = if is_leader { self.assign(joined) } else { Vec::new() };
         let client = &self.clients[number];
         let request = SyncGroup {
             group: "g".into(),
@@ -135,29 +137,37 @@ impl World {
             protocol_name: Some("p".into()),
             assignments,
         };
-        self.ask(number, Request::SyncGroup(request));
+        self.send(number, Request::SyncGroup(request));
     }
 
     /// Computes the leader's assignment: an equal share for each member, excluding partitions that another member still
     /// owns.
     fn assign(&self, joined: &JoinGroupResponse) -> Vec<(MemberId, Bytes)> {
-        let had: BTreeMap<u32, &MemberId> = joined
+        let previous_owners: BTreeMap<u32, &MemberId> = joined
             .members
             .iter()
-            .flat_map(|one| owned_of(&one.metadata).into_iter().map(|index| (index, &one.member)))
+            .flat_map(|joined_member| {
+                decode_owned_partitions(&joined_member.metadata)
+                    .into_iter()
+                    .map(|index| (index, &joined_member.member))
+            })
             .collect();
         let share = |at: usize, member: &MemberId| -> Owned {
             (0..self.cluster.topics[0].2)
                 .filter(|index| usize::try_from(*index).unwrap() % joined.members.len() == at)
-                .filter(|index| had.get(index).is_none_or(|owner| *owner == member))
+                .filter(|index| previous_owners.get(index).is_none_or(|owner| *owner == member))
                 .collect()
         };
         let members = joined.members.iter().enumerate();
-        members.map(|(at, one)| (one.member.clone(), assignment(&share(at, &one.member)))).collect()
+        members
+            .map(|(at, joined_member)| {
+                (joined_member.member.clone(), assignment(&share(at, &joined_member.member)))
+            })
+            .collect()
     }
 
-    pub(super) fn answered(&mut self, number: usize, response: Response) {
-        let lost = !self.quiet && self.draw(20) == 0;
+    pub(super) fn handle_response(&mut self, number: usize, response: Response) {
+        let lost = !self.quiet && self.random_below(20) == 0;
         let now = self.now;
         let client = &mut self.clients[number];
         if !client.alive {
@@ -165,91 +175,93 @@ impl World {
         }
         match response {
             _ if lost => {
-                client.unsure = true;
-                if client.speech != Speech::Consumer {
+                client.response_lost = true;
+                if client.protocol != Protocol::Consumer {
                     client.epoch = None;
                 }
             }
-            Response::ConsumerGroupHeartbeat(Ok(fine)) => {
-                (client.heard_at, client.unsure) = (now, false);
-                client.epoch = Some(fine.epoch.0);
-                if let Some(topics) = fine.assignment {
+            Response::ConsumerGroupHeartbeat(Ok(reply)) => {
+                (client.last_response_at, client.response_lost) = (now, false);
+                client.epoch = Some(reply.epoch.0);
+                if let Some(topics) = reply.assignment {
                     let all = topics.into_iter().flat_map(|(_, all)| all);
-                    client.told = all.map(|index| index.0).collect();
-                    client.owned.extend(&client.told);
-                    self.check();
+                    client.assigned = all.map(|index| index.0).collect();
+                    client.owned.extend(&client.assigned);
+                    self.assert_no_double_ownership();
                 }
             }
-            Response::ConsumerGroupHeartbeat(Err(refused)) => self.refused(number, refused.error),
+            Response::ConsumerGroupHeartbeat(Err(rejected)) => {
+                self.handle_error(number, rejected.error)
+            }
             Response::JoinGroup(joined) => match joined.error {
                 None => {
                     client.member = joined.member.clone();
                     client.epoch = joined.generation.map(Generation::to_wire);
                     // A leader that skipped the assignment must check for new partitions.
-                    client.stale = joined.skip_assignment;
+                    client.needs_rejoin = joined.skip_assignment;
                     self.sync(number, &joined);
                 }
                 Some(GroupError::MemberIdRequired) => {
                     client.member = joined.member;
                     self.join(number);
                 }
-                Some(error) => self.refused(number, error),
+                Some(error) => self.handle_error(number, error),
             },
             Response::SyncGroup(synced) => match synced.error {
-                None => self.synced(number, &synced.assignment),
-                Some(error) => self.refused(number, error),
+                None => self.handle_assignment(number, &synced.assignment),
+                Some(error) => self.handle_error(number, error),
             },
-            Response::Heartbeat(Ok(())) => client.heard_at = now,
-            Response::Heartbeat(Err(error)) => self.refused(number, error),
+            Response::Heartbeat(Ok(())) => client.last_response_at = now,
+            Response::Heartbeat(Err(error)) => self.handle_error(number, error),
             Response::LeaveGroup(_) => {}
             other => panic!("{other:?}"),
         }
     }
 
-    fn synced(&mut self, number: usize, bytes: &Bytes) {
+    fn handle_assignment(&mut self, number: usize, bytes: &Bytes) {
         let client = &mut self.clients[number];
-        client.told_at = self.steps;
-        client.told = given(bytes);
-        let revoked = client.owned.difference(&client.told).next().is_some();
-        client.owned = client.told.clone();
-        self.check();
+        client.assigned_at_step = self.steps;
+        client.assigned = decode_assignment(bytes);
+        let revoked = client.owned.difference(&client.assigned).next().is_some();
+        client.owned = client.assigned.clone();
+        self.assert_no_double_ownership();
         if revoked {
             self.join(number);
         }
     }
 
-    fn refused(&mut self, number: usize, error: GroupError) {
+    fn handle_error(&mut self, number: usize, error: GroupError) {
         let client = &mut self.clients[number];
-        let consumes = client.speech == Speech::Consumer;
+        let uses_consumer_protocol = client.protocol == Protocol::Consumer;
         match error {
             GroupError::CoordinatorNotAvailable => {
-                client.unsure = true;
-                if !consumes {
+                client.response_lost = true;
+                if !uses_consumer_protocol {
                     client.epoch = None;
                 }
             }
-            GroupError::RebalanceInProgress if !consumes => self.join(number),
+            GroupError::RebalanceInProgress if !uses_consumer_protocol => self.join(number),
             GroupError::FencedMemberEpoch
             | GroupError::UnknownMemberId
             | GroupError::IllegalGeneration => {
                 client.owned.clear();
-                client.told.clear();
+                client.assigned.clear();
                 client.epoch = None;
-                if !consumes {
+                if !uses_consumer_protocol {
                     client.member = MemberId::default();
                 }
             }
             // Another process has this instance id, or the previous process's session has not expired yet.
             GroupError::UnreleasedInstanceId | GroupError::FencedInstanceId => self.stop(number),
-            GroupError::GroupIdNotFound if consumes => {
+            GroupError::GroupIdNotFound if uses_consumer_protocol => {
                 let upgrades = [MigrationPolicy::Upgrade, MigrationPolicy::Bidirectional];
                 assert!(!upgrades.contains(&self.policy) || client.epoch.is_some());
-                self.seen.consumers_refused += 1;
+                self.events.consumers_rejected += 1;
                 self.stop(number);
             }
-            GroupError::InconsistentGroupProtocol if !consumes => {
+            GroupError::InconsistentGroupProtocol if !uses_consumer_protocol => {
                 assert_eq!(self.policy, MigrationPolicy::Disabled);
-                self.seen.classics_refused += 1;
+                self.events.classics_rejected += 1;
                 self.stop(number);
             }
             other => panic!("unexpected error {other:?} for {:?}", self.clients[number]),
@@ -260,25 +272,26 @@ impl World {
         let client = &mut self.clients[number];
         client.alive = false;
         client.owned.clear();
-        client.waits = None;
+        client.in_flight = None;
     }
 
     /// Shuts a client down cleanly. A static classic member does not send LeaveGroup.
     pub(super) fn leave(&mut self, number: usize) {
         self.stop(number);
         let client = self.clients[number].clone();
-        let request = match client.speech {
-            Speech::Consumer => {
-                let beat = if client.instance.is_some() { Beat::LeaveForNow } else { Beat::Leave };
-                Request::ConsumerGroupHeartbeat(Box::new(self.empty_beat(number, beat)))
+        let request = match client.protocol {
+            Protocol::Consumer => {
+                let heartbeat =
+                    if client.instance.is_some() { Beat::LeaveForNow } else { Beat::Leave };
+                Request::ConsumerGroupHeartbeat(Box::new(self.empty_heartbeat(number, heartbeat)))
             }
-            Speech::Eager | Speech::Cooperative if client.instance.is_some() => return,
-            Speech::Eager | Speech::Cooperative => {
+            Protocol::Eager | Protocol::Cooperative if client.instance.is_some() => return,
+            Protocol::Eager | Protocol::Cooperative => {
                 let leaving = LeavingMember { member: client.member, instance: None, reason: None };
                 Request::LeaveGroup(LeaveGroup { group: "g".into(), members: vec![leaving] })
             }
         };
-        self.ask(number, request);
-        self.clients[number].waits = None;
+        self.send(number, request);
+        self.clients[number].in_flight = None;
     }
 }

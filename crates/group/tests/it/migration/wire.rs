@@ -39,26 +39,26 @@ fn put_partitions(bytes: &mut BytesMut, partitions: &Owned) {
 }
 
 /// The partitions that a member's metadata reports as owned.
-pub(super) fn owned_of(metadata: &Bytes) -> Owned {
+pub(super) fn decode_owned_partitions(metadata: &Bytes) -> Owned {
     let mut reader = Reader::new(metadata.clone());
     reader.i16("version").unwrap();
     assert_eq!(reader.i32("topics").unwrap(), 1);
     reader.string("topic").unwrap();
     reader.i32("user data").unwrap();
-    partitions(&mut reader)
+    read_partitions(&mut reader)
 }
 
 /// The partitions of an assignment.
-pub(super) fn given(assignment: &Bytes) -> Owned {
+pub(super) fn decode_assignment(assignment: &Bytes) -> Owned {
     if assignment.is_empty() {
         return Owned::new();
     }
     let mut reader = Reader::new(assignment.clone());
     reader.i16("version").unwrap();
-    partitions(&mut reader)
+    read_partitions(&mut reader)
 }
 
-fn partitions(reader: &mut Reader) -> Owned {
+fn read_partitions(reader: &mut Reader) -> Owned {
     let mut all = Owned::new();
     for _ in 0..reader.i32("topics").unwrap() {
         assert_eq!(&*reader.string("topic").unwrap(), TOPIC);

@@ -8,11 +8,11 @@ use ottla_client::{
     ScramMechanism,
 };
 
-use super::describe::{configs, quotas};
+use super::describe::{describe_configs, entity_quotas};
 use super::{Entities, INVALID_CONFIG, UNSUPPORTED, check_broker_id, resource_type, singular};
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{hash_order, parse_double, scala_order, scala_part};
+use crate::java::{hash_order, parse_double, scala_filtered_order, scala_order};
 use crate::joptsimple::Options;
 use crate::output::print_line;
 
@@ -20,22 +20,22 @@ const CLIENT_QUOTAS: [&str; 4] =
     ["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"];
 const IP_QUOTAS: [&str; 1] = ["connection_creation_rate"];
 /// Default and minimum number of SCRAM iterations.
-const ITERATIONS: u32 = 4096;
+const MIN_ITERATIONS: u32 = 4096;
 const SALT_LEN: usize = 32;
 
 /// Alters the configs and prints a confirmation.
 pub(super) async fn run(admin: &Admin, options: &Options, entities: &Entities) -> ToolResult<()> {
-    let changes = Changes { add: to_add(options)?, delete: to_delete(options) };
+    let changes = Changes { add: configs_to_add(options)?, delete: keys_to_delete(options) };
     let kind = entities.kind();
     let name = entities.names.first().map_or("", String::as_str);
     match resource_type(kind) {
-        Some(ResourceType::BrokerLogger) => loggers(admin, name, &changes).await?,
-        Some(_) => resource(admin, kind, name, &changes).await?,
+        Some(ResourceType::BrokerLogger) => alter_loggers(admin, name, &changes).await?,
+        Some(_) => alter_resource(admin, kind, name, &changes).await?,
         None if kind == "ips" => {
-            let mut unknown = joined(changes.added(), &changes.delete);
-            let all = unknown.len();
+            let mut unknown = scala_union(changes.added_keys(), &changes.delete);
+            let key_count = unknown.len();
             unknown.retain(|key| !IP_QUOTAS.contains(&key.as_str()));
-            let unknown = scala_part(unknown, all);
+            let unknown = scala_filtered_order(unknown, key_count);
             if !unknown.is_empty() {
                 let text = "Only connection quota configs can be added for 'ips' using --bootstrap-server. \
                             Unexpected config names: ";
@@ -43,7 +43,7 @@ pub(super) async fn run(admin: &Admin, options: &Options, entities: &Entities) -
             }
             set_quotas(admin, entities, &changes).await?;
         }
-        None => users_and_clients(admin, entities, &changes).await?,
+        None => alter_user_or_client(admin, entities, &changes).await?,
     }
     print_line(&match name {
         "" => format!("Completed updating default config for {kind} in the cluster."),
@@ -60,12 +60,12 @@ struct Changes {
 
 impl Changes {
     /// The added and deleted keys that match the predicate.
-    fn keys(&self, is: impl Fn(&str) -> bool) -> Vec<&str> {
+    fn keys(&self, predicate: impl Fn(&str) -> bool) -> Vec<&str> {
         let all = self.add.iter().map(|(key, _)| key.as_str());
-        all.chain(self.delete.iter().map(String::as_str)).filter(|key| is(key)).collect()
+        all.chain(self.delete.iter().map(String::as_str)).filter(|key| predicate(key)).collect()
     }
 
-    fn added(&self) -> Vec<String> {
+    fn added_keys(&self) -> Vec<String> {
         self.add.iter().map(|(key, _)| key.clone()).collect()
     }
 
@@ -85,7 +85,7 @@ impl Changes {
 }
 
 /// Scala's `keys ++ more`, where `keys` is a set.
-fn joined(mut keys: Vec<String>, more: &[String]) -> Vec<String> {
+fn scala_union(mut keys: Vec<String>, more: &[String]) -> Vec<String> {
     for key in more {
         if !keys.contains(key) {
             keys.push(key.clone());
@@ -94,43 +94,44 @@ fn joined(mut keys: Vec<String>, more: &[String]) -> Vec<String> {
     scala_order(keys)
 }
 
-fn to_add(options: &Options) -> ToolResult<Vec<(String, String)>> {
-    let mut found: Vec<(String, String)> = Vec::new();
-    let mut set = |key: &str, value: &str| match found.iter_mut().find(|(known, _)| known == key) {
+fn configs_to_add(options: &Options) -> ToolResult<Vec<(String, String)>> {
+    let mut configs: Vec<(String, String)> = Vec::new();
+    let mut set = |key: &str, value: &str| match configs.iter_mut().find(|(known, _)| known == key)
+    {
         Some((_, known)) => value.clone_into(known),
-        None => found.push((key.to_owned(), value.to_owned())),
+        None => configs.push((key.to_owned(), value.to_owned())),
     };
-    if let Some(path) = options.one("add-config-file")? {
+    if let Some(path) = options.value("add-config-file")? {
         Properties::load(path)?.entries().for_each(|(key, value)| set(key, value));
     }
-    if let Some(text) = options.one("add-config")? {
-        for (key, value) in pairs(text)? {
+    if let Some(text) = options.value("add-config")? {
+        for (key, value) in parse_pairs(text)? {
             set(&key, &value);
         }
     }
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
-    hash_order(&mut found, 16, |(key, _)| key);
-    match found.iter().find(|(key, _)| !key.chars().all(is_plain)) {
+    hash_order(&mut configs, 16, |(key, _)| key);
+    match configs.iter().find(|(key, _)| !key.chars().all(is_plain)) {
         Some((key, _)) => Err(EarlyExit::illegal_argument(format!(
             "Invalid character found for config key: {key}"
         ))),
         None => {
-            let keys = scala_order(found.iter().map(|(key, _)| key.clone()).collect());
-            found.sort_by_key(|(key, _)| keys.iter().position(|known| known == key));
-            Ok(found)
+            let keys = scala_order(configs.iter().map(|(key, _)| key.clone()).collect());
+            configs.sort_by_key(|(key, _)| keys.iter().position(|known| known == key));
+            Ok(configs)
         }
     }
 }
 
 /// Parses `k1=v1,k2=[v1,v2]`.
-fn pairs(text: &str) -> ToolResult<Vec<(String, String)>> {
-    let mut parts = split(text, ',');
+fn parse_pairs(text: &str) -> ToolResult<Vec<(String, String)>> {
+    let mut parts = split_outside_brackets(text, ',');
     // Like Java's `split`: empty strings at the end are dropped, unless the text has no separator.
     if parts.len() > 1 {
         let used = parts.iter().rposition(|part| !part.is_empty()).map_or(0, |last| last + 1);
         parts.truncate(used);
     }
-    let pair = |part: &&str| match split(part, '=')[..] {
+    let pair = |part: &&str| match split_outside_brackets(part, '=')[..] {
         [key, value] => {
             let value: String = value.chars().filter(|letter| !"[]".contains(*letter)).collect();
             Ok((key.trim().to_owned(), value.trim().to_owned()))
@@ -144,15 +145,15 @@ fn pairs(text: &str) -> ToolResult<Vec<(String, String)>> {
 }
 
 /// Splits a string at separators outside brackets.
-fn split(text: &str, separator: char) -> Vec<&str> {
-    let outside = |behind: &str| match behind.split_once(']') {
+fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
+    let is_outside = |after: &str| match after.split_once(']') {
         Some((before, _)) => before.contains('['),
         None => true,
     };
     let (mut parts, mut from) = (Vec::new(), 0);
     for (at, _) in text.match_indices(separator) {
-        let (part, behind) = (text.get(from..at), text.get(at + 1..).unwrap_or_default());
-        if outside(behind) {
+        let (part, after) = (text.get(from..at), text.get(at + 1..).unwrap_or_default());
+        if is_outside(after) {
             parts.extend(part);
             from = at + 1;
         }
@@ -161,27 +162,32 @@ fn split(text: &str, separator: char) -> Vec<&str> {
     parts
 }
 
-fn to_delete(options: &Options) -> Vec<String> {
-    let of = |text| {
+fn keys_to_delete(options: &Options) -> Vec<String> {
+    let split_keys = |text| {
         let mut keys: Vec<&str> = str::split(text, ',').filter(|key| !key.is_empty()).collect();
         if keys.is_empty() {
             keys.push(text);
         }
         keys
     };
-    let words = options.all("delete-config").into_iter().flat_map(of);
-    words.map(|word| word.trim().to_owned()).collect()
+    let all_keys = options.values("delete-config").into_iter().flat_map(split_keys);
+    all_keys.map(|raw_key| raw_key.trim().to_owned()).collect()
 }
 
-fn invalid(message: String) -> EarlyExit {
+fn invalid_config(message: String) -> EarlyExit {
     EarlyExit::Exception { class: INVALID_CONFIG.to_owned(), message }
 }
 
-async fn resource(admin: &Admin, kind: &str, name: &str, changes: &Changes) -> ToolResult<()> {
+async fn alter_resource(
+    admin: &Admin,
+    kind: &str,
+    name: &str,
+    changes: &Changes,
+) -> ToolResult<()> {
     if kind == "brokers" && !name.is_empty() {
         check_broker_id(kind, name)?;
     }
-    altered(admin, kind, name, changes).await.map_err(|failed| match failed {
+    send_alterations(admin, kind, name, changes).await.map_err(|error| match error {
         ClientError::Unsupported { .. } => EarlyExit::Exception {
             class: UNSUPPORTED.to_owned(),
             message: "The INCREMENTAL_ALTER_CONFIGS API is not supported by the cluster. The API is supported \
@@ -189,11 +195,11 @@ async fn resource(admin: &Admin, kind: &str, name: &str, changes: &Changes) -> T
                       with your cluster, or upgrade your brokers to version 2.3.0 or newer to avoid this error."
                 .to_owned(),
         },
-        other => EarlyExit::of_future(other),
+        other => EarlyExit::execution_exception(other),
     })
 }
 
-async fn altered(
+async fn send_alterations(
     admin: &Admin,
     kind: &str,
     name: &str,
@@ -204,19 +210,21 @@ async fn altered(
     admin.alter_configs(&resource, &changes.alterations(), false).await
 }
 
-async fn loggers(admin: &Admin, name: &str, changes: &Changes) -> ToolResult<()> {
-    let known = configs(admin, "broker-loggers", name, false).await?;
-    let is_unknown = |key: &&str| !known.iter().any(|entry| entry.name == **key);
+async fn alter_loggers(admin: &Admin, name: &str, changes: &Changes) -> ToolResult<()> {
+    let existing = describe_configs(admin, "broker-loggers", name, false).await?;
+    let is_unknown = |key: &&str| !existing.iter().any(|entry| entry.name == **key);
     let delete = changes.delete.iter().map(String::as_str);
     let all = delete.chain(changes.add.iter().map(|(key, _)| key.as_str()));
     let unknown: Vec<&str> = all.filter(is_unknown).collect();
     if !unknown.is_empty() {
-        return Err(invalid(format!("Invalid broker logger(s): {}", unknown.join(","))));
+        return Err(invalid_config(format!("Invalid broker logger(s): {}", unknown.join(","))));
     }
-    altered(admin, "broker-loggers", name, changes).await.map_err(EarlyExit::of_future)
+    send_alterations(admin, "broker-loggers", name, changes)
+        .await
+        .map_err(EarlyExit::execution_exception)
 }
 
-async fn users_and_clients(
+async fn alter_user_or_client(
     admin: &Admin,
     entities: &Entities,
     changes: &Changes,
@@ -239,22 +247,22 @@ async fn users_and_clients(
 
 /// Checks that the keys are valid for the user or client entity.
 fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
-    let of_clients = entities.kind() == "clients" || entities.types.len() == 2;
-    let (what, whose) = match of_clients {
+    let has_client = entities.kind() == "clients" || entities.types.len() == 2;
+    let (config_kind, entity_type) = match has_client {
         true => ("quota", "clients"),
         false => ("quota and SCRAM credential", "users"),
     };
-    let (mechanisms, unknown) = apart(changes.added());
-    let mut unknown = scala_part(unknown, changes.add.len());
+    let (mechanisms, unknown) = partition_non_quota_keys(changes.added_keys());
+    let mut unknown = scala_filtered_order(unknown, changes.add.len());
     let mut set = "Set";
-    if of_clients {
-        unknown = joined(unknown, &mechanisms);
+    if has_client {
+        unknown = scala_union(unknown, &mechanisms);
         // Scala prints a map's key set as `Set`, but a union of more than four keys as `HashSet`.
         set = if unknown.len() > 4 { "HashSet" } else { set };
     }
-    let unexpected = |done: &str, list: &str, names: &[String]| {
+    let unexpected = |action: &str, list: &str, names: &[String]| {
         EarlyExit::illegal_argument(format!(
-            "Only {what} configs can be {done} for '{whose}' using --bootstrap-server. Unexpected config names: \
+            "Only {config_kind} configs can be {action} for '{entity_type}' using --bootstrap-server. Unexpected config names: \
              {list}({})",
             names.join(", ")
         ))
@@ -262,14 +270,14 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     if !unknown.is_empty() {
         return Err(unexpected("added", set, &unknown));
     }
-    let (mechanisms, mut unknown) = apart(changes.delete.clone());
-    if of_clients {
+    let (mechanisms, mut unknown) = partition_non_quota_keys(changes.delete.clone());
+    if has_client {
         unknown.extend(mechanisms);
     }
     if !unknown.is_empty() {
         return Err(unexpected("deleted", "ArrayBuffer", &unknown));
     }
-    if of_clients || changes.keys(|key| mechanism_of(key).is_some()).is_empty() {
+    if has_client || changes.keys(|key| scram_mechanism(key).is_some()).is_empty() {
         return Ok(());
     }
     if entities.names.iter().any(String::is_empty) {
@@ -288,23 +296,23 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
 }
 
 /// Drops the quota keys and partitions the rest into SCRAM mechanisms and unknown keys.
-fn apart(keys: Vec<String>) -> (Vec<String>, Vec<String>) {
+fn partition_non_quota_keys(keys: Vec<String>) -> (Vec<String>, Vec<String>) {
     let others = keys.into_iter().filter(|key| !CLIENT_QUOTAS.contains(&key.as_str()));
-    others.partition(|key| mechanism_of(key).is_some())
+    others.partition(|key| scram_mechanism(key).is_some())
 }
 
-fn mechanism_of(key: &str) -> Option<ScramMechanism> {
+fn scram_mechanism(key: &str) -> Option<ScramMechanism> {
     ScramMechanism::ALL.into_iter().find(|mechanism| mechanism.name() == key)
 }
 
 async fn set_credentials(admin: &Admin, user: &str, changes: &Changes) -> ToolResult<()> {
-    let delete = changes.delete.iter().filter_map(|key| mechanism_of(key));
+    let delete = changes.delete.iter().filter_map(|key| scram_mechanism(key));
     let mut alterations: Vec<_> = delete.map(ScramAlteration::Delete).collect();
     let mut salts = [[0; SALT_LEN]; ScramMechanism::ALL.len()];
     let mut random = File::open("/dev/urandom")?;
     for ((key, text), salt) in changes.add.iter().zip(&mut salts) {
-        let Some(mechanism) = mechanism_of(key) else { continue };
-        let (iterations, password) = credential(mechanism, text)?;
+        let Some(mechanism) = scram_mechanism(key) else { continue };
+        let (iterations, password) = parse_credential(mechanism, text)?;
         random.read_exact(salt)?;
         let password = password.as_bytes();
         alterations.push(ScramAlteration::Set { mechanism, iterations, salt, password });
@@ -312,13 +320,13 @@ async fn set_credentials(admin: &Admin, user: &str, changes: &Changes) -> ToolRe
     if alterations.is_empty() {
         return Ok(());
     }
-    admin.alter_scram_credentials(user, &alterations).await.map_err(EarlyExit::of_future)
+    admin.alter_scram_credentials(user, &alterations).await.map_err(EarlyExit::execution_exception)
 }
 
 /// Parses `iterations=8192,password=..`, where the first part is optional. Errors do not quote the input, since it may
 /// contain a password.
-fn credential(mechanism: ScramMechanism, text: &str) -> ToolResult<(u32, &str)> {
-    let read = || {
+fn parse_credential(mechanism: ScramMechanism, text: &str) -> ToolResult<(u32, &str)> {
+    let split_fields = || {
         let Some(rest) = text.strip_prefix("iterations=") else {
             return Some((None, text.strip_prefix("password=")?));
         };
@@ -327,19 +335,19 @@ fn credential(mechanism: ScramMechanism, text: &str) -> ToolResult<(u32, &str)> 
         let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
         is_number.then_some((Some(number), rest.strip_prefix("password=")?))
     };
-    let (iterations, password) = read().ok_or_else(|| {
+    let (iterations, password) = split_fields().ok_or_else(|| {
         let name = mechanism.name().replace('-', "_");
         EarlyExit::illegal_argument(format!("Invalid credential property {name}=[hidden]"))
     })?;
     let Some(number) = iterations.filter(|number| *number != "-1") else {
-        return Ok((ITERATIONS, password));
+        return Ok((MIN_ITERATIONS, password));
     };
     let failed = |_| EarlyExit::illegal_argument(format!("For input string: \"{number}\""));
     let iterations: i32 = number.parse().map_err(failed)?;
     match u32::try_from(iterations) {
-        Ok(enough) if ITERATIONS <= enough => Ok((enough, password)),
+        Ok(count) if MIN_ITERATIONS <= count => Ok((count, password)),
         _ => Err(EarlyExit::illegal_argument(format!(
-            "Iterations {iterations} is less than the minimum {ITERATIONS} required for {}",
+            "Iterations {iterations} is less than the minimum {MIN_ITERATIONS} required for {}",
             mechanism.name()
         ))),
     }
@@ -350,14 +358,14 @@ async fn set_quotas(admin: &Admin, entities: &Entities, changes: &Changes) -> To
         let text = "Exactly one entity name must be specified for every entity type";
         return Err(EarlyExit::illegal_argument(text));
     }
-    let old = quotas(admin, entities).await?;
-    let known = |key: &String| {
+    let old = entity_quotas(admin, entities).await?;
+    let is_set = |key: &String| {
         old.first().is_some_and(|entity| entity.values.iter().any(|(name, _)| name == key))
     };
     let missing: Vec<&str> =
-        changes.delete.iter().filter(|key| !known(key)).map(String::as_str).collect();
+        changes.delete.iter().filter(|key| !is_set(key)).map(String::as_str).collect();
     if !missing.is_empty() {
-        return Err(invalid(format!("Invalid config(s): {}", missing.join(","))));
+        return Err(invalid_config(format!("Invalid config(s): {}", missing.join(","))));
     }
     let names =
         entities.names.iter().map(|name| Some(name.as_str()).filter(|name| !name.is_empty()));
@@ -372,7 +380,7 @@ async fn set_quotas(admin: &Admin, entities: &Entities, changes: &Changes) -> To
         ops.push((key.as_str(), Some(number)));
     }
     ops.extend(changes.delete.iter().map(|key| (key.as_str(), None)));
-    admin.alter_client_quotas(&entity, &ops).await.map_err(EarlyExit::of_future)
+    admin.alter_client_quotas(&entity, &ops).await.map_err(EarlyExit::execution_exception)
 }
 
 #[cfg(test)]
@@ -380,9 +388,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brackets_keep_commas_and_equals_signs_together() {
+    fn brackets_escape_commas_and_equals_signs() {
         let check = |text: &str, expected: &[(&str, &str)]| {
-            let found = pairs(text).unwrap();
+            let found = parse_pairs(text).unwrap();
             let found: Vec<_> = found.iter().map(|(key, value)| (&**key, &**value)).collect();
             assert_eq!(found, expected, "{text}");
         };
@@ -391,25 +399,26 @@ mod tests {
         check("a=[x=1,y=2]", &[("a", "x=1,y=2")]);
         check("a=,", &[("a", "")]);
         check(",,", &[]);
-        for wrong in ["a", "a=1,b", "a=1=2", ""] {
-            assert!(pairs(wrong).is_err(), "{wrong}");
+        for malformed in ["a", "a=1,b", "a=1=2", ""] {
+            assert!(parse_pairs(malformed).is_err(), "{malformed}");
         }
     }
 
     #[test]
-    fn credentials_are_read_and_not_told() {
+    fn credentials_parse_and_errors_hide_password() {
         let check = |text: &str, expected: Result<(u32, &str), &str>| {
-            let found = credential(ScramMechanism::Sha256, text).map_err(EarlyExit::text);
+            let found =
+                parse_credential(ScramMechanism::Sha256, text).map_err(EarlyExit::into_message);
             assert_eq!(found, expected.map_err(str::to_owned), "{text}");
         };
         check("password=x", Ok((4096, "x")));
         check("iterations=8192,password=x,y=z", Ok((8192, "x,y=z")));
         check("iterations=-1,password=", Ok((4096, "")));
-        let few = "is less than the minimum 4096 required for SCRAM-SHA-256";
-        check("iterations=1,password=x", Err(&format!("Iterations 1 {few}")));
+        let too_few = "is less than the minimum 4096 required for SCRAM-SHA-256";
+        check("iterations=1,password=x", Err(&format!("Iterations 1 {too_few}")));
         check("iterations=-,password=x", Err("For input string: \"-\""));
-        for wrong in ["secret", "", "iterations=8192", "iterations=a,password=x"] {
-            check(wrong, Err("Invalid credential property SCRAM_SHA_256=[hidden]"));
+        for malformed in ["secret", "", "iterations=8192", "iterations=a,password=x"] {
+            check(malformed, Err("Invalid credential property SCRAM_SHA_256=[hidden]"));
         }
     }
 }

@@ -10,8 +10,8 @@ use ottla_types::{ErrorCode, TopicName};
 use super::{Entities, check_broker_id, resource_type, singular};
 use crate::connect::nodes;
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{double, hash, hash_order, hash_order_by, scala_order};
-use crate::missing_topics::hint_missing;
+use crate::java::{format_double, hash, hash_order, hash_order_by, scala_order};
+use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
 
 /// Prints the configs of the selected entities.
@@ -19,40 +19,41 @@ pub(super) async fn run(admin: &Admin, entities: &Entities, all: bool) -> ToolRe
     let kind = entities.kind();
     if let Some(resource) = resource_type(kind) {
         let name = entities.names.first().map(String::as_str);
-        return resources(admin, kind, resource, name, all).await;
+        return describe_resources(admin, kind, resource, name, all).await;
     }
-    for quotas in quotas(admin, entities).await? {
-        print_line(&shown_quotas(quotas));
+    for entity_quotas in entity_quotas(admin, entities).await? {
+        print_line(&format_quotas(entity_quotas));
     }
-    let of_default = entities.names.iter().any(String::is_empty);
-    if entities.kind() == "ips" || entities.has("clients") || of_default {
+    let is_default = entities.names.iter().any(String::is_empty);
+    if entities.kind() == "ips" || entities.has("clients") || is_default {
         return Ok(());
     }
     let names: Vec<&str> = entities.names.iter().map(String::as_str).collect();
-    let users = admin.describe_scram_credentials(&names).await.map_err(EarlyExit::of_future)?;
+    let users =
+        admin.describe_scram_credentials(&names).await.map_err(EarlyExit::execution_exception)?;
     for (user, credentials) in users {
-        let told = match credentials {
+        let line = match credentials {
             Ok(credentials) => {
-                let each = credentials
-                    .iter()
-                    .map(|one| format!("{}=iterations={}", one.mechanism.name(), one.iterations));
-                let each: Vec<String> = each.collect();
+                let formatted = credentials.iter().map(|credential| {
+                    format!("{}=iterations={}", credential.mechanism.name(), credential.iterations)
+                });
+                let formatted: Vec<String> = formatted.collect();
                 format!(
                     "SCRAM credential configs for user-principal '{user}' are {}",
-                    each.join(", ")
+                    formatted.join(", ")
                 )
             }
-            Err(refused) => format!(
+            Err(rejection) => format!(
                 "Error retrieving SCRAM credential configs for user-principal '{user}': ExecutionException: {}",
-                EarlyExit::of_future(refused.into()).text()
+                EarlyExit::execution_exception(rejection.into()).into_message()
             ),
         };
-        print_line(&told);
+        print_line(&line);
     }
     Ok(())
 }
 
-async fn resources(
+async fn describe_resources(
     admin: &Admin,
     kind: &str,
     resource: ResourceType,
@@ -62,29 +63,29 @@ async fn resources(
     if let Some(name) = name.filter(|_| !all)
         && !exists(admin, resource, name).await?
     {
-        let one = singular(kind);
-        print_line(&format!("The {one} '{name}' doesn't exist and doesn't have dynamic config."));
+        let item = singular(kind);
+        print_line(&format!("The {item} '{name}' doesn't exist and doesn't have dynamic config."));
         if resource == ResourceType::Topic {
-            hint_missing(admin.client(), [name]).await;
+            hint_missing_topics(admin.client(), [name]).await;
         }
         return Ok(());
     }
     let names = match name {
         Some(name) => vec![name.to_owned()],
-        None => everything(admin, resource).await?,
+        None => all_resource_names(admin, resource).await?,
     };
     for name in names {
         print_line(&match name.as_str() {
             "" => format!("Default configs for {kind} in the cluster are:"),
             name => {
-                let which = if all { "All" } else { "Dynamic" };
-                format!("{which} configs for {} {name} are:", singular(kind))
+                let scope = if all { "All" } else { "Dynamic" };
+                format!("{scope} configs for {} {name} are:", singular(kind))
             }
         });
-        for entry in configs(admin, kind, &name, all).await? {
+        for entry in describe_configs(admin, kind, &name, all).await? {
             let value = |value: Option<&str>| value.unwrap_or("null").to_owned();
-            let synonyms = entry.synonyms.iter().map(|one| {
-                format!("{}:{}={}", one.source.name(), one.name, value(one.value.as_deref()))
+            let synonyms = entry.synonyms.iter().map(|item| {
+                format!("{}:{}={}", item.source.name(), item.name, value(item.value.as_deref()))
             });
             let synonyms: Vec<String> = synonyms.collect();
             print_line(&format!(
@@ -99,29 +100,31 @@ async fn resources(
     Ok(())
 }
 
-async fn topics(admin: &Admin) -> ToolResult<Vec<String>> {
-    let topics = admin.client().metadata(None, false).await.map_err(EarlyExit::of_future)?.topics;
-    let mut names: Vec<String> = topics.into_iter().map(|topic| topic.name).collect();
+async fn all_topics(admin: &Admin) -> ToolResult<Vec<String>> {
+    let all_topics =
+        admin.client().metadata(None, false).await.map_err(EarlyExit::execution_exception)?.topics;
+    let mut names: Vec<String> = all_topics.into_iter().map(|topic| topic.name).collect();
     hash_order(&mut names, 16, |name| name);
     Ok(names)
 }
 
-async fn brokers(admin: &Admin) -> ToolResult<Vec<String>> {
-    let nodes =
-        nodes(admin, admin.client().options().controllers).await.map_err(EarlyExit::in_future)?;
+async fn all_broker_ids(admin: &Admin) -> ToolResult<Vec<String>> {
+    let nodes = nodes(admin, admin.client().options().controllers)
+        .await
+        .map_err(EarlyExit::wrap_in_execution_exception)?;
     Ok(nodes.iter().map(|node| node.id.to_wire().to_string()).collect())
 }
 
-async fn groups(admin: &Admin) -> ToolResult<Vec<String>> {
-    let groups = admin.list_groups().await.map_err(EarlyExit::of_future)?;
-    let mut ids: Vec<String> = groups.into_iter().map(|group| group.id).collect();
+async fn all_groups(admin: &Admin) -> ToolResult<Vec<String>> {
+    let all_groups = admin.list_groups().await.map_err(EarlyExit::execution_exception)?;
+    let mut ids: Vec<String> = all_groups.into_iter().map(|group| group.id).collect();
     hash_order(&mut ids, 16, |id| id);
     Ok(ids)
 }
 
-async fn subscriptions(admin: &Admin) -> ToolResult<Vec<String>> {
+async fn all_subscriptions(admin: &Admin) -> ToolResult<Vec<String>> {
     let listed = admin.list_config_resources(ResourceType::ClientMetrics).await;
-    let listed = listed.map_err(EarlyExit::of_future)?;
+    let listed = listed.map_err(EarlyExit::execution_exception)?;
     Ok(listed.into_iter().map(|resource| resource.name).collect())
 }
 
@@ -130,54 +133,55 @@ async fn configured_groups(admin: &Admin) -> ToolResult<Option<Vec<String>>> {
     match admin.list_config_resources(ResourceType::Group).await {
         Ok(listed) => Ok(Some(listed.into_iter().map(|resource| resource.name).collect())),
         Err(ClientError::Unsupported { .. }) => Ok(None),
-        Err(failed) if failed.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
-        Err(failed) => Err(failed.into()),
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }
 
 async fn exists(admin: &Admin, resource: ResourceType, name: &str) -> ToolResult<bool> {
-    let is = |names: Vec<String>| names.iter().any(|known| known == name);
+    let contains_name = |names: Vec<String>| names.iter().any(|known| known == name);
     Ok(match resource {
         ResourceType::Topic => {
             check_topic(name)?;
-            is(topics(admin).await?)
+            contains_name(all_topics(admin).await?)
         }
         ResourceType::Broker | ResourceType::BrokerLogger => {
-            is(brokers(admin).await?) || name.is_empty()
+            contains_name(all_broker_ids(admin).await?) || name.is_empty()
         }
         ResourceType::Group => {
-            is(groups(admin).await?) || configured_groups(admin).await?.is_none_or(is)
+            contains_name(all_groups(admin).await?)
+                || configured_groups(admin).await?.is_none_or(contains_name)
         }
-        _ => is(subscriptions(admin).await?),
+        _ => contains_name(all_subscriptions(admin).await?),
     })
 }
 
-async fn everything(admin: &Admin, resource: ResourceType) -> ToolResult<Vec<String>> {
+async fn all_resource_names(admin: &Admin, resource: ResourceType) -> ToolResult<Vec<String>> {
     Ok(match resource {
-        ResourceType::Topic => topics(admin).await?,
+        ResourceType::Topic => all_topics(admin).await?,
         ResourceType::Broker | ResourceType::BrokerLogger => {
-            let mut ids = brokers(admin).await?;
+            let mut ids = all_broker_ids(admin).await?;
             ids.push(String::new());
             ids
         }
         ResourceType::Group => {
-            let mut names = scala_order(groups(admin).await?);
+            let mut names = scala_order(all_groups(admin).await?);
             names.extend(scala_order(configured_groups(admin).await?.unwrap_or_default()));
             let mut seen = BTreeSet::new();
             names.retain(|name| seen.insert(name.clone()));
             scala_order(names)
         }
-        _ => subscriptions(admin).await?,
+        _ => all_subscriptions(admin).await?,
     })
 }
 
 fn check_topic(name: &str) -> ToolResult<()> {
     let checked = TopicName::parse(name).map(drop);
-    checked.map_err(|why| EarlyExit::kafka(ErrorCode::InvalidTopicException, why.message(name)))
+    checked.map_err(|error| EarlyExit::kafka(ErrorCode::InvalidTopicException, error.message(name)))
 }
 
 /// A resource's configs, sorted by name; only the dynamic ones unless `all` is set.
-pub(super) async fn configs(
+pub(super) async fn describe_configs(
     admin: &Admin,
     kind: &str,
     name: &str,
@@ -191,7 +195,7 @@ pub(super) async fn configs(
         ResourceType::Topic if !name.is_empty() => check_topic(name)?,
         _ => {}
     }
-    let wanted = match resource {
+    let dynamic_source = match resource {
         ResourceType::Topic => Some(ConfigSource::Topic),
         ResourceType::Broker if name.is_empty() => Some(ConfigSource::DynamicDefaultBroker),
         ResourceType::Broker => Some(ConfigSource::DynamicBroker),
@@ -200,39 +204,49 @@ pub(super) async fn configs(
         _ => None,
     };
     let resource = ConfigResource::new(resource, name);
-    let mut found =
-        admin.describe_configs(&resource, None, false).await.map_err(EarlyExit::of_future)?;
-    found.retain(|entry| all || wanted.is_none_or(|wanted| entry.source == wanted));
+    let mut found = admin
+        .describe_configs(&resource, None, false)
+        .await
+        .map_err(EarlyExit::execution_exception)?;
+    found.retain(|entry| {
+        all || dynamic_source.is_none_or(|dynamic_source| entry.source == dynamic_source)
+    });
     Ok(found)
 }
 
 /// The entity's quotas, in Java `HashMap` order.
-pub(super) async fn quotas(admin: &Admin, entities: &Entities) -> ToolResult<Vec<ClientQuotas>> {
+pub(super) async fn entity_quotas(
+    admin: &Admin,
+    entities: &Entities,
+) -> ToolResult<Vec<ClientQuotas>> {
     let filter = entities.quota_filter()?;
     let found = admin.describe_client_quotas(&filter, true).await;
-    let mut found = found.map_err(EarlyExit::of_future)?;
-    let room = found.len();
-    hash_order_by(&mut found, room, |quotas| {
-        let parts = quotas.entity.iter();
+    let mut found = found.map_err(EarlyExit::execution_exception)?;
+    let capacity = found.len();
+    hash_order_by(&mut found, capacity, |entity_quotas| {
+        let parts = entity_quotas.entity.iter();
         let hashes = parts.map(|(kind, name)| hash(kind) ^ name.as_deref().map_or(0, hash));
         hashes.fold(31, u32::wrapping_add)
     });
     Ok(found)
 }
 
-fn shown_quotas(mut quotas: ClientQuotas) -> String {
-    let whose = [("user", "user-principal"), ("client-id", "client-id"), ("ip", "ip")];
-    let whose = whose.iter().filter_map(|(kind, shown)| {
+fn format_quotas(mut quotas: ClientQuotas) -> String {
+    let entity_parts = [("user", "user-principal"), ("client-id", "client-id"), ("ip", "ip")];
+    let entity_parts = entity_parts.iter().filter_map(|(kind, label)| {
         let (_, name) = quotas.entity.iter().find(|(known, _)| known == kind)?;
         Some(match name {
-            Some(name) => format!("{shown} '{name}'"),
-            None => format!("the default {shown}"),
+            Some(name) => format!("{label} '{name}'"),
+            None => format!("the default {label}"),
         })
     });
-    let whose: Vec<String> = whose.collect();
-    let room = quotas.values.len();
-    hash_order(&mut quotas.values, room, |(key, _)| key);
-    let values: Vec<String> =
-        quotas.values.iter().map(|(key, value)| format!("{key}={}", double(*value))).collect();
-    format!("Quota configs for {} are {}", whose.join(", "), values.join(", "))
+    let entity_parts: Vec<String> = entity_parts.collect();
+    let capacity = quotas.values.len();
+    hash_order(&mut quotas.values, capacity, |(key, _)| key);
+    let values: Vec<String> = quotas
+        .values
+        .iter()
+        .map(|(key, value)| format!("{key}={}", format_double(*value)))
+        .collect();
+    format!("Quota configs for {} are {}", entity_parts.join(", "), values.join(", "))
 }

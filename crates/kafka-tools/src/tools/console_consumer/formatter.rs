@@ -25,26 +25,26 @@ pub(in crate::tools) struct Formatter {
     line_separator: Vec<u8>,
     headers_separator: Vec<u8>,
     null: Vec<u8>,
-    types: [Type; 3],
+    deserializers: [Deserializer; 3],
 }
 
 /// The deserializer for a key, value or header value.
 #[derive(Clone, Copy, Debug)]
-enum Type {
+enum Deserializer {
     Bytes,
     Text,
     Integer(usize),
     Boolean,
 }
 
-const PACKAGE: &str = "org.apache.kafka.tools.consumer.";
-const DESERIALIZERS: &str = "org.apache.kafka.common.serialization.";
+const FORMATTER_PACKAGE: &str = "org.apache.kafka.tools.consumer.";
+const DESERIALIZER_PACKAGE: &str = "org.apache.kafka.common.serialization.";
 
 impl Formatter {
     /// Creates the formatter for a Java class name, configured by `properties`.
     pub(super) fn new(class: &str, properties: &Properties) -> ToolResult<Self> {
-        let missing = || EarlyExit::Usage(class.to_owned());
-        let silent = match class.strip_prefix(PACKAGE).ok_or_else(missing)? {
+        let unknown_class = || EarlyExit::Usage(class.to_owned());
+        let silent = match class.strip_prefix(FORMATTER_PACKAGE).ok_or_else(unknown_class)? {
             "DefaultMessageFormatter" | "LoggingMessageFormatter" => false,
             "NoOpMessageFormatter" => true,
             "OffsetsMessageFormatter"
@@ -54,27 +54,29 @@ impl Formatter {
                     "{class} is not available; kafka-dump-log reads Kafka's own topics"
                 )));
             }
-            _ => return Err(missing()),
+            _ => return Err(unknown_class()),
         };
-        let is = |key: &str| properties.is_true(key);
+        let is_true = |key: &str| properties.is_true(key);
         let bytes =
             |key: &str, default: &str| properties.get(key).unwrap_or(default).as_bytes().to_vec();
-        let kind = |key: &str| properties.get(key).map_or(Ok(Type::Bytes), Type::of_class);
+        let kind = |key: &str| {
+            properties.get(key).map_or(Ok(Deserializer::Bytes), Deserializer::from_class_name)
+        };
         Ok(Self {
             silent,
-            timestamp: is("print.timestamp"),
-            partition: is("print.partition"),
-            offset: is("print.offset"),
-            delivery: is("print.delivery"),
-            epoch: is("print.epoch"),
-            headers: is("print.headers"),
-            key: is("print.key"),
-            value: properties.get("print.value").is_none() || is("print.value"),
+            timestamp: is_true("print.timestamp"),
+            partition: is_true("print.partition"),
+            offset: is_true("print.offset"),
+            delivery: is_true("print.delivery"),
+            epoch: is_true("print.epoch"),
+            headers: is_true("print.headers"),
+            key: is_true("print.key"),
+            value: properties.get("print.value").is_none() || is_true("print.value"),
             key_separator: bytes("key.separator", "\t"),
             line_separator: bytes("line.separator", "\n"),
             headers_separator: bytes("headers.separator", ","),
             null: bytes("null.literal", "null"),
-            types: [
+            deserializers: [
                 kind("key.deserializer")?,
                 kind("value.deserializer")?,
                 kind("headers.deserializer")?,
@@ -92,14 +94,14 @@ impl Formatter {
         if self.silent {
             return Ok(());
         }
-        let [key, value, headers] = self.types;
+        let [key, value, headers] = self.deserializers;
         let mut columns: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
-            let by = match record.timestamp_type {
+            let timestamp_type = match record.timestamp_type {
                 TimestampType::CreateTime => "CreateTime",
                 TimestampType::LogAppendTime => "LogAppendTime",
             };
-            columns.push(format!("{by}:{}", record.timestamp.0).into_bytes());
+            columns.push(format!("{timestamp_type}:{}", record.timestamp.0).into_bytes());
         }
         if self.partition {
             columns.push(format!("Partition:{}", record.partition).into_bytes());
@@ -123,15 +125,15 @@ impl Formatter {
                 }
                 column.extend_from_slice(name);
                 column.push(b':');
-                column.extend(self.shown(headers, value.as_deref())?);
+                column.extend(self.deserialize(headers, value.as_deref())?);
             }
             columns.push(if column.is_empty() { b"NO_HEADERS".to_vec() } else { column });
         }
         if self.key {
-            columns.push(self.shown(key, record.key.as_deref())?);
+            columns.push(self.deserialize(key, record.key.as_deref())?);
         }
         if self.value {
-            columns.push(self.shown(value, record.value.as_deref())?);
+            columns.push(self.deserialize(value, record.value.as_deref())?);
         }
         if !columns.is_empty() {
             out.extend(columns.join(self.key_separator.as_slice()));
@@ -140,26 +142,26 @@ impl Formatter {
         Ok(())
     }
 
-    fn shown(&self, kind: Type, bytes: Option<&[u8]>) -> ToolResult<Vec<u8>> {
+    fn deserialize(&self, kind: Deserializer, bytes: Option<&[u8]>) -> ToolResult<Vec<u8>> {
         let bytes = bytes.unwrap_or(&self.null);
-        let wrong = |expected: usize| EarlyExit::Exception {
+        let size_error = |expected: usize| EarlyExit::Exception {
             class: "org.apache.kafka.common.errors.SerializationException".to_owned(),
             message: format!("Size of data received is not {expected}"),
         };
         match kind {
-            Type::Bytes => Ok(bytes.to_vec()),
-            Type::Text => Ok(String::from_utf8_lossy(bytes).into_owned().into_bytes()),
-            Type::Boolean => match bytes {
+            Deserializer::Bytes => Ok(bytes.to_vec()),
+            Deserializer::Text => Ok(String::from_utf8_lossy(bytes).into_owned().into_bytes()),
+            Deserializer::Boolean => match bytes {
                 [0] => Ok(b"false".to_vec()),
                 [1] => Ok(b"true".to_vec()),
-                _ => Err(wrong(1)),
+                _ => Err(size_error(1)),
             },
-            Type::Integer(size) => {
+            Deserializer::Integer(size) => {
                 if bytes.len() != size {
-                    return Err(wrong(size));
+                    return Err(size_error(size));
                 }
-                let sign = bytes.first().is_some_and(|first| 0x80 <= *first);
-                let start = if sign { -1 } else { 0 };
+                let is_negative = bytes.first().is_some_and(|first| 0x80 <= *first);
+                let start = if is_negative { -1 } else { 0 };
                 let number = bytes.iter().fold(start, |n: i64, b| (n << 8) | i64::from(*b));
                 Ok(number.to_string().into_bytes())
             }
@@ -167,9 +169,9 @@ impl Formatter {
     }
 }
 
-impl Type {
-    fn of_class(class: &str) -> ToolResult<Self> {
-        match class.strip_prefix(DESERIALIZERS) {
+impl Deserializer {
+    fn from_class_name(class: &str) -> ToolResult<Self> {
+        match class.strip_prefix(DESERIALIZER_PACKAGE) {
             Some("StringDeserializer") => Ok(Self::Text),
             Some("LongDeserializer") => Ok(Self::Integer(8)),
             Some("IntegerDeserializer") => Ok(Self::Integer(4)),
@@ -177,7 +179,7 @@ impl Type {
             Some("BooleanDeserializer") => Ok(Self::Boolean),
             _ => Err(EarlyExit::stderr(format!(
                 "the deserializer {class} is not available; there are String, Long, Integer, Short \
-                 and Boolean of {DESERIALIZERS}*"
+                 and Boolean of {DESERIALIZER_PACKAGE}*"
             ))),
         }
     }
@@ -193,7 +195,8 @@ mod tests {
     fn check(properties: &[&str], expected: &str) {
         let mut settings = Properties::default();
         settings.extend(properties);
-        let formatter = Formatter::new(&format!("{PACKAGE}DefaultMessageFormatter"), &settings);
+        let formatter =
+            Formatter::new(&format!("{FORMATTER_PACKAGE}DefaultMessageFormatter"), &settings);
         let mut record = ConsumedRecord::new("t", PartitionIndex(1), Offset(2));
         record.value = Some(Bytes::from_static(&[0xff, 0xfe]));
         record.headers = vec![(Bytes::from_static(b"h"), None), (Bytes::from_static(b"i"), None)];
@@ -203,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn columns() {
+    fn properties_select_printed_columns() {
         let short = "value.deserializer=org.apache.kafka.common.serialization.ShortDeserializer";
         check(&[short], "-2\n");
         check(&[short, "print.key=true", "null.literal=-"], "-\t-2\n");

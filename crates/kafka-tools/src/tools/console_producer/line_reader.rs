@@ -33,20 +33,21 @@ impl LineReader {
         let separator = text("headers.separator", ",");
         let key_separator = text("headers.key.separator", ":");
         let null_marker = properties.get("null.marker").map(str::to_owned);
-        let named = [
+        let separators = [
             ("headers.delimiter", &headers),
             ("headers.separator", &separator),
             ("headers.key.separator", &key_separator),
         ];
-        for (index, (name, value)) in named.iter().enumerate() {
-            if let Some((other, _)) = named.iter().skip(index + 1).find(|(_, it)| it == value) {
-                return Err(kafka(format!("{name} and {other} may not be equal")));
+        for (index, (name, value)) in separators.iter().enumerate() {
+            if let Some((other, _)) = separators.iter().skip(index + 1).find(|(_, it)| it == value)
+            {
+                return Err(kafka_exception(format!("{name} and {other} may not be equal")));
             }
         }
-        let with_key = [&[("key.separator", &key)][..], &named].concat();
+        let with_key = [&[("key.separator", &key)][..], &separators].concat();
         let marker = null_marker.as_ref();
         if let Some((name, _)) = with_key.iter().find(|(_, value)| Some(*value) == marker) {
-            return Err(kafka(format!("null.marker and {name} may not be equal")));
+            return Err(kafka_exception(format!("null.marker and {name} may not be equal")));
         }
         let headers_separator = Regex::new(&separator)
             .map_err(|error| EarlyExit::illegal_argument(format!("headers.separator: {error}")))?;
@@ -62,21 +63,21 @@ impl LineReader {
     }
 
     /// Parses a line into a record.
-    pub(super) fn record(&mut self, line: &str) -> ToolResult<OutgoingRecord> {
+    pub(super) fn parse_record(&mut self, line: &str) -> ToolResult<OutgoingRecord> {
         self.line_number += 1;
         let headers = self.headers.as_deref();
-        let (headers, rest) = self.part(line, line, headers, "headers delimiter")?;
-        let (key, value) = self.part(line, rest, self.key.as_deref(), "key separator")?;
+        let (headers, rest) = self.split_part(line, line, headers, "headers delimiter")?;
+        let (key, value) = self.split_part(line, rest, self.key.as_deref(), "key separator")?;
         let headers = headers.filter(|text| !self.is_null(text));
         Ok(OutgoingRecord {
             key: key.and_then(|text| self.bytes(text)),
             value: self.bytes(value),
-            headers: headers.map_or_else(|| Ok(Vec::new()), |text| self.split(text))?,
+            headers: headers.map_or_else(|| Ok(Vec::new()), |text| self.parse_headers(text))?,
             ..OutgoingRecord::default()
         })
     }
 
-    fn part<'a>(
+    fn split_part<'a>(
         &self,
         line: &str,
         rest: &'a str,
@@ -85,16 +86,16 @@ impl LineReader {
     ) -> ToolResult<(Option<&'a str>, &'a str)> {
         let Some(separator) = separator else { return Ok((None, rest)) };
         match rest.split_once(separator) {
-            Some((part, rest)) => Ok((Some(part), rest)),
+            Some((split_part, rest)) => Ok((Some(split_part), rest)),
             None if self.ignore_error => Ok((None, rest)),
             None => {
                 let number = self.line_number;
-                Err(kafka(format!("No {name} found on line number {number}: '{line}'")))
+                Err(kafka_exception(format!("No {name} found on line number {number}: '{line}'")))
             }
         }
     }
 
-    fn split(&self, headers: &str) -> ToolResult<Vec<(Bytes, Option<Bytes>)>> {
+    fn parse_headers(&self, headers: &str) -> ToolResult<Vec<(Bytes, Option<Bytes>)>> {
         let mut pairs: Vec<&str> = self.headers_separator.split(headers).collect();
         // Like Java's `split`: trailing empty strings are dropped, but empty input yields one empty string.
         while 1 < pairs.len() && pairs.last() == Some(&"") {
@@ -102,11 +103,11 @@ impl LineReader {
         }
         let header = |pair: &str| match pair.split_once(self.headers_key_separator.as_str()) {
             None if self.ignore_error => Ok((Bytes::copy_from_slice(pair.as_bytes()), None)),
-            None => Err(kafka(format!(
+            None => Err(kafka_exception(format!(
                 "No header key separator found in pair '{pair}' on line number {}",
                 self.line_number
             ))),
-            Some((key, _)) if self.is_null(key) => Err(kafka(format!(
+            Some((key, _)) if self.is_null(key) => Err(kafka_exception(format!(
                 "Header keys should not be equal to the null marker '{key}' as they can't be null"
             ))),
             Some((key, value)) => Ok((Bytes::copy_from_slice(key.as_bytes()), self.bytes(value))),
@@ -123,7 +124,7 @@ impl LineReader {
     }
 }
 
-fn kafka(message: String) -> EarlyExit {
+fn kafka_exception(message: String) -> EarlyExit {
     EarlyExit::Exception { class: "org.apache.kafka.common.KafkaException".to_owned(), message }
 }
 
@@ -162,11 +163,11 @@ mod tests {
     fn check(properties: &[&str], line: &str, expected: &str) {
         let mut settings = Properties::default();
         settings.extend(properties);
-        let record = LineReader::new(&settings).and_then(|mut reader| reader.record(line));
+        let record = LineReader::new(&settings).and_then(|mut reader| reader.parse_record(line));
         let text = |bytes: Option<Bytes>| {
             bytes.map_or_else(|| "null".to_owned(), |b| String::from_utf8(b.to_vec()).unwrap())
         };
-        let shown = match record {
+        let actual = match record {
             Err(EarlyExit::Exception { message, .. }) => message,
             Err(other) => format!("{other:?}"),
             Ok(record) => {
@@ -177,11 +178,11 @@ mod tests {
                 format!("{}|{}|{}", headers.join("+"), text(record.key), text(record.value))
             }
         };
-        assert_eq!(shown, expected, "{properties:?} {line}");
+        assert_eq!(actual, expected, "{properties:?} {line}");
     }
 
     #[test]
-    fn records_of_lines() {
+    fn lines_parse_into_records() {
         check(&[], "a\tb", "|null|a\tb");
         check(&["parse.key=true"], "a\tb", "|a|b");
         check(&["parse.key=TRUE", "key.separator=:"], "a:b:c", "|a|b:c");

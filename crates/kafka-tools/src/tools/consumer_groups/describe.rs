@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_client::{Admin, GroupDescription, GroupMember, OffsetSpec};
 use ottla_types::{LeaderEpoch, Offset, PartitionIndex};
 
-use super::{Partitions, chosen, error, of_runtime};
+use super::{Partitions, print_group_error, runtime_exception, selected_groups};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::joptsimple::Options;
 use crate::output::{print_bytes, print_error, print_line};
@@ -17,12 +17,12 @@ const MISSING: &str = "-";
 pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
     let verbose = options.has("verbose");
     let mut groups = BTreeMap::new();
-    for id in chosen(admin, options).await? {
-        let group = admin.describe_group(&id).await.map_err(EarlyExit::of_future)?;
+    for id in selected_groups(admin, options).await? {
+        let group = admin.describe_group(&id).await.map_err(EarlyExit::execution_exception)?;
         groups.insert(id, group);
     }
     if options.has("members") {
-        groups.values().for_each(|group| members(group, verbose));
+        groups.values().for_each(|group| print_members(group, verbose));
         return Ok(());
     }
     if options.has("state") {
@@ -31,19 +31,19 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
     }
     let mut all = Vec::new();
     for group in groups.values() {
-        all.push((group, rows(admin, group).await?));
+        all.push((group, offset_rows(admin, group).await?));
     }
     for (group, rows) in all {
-        offsets(group, &rows, verbose);
+        print_offsets(group, &rows, verbose);
     }
     Ok(())
 }
 
 /// Prints a notice if the group is dead, empty or rebalancing; returns whether there are rows to print.
-fn announce(group: &GroupDescription, rows: usize) -> bool {
+fn print_state_notice(group: &GroupDescription, rows: usize) -> bool {
     let id = &group.id;
     match group.state.as_str() {
-        "Dead" => error(&format!("Consumer group '{id}' does not exist.")),
+        "Dead" => print_group_error(&format!("Consumer group '{id}' does not exist.")),
         "Empty" => print_error(&format!("\nConsumer group '{id}' has no active members.")),
         "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" => {
             print_error(&format!("\nWarning: Consumer group '{id}' is rebalancing."));
@@ -54,7 +54,7 @@ fn announce(group: &GroupDescription, rows: usize) -> bool {
 }
 
 /// One row of the offsets table: a partition consumed by the group.
-struct Row {
+struct OffsetRow {
     topic: String,
     partition: PartitionIndex,
     committed: Option<(Offset, Option<LeaderEpoch>)>,
@@ -63,41 +63,52 @@ struct Row {
 }
 
 /// Builds the rows, grouped by member: members with the most partitions first, unassigned partitions last.
-async fn rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<Row>> {
-    let committed = admin.group_offsets(&group.id).await.map_err(of_runtime)?;
-    let of = |member: &GroupMember| -> Partitions {
+async fn offset_rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<OffsetRow>> {
+    let committed = admin.group_offsets(&group.id).await.map_err(runtime_exception)?;
+    let assigned_partitions = |member: &GroupMember| -> Partitions {
         let topics = member.assigned.iter();
         topics.flat_map(|(t, all)| all.iter().map(move |index| (t.clone(), *index))).collect()
     };
-    let mut shares: Vec<(Partitions, [String; 3])> = group
+    let mut assignments: Vec<(Partitions, [String; 3])> = group
         .members
         .iter()
-        .map(|member| (of(member), [&member.id, &member.host, &member.client_id].map(Clone::clone)))
+        .map(|member| {
+            (
+                assigned_partitions(member),
+                [&member.id, &member.host, &member.client_id].map(Clone::clone),
+            )
+        })
         .filter(|(partitions, _)| !partitions.is_empty())
         .collect();
-    shares.sort_by_key(|(partitions, _)| std::cmp::Reverse(partitions.len()));
-    let assigned: BTreeSet<_> = shares.iter().flat_map(|share| share.0.clone()).collect();
-    let left: Partitions =
+    assignments.sort_by_key(|(partitions, _)| std::cmp::Reverse(partitions.len()));
+    let assigned: BTreeSet<_> = assignments.iter().flat_map(|entry| entry.0.clone()).collect();
+    let unassigned: Partitions =
         committed.keys().filter(|key| !assigned.contains(*key)).cloned().collect();
-    if !left.is_empty() {
-        shares.push((left, [MISSING; 3].map(str::to_owned)));
+    if !unassigned.is_empty() {
+        assignments.push((unassigned, [MISSING; 3].map(str::to_owned)));
     }
-    let mut rows = Vec::new();
-    for (mut partitions, owner) in shares {
+    let mut offset_rows = Vec::new();
+    for (mut partitions, owner) in assignments {
         partitions.sort();
-        let ends = ends(admin, &partitions, OffsetSpec::Latest).await?;
+        let end_offsets = lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?;
         for key in partitions {
-            let at = committed.get(&key).map(|at| (at.offset, at.leader_epoch));
-            let end = ends.get(&key).copied().flatten();
+            let commit = committed.get(&key).map(|commit| (commit.offset, commit.leader_epoch));
+            let end = end_offsets.get(&key).copied().flatten();
             let (topic, partition) = key;
-            rows.push(Row { topic, partition, committed: at, end, owner: owner.clone() });
+            offset_rows.push(OffsetRow {
+                topic,
+                partition,
+                committed: commit,
+                end,
+                owner: owner.clone(),
+            });
         }
     }
-    Ok(rows)
+    Ok(offset_rows)
 }
 
 /// Looks up each partition's offset for `spec`; `None` for a partition without a leader.
-pub(in crate::tools) async fn ends(
+pub(in crate::tools) async fn lookup_offsets(
     admin: &Admin,
     partitions: &Partitions,
     spec: OffsetSpec,
@@ -105,29 +116,36 @@ pub(in crate::tools) async fn ends(
     let topics: BTreeSet<&String> = partitions.iter().map(|(topic, _)| topic).collect();
     let mut found = BTreeMap::new();
     for topic in topics {
-        let known = admin.client().refreshed_topic(topic, false).await.map_err(of_runtime)?;
-        let led = |index: PartitionIndex| {
-            known.partitions.iter().any(|one| one.index == index && one.leader.is_some())
+        let metadata =
+            admin.client().refreshed_topic(topic, false).await.map_err(runtime_exception)?;
+        let with_leader = |index: PartitionIndex| {
+            metadata
+                .partitions
+                .iter()
+                .any(|partition| partition.index == index && partition.leader.is_some())
         };
-        let of_topic = partitions.iter().filter(|(name, _)| name == topic).map(|(_, index)| *index);
-        let (led, rest): (Vec<_>, Vec<_>) = of_topic.partition(|index| led(*index));
-        for index in rest {
+        let indexes = partitions.iter().filter(|(name, _)| name == topic).map(|(_, index)| *index);
+        let (with_leader, leaderless): (Vec<_>, Vec<_>) =
+            indexes.partition(|index| with_leader(*index));
+        for index in leaderless {
             found.insert((topic.clone(), index), None);
         }
-        let offsets = admin.list_offsets(topic, &led, spec).await.map_err(of_runtime)?;
+        let offsets =
+            admin.list_offsets(topic, &with_leader, spec).await.map_err(runtime_exception)?;
         for (index, offset) in offsets {
-            let offset = offset.map_err(|refusal| of_runtime(refusal.into()))?;
+            let offset = offset.map_err(|rejection| runtime_exception(rejection.into()))?;
             found.insert((topic.clone(), index), offset.offset);
         }
     }
     Ok(found)
 }
 
-fn offsets(group: &GroupDescription, rows: &[Row], verbose: bool) {
-    if !announce(group, rows.len()) {
+fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
+    if !print_state_notice(group, rows.len()) {
         return;
     }
-    let widest = |text: fn(&Row) -> &str| rows.iter().map(|row| text(row).len()).max().unwrap_or(0);
+    let widest =
+        |text: fn(&OffsetRow) -> &str| rows.iter().map(|row| text(row).len()).max().unwrap_or(0);
     let widths = [
         group.id.len().max(15),
         widest(|row| &row.topic).max(15),
@@ -142,8 +160,8 @@ fn offsets(group: &GroupDescription, rows: &[Row], verbose: bool) {
     let mut out = String::new();
     let mut line = |cells: [&str; 10]| {
         out.push('\n');
-        for (place, (cell, width)) in cells.iter().zip(widths).enumerate() {
-            if place != 3 || verbose {
+        for (column, (cell, width)) in cells.iter().zip(widths).enumerate() {
+            if column != 3 || verbose {
                 out.push_str(&format!("{cell:<width$} "));
             }
         }
@@ -162,16 +180,17 @@ fn offsets(group: &GroupDescription, rows: &[Row], verbose: bool) {
         "CLIENT-ID",
     ]);
     for row in rows {
-        let lag = row.committed.zip(row.end).map(|((at, _), end)| end.to_wire() - at.to_wire());
+        let lag =
+            row.committed.zip(row.end).map(|((offset, _), end)| end.to_wire() - offset.to_wire());
         let [id, host, client] = &row.owner;
         line([
             &group.id,
             &row.topic,
             &row.partition.to_string(),
-            &shown(row.committed.and_then(|(_, epoch)| epoch)),
-            &shown(row.committed.map(|(at, _)| at)),
-            &shown(row.end),
-            &shown(lag),
+            &or_missing(row.committed.and_then(|(_, epoch)| epoch)),
+            &or_missing(row.committed.map(|(offset, _)| offset)),
+            &or_missing(row.end),
+            &or_missing(lag),
             id,
             host,
             client,
@@ -181,13 +200,13 @@ fn offsets(group: &GroupDescription, rows: &[Row], verbose: bool) {
     print_bytes(out.as_bytes());
 }
 
-fn shown(value: Option<impl ToString>) -> String {
+fn or_missing(value: Option<impl ToString>) -> String {
     value.map_or_else(|| MISSING.to_owned(), |value| value.to_string())
 }
 
-fn members(group: &GroupDescription, verbose: bool) {
-    let announced = announce(group, group.members.len());
-    let columns = Columns::of(group, announced, verbose);
+fn print_members(group: &GroupDescription, verbose: bool) {
+    let has_rows = print_state_notice(group, group.members.len());
+    let columns = MemberColumns::new(group, has_rows, verbose);
     print_bytes(b"\n");
     columns.line([
         "GROUP",
@@ -202,72 +221,79 @@ fn members(group: &GroupDescription, verbose: bool) {
         "TARGET-ASSIGNMENT",
         "UPGRADED",
     ]);
-    for one in &group.members {
-        let count: usize = one.assigned.values().map(Vec::len).sum();
-        let consumer = one.consumer.as_ref();
+    for member in &group.members {
+        let count: usize = member.assigned.values().map(Vec::len).sum();
+        let consumer = member.consumer.as_ref();
         columns.line([
             &group.id,
-            &one.id,
-            one.instance_id.as_deref().unwrap_or_default(),
-            &one.host,
-            &one.client_id,
+            &member.id,
+            member.instance_id.as_deref().unwrap_or_default(),
+            &member.host,
+            &member.client_id,
             &count.to_string(),
-            &shown(consumer.map(|consumer| consumer.epoch)),
-            &assignment(&one.assigned),
-            &shown(group.epochs.map(|(_, target)| target)),
-            &target(one),
-            &shown(consumer.and_then(|consumer| consumer.upgraded)),
+            &or_missing(consumer.map(|consumer| consumer.epoch)),
+            &format_assignment(&member.assigned),
+            &or_missing(group.epochs.map(|(_, target)| target)),
+            &format_target_assignment(member),
+            &or_missing(consumer.and_then(|consumer| consumer.upgraded)),
         ]);
     }
 }
 
 /// The layout of the members table.
-struct Columns {
+struct MemberColumns {
     verbose: bool,
     static_members: bool,
-    migrates: bool,
+    is_migrating: bool,
     widths: [usize; 10],
 }
 
-impl Columns {
-    fn of(group: &GroupDescription, announced: bool, verbose: bool) -> Self {
-        // If `announced` is false, only the header is printed.
-        let members = || group.members.iter().filter(|_| announced);
-        let speaks = |own: bool| {
-            let is =
-                |one: &GroupMember| one.consumer.as_ref().is_some_and(|c| c.upgraded == Some(own));
-            members().any(is)
+impl MemberColumns {
+    fn new(group: &GroupDescription, has_rows: bool, verbose: bool) -> Self {
+        // If `has_rows` is false, only the header is printed.
+        let members = || group.members.iter().filter(|_| has_rows);
+        let has_member_with = |upgraded: bool| {
+            let matches = |member: &GroupMember| {
+                member.consumer.as_ref().is_some_and(|c| c.upgraded == Some(upgraded))
+            };
+            members().any(matches)
         };
-        let widest = |least: usize, len: fn(&GroupMember) -> usize| {
-            members().map(len).max().unwrap_or(0).max(least)
+        let widest = |min_width: usize, len: fn(&GroupMember) -> usize| {
+            members().map(len).max().unwrap_or(0).max(min_width)
         };
         let widths = [
             group.id.len().max(15),
-            widest(15, |one| one.id.len()),
-            widest(17, |one| one.instance_id.as_ref().map_or(0, String::len)),
-            widest(15, |one| one.host.len()),
-            widest(15, |one| one.client_id.len()),
+            widest(15, |member| member.id.len()),
+            widest(17, |member| member.instance_id.as_ref().map_or(0, String::len)),
+            widest(15, |member| member.host.len()),
+            widest(15, |member| member.client_id.len()),
             15,
             15,
-            widest(20, |one| assignment(&one.assigned).len()),
+            widest(20, |member| format_assignment(&member.assigned).len()),
             15,
-            widest(20, |one| target(one).len()),
+            widest(20, |member| format_target_assignment(member).len()),
         ];
-        let static_members = members().any(|one| one.instance_id.is_some());
-        Self { verbose, static_members, migrates: speaks(true) && speaks(false), widths }
+        let static_members = members().any(|member| member.instance_id.is_some());
+        Self {
+            verbose,
+            static_members,
+            is_migrating: has_member_with(true) && has_member_with(false),
+            widths,
+        }
     }
 
     fn line(&self, cells: [&str; 11]) {
         let mut out = String::new();
-        let shown = if self.verbose { 10 } else { 6 };
-        for (place, (cell, width)) in cells.iter().zip(self.widths).enumerate().take(shown) {
-            if place != 2 || self.static_members {
+        let column_count = if self.verbose { 10 } else { 6 };
+        for (column, (cell, width)) in cells.iter().zip(self.widths).enumerate().take(column_count)
+        {
+            if column != 2 || self.static_members {
                 // The last column of the verbose table is not padded.
-                let gap = if place == 9 { "" } else { " " };
+                let gap = if column == 9 { "" } else { " " };
                 out.push_str(&format!("{cell:<width$}{gap}"));
             }
         }
-        if self.verbose && self.migrates {
+        if self.verbose && self.is_migrating {
             out.push(' ');
             out.push_str(cells[10]);
         }
@@ -275,7 +301,7 @@ impl Columns {
     }
 }
 
-fn assignment(topics: &BTreeMap<String, Vec<PartitionIndex>>) -> String {
+fn format_assignment(topics: &BTreeMap<String, Vec<PartitionIndex>>) -> String {
     let mut parts = Vec::new();
     for (topic, indexes) in topics.iter().filter(|(_, indexes)| !indexes.is_empty()) {
         let mut indexes = indexes.clone();
@@ -286,13 +312,13 @@ fn assignment(topics: &BTreeMap<String, Vec<PartitionIndex>>) -> String {
     if parts.is_empty() { MISSING.to_owned() } else { parts.join(";") }
 }
 
-fn target(member: &GroupMember) -> String {
+fn format_target_assignment(member: &GroupMember) -> String {
     let consumer = member.consumer.as_ref();
-    consumer.map_or_else(|| MISSING.to_owned(), |consumer| assignment(&consumer.target))
+    consumer.map_or_else(|| MISSING.to_owned(), |consumer| format_assignment(&consumer.target))
 }
 
 fn state(group: &GroupDescription, verbose: bool) {
-    if !announce(group, 1) {
+    if !print_state_notice(group, 1) {
         return;
     }
     let broker = &group.coordinator;
@@ -300,12 +326,13 @@ fn state(group: &GroupDescription, verbose: bool) {
     let (group_width, width) = (group.id.len().max(15), coordinator.len().max(25));
     let line = |cells: [&str; 7]| {
         let [id, coordinator, assignor, state, epoch, target, members] = cells;
-        let more = if verbose { format!("{epoch:<15} {target:<25} ") } else { String::new() };
+        let verbose_cells =
+            if verbose { format!("{epoch:<15} {target:<25} ") } else { String::new() };
         format!(
-            "\n{id:<group_width$} {coordinator:<width$} {assignor:<20} {state:<20} {more}{members}"
+            "\n{id:<group_width$} {coordinator:<width$} {assignor:<20} {state:<20} {verbose_cells}{members}"
         )
     };
-    let head = line([
+    let header = line([
         "GROUP",
         "COORDINATOR (ID)",
         "ASSIGNMENT-STRATEGY",
@@ -320,9 +347,9 @@ fn state(group: &GroupDescription, verbose: bool) {
         &coordinator,
         assignor,
         &group.state,
-        &shown(group.epochs.map(|(epoch, _)| epoch)),
-        &shown(group.epochs.map(|(_, target)| target)),
+        &or_missing(group.epochs.map(|(epoch, _)| epoch)),
+        &or_missing(group.epochs.map(|(_, target)| target)),
         &group.members.len().to_string(),
     ]);
-    print_line(&format!("{head}{row}"));
+    print_line(&format!("{header}{row}"));
 }

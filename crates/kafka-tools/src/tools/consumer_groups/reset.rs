@@ -2,59 +2,66 @@
 
 use std::collections::BTreeMap;
 
+use ottla_cli_support::saved_offsets::{self, LoadOffsetsError, OffsetsByGroup};
 use ottla_client::{Admin, OffsetSpec};
-use ottla_console::saved_offsets::{self, Plans, Unusable};
 use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
 
-use super::describe::ends;
-use super::{Partitions, SCENARIOS, chosen_once, error, of_runtime};
+use super::describe::lookup_offsets;
+use super::{
+    Partitions, RESET_SCENARIOS, distinct_selected_groups, print_group_error, runtime_exception,
+};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java::{hash_order_by, partition_hash};
-use crate::java_time::{millis_of_date, millis_of_duration, now};
+use crate::java_time::{now, parse_datetime_ms, parse_duration_ms};
 use crate::joptsimple::Options;
 use crate::output::{print_error, print_line};
 
 /// The new offsets for one group.
-pub(in crate::tools) type Plan = BTreeMap<(String, PartitionIndex), Offset>;
+pub(in crate::tools) type ResetPlan = BTreeMap<(String, PartitionIndex), Offset>;
 
 /// Plans the new offsets, commits them with `--execute`, and prints them.
 pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let groups = chosen_once(admin, options).await?;
-    let file = match options.one("from-file")? {
-        Some(path) => saved(admin, path, &groups, &options.all("group")).await?,
-        None => Plans::new(),
+    let groups = distinct_selected_groups(admin, options).await?;
+    let file_plans = match options.value("from-file")? {
+        Some(path) => load_reset_plans(admin, path, &groups, &options.values("group")).await?,
+        None => OffsetsByGroup::new(),
     };
     let mut plans = Vec::new();
     for group in groups {
         let state = match admin.describe_group(&group).await {
-            Ok(described) => described.state,
-            Err(failed) if failed.code() == Some(ErrorCode::GroupIdNotFound) => "Dead".to_owned(),
-            Err(failed) => return Err(of_runtime(failed)),
+            Ok(description) => description.state,
+            Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => "Dead".to_owned(),
+            Err(failure) => return Err(runtime_exception(failure)),
         };
         let plan = if ["Empty", "Dead"].contains(&state.as_str()) {
-            one(admin, options, &group, &file).await?
+            reset_group(admin, options, &group, &file_plans).await?
         } else {
-            error(&format!(
+            print_group_error(&format!(
                 "Assignments can only be reset if the group '{group}' is inactive, but the current \
                  state is {state}."
             ));
-            Plan::new()
+            ResetPlan::new()
         };
         plans.push((group, plan));
     }
     if options.has("export") {
-        export(&plans, options.all("group").len() == 1);
+        print_csv(&plans, options.values("group").len() == 1);
     } else {
-        show(&plans);
+        print_plans(&plans);
     }
     Ok(())
 }
 
-async fn one(admin: &Admin, options: &Options, group: &str, file: &Plans) -> ToolResult<Plan> {
+async fn reset_group(
+    admin: &Admin,
+    options: &Options,
+    group: &str,
+    file_plans: &OffsetsByGroup,
+) -> ToolResult<ResetPlan> {
     let plan = match options.has("from-file") {
-        true => of_file(admin, group, file).await?,
+        true => plan_from_file(admin, group, file_plans).await?,
         false => {
-            let partitions = scope(admin, options, group).await?;
+            let partitions = partitions_in_scope(admin, options, group).await?;
             plan(admin, options, group, partitions).await?
         }
     };
@@ -64,9 +71,13 @@ async fn one(admin: &Admin, options: &Options, group: &str, file: &Plans) -> Too
     Ok(plan)
 }
 
-async fn scope(admin: &Admin, options: &Options, group: &str) -> ToolResult<Partitions> {
+async fn partitions_in_scope(
+    admin: &Admin,
+    options: &Options,
+    group: &str,
+) -> ToolResult<Partitions> {
     if options.has("all-topics") {
-        let offsets = admin.group_offsets(group).await.map_err(of_runtime)?;
+        let offsets = admin.group_offsets(group).await.map_err(runtime_exception)?;
         return Ok(offsets.into_keys().collect());
     }
     if !options.has("topic") {
@@ -74,26 +85,31 @@ async fn scope(admin: &Admin, options: &Options, group: &str) -> ToolResult<Part
             "One of the reset scopes should be defined: --all-topics, --topic.".to_owned(),
         ));
     }
-    named(admin, options.all("topic")).await
+    expand_topic_arguments(admin, options.values("topic")).await
 }
 
 /// Expands `--topic` arguments to partitions. Each is a topic name, or `topic:0,1`.
-pub(in crate::tools) async fn named(admin: &Admin, topics: Vec<&str>) -> ToolResult<Partitions> {
+pub(in crate::tools) async fn expand_topic_arguments(
+    admin: &Admin,
+    topics: Vec<&str>,
+) -> ToolResult<Partitions> {
     let mut partitions = Vec::new();
-    let (some, whole): (Vec<&str>, Vec<&str>) =
+    let (with_partitions, without_partitions): (Vec<&str>, Vec<&str>) =
         topics.into_iter().partition(|topic| topic.contains(':'));
-    for topic in some {
-        partitions.extend(partitions_of(topic)?);
+    for topic in with_partitions {
+        partitions.extend(parse_topic_partitions(topic)?);
     }
-    for topic in whole {
-        let known = admin.client().refreshed_topic(topic, false).await?;
-        partitions.extend(known.partitions.iter().map(|one| (topic.to_owned(), one.index)));
+    for topic in without_partitions {
+        let metadata = admin.client().refreshed_topic(topic, false).await?;
+        partitions.extend(
+            metadata.partitions.iter().map(|partition| (topic.to_owned(), partition.index)),
+        );
     }
     Ok(partitions)
 }
 
 /// Parses a `topic:0,1` argument.
-pub(super) fn partitions_of(argument: &str) -> ToolResult<Partitions> {
+pub(super) fn parse_topic_partitions(argument: &str) -> ToolResult<Partitions> {
     let parts: Vec<&str> = argument.trim_end_matches(':').split(':').collect();
     let [topic, list] = parts[..] else {
         return Err(EarlyExit::illegal_argument(format!(
@@ -116,57 +132,63 @@ pub(in crate::tools) async fn plan(
     options: &Options,
     group: &str,
     partitions: Partitions,
-) -> ToolResult<Plan> {
-    there(admin, &partitions).await?;
-    let committed = async || -> ToolResult<Plan> {
-        let offsets = admin.group_offsets(group).await.map_err(of_runtime)?;
-        Ok(offsets.into_iter().map(|(key, at)| (key, at.offset)).collect())
+) -> ToolResult<ResetPlan> {
+    ensure_partitions_have_leaders(admin, &partitions).await?;
+    let committed = async || -> ToolResult<ResetPlan> {
+        let offsets = admin.group_offsets(group).await.map_err(runtime_exception)?;
+        Ok(offsets.into_iter().map(|(key, current)| (key, current.offset)).collect())
     };
-    let Some(scenario) = options.any_of(&ORDER) else {
-        let all = SCENARIOS.map(|one| format!("[{one}]")).join(", ");
+    let Some(scenario) = options.first_present(&SCENARIO_PRECEDENCE) else {
+        let scenarios = RESET_SCENARIOS.map(|name| format!("[{name}]")).join(", ");
         return Err(EarlyExit::Usage(format!(
-            "Option '[reset-offsets]' requires one of the following scenarios: [{all}]"
+            "Option '[reset-offsets]' requires one of the following scenarios: [{scenarios}]"
         )));
     };
     match scenario {
         "to-offset" => {
-            let to: i64 = options.number("to-offset")?.unwrap_or_default();
-            within(admin, partitions.into_iter().map(|key| (key, to)).collect()).await
+            let target: i64 = options.number("to-offset")?.unwrap_or_default();
+            clamp_to_log_range(admin, partitions.into_iter().map(|key| (key, target)).collect())
+                .await
         }
-        "to-earliest" => Ok(found(ends(admin, &partitions, OffsetSpec::Earliest).await?)),
-        "to-latest" => Ok(found(ends(admin, &partitions, OffsetSpec::Latest).await?)),
+        "to-earliest" => {
+            Ok(present_offsets(lookup_offsets(admin, &partitions, OffsetSpec::Earliest).await?))
+        }
+        "to-latest" => {
+            Ok(present_offsets(lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?))
+        }
         "shift-by" => {
-            let by: i64 = options.number("shift-by")?.unwrap_or_default();
+            let shift: i64 = options.number("shift-by")?.unwrap_or_default();
             let committed = committed().await?;
-            let mut wanted = BTreeMap::new();
+            let mut requested = BTreeMap::new();
             for key in partitions {
-                let at = committed.get(&key).ok_or_else(|| {
+                let current = committed.get(&key).ok_or_else(|| {
                     EarlyExit::illegal_argument(format!(
                         "Cannot shift offset for partition {}-{} since there is no current \
                          committed offset",
                         key.0, key.1
                     ))
                 })?;
-                wanted.insert(key, at.to_wire().saturating_add(by));
+                requested.insert(key, current.to_wire().saturating_add(shift));
             }
-            within(admin, wanted).await
+            clamp_to_log_range(admin, requested).await
         }
         "to-datetime" => {
-            let text = options.one("to-datetime")?.unwrap_or_default();
-            since(admin, &partitions, millis_of_date(text)?).await
+            let text = options.value("to-datetime")?.unwrap_or_default();
+            offsets_for_timestamp(admin, &partitions, parse_datetime_ms(text)?).await
         }
         "by-duration" => {
-            let text = options.one("by-duration")?.unwrap_or_default();
-            let ago = millis_of_duration(text)?;
-            since(admin, &partitions, now().saturating_sub(ago)).await
+            let text = options.value("by-duration")?.unwrap_or_default();
+            let ago = parse_duration_ms(text)?;
+            offsets_for_timestamp(admin, &partitions, now().saturating_sub(ago)).await
         }
         _ => {
             let committed = committed().await?;
-            let (with, without): (Partitions, Partitions) =
+            let (with_commit, without_commit): (Partitions, Partitions) =
                 partitions.into_iter().partition(|key| committed.contains_key(key));
-            let mut plan = found(ends(admin, &without, OffsetSpec::Latest).await?);
-            for key in with {
-                plan.extend(committed.get(&key).map(|at| (key.clone(), *at)));
+            let mut plan =
+                present_offsets(lookup_offsets(admin, &without_commit, OffsetSpec::Latest).await?);
+            for key in with_commit {
+                plan.extend(committed.get(&key).map(|current| (key.clone(), *current)));
             }
             Ok(plan)
         }
@@ -174,7 +196,7 @@ pub(in crate::tools) async fn plan(
 }
 
 /// The reset scenarios, in the order in which Kafka's tool checks them.
-const ORDER: [&str; 7] = [
+const SCENARIO_PRECEDENCE: [&str; 7] = [
     "to-offset",
     "to-earliest",
     "to-latest",
@@ -186,51 +208,54 @@ const ORDER: [&str; 7] = [
 
 /// Loads the reset plans from a CSV file. An invalid file exits with code 1, whereas Kafka's tool exits with 0 after
 /// any error.
-pub(in crate::tools) async fn saved(
+pub(in crate::tools) async fn load_reset_plans(
     admin: &Admin,
     path: &str,
     groups: &[String],
-    named: &[&str],
-) -> ToolResult<Plans> {
-    let failed = |why: String| {
-        let what = "Executing consumer group command failed due to";
-        EarlyExit::stdout(format!("\nError: {what} {why}\nNo offset was changed."))
+    group_options: &[&str],
+) -> ToolResult<OffsetsByGroup> {
+    let file_error = |reason: String| {
+        let prefix = "Executing consumer group command failed due to";
+        EarlyExit::stdout(format!("\nError: {prefix} {reason}\nNo offset was changed."))
     };
-    match saved_offsets::load(admin.client(), path, groups, named).await {
+    match saved_offsets::load(admin.client(), path, groups, group_options).await {
         Ok((plans, warnings)) => {
             warnings.iter().for_each(|text| print_error(&format!("Warning: {text}")));
             Ok(plans)
         }
-        Err(Unusable::Unreadable(why)) => {
-            Err(failed(format!("java.io.IOException: Unable to read file {path}{why}")))
+        Err(LoadOffsetsError::Unreadable(reason)) => {
+            Err(file_error(format!("java.io.IOException: Unable to read file {path}{reason}")))
         }
-        Err(Unusable::Invalid(lines)) => Err(failed(lines.join("\n"))),
-        Err(Unusable::Client(error)) => Err(of_runtime(error)),
+        Err(LoadOffsetsError::Invalid(lines)) => Err(file_error(lines.join("\n"))),
+        Err(LoadOffsetsError::Client(error)) => Err(runtime_exception(error)),
     }
 }
 
-pub(in crate::tools) async fn of_file(
+pub(in crate::tools) async fn plan_from_file(
     admin: &Admin,
     group: &str,
-    file: &Plans,
-) -> ToolResult<Plan> {
-    let Some(wanted) = file.get(group) else {
-        error(&format!("No reset plan for group {group} found."));
-        return Ok(Plan::new());
+    file_plans: &OffsetsByGroup,
+) -> ToolResult<ResetPlan> {
+    let Some(requested) = file_plans.get(group) else {
+        print_group_error(&format!("No reset plan for group {group} found."));
+        return Ok(ResetPlan::new());
     };
-    let wanted = wanted.iter().map(|(key, (offset, _))| (key.clone(), offset.to_wire()));
-    within(admin, wanted.collect()).await
+    let requested = requested.iter().map(|(key, (offset, _))| (key.clone(), offset.to_wire()));
+    clamp_to_log_range(admin, requested.collect()).await
 }
 
 /// Rejects partitions that do not exist or have no leader.
-pub(in crate::tools) async fn there(admin: &Admin, partitions: &Partitions) -> ToolResult<()> {
+pub(in crate::tools) async fn ensure_partitions_have_leaders(
+    admin: &Admin,
+    partitions: &Partitions,
+) -> ToolResult<()> {
     let (mut missing, mut leaderless) = (Vec::new(), Vec::new());
     for (topic, index) in partitions {
-        let known = admin.client().topic(topic, false).await.map_err(of_runtime)?;
+        let metadata = admin.client().topic(topic, false).await.map_err(runtime_exception)?;
         let name = format!("{topic}-{index}");
-        match known.partitions.iter().find(|one| one.index == *index) {
+        match metadata.partitions.iter().find(|partition| partition.index == *index) {
             None => missing.push(name),
-            Some(one) if one.leader.is_none() => leaderless.push(name),
+            Some(partition) if partition.leader.is_none() => leaderless.push(name),
             Some(_) => {}
         }
     }
@@ -245,49 +270,55 @@ pub(in crate::tools) async fn there(admin: &Admin, partitions: &Partitions) -> T
     Ok(())
 }
 
-fn found(offsets: BTreeMap<(String, PartitionIndex), Option<Offset>>) -> Plan {
+fn present_offsets(offsets: BTreeMap<(String, PartitionIndex), Option<Offset>>) -> ResetPlan {
     offsets.into_iter().filter_map(|(key, offset)| Some((key, offset?))).collect()
 }
 
 /// Clamps the requested offsets to the range between the log start and log end offsets.
-async fn within(
+async fn clamp_to_log_range(
     admin: &Admin,
-    wanted: BTreeMap<(String, PartitionIndex), i64>,
-) -> ToolResult<Plan> {
-    let partitions: Partitions = wanted.keys().cloned().collect();
-    let first = found(ends(admin, &partitions, OffsetSpec::Earliest).await?);
-    let last = found(ends(admin, &partitions, OffsetSpec::Latest).await?);
-    let bounded = wanted.into_iter().filter_map(|(key, to)| {
-        let (low, high) = (first.get(&key)?.to_wire(), last.get(&key)?.to_wire());
-        Offset::from_wire(to.min(high).max(low)).map(|offset| (key, offset))
+    requested: BTreeMap<(String, PartitionIndex), i64>,
+) -> ToolResult<ResetPlan> {
+    let partitions: Partitions = requested.keys().cloned().collect();
+    let start_offsets =
+        present_offsets(lookup_offsets(admin, &partitions, OffsetSpec::Earliest).await?);
+    let end_offsets =
+        present_offsets(lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?);
+    let bounded = requested.into_iter().filter_map(|(key, target)| {
+        let (low, high) = (start_offsets.get(&key)?.to_wire(), end_offsets.get(&key)?.to_wire());
+        Offset::from_wire(target.min(high).max(low)).map(|offset| (key, offset))
     });
     Ok(bounded.collect())
 }
 
 /// The offset of the first record at or after a timestamp, or the latest offset if there is none.
-async fn since(admin: &Admin, partitions: &Partitions, millis: i64) -> ToolResult<Plan> {
+async fn offsets_for_timestamp(
+    admin: &Admin,
+    partitions: &Partitions,
+    millis: i64,
+) -> ToolResult<ResetPlan> {
     let spec = OffsetSpec::At(Timestamp(millis));
-    let mut plan = Plan::new();
+    let mut plan = ResetPlan::new();
     let mut empty = Vec::new();
-    for (key, offset) in ends(admin, partitions, spec).await? {
+    for (key, offset) in lookup_offsets(admin, partitions, spec).await? {
         match offset {
             Some(offset) => _ = plan.insert(key, offset),
             None => empty.push(key),
         }
     }
-    partition_order(&mut empty, |key| key);
+    sort_in_hash_order(&mut empty, |key| key);
     for (topic, index) in &empty {
         print_line(&format!(
             "\nWarn: Partition {index} from topic {topic} is empty. Falling back to latest known \
              offset."
         ));
     }
-    plan.extend(found(ends(admin, &empty, OffsetSpec::Latest).await?));
+    plan.extend(present_offsets(lookup_offsets(admin, &empty, OffsetSpec::Latest).await?));
     Ok(plan)
 }
 
 /// Sorts partitions into Java `HashMap` order.
-pub(in crate::tools) fn partition_order<T>(
+pub(in crate::tools) fn sort_in_hash_order<T>(
     items: &mut [T],
     key: impl Fn(&T) -> &(String, PartitionIndex),
 ) {
@@ -297,13 +328,15 @@ pub(in crate::tools) fn partition_order<T>(
     });
 }
 
-pub(in crate::tools) fn sorted(plan: &Plan) -> Vec<(&(String, PartitionIndex), &Offset)> {
+pub(in crate::tools) fn rows_in_hash_order(
+    plan: &ResetPlan,
+) -> Vec<(&(String, PartitionIndex), &Offset)> {
     let mut rows: Vec<_> = plan.iter().collect();
-    partition_order(&mut rows, |row| row.0);
+    sort_in_hash_order(&mut rows, |row| row.0);
     rows
 }
 
-pub(in crate::tools) fn show(plans: &[(String, Plan)]) {
+pub(in crate::tools) fn print_plans(plans: &[(String, ResetPlan)]) {
     let group_width = plans.iter().map(|(group, _)| group.len()).max().unwrap_or(0).max(15);
     let topics = plans.iter().flat_map(|(_, plan)| plan.keys());
     let width = topics.map(|(topic, _)| topic.len()).max().unwrap_or(0).max(15);
@@ -315,26 +348,27 @@ pub(in crate::tools) fn show(plans: &[(String, Plan)]) {
         text.push_str(&row("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"));
     }
     for (group, plan) in plans {
-        for ((topic, index), offset) in sorted(plan) {
+        for ((topic, index), offset) in rows_in_hash_order(plan) {
             text.push_str(&row(group, topic, &index.to_string(), &offset.to_string()));
         }
     }
     print_line(&text);
 }
 
-pub(in crate::tools) fn export(plans: &[(String, Plan)], single: bool) {
+pub(in crate::tools) fn print_csv(plans: &[(String, ResetPlan)], single_group: bool) {
     let mut text = String::new();
     for (group, plan) in plans {
-        for ((topic, index), offset) in sorted(plan) {
-            let group = if single { String::new() } else { format!("{},", quoted(group)) };
-            text.push_str(&format!("{group}{},{index},{offset}\n", quoted(topic)));
+        for ((topic, index), offset) in rows_in_hash_order(plan) {
+            let group =
+                if single_group { String::new() } else { format!("{},", csv_escape(group)) };
+            text.push_str(&format!("{group}{},{index},{offset}\n", csv_escape(topic)));
         }
     }
     print_line(&text);
 }
 
 /// Quotes a CSV cell if necessary.
-fn quoted(cell: &str) -> String {
+fn csv_escape(cell: &str) -> String {
     if cell.contains(['"', ',', '\n', '\r']) {
         return format!("\"{}\"", cell.replace('"', "\"\""));
     }
@@ -346,8 +380,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_of_arguments() {
-        let text = |argument: &str| match partitions_of(argument) {
+    fn parses_topic_partition_arguments() {
+        let text = |argument: &str| match parse_topic_partitions(argument) {
             Ok(all) => all.iter().map(|(t, i)| format!("{t}-{i}")).collect::<Vec<_>>().join(" "),
             Err(EarlyExit::Exception { message, .. }) => message,
             Err(other) => format!("{other:?}"),

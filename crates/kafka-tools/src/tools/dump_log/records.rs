@@ -7,13 +7,13 @@ use std::fmt::Write;
 use std::path::Path;
 
 use bytes::Bytes;
+use ottla_cli_support::segment_file::walk_batches;
 use ottla_codec::{DecodeError, Reader};
-use ottla_console::segment_file::walk_batches;
 use ottla_record::{Batch, ControlType, DecompressLimits, Record, TimestampType};
 use ottla_schema::{JsonStyle, Table};
 use serde_json::{Value, json};
 
-use super::{first_offset, read, whole};
+use super::{absolute_path, parse_base_offset, read_file};
 use crate::early_exit::{EarlyExit, ToolResult, option_exception, uncaught};
 use crate::joptsimple::Options;
 use crate::output::{print_bytes, print_line};
@@ -21,15 +21,15 @@ use crate::output::{print_bytes, print_line};
 /// What to print, and how to decode records.
 #[derive(Debug)]
 pub(super) struct DumpOptions {
-    records: bool,
-    contents: bool,
-    metadata: bool,
+    print_records: bool,
+    print_contents: bool,
+    print_metadata: bool,
     max_bytes: Option<usize>,
-    parser: Parser,
+    parser: RecordParser,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Parser {
+enum RecordParser {
     Decoders {
         key: Decoder,
         value: Decoder,
@@ -49,35 +49,38 @@ enum Decoder {
 
 impl DumpOptions {
     /// Reads the dump options from the command line.
-    pub(super) fn of(options: &Options) -> ToolResult<Self> {
+    pub(super) fn from_options(options: &Options) -> ToolResult<Self> {
         let decoders = ["key-decoder-class", "value-decoder-class"];
-        let special = [
+        let record_decoders = [
             "offsets-decoder",
             "transaction-log-decoder",
             "cluster-metadata-decoder",
             "share-group-state-decoder",
         ];
-        let contents = options.has("print-data-log")
-            || options.any_of(&decoders).or_else(|| options.any_of(&special)).is_some();
-        let parser = match options.any_of(&special) {
-            Some("offsets-decoder") => Parser::Coordinator(&GROUP_RECORDS),
-            Some("transaction-log-decoder") => Parser::Coordinator(&TRANSACTION_RECORDS),
-            Some("share-group-state-decoder") => Parser::Coordinator(&SHARE_RECORDS),
-            Some(_) => Parser::Metadata,
+        let print_contents = options.has("print-data-log")
+            || options
+                .first_present(&decoders)
+                .or_else(|| options.first_present(&record_decoders))
+                .is_some();
+        let parser = match options.first_present(&record_decoders) {
+            Some("offsets-decoder") => RecordParser::Coordinator(&GROUP_RECORDS),
+            Some("transaction-log-decoder") => RecordParser::Coordinator(&TRANSACTION_RECORDS),
+            Some("share-group-state-decoder") => RecordParser::Coordinator(&SHARE_RECORDS),
+            Some(_) => RecordParser::Metadata,
             None => {
                 let decoder = |name| {
-                    let class = options.one(name).map_err(|text| option_exception(&text))?;
-                    Decoder::of_class(class)
+                    let class = options.value(name).map_err(|text| option_exception(&text))?;
+                    Decoder::from_class_name(class)
                 };
                 let value = decoder("value-decoder-class")?;
-                Parser::Decoders { key: decoder("key-decoder-class")?, value }
+                RecordParser::Decoders { key: decoder("key-decoder-class")?, value }
             }
         };
         let max = options.number::<i32>("max-bytes").map_err(|text| option_exception(&text))?;
         Ok(Self {
-            records: contents || options.has("deep-iteration"),
-            contents,
-            metadata: !options.has("skip-record-metadata"),
+            print_records: print_contents || options.has("deep-iteration"),
+            print_contents,
+            print_metadata: !options.has("skip-record-metadata"),
             max_bytes: max.filter(|max| *max != i32::MAX).and_then(|max| usize::try_from(max).ok()),
             parser,
         })
@@ -85,7 +88,7 @@ impl DumpOptions {
 }
 
 impl Decoder {
-    fn of_class(class: Option<&str>) -> ToolResult<Self> {
+    fn from_class_name(class: Option<&str>) -> ToolResult<Self> {
         match class.map_or("StringDecoder", |name| {
             name.strip_prefix("org.apache.kafka.tools.api.").unwrap_or("")
         }) {
@@ -97,14 +100,16 @@ impl Decoder {
         }
     }
 
-    fn show(self, bytes: &[u8]) -> ToolResult<String> {
-        let short =
+    fn decode(self, bytes: &[u8]) -> ToolResult<String> {
+        let underflow =
             || EarlyExit::stderr("Exception in thread \"main\" java.nio.BufferUnderflowException");
         Ok(match self {
             Self::Text => String::from_utf8_lossy(bytes).into_owned(),
-            Self::Long => i64::from_be_bytes(*bytes.first_chunk().ok_or_else(short)?).to_string(),
+            Self::Long => {
+                i64::from_be_bytes(*bytes.first_chunk().ok_or_else(underflow)?).to_string()
+            }
             Self::Integer => {
-                i32::from_be_bytes(*bytes.first_chunk().ok_or_else(short)?).to_string()
+                i32::from_be_bytes(*bytes.first_chunk().ok_or_else(underflow)?).to_string()
             }
             // Java prints an array's type and identity hash, not its contents.
             Self::Bytes => "[B@0".to_owned(),
@@ -128,7 +133,7 @@ pub(super) fn dump(
 ) -> ToolResult<()> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if name.ends_with(".log") {
-        print_line(&format!("Log starting offset: {}", first_offset(path)?));
+        print_line(&format!("Log starting offset: {}", parse_base_offset(path)?));
     } else if name == "bootstrap.checkpoint" {
         print_line("KRaft bootstrap snapshot");
     } else {
@@ -139,16 +144,17 @@ pub(super) fn dump(
         };
         print_line(&format!("Snapshot end offset: {offset}, epoch: {epoch}"));
     }
-    let data = read(path)?;
+    let data = read_file(path)?;
     let data = data.slice(..options.max_bytes.map_or(data.len(), |max| max.min(data.len())));
-    let mut shown = Shown { options, last: -1, gaps: Vec::new(), valid: 0, ended: Ok(()) };
+    let mut printer =
+        BatchPrinter { options, last_offset: -1, gaps: Vec::new(), valid_bytes: 0, result: Ok(()) };
     walk_batches(data.clone(), |position, batch, valid| {
-        if shown.ended.is_ok() {
-            shown.ended = shown.batch(position, batch, valid);
+        if printer.result.is_ok() {
+            printer.result = printer.print_batch(position, batch, valid);
         }
     });
-    let Shown { gaps: found, valid, ended, .. } = shown;
-    ended?;
+    let BatchPrinter { gaps: file_gaps, valid_bytes: valid, result, .. } = printer;
+    result?;
     let rest = data.get(valid..).unwrap_or_default();
     if let Some(size) =
         rest.get(8..12).and_then(|size| size.first_chunk()).filter(|_| 17 <= rest.len())
@@ -168,8 +174,8 @@ pub(super) fn dump(
     if !rest.is_empty() && options.max_bytes.is_none() {
         print_line(&format!("Found {} invalid bytes at the end of {name}", rest.len()));
     }
-    if !found.is_empty() {
-        gaps.push((whole(path).display().to_string(), found));
+    if !file_gaps.is_empty() {
+        gaps.push((absolute_path(path).display().to_string(), file_gaps));
     }
     Ok(())
 }
@@ -177,25 +183,27 @@ pub(super) fn dump(
 /// The minimum batch size that Kafka's tool accepts.
 const RECORD_OVERHEAD: i32 = 14;
 
-struct Shown<'a> {
+struct BatchPrinter<'a> {
     options: &'a DumpOptions,
-    last: i64,
+    last_offset: i64,
     gaps: Vec<String>,
     /// The end position of the last batch that could be parsed.
-    valid: usize,
-    ended: ToolResult<()>,
+    valid_bytes: usize,
+    result: ToolResult<()>,
 }
 
-impl Shown<'_> {
-    fn batch(&mut self, position: u64, batch: &Batch, valid: bool) -> ToolResult<()> {
+impl BatchPrinter<'_> {
+    fn print_batch(&mut self, position: u64, batch: &Batch, valid: bool) -> ToolResult<()> {
         let mut text = batch_line(position, batch, valid);
-        self.valid = usize::try_from(position).unwrap_or(usize::MAX) + batch.header().total_len();
-        let done = if self.options.records { self.records(batch, &mut text) } else { Ok(()) };
+        self.valid_bytes =
+            usize::try_from(position).unwrap_or(usize::MAX) + batch.header().total_len();
+        let result =
+            if self.options.print_records { self.append_records(batch, &mut text) } else { Ok(()) };
         print_bytes(text.as_bytes());
-        done
+        result
     }
 
-    fn records(&mut self, batch: &Batch, text: &mut String) -> ToolResult<()> {
+    fn append_records(&mut self, batch: &Batch, text: &mut String) -> ToolResult<()> {
         let unreadable = |error: ottla_record::BatchError| {
             uncaught("org.apache.kafka.common.KafkaException", &error.to_string())
         };
@@ -203,18 +211,18 @@ impl Shown<'_> {
         for record in batch.records(&DecompressLimits::default()).map_err(unreadable)? {
             let record = record.map_err(unreadable)?;
             let offset = i64::try_from(record.offset.0).unwrap_or(i64::MAX);
-            if offset != self.last + 1 {
-                self.gaps.push(format!("  {} is followed by {offset}", self.last));
+            if offset != self.last_offset + 1 {
+                self.gaps.push(format!("  {} is followed by {offset}", self.last_offset));
             }
-            self.last = offset;
-            if self.options.metadata {
-                record_line(batch, &record, text);
+            self.last_offset = offset;
+            if self.options.print_metadata {
+                append_record_line(batch, &record, text);
                 if control {
-                    text.push_str(&control_record(&record));
+                    text.push_str(&format_control_record(&record));
                 }
             }
-            if self.options.contents && !control {
-                let mut prefix = if self.options.metadata { " " } else { "| " };
+            if self.options.print_contents && !control {
+                let mut prefix = if self.options.print_metadata { " " } else { "| " };
                 let (key, value) = self.options.parser.parse(&record)?;
                 for (name, part) in [("key", key), ("payload", value)] {
                     if let Some(part) = part {
@@ -229,7 +237,7 @@ impl Shown<'_> {
     }
 }
 
-fn time_name(kind: TimestampType) -> &'static str {
+fn timestamp_type_name(kind: TimestampType) -> &'static str {
     match kind {
         TimestampType::CreateTime => "CreateTime",
         TimestampType::LogAppendTime => "LogAppendTime",
@@ -239,9 +247,9 @@ fn time_name(kind: TimestampType) -> &'static str {
 fn batch_line(position: u64, batch: &Batch, valid: bool) -> String {
     let header = batch.header();
     let flags = header.attributes;
-    let or_none = |number: Option<u64>| number.map_or(-1, |one| i64::try_from(one).unwrap_or(-1));
-    let sequence = or_none(header.base_sequence.map(|one| u64::from(one.0)));
-    let last_sequence = or_none(header.last_sequence().map(|one| u64::from(one.0)));
+    let or_none = |number: Option<u64>| number.map_or(-1, |it| i64::try_from(it).unwrap_or(-1));
+    let sequence = or_none(header.base_sequence.map(|it| u64::from(it.0)));
+    let last_sequence = or_none(header.last_sequence().map(|it| u64::from(it.0)));
     let horizon = if flags.has_delete_horizon() {
         format!("OptionalLong[{}]", header.base_timestamp.0)
     } else {
@@ -260,7 +268,7 @@ fn batch_line(position: u64, batch: &Batch, valid: bool) -> String {
         or_none(header.leader_epoch.map(|epoch| u64::from(epoch.0))),
         flags.is_transactional(),
         flags.is_control(),
-        time_name(flags.timestamp_type()),
+        timestamp_type_name(flags.timestamp_type()),
         header.max_timestamp.0,
         header.total_len(),
         header.compression().map_or("unknown", |codec| codec.name()),
@@ -268,7 +276,7 @@ fn batch_line(position: u64, batch: &Batch, valid: bool) -> String {
     )
 }
 
-fn record_line(batch: &Batch, record: &Record, text: &mut String) {
+fn append_record_line(batch: &Batch, record: &Record, text: &mut String) {
     let size = |part: &Option<Bytes>| {
         part.as_ref().map_or(-1, |part| i64::try_from(part.len()).unwrap_or(-1))
     };
@@ -277,7 +285,7 @@ fn record_line(batch: &Batch, record: &Record, text: &mut String) {
         text,
         "| offset: {} {}: {} keySize: {} valueSize: {} sequence: {} headerKeys: [{}]",
         record.offset.0,
-        time_name(batch.header().attributes.timestamp_type()),
+        timestamp_type_name(batch.header().attributes.timestamp_type()),
         record.timestamp.0,
         size(&record.key),
         size(&record.value),
@@ -286,7 +294,7 @@ fn record_line(batch: &Batch, record: &Record, text: &mut String) {
     );
 }
 
-fn control_record(record: &Record) -> String {
+fn format_control_record(record: &Record) -> String {
     let kind = ControlType::of(record);
     let (title, name) = match kind {
         Ok(ControlType::LeaderChange) => (" LeaderChange: ", "LeaderChangeMessage"),
@@ -306,30 +314,30 @@ fn control_record(record: &Record) -> String {
     };
     let value = record.value.clone().unwrap_or_default();
     let version = Reader::new(value.clone()).i16("version").unwrap_or_default();
-    let read = CONTROL_RECORDS
+    let decoded = CONTROL_RECORDS
         .by_name(name)
         .map(|message| message.read_json(version, &mut Reader::new(value), JsonStyle::Kafka));
-    match read {
-        Some(Ok(read)) => format!("{title}{read}"),
+    match decoded {
+        Some(Ok(decoded)) => format!("{title}{decoded}"),
         Some(Err(error)) => format!("{title}{error}"),
         None => title.to_owned(),
     }
 }
 
-type Parsed = (Option<String>, Option<String>);
+type KeyAndPayload = (Option<String>, Option<String>);
 
-impl Parser {
-    fn parse(self, record: &Record) -> ToolResult<Parsed> {
+impl RecordParser {
+    fn parse(self, record: &Record) -> ToolResult<KeyAndPayload> {
         match self {
             Self::Decoders { key, value } => {
-                let show = |decoder: Decoder, part: &Option<Bytes>| {
-                    part.as_deref().map(|bytes| decoder.show(bytes)).transpose()
+                let decode = |decoder: Decoder, part: &Option<Bytes>| {
+                    part.as_deref().map(|bytes| decoder.decode(bytes)).transpose()
                 };
-                Ok((show(key, &record.key)?, show(value, &record.value)?))
+                Ok((decode(key, &record.key)?, decode(value, &record.value)?))
             }
             Self::Metadata => {
                 let value = record.value.clone().unwrap_or_default();
-                let text = metadata(value).unwrap_or_else(|error| {
+                let text = decode_metadata_record(value).unwrap_or_else(|error| {
                     format!("Error at {}, skipping. {error}", record.offset.0)
                 });
                 Ok((None, Some(text)))
@@ -344,7 +352,7 @@ impl Parser {
                     return Err(uncaught("java.lang.RuntimeException", &text));
                 };
                 let offset = record.offset.0;
-                Ok(match coordinator(messages, key, record.value.clone()) {
+                Ok(match decode_coordinator_record(messages, key, record.value.clone()) {
                     Ok(Some((key, value))) => (Some(key), Some(value)),
                     Ok(None) => {
                         let key = record.key.as_deref().and_then(|key| key.first_chunk());
@@ -362,7 +370,7 @@ impl Parser {
     }
 }
 
-fn metadata(value: Bytes) -> Result<String, String> {
+fn decode_metadata_record(value: Bytes) -> Result<String, String> {
     let text = |error: DecodeError| error.to_string();
     let mut reader = Reader::new(value);
     reader.uvarint("frame version").map_err(text)?;
@@ -373,11 +381,12 @@ fn metadata(value: Bytes) -> Result<String, String> {
     let version = i16::try_from(version).ok().filter(|version| message.versions.contains(*version));
     let version = version.ok_or("Unknown version of a record")?;
     let data = message.read_json(version, &mut reader, JsonStyle::Kafka).map_err(text)?;
-    Ok(json!({"type": constant(&message.name), "version": version, "data": data}).to_string())
+    Ok(json!({"type": screaming_snake_case(&message.name), "version": version, "data": data})
+        .to_string())
 }
 
 /// Converts `TopicRecord` to `TOPIC_RECORD`.
-fn constant(name: &str) -> String {
+fn screaming_snake_case(name: &str) -> String {
     let mut text = String::new();
     for letter in name.chars() {
         if letter.is_uppercase() && !text.is_empty() {
@@ -389,48 +398,48 @@ fn constant(name: &str) -> String {
 }
 
 /// Decodes the key and value of a coordinator record; `None` if its type is unknown.
-fn coordinator(
-    records: &Table,
+fn decode_coordinator_record(
+    schemas: &Table,
     key: Bytes,
     value: Option<Bytes>,
 ) -> Result<Option<(String, String)>, DecodeError> {
     let mut reader = Reader::new(key);
     let kind = reader.i16("type")?;
-    let (Some(of_key), Some(of_value)) =
-        (records.by_key("coordinator-key", kind), records.by_key("coordinator-value", kind))
+    let (Some(key_schema), Some(value_schema)) =
+        (schemas.by_key("coordinator-key", kind), schemas.by_key("coordinator-value", kind))
     else {
         return Ok(None);
     };
-    let key = of_key.read_json(0, &mut reader, JsonStyle::Kafka)?;
+    let key = key_schema.read_json(0, &mut reader, JsonStyle::Kafka)?;
     let key = json!({"type": kind.to_string(), "data": key}).to_string();
     let Some(value) = value else { return Ok(Some((key, "<DELETE>".to_owned()))) };
     let mut reader = Reader::new(value);
     let version = reader.i16("version")?;
-    let mut data = of_value.read_json(version, &mut reader, JsonStyle::Kafka)?;
-    if of_value.name == "GroupMetadataValue"
+    let mut data = value_schema.read_json(version, &mut reader, JsonStyle::Kafka)?;
+    if value_schema.name == "GroupMetadataValue"
         && data.get("protocolType").is_some_and(|kind| kind == "consumer")
     {
         for member in data.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten() {
-            embedded(member, "subscription", "ConsumerProtocolSubscription");
-            embedded(member, "assignment", "ConsumerProtocolAssignment");
+            decode_embedded(member, "subscription", "ConsumerProtocolSubscription");
+            decode_embedded(member, "assignment", "ConsumerProtocolAssignment");
         }
     }
     Ok(Some((key, json!({"version": version.to_string(), "data": data}).to_string())))
 }
 
 /// Replaces the bytes of a consumer's subscription or assignment with their decoded form, if they are valid.
-fn embedded(member: &mut Value, field: &str, name: &str) {
+fn decode_embedded(member: &mut Value, field: &str, name: &str) {
     use base64::Engine;
-    let Some(there) = member.get_mut(field) else { return };
-    let text = there.as_str().unwrap_or_default();
+    let Some(slot) = member.get_mut(field) else { return };
+    let text = slot.as_str().unwrap_or_default();
     let Ok(bytes) = base64::engine::general_purpose::STANDARD.decode(text) else { return };
     let mut reader = Reader::new(bytes.into());
     let Some(message) = CONSUMER_DATA.by_name(name) else { return };
     let version = reader.i16("version").ok().filter(|version| message.versions.contains(*version));
-    if let Some(read) =
+    if let Some(decoded) =
         version.and_then(|version| message.read_json(version, &mut reader, JsonStyle::Kafka).ok())
     {
-        *there = read;
+        *slot = decoded;
     }
 }
 
@@ -439,18 +448,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_records() {
-        assert_eq!(constant("FeatureLevelRecord"), "FEATURE_LEVEL_RECORD");
-        assert_eq!(constant("NoOpRecord"), "NO_OP_RECORD");
+    fn record_names_convert_to_screaming_snake_case() {
+        assert_eq!(screaming_snake_case("FeatureLevelRecord"), "FEATURE_LEVEL_RECORD");
+        assert_eq!(screaming_snake_case("NoOpRecord"), "NO_OP_RECORD");
     }
 
     #[test]
-    fn records_that_cannot_be_read_are_said_to_be_so() {
-        assert!(metadata(Bytes::from_static(&[1, 12, 0, 0x85])).is_err());
-        assert_eq!(metadata(Bytes::from_static(&[1, 99, 0])), Err("Unknown metadata id 99".into()));
-        let unknown = coordinator(&GROUP_RECORDS, Bytes::from_static(&[0, 99]), None);
+    fn undecodable_records_are_reported() {
+        assert!(decode_metadata_record(Bytes::from_static(&[1, 12, 0, 0x85])).is_err());
+        assert_eq!(
+            decode_metadata_record(Bytes::from_static(&[1, 99, 0])),
+            Err("Unknown metadata id 99".into())
+        );
+        let unknown = decode_coordinator_record(&GROUP_RECORDS, Bytes::from_static(&[0, 99]), None);
         assert_eq!(unknown.unwrap(), None);
-        let no_op = metadata(Bytes::from_static(&[1, 20, 0, 0])).unwrap();
+        let no_op = decode_metadata_record(Bytes::from_static(&[1, 20, 0, 0])).unwrap();
         assert_eq!(no_op, r#"{"type":"NO_OP_RECORD","version":0,"data":{}}"#);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_auth::{Operation, PatternType, Permission, ResourceType};
-use ottla_console::MetadataFiles;
+use ottla_cli_support::MetadataFiles;
 use ottla_metadata::features::{METADATA_VERSION, VersionRange};
 use ottla_metadata::{
     Acl, BrokerRegistration, ClusterImage, ConfigKind, ControllerRegistration, DelegationToken,
@@ -13,8 +13,8 @@ use ottla_metadata::{
 };
 use ottla_types::{NodeId, ProducerId};
 
-use crate::java::{double, list};
-use crate::java_time::utc;
+use crate::java::{format_double, format_list};
+use crate::java_time::format_utc;
 
 const REDACTED: &str = "[redacted]";
 
@@ -43,29 +43,33 @@ fn directory<N: ToString>(entries: impl IntoIterator<Item = (N, Node)>) -> Node 
 
 pub(super) fn root(files: &MetadataFiles) -> Node {
     let image = files.image.stable();
-    let (last, epoch, time) = (image.end().to_wire() - 1, image.epoch(), utc(files.written.0));
+    let (last_offset, epoch, time) =
+        (image.end().to_wire() - 1, image.epoch(), format_utc(files.last_timestamp.0));
     let topics = || image.topics().values();
     let quotas = image.quotas().iter().map(|(entity, all)| {
-        (entity_name(entity), directory(all.iter().map(|(key, value)| (key, file(double(*value))))))
+        (
+            entity_name(entity),
+            directory(all.iter().map(|(key, value)| (key, file(format_double(*value))))),
+        )
     });
     let parts = [
-        ("provenance", file(format!("offset {last}, epoch {epoch}, time {time}"))),
+        ("provenance", file(format!("offset {last_offset}, epoch {epoch}, time {time}"))),
         ("features", features(image)),
         (
             "cluster",
             directory([
-                ("brokers", directory(image.brokers().iter().map(|(id, one)| (id, broker(one))))),
+                ("brokers", directory(image.brokers().iter().map(|(id, it)| (id, broker(it))))),
                 (
                     "controllers",
-                    directory(image.controllers().iter().map(|(id, one)| (id, controller(one)))),
+                    directory(image.controllers().iter().map(|(id, it)| (id, controller(it)))),
                 ),
             ]),
         ),
         (
             "topics",
             directory([
-                ("byName", directory(topics().map(|one| (&one.name, topic(one))))),
-                ("byId", directory(topics().map(|one| (one.id, topic(one))))),
+                ("byName", directory(topics().map(|it| (&it.name, topic(it))))),
+                ("byId", directory(topics().map(|it| (it.id, topic(it))))),
             ]),
         ),
         ("configs", configs(image)),
@@ -79,18 +83,18 @@ pub(super) fn root(files: &MetadataFiles) -> Node {
         ),
         (
             "acls",
-            directory([("byId", directory(image.acls().iter().map(|(id, one)| (id, acl(one)))))]),
+            directory([("byId", directory(image.acls().iter().map(|(id, it)| (id, acl(it)))))]),
         ),
         (
             "scram",
             directory(
                 [ScramMechanism::Sha256, ScramMechanism::Sha512]
-                    .map(|one| (one.name(), users(image, one))),
+                    .map(|it| (it.name(), scram_users(image, it))),
             ),
         ),
         (
             "delegationToken",
-            directory(image.delegation_tokens().iter().map(|(id, one)| (id, token(one)))),
+            directory(image.delegation_tokens().iter().map(|(id, it)| (id, token(it)))),
         ),
     ];
     let local = [
@@ -139,29 +143,36 @@ fn entity_name(entity: &QuotaEntity) -> String {
 
 fn topic(topic: &TopicImage) -> Node {
     let partitions =
-        topic.partitions.iter().map(|(index, one)| (index.to_string(), partition(one)));
+        topic.partitions.iter().map(|(index, state)| (index.to_string(), partition(state)));
     directory(
         partitions
             .chain([("name".to_owned(), file(&topic.name)), ("id".to_owned(), file(topic.id))]),
     )
 }
 
-fn partition(one: &PartitionState) -> Node {
-    let [replicas, isr, removing, adding, elr, last] =
-        [&one.replicas, &one.isr, &one.removing, &one.adding, &one.elr, &one.last_known_elr]
-            .map(list);
-    let (directories, leader) = (list(&one.directories), NodeId::option_to_wire(one.leader));
+fn partition(state: &PartitionState) -> Node {
+    let [replicas, isr, removing, adding, elr, last_known] = [
+        &state.replicas,
+        &state.isr,
+        &state.removing,
+        &state.adding,
+        &state.elr,
+        &state.last_known_elr,
+    ]
+    .map(format_list);
+    let (directories, leader) =
+        (format_list(&state.directories), NodeId::option_to_wire(state.leader));
     let recovery =
-        if one.recovery == LeaderRecovery::Recovered { "RECOVERED" } else { "RECOVERING" };
+        if state.recovery == LeaderRecovery::Recovered { "RECOVERED" } else { "RECOVERING" };
     file(format!(
         "PartitionRegistration(replicas={replicas}, directories={directories}, isr={isr}, removingReplicas={removing}, \
-         addingReplicas={adding}, elr={elr}, lastKnownElr={last}, leader={leader}, leaderRecoveryState={recovery}, \
+         addingReplicas={adding}, elr={elr}, lastKnownElr={last_known}, leader={leader}, leaderRecoveryState={recovery}, \
          leaderEpoch={}, partitionEpoch={})",
-        one.leader_epoch, one.partition_epoch
+        state.leader_epoch, state.partition_epoch
     ))
 }
 
-fn broker(one: &BrokerRegistration) -> Node {
+fn broker(registration: &BrokerRegistration) -> Node {
     let BrokerRegistration {
         id,
         epoch,
@@ -170,26 +181,33 @@ fn broker(one: &BrokerRegistration) -> Node {
         in_controlled_shutdown,
         migrating_zk,
         ..
-    } = one;
-    let (offers, rack) = (offers(&one.listeners, &one.features), optional(one.rack.as_ref()));
-    let cordoned = one.cordoned.as_ref().map_or_else(|| "null".to_owned(), list);
+    } = registration;
+    let (listeners_and_features, rack) = (
+        listeners_and_features(&registration.listeners, &registration.features),
+        optional(registration.rack.as_ref()),
+    );
+    let cordoned = registration.cordoned.as_ref().map_or_else(|| "null".to_owned(), format_list);
     file(format!(
-        "BrokerRegistration(id={id}, epoch={epoch}, incarnationId={incarnation}, {offers}, rack={rack}, fenced={fenced}, \
+        "BrokerRegistration(id={id}, epoch={epoch}, incarnationId={incarnation}, {listeners_and_features}, rack={rack}, fenced={fenced}, \
          inControlledShutdown={in_controlled_shutdown}, isMigratingZkBroker={migrating_zk}, directories={}, \
          cordonedDirectories={cordoned})",
-        list(&one.directories)
+        format_list(&registration.directories)
     ))
 }
 
-fn controller(one: &ControllerRegistration) -> Node {
-    let ControllerRegistration { id, incarnation, zk_migration_ready, .. } = one;
-    let offers = offers(&one.listeners, &one.features);
+fn controller(registration: &ControllerRegistration) -> Node {
+    let ControllerRegistration { id, incarnation, zk_migration_ready, .. } = registration;
+    let listeners_and_features =
+        listeners_and_features(&registration.listeners, &registration.features);
     file(format!(
-        "ControllerRegistration(id={id}, incarnationId={incarnation}, zkMigrationReady={zk_migration_ready}, {offers})"
+        "ControllerRegistration(id={id}, incarnationId={incarnation}, zkMigrationReady={zk_migration_ready}, {listeners_and_features})"
     ))
 }
 
-fn offers(listeners: &[Endpoint], features: &BTreeMap<String, VersionRange>) -> String {
+fn listeners_and_features(
+    listeners: &[Endpoint],
+    features: &BTreeMap<String, VersionRange>,
+) -> String {
     let listeners = listeners.iter().map(|Endpoint { name, host, port, protocol }| {
         let protocol = match protocol {
             SecurityProtocol::Plaintext => "PLAINTEXT",
@@ -199,42 +217,45 @@ fn offers(listeners: &[Endpoint], features: &BTreeMap<String, VersionRange>) -> 
         };
         (name, format!("Endpoint(listenerName='{name}', securityProtocol={protocol}, host='{host}', port={port})"))
     });
-    let listeners = list(listeners.collect::<BTreeMap<_, _>>().values());
+    let listeners = format_list(listeners.collect::<BTreeMap<_, _>>().values());
     let features: Vec<_> =
         features.iter().map(|(name, range)| format!("{name}: {range}")).collect();
     format!("listeners={listeners}, supportedFeatures={{{}}}", features.join(", "))
 }
 
-fn acl(one: &Acl) -> Node {
+fn acl(entry: &Acl) -> Node {
     let [kind, pattern, operation, permission] = [
-        ResourceType::from_code(one.resource_type).map(ResourceType::name),
-        PatternType::from_code(one.pattern_type).map(PatternType::name),
-        Operation::from_code(one.operation).map(Operation::name),
-        Permission::from_code(one.permission_type).map(Permission::name),
+        ResourceType::from_code(entry.resource_type).map(ResourceType::name),
+        PatternType::from_code(entry.pattern_type).map(PatternType::name),
+        Operation::from_code(entry.operation).map(Operation::name),
+        Permission::from_code(entry.permission_type).map(Permission::name),
     ]
     .map(|name| name.unwrap_or("UNKNOWN"));
-    let Acl { resource_name, principal, host, .. } = one;
+    let Acl { resource_name, principal, host, .. } = entry;
     file(format!(
         "StandardAcl[resourceType={kind}, resourceName={resource_name}, patternType={pattern}, principal={principal}, \
          host={host}, operation={operation}, permissionType={permission}]"
     ))
 }
 
-fn users(image: &ClusterImage, mechanism: ScramMechanism) -> Node {
-    let all = image.scram_credentials().iter().filter(|((its, _), _)| *its == mechanism);
+fn scram_users(image: &ClusterImage, mechanism: ScramMechanism) -> Node {
+    let all = image
+        .scram_credentials()
+        .iter()
+        .filter(|((key_mechanism, _), _)| *key_mechanism == mechanism);
     let hidden = format!("salt={REDACTED}, storedKey={REDACTED}, serverKey={REDACTED}");
-    directory(all.map(|((_, user), one)| {
-        (user, file(format!("ScramCredentialData({hidden}, iterations={})", one.iterations)))
+    directory(all.map(|((_, user), credential)| {
+        (user, file(format!("ScramCredentialData({hidden}, iterations={})", credential.iterations)))
     }))
 }
 
-fn token(one: &DelegationToken) -> Node {
-    let [issued, max, expires] = [one.issued, one.max, one.expires].map(|time| time.as_millis());
+fn token(data: &DelegationToken) -> Node {
+    let [issued, max, expires] = [data.issued, data.max, data.expires].map(|time| time.as_millis());
     file(format!(
         "DelegationTokenData(owner={}, tokenRequester={}, renewers={}, issueTimestamp={issued}, maxTimestamp={max}, \
          expiryTimestamp={expires})",
-        one.owner,
-        one.requester,
-        list(&one.renewers)
+        data.owner,
+        data.requester,
+        format_list(&data.renewers)
     ))
 }

@@ -3,20 +3,20 @@
 use fastrand::Rng;
 use regex::Regex;
 
-use super::{parsed, positive, refused};
-use crate::argparse4j::Words;
+use super::{parse_argument, positive_argument, usage_error};
+use crate::argparse4j::ParsedArgs;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::print_line;
 
-pub(super) struct Source {
+pub(super) struct RecordSource {
     random: Rng,
-    values: Values,
+    values: ValueSource,
     /// The number of distinct keys, and whether they are picked at random.
     keys: Option<(u64, bool)>,
     key: String,
 }
 
-enum Values {
+enum ValueSource {
     /// Consecutive slices of length `bytes` from a pool of random letters; `at` is the current position in the pool.
     Letters {
         pool: Vec<u8>,
@@ -31,35 +31,36 @@ enum Values {
 /// random letters.
 const POOL_BYTES: usize = 4 << 20;
 
-impl Source {
-    pub(super) fn new(words: &Words) -> ToolResult<Self> {
+impl RecordSource {
+    pub(super) fn new(args: &ParsedArgs) -> ToolResult<Self> {
         let mut random = Rng::with_seed(
-            parsed::<i64>(words, "random-seed", "Long")?.unwrap_or_default().cast_unsigned(),
+            parse_argument::<i64>(args, "random-seed", "Long")?.unwrap_or_default().cast_unsigned(),
         );
-        let spread = words.one("key-distribution").unwrap_or("none").to_lowercase();
-        let keys = match (spread.as_str(), positive(words, "record-key-range")?) {
+        let distribution = args.value("key-distribution").unwrap_or("none").to_lowercase();
+        let keys = match (distribution.as_str(), positive_argument(args, "record-key-range")?) {
             ("none", None) => None,
-            ("range" | "random", Some(count)) => Some((count, spread == "random")),
+            ("range" | "random", Some(count)) => Some((count, distribution == "random")),
             _ => {
-                return Err(refused(
+                return Err(usage_error(
                     "--record-key-range goes together with --key-distribution range or random.",
                 ));
             }
         };
         let values = match (
-            positive(words, "record-size")?.and_then(|it| usize::try_from(it).ok()),
-            words.one("payload-file"),
+            positive_argument(args, "record-size")?.and_then(|it| usize::try_from(it).ok()),
+            args.value("payload-file"),
         ) {
             (Some(bytes), _) => {
                 let mut pool = vec![0; POOL_BYTES + bytes];
                 random.fill(&mut pool);
                 pool.iter_mut().for_each(|byte| *byte = b'A' + *byte % 26);
-                Values::Letters { pool, bytes, at: 0 }
+                ValueSource::Letters { pool, bytes, at: 0 }
             }
-            (_, Some(path)) => {
-                Values::Lines(lines(path, words.one("payload-delimiter").unwrap_or("\n"))?)
-            }
-            _ => Values::Numbers(String::new()),
+            (_, Some(path)) => ValueSource::Lines(read_payloads(
+                path,
+                args.value("payload-delimiter").unwrap_or("\n"),
+            )?),
+            _ => ValueSource::Numbers(String::new()),
         };
         Ok(Self { random, values, keys, key: String::new() })
     }
@@ -70,12 +71,14 @@ impl Source {
                 if is_random { self.random.u64(..count) } else { number % count }.to_string();
         }
         let value = match &mut self.values {
-            Values::Letters { pool, bytes, at } => {
+            ValueSource::Letters { pool, bytes, at } => {
                 *at = (*at + *bytes) % POOL_BYTES;
                 pool.get(*at..*at + *bytes)
             }
-            Values::Lines(all) => all.get(self.random.usize(..all.len())).map(String::as_bytes),
-            Values::Numbers(text) => {
+            ValueSource::Lines(payloads) => {
+                payloads.get(self.random.usize(..payloads.len())).map(String::as_bytes)
+            }
+            ValueSource::Numbers(text) => {
                 *text = number.to_string();
                 Some(text.as_bytes())
             }
@@ -84,21 +87,21 @@ impl Source {
     }
 }
 
-fn lines(path: &str, delimiter: &str) -> ToolResult<Vec<String>> {
+fn read_payloads(path: &str, delimiter: &str) -> ToolResult<Vec<String>> {
     print_line(&format!("Reading payloads from: {}", std::path::absolute(path)?.display()));
-    let text = match ottla_console::read_text(path) {
-        Err(why) if !why.is_empty() => {
-            return Err(EarlyExit::illegal_argument(format!("{path}{why}")));
+    let text = match ottla_cli_support::read_text(path) {
+        Err(reason) if !reason.is_empty() => {
+            return Err(EarlyExit::illegal_argument(format!("{path}{reason}")));
         }
         text => text.unwrap_or_default(),
     };
     let delimiter =
         Regex::new(delimiter).map_err(|error| EarlyExit::illegal_argument(error.to_string()))?;
-    let mut all: Vec<String> = delimiter.split(&text).map(str::to_owned).collect();
-    all.pop_if(|last| last.is_empty());
-    if all.is_empty() {
+    let mut payloads: Vec<String> = delimiter.split(&text).map(str::to_owned).collect();
+    payloads.pop_if(|last| last.is_empty());
+    if payloads.is_empty() {
         return Err(EarlyExit::illegal_argument("File does not exist or empty file provided."));
     }
-    print_line(&format!("Number of records read: {}", all.len()));
-    Ok(all)
+    print_line(&format!("Number of records read: {}", payloads.len()));
+    Ok(payloads)
 }

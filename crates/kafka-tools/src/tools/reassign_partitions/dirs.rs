@@ -8,114 +8,120 @@ use ottla_types::{ErrorCode, NodeId};
 use tokio::time::Instant;
 
 use super::plan::Replica;
-use super::{ended, failed, list};
+use super::{comma_separated, command_failed, plain_error};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::output::print_line;
 
 /// Interval between attempts to move replicas that do not exist yet.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A replica's current log directory, and the directory it is moving to.
 #[derive(Clone, Debug, Default)]
-struct Place {
+struct ReplicaLocation {
     current: Option<String>,
     future: Option<String>,
 }
 
-async fn places(
+async fn locations(
     admin: &Admin,
     replicas: &BTreeSet<Replica>,
-) -> ToolResult<BTreeMap<Replica, Place>> {
-    let mut places: BTreeMap<Replica, Place> =
-        replicas.iter().map(|replica| (replica.clone(), Place::default())).collect();
+) -> ToolResult<BTreeMap<Replica, ReplicaLocation>> {
+    let mut locations: BTreeMap<Replica, ReplicaLocation> =
+        replicas.iter().map(|replica| (replica.clone(), ReplicaLocation::default())).collect();
     let brokers: BTreeSet<i32> = replicas.iter().map(|replica| replica.broker).collect();
     for broker in brokers {
         let Some(node) = NodeId::from_wire(broker) else { continue };
-        for dir in admin.describe_log_dirs(node).await.map_err(EarlyExit::of_future)? {
-            for found in dir.replicas {
-                let of = TopicPartition::new(found.topic, found.partition);
-                let Some(place) = places.get_mut(&Replica { broker, of }) else { continue };
-                let end = if found.is_future { &mut place.future } else { &mut place.current };
-                *end = Some(dir.path.clone());
+        for dir in admin.describe_log_dirs(node).await.map_err(EarlyExit::execution_exception)? {
+            for entry in dir.replicas {
+                let partition = TopicPartition::new(entry.topic, entry.partition);
+                let Some(location) = locations.get_mut(&Replica { broker, partition }) else {
+                    continue;
+                };
+                let slot =
+                    if entry.is_future { &mut location.future } else { &mut location.current };
+                *slot = Some(dir.path.clone());
             }
         }
     }
-    Ok(places)
+    Ok(locations)
 }
 
 /// The current log directory of each of these replicas that exists.
-pub(super) async fn current(
+pub(super) async fn current_dirs(
     admin: &Admin,
     replicas: &BTreeSet<Replica>,
 ) -> ToolResult<BTreeMap<Replica, String>> {
-    let places = places(admin, replicas).await?;
-    Ok(places.into_iter().filter_map(|(replica, place)| Some((replica, place.current?))).collect())
+    let locations = locations(admin, replicas).await?;
+    Ok(locations
+        .into_iter()
+        .filter_map(|(replica, location)| Some((replica, location.current?)))
+        .collect())
 }
 
 /// Prints the status of the moves to these directories; returns whether any is in progress.
 pub(super) async fn verify(admin: &Admin, targets: &BTreeMap<Replica, String>) -> ToolResult<bool> {
-    let places = places(admin, &targets.keys().cloned().collect()).await?;
-    let mut moving = false;
+    let locations = locations(admin, &targets.keys().cloned().collect()).await?;
+    let mut any_moving = false;
     let lines = targets.iter().map(|(replica, target)| {
-        let place = places.get(replica).cloned().unwrap_or_default();
-        moving |= place.current.is_some() && place.future.is_some();
-        state(replica, target, &place)
+        let location = locations.get(replica).cloned().unwrap_or_default();
+        any_moving |= location.current.is_some() && location.future.is_some();
+        move_status(replica, target, &location)
     });
     let lines: Vec<String> = lines.collect();
     print_line(&lines.join("\n"));
-    Ok(moving)
+    Ok(any_moving)
 }
 
-fn state(replica: &Replica, target: &str, place: &Place) -> String {
-    let (of, broker) = (&replica.of, replica.broker);
-    match (&place.current, &place.future) {
+fn move_status(replica: &Replica, target: &str, location: &ReplicaLocation) -> String {
+    let (partition, broker) = (&replica.partition, replica.broker);
+    match (&location.current, &location.future) {
         (None, _) => format!(
-            "Partition {of} is not found in any live log dir on broker {broker}. There is likely \
+            "Partition {partition} is not found in any live log dir on broker {broker}. There is likely \
              an offline log directory on the broker."
         ),
         (Some(current), None) if current == target => {
             format!("Reassignment of replica {replica} completed successfully.")
         }
         (Some(current), None) => format!(
-            "Partition {of} on broker {broker} is not being moved from log dir {current} to \
+            "Partition {partition} on broker {broker} is not being moved from log dir {current} to \
              {target}."
         ),
         (Some(_), Some(future)) if future == target => {
             format!("Reassignment of replica {replica} is still in progress.")
         }
         (Some(_), Some(future)) => format!(
-            "Partition {of} on broker {broker} is being moved to log dir {future} instead of \
+            "Partition {partition} on broker {broker} is being moved to log dir {future} instead of \
              {target}."
         ),
     }
 }
 
 /// The source directory of each of these replicas that is being moved to another directory.
-pub(super) async fn moving(
+pub(super) async fn active_move_sources(
     admin: &Admin,
     targets: &BTreeMap<Replica, String>,
 ) -> ToolResult<BTreeMap<Replica, String>> {
-    let places = places(admin, &targets.keys().cloned().collect()).await?;
-    let under_way = places
+    let locations = locations(admin, &targets.keys().cloned().collect()).await?;
+    let sources = locations
         .into_iter()
-        .filter_map(|(replica, place)| Some((replica, place.future.and(place.current)?)));
-    Ok(under_way.collect())
+        .filter_map(|(replica, location)| Some((replica, location.future.and(location.current)?)));
+    Ok(sources.collect())
 }
 
 /// Starts the log directory moves. Retries until the timeout for replicas that the broker does not host yet.
-pub(super) async fn begin(
+pub(super) async fn start_moves(
     admin: &Admin,
     mut targets: BTreeMap<Replica, String>,
-    patience: Duration,
+    timeout: Duration,
 ) -> ToolResult<()> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
-        let begun = ask(admin, &targets).await?;
-        for replica in &begun {
+        let started = request_moves(admin, &targets).await?;
+        for replica in &started {
             if let Some(dir) = targets.remove(replica) {
-                let (of, broker) = (&replica.of, replica.broker);
+                let (partition, broker) = (&replica.partition, replica.broker);
                 print_line(&format!(
-                    "Successfully started moving log directory to {dir} for replica {of} with \
+                    "Successfully started moving log directory to {dir} for replica {partition} with \
                      broker {broker} "
                 ));
             }
@@ -125,36 +131,41 @@ pub(super) async fn begin(
         }
         if deadline <= Instant::now() {
             let plural = if targets.len() == 1 { "" } else { "s" };
-            let list = list(targets.keys());
-            return Err(ended(format!(
+            let list = comma_separated(targets.keys());
+            return Err(plain_error(format!(
                 "Timed out before log directory move{plural} could be started for: {list}"
             )));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
 /// Sends the AlterReplicaLogDirs requests, and returns the replicas whose move has started.
-async fn ask(admin: &Admin, targets: &BTreeMap<Replica, String>) -> ToolResult<Vec<Replica>> {
-    let mut begun = Vec::new();
+async fn request_moves(
+    admin: &Admin,
+    targets: &BTreeMap<Replica, String>,
+) -> ToolResult<Vec<Replica>> {
+    let mut started = Vec::new();
     let brokers: BTreeSet<i32> = targets.keys().map(|replica| replica.broker).collect();
     for broker in brokers {
         let Some(node) = NodeId::from_wire(broker) else { continue };
-        let of_broker = targets.iter().filter(|(replica, _)| replica.broker == broker);
+        let broker_targets = targets.iter().filter(|(replica, _)| replica.broker == broker);
         let moves: Vec<_> =
-            of_broker.map(|(replica, dir)| (replica.of.clone(), dir.clone())).collect();
-        let outcomes =
-            admin.move_replicas_to_dirs(node, &moves).await.map_err(EarlyExit::of_future)?;
-        for (of, result) in outcomes {
-            let replica = Replica { broker, of };
+            broker_targets.map(|(replica, dir)| (replica.partition.clone(), dir.clone())).collect();
+        let outcomes = admin
+            .move_replicas_to_dirs(node, &moves)
+            .await
+            .map_err(EarlyExit::execution_exception)?;
+        for (partition, result) in outcomes {
+            let replica = Replica { broker, partition };
             match result {
-                Ok(()) => begun.push(replica),
-                Err(refusal) if refusal.code == ErrorCode::ReplicaNotAvailable => {}
-                Err(_) => return Err(failed(format!("Failed to alter dir for {replica}"))),
+                Ok(()) => started.push(replica),
+                Err(rejection) if rejection.code == ErrorCode::ReplicaNotAvailable => {}
+                Err(_) => return Err(command_failed(format!("Failed to alter dir for {replica}"))),
             }
         }
     }
-    Ok(begun)
+    Ok(started)
 }
 
 #[cfg(test)]
@@ -164,18 +175,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_of_moves() {
-        let of = TopicPartition::new("t", PartitionIndex(0));
-        let replica = Replica { broker: 1, of };
-        let said = |current: Option<&str>, future: Option<&str>| {
+    fn move_status_covers_every_location() {
+        let partition = TopicPartition::new("t", PartitionIndex(0));
+        let replica = Replica { broker: 1, partition };
+        let status = |current: Option<&str>, future: Option<&str>| {
             let path = |text: Option<&str>| text.map(str::to_owned);
-            state(&replica, "/b", &Place { current: path(current), future: path(future) })
+            move_status(
+                &replica,
+                "/b",
+                &ReplicaLocation { current: path(current), future: path(future) },
+            )
         };
-        assert!(said(None, None).contains("likely an offline log directory"));
-        let done = "Reassignment of replica t-0-1 completed successfully.";
-        assert_eq!(said(Some("/b"), None), done);
-        assert!(said(Some("/a"), None).ends_with("not being moved from log dir /a to /b."));
-        assert!(said(Some("/a"), Some("/b")).ends_with("t-0-1 is still in progress."));
-        assert!(said(Some("/a"), Some("/c")).ends_with("to log dir /c instead of /b."));
+        assert!(status(None, None).contains("likely an offline log directory"));
+        let completed = "Reassignment of replica t-0-1 completed successfully.";
+        assert_eq!(status(Some("/b"), None), completed);
+        assert!(status(Some("/a"), None).ends_with("not being moved from log dir /a to /b."));
+        assert!(status(Some("/a"), Some("/b")).ends_with("t-0-1 is still in progress."));
+        assert!(status(Some("/a"), Some("/c")).ends_with("to log dir /c instead of /b."));
     }
 }

@@ -6,44 +6,45 @@ use std::fmt;
 use ottla_client::TopicPartition;
 use serde_json::{Value, json};
 
-use super::failed;
+use super::command_failed;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::json_file::{
-    Document, FileError, array, check_version, field, integer, list, operation, partition, text,
+    FileError, JsonFile, admin_operation_exception, array, check_version, field, integer, list,
+    partition, text,
 };
 
 /// Placeholder for any log directory.
-const ANY: &str = "any";
+const ANY_LOG_DIR: &str = "any";
 
 /// A replica of a partition, ordered by broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Replica {
     pub(super) broker: i32,
-    pub(super) of: TopicPartition,
+    pub(super) partition: TopicPartition,
 }
 
 impl fmt::Display for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.of, self.broker)
+        write!(f, "{}-{}", self.partition, self.broker)
     }
 }
 
 /// The contents of a reassignment file.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct ReassignmentPlan {
     /// The target replicas of each partition, in file order.
     pub(super) partitions: Vec<(TopicPartition, Vec<i32>)>,
     /// The target log directories, except those given as `any`.
     pub(super) dirs: BTreeMap<Replica, String>,
 }
 
-impl Plan {
+impl ReassignmentPlan {
     /// Reads a reassignment file.
     pub(super) fn load(path: &str) -> ToolResult<Self> {
-        Self::parse(&read(path)?)
+        Self::parse(&read_json_file(path)?)
     }
 
-    fn parse(document: &Document) -> ToolResult<Self> {
+    fn parse(document: &JsonFile) -> ToolResult<Self> {
         let value = &document.value;
         if !value.is_object() {
             field(value, "version")?;
@@ -51,13 +52,15 @@ impl Plan {
         check_version(value)?;
         let mut plan = Self::default();
         let Some(partitions) = value.get("partitions") else { return Ok(plan) };
-        for (element, one) in array(partitions)?.iter().enumerate() {
-            let read = assignment(one).map_err(|exit| document.at(element, exit));
-            let (of, replicas, dirs) = read?;
-            for (broker, dir) in replicas.iter().zip(dirs).filter(|(_, dir)| dir != ANY) {
-                plan.dirs.insert(Replica { broker: *broker, of: of.clone() }, dir);
+        for (element, entry) in array(partitions)?.iter().enumerate() {
+            let parsed =
+                parse_assignment(entry).map_err(|exit| document.with_location(element, exit));
+            let (topic_partition, replicas, dirs) = parsed?;
+            for (broker, dir) in replicas.iter().zip(dirs).filter(|(_, dir)| dir != ANY_LOG_DIR) {
+                plan.dirs
+                    .insert(Replica { broker: *broker, partition: topic_partition.clone() }, dir);
             }
-            plan.partitions.push((of, replicas));
+            plan.partitions.push((topic_partition, replicas));
         }
         Ok(plan)
     }
@@ -65,107 +68,111 @@ impl Plan {
     /// Checks a plan before it is executed.
     pub(super) fn check(&self) -> ToolResult<()> {
         if self.partitions.is_empty() {
-            return Err(failed("Partition reassignment list cannot be empty"));
+            return Err(command_failed("Partition reassignment list cannot be empty"));
         }
         if self.partitions.iter().any(|(_, replicas)| replicas.is_empty()) {
-            return Err(failed("Partition replica list cannot be empty"));
+            return Err(command_failed("Partition replica list cannot be empty"));
         }
-        let doubled = twice(self.partitions.iter().map(|(of, _)| of));
-        if !doubled.is_empty() {
-            let list = super::list(doubled);
-            return Err(failed(format!(
+        let duplicated =
+            duplicates(self.partitions.iter().map(|(topic_partition, _)| topic_partition));
+        if !duplicated.is_empty() {
+            let list = super::comma_separated(duplicated);
+            return Err(command_failed(format!(
                 "Partition reassignment contains duplicate topic partitions: {list}"
             )));
         }
-        let repeated = |(of, replicas): &(TopicPartition, Vec<i32>)| {
-            let list = super::list(twice(replicas.iter()));
-            (!list.is_empty()).then(|| format!("{of} contains multiple entries for {list}"))
+        let repeated = |(topic_partition, replicas): &(TopicPartition, Vec<i32>)| {
+            let list = super::comma_separated(duplicates(replicas.iter()));
+            (!list.is_empty())
+                .then(|| format!("{topic_partition} contains multiple entries for {list}"))
         };
         let repeated: Vec<String> = self.partitions.iter().filter_map(repeated).collect();
         if repeated.is_empty() {
             return Ok(());
         }
         let list = repeated.join(". ");
-        Err(failed(format!("Partition replica lists may not contain duplicate entries: {list}")))
+        Err(command_failed(format!(
+            "Partition replica lists may not contain duplicate entries: {list}"
+        )))
     }
 
     /// The distinct topics in the plan.
     pub(super) fn topics(&self) -> BTreeSet<&str> {
-        self.partitions.iter().map(|(of, _)| of.topic.as_str()).collect()
+        self.partitions.iter().map(|(topic_partition, _)| topic_partition.topic.as_str()).collect()
     }
 }
 
 /// Reads the topics from the `--topics-to-move-json-file` of `--generate`.
 pub(super) fn topics(path: &str) -> ToolResult<Vec<String>> {
-    let document = read(path)?;
+    let document = read_json_file(path)?;
     let value = &document.value;
     if !value.is_object() {
         field(value, "version")?;
     }
     check_version(value)?;
     let Some(topics) = value.get("topics") else { return Ok(Vec::new()) };
-    let topic = |(element, one)| {
-        field(one, "topic").and_then(text).map_err(|exit| document.at(element, exit))
+    let topic = |(element, entry)| {
+        field(entry, "topic").and_then(text).map_err(|exit| document.with_location(element, exit))
     };
     array(topics)?.iter().enumerate().map(topic).collect()
 }
 
-fn read(path: &str) -> ToolResult<Document> {
-    Document::load(path).map_err(|unread| match unread {
-        FileError::Io(why) => EarlyExit::Exception {
+fn read_json_file(path: &str) -> ToolResult<JsonFile> {
+    JsonFile::load(path).map_err(|file_error| match file_error {
+        FileError::Io(reason) => EarlyExit::Exception {
             class: "java.io.IOException".to_owned(),
-            message: format!("Unable to read file {path}{why}"),
+            message: format!("Unable to read file {path}{reason}"),
         },
-        FileError::Syntax(why) => {
-            operation(format!("The input string is not a valid JSON ({why})"))
+        FileError::Syntax(reason) => {
+            admin_operation_exception(format!("The input string is not a valid JSON ({reason})"))
         }
     })
 }
 
 /// Parses one element of `partitions`: the partition, its replicas, and a log directory for each replica.
-fn assignment(one: &Value) -> ToolResult<(TopicPartition, Vec<i32>, Vec<String>)> {
-    let of = partition(one)?;
+fn parse_assignment(entry: &Value) -> ToolResult<(TopicPartition, Vec<i32>, Vec<String>)> {
+    let topic_partition = partition(entry)?;
     let replicas: Vec<i32> =
-        list(field(one, "replicas")?)?.iter().map(integer).collect::<ToolResult<_>>()?;
-    let dirs: Vec<String> = match one.get("log_dirs") {
+        list(field(entry, "replicas")?)?.iter().map(integer).collect::<ToolResult<_>>()?;
+    let dirs: Vec<String> = match entry.get("log_dirs") {
         Some(dirs) => list(dirs)?.iter().map(text).collect::<ToolResult<_>>()?,
-        None => vec![ANY.to_owned(); replicas.len()],
+        None => vec![ANY_LOG_DIR.to_owned(); replicas.len()],
     };
     if replicas.len() == dirs.len() {
-        return Ok((of, replicas, dirs));
+        return Ok((topic_partition, replicas, dirs));
     }
-    Err(failed(format!(
-        "Size of replicas list {} is different from size of log dirs list [{}] for partition {of}",
-        shown(&replicas),
+    Err(command_failed(format!(
+        "Size of replicas list {} is different from size of log dirs list [{}] for partition {topic_partition}",
+        format_ids(&replicas),
         dirs.join(", ")
     )))
 }
 
 /// The elements that occur more than once.
-pub(super) fn twice<'a, T: Ord>(items: impl Iterator<Item = &'a T>) -> BTreeSet<&'a T> {
+pub(super) fn duplicates<'a, T: Ord>(items: impl Iterator<Item = &'a T>) -> BTreeSet<&'a T> {
     let mut seen = BTreeSet::new();
     items.filter(|item| !seen.insert(*item)).collect()
 }
 
 /// Formats ids like Java's `List.toString`.
-pub(super) fn shown(ids: &[i32]) -> String {
-    let words: Vec<String> = ids.iter().map(i32::to_string).collect();
-    format!("[{}]", words.join(", "))
+pub(super) fn format_ids(ids: &[i32]) -> String {
+    let items: Vec<String> = ids.iter().map(i32::to_string).collect();
+    format!("[{}]", items.join(", "))
 }
 
 /// Formats these replicas and their known log directories as a reassignment file.
-pub(super) fn format(
+pub(super) fn to_json(
     partitions: &BTreeMap<TopicPartition, Vec<i32>>,
     dirs: &BTreeMap<Replica, String>,
 ) -> String {
-    let partitions = partitions.iter().map(|(of, replicas)| {
+    let partitions = partitions.iter().map(|(topic_partition, replicas)| {
         let dir = |broker: &i32| {
-            let replica = Replica { broker: *broker, of: of.clone() };
-            dirs.get(&replica).map_or(ANY, String::as_str)
+            let replica = Replica { broker: *broker, partition: topic_partition.clone() };
+            dirs.get(&replica).map_or(ANY_LOG_DIR, String::as_str)
         };
         json!({
-            "topic": of.topic,
-            "partition": of.partition.0,
+            "topic": topic_partition.topic,
+            "partition": topic_partition.partition.0,
             "replicas": replicas,
             "log_dirs": replicas.iter().map(dir).collect::<Vec<_>>(),
         })
@@ -177,12 +184,12 @@ pub(super) fn format(
 mod tests {
     use super::*;
 
-    fn said(exit: EarlyExit) -> String {
-        exit.text()
+    fn message(exit: EarlyExit) -> String {
+        exit.into_message()
     }
 
     #[test]
-    fn plans_are_read_and_checked() {
+    fn invalid_plans_are_rejected() {
         for (text, expected) in [
             ("[]", "Expected JSON object, received []"),
             (r#"{"version": 2}"#, "Not supported version field value 2"),
@@ -202,17 +209,18 @@ mod tests {
                 "Partition replica lists may not contain duplicate entries: t-0 contains multiple entries for 1",
             ),
         ] {
-            let read = Document::parse("f", text).map(|read| Plan::parse(&read)).unwrap();
-            let refused = read.and_then(|plan| plan.check()).unwrap_err();
-            assert_eq!(said(refused), expected, "{text}");
+            let parsed =
+                JsonFile::parse("f", text).map(|parsed| ReassignmentPlan::parse(&parsed)).unwrap();
+            let error = parsed.and_then(|plan| plan.check()).unwrap_err();
+            assert_eq!(message(error), expected, "{text}");
         }
     }
 
     #[test]
-    fn what_is_written_can_be_read() {
+    fn plan_round_trips_through_json() {
         let text = r#"{"version":1,"partitions":[{"topic":"t","partition":3,"replicas":[2,1],"log_dirs":["/d","any"]}]}"#;
-        let plan = Plan::parse(&Document::parse("f", text).unwrap()).unwrap();
+        let plan = ReassignmentPlan::parse(&JsonFile::parse("f", text).unwrap()).unwrap();
         plan.check().unwrap();
-        assert_eq!(format(&plan.partitions.into_iter().collect(), &plan.dirs), text);
+        assert_eq!(to_json(&plan.partitions.into_iter().collect(), &plan.dirs), text);
     }
 }

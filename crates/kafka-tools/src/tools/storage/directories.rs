@@ -15,7 +15,7 @@ use crate::java::hash_order;
 use crate::output::print_line;
 
 /// The node's log and metadata directories, sorted.
-pub(super) fn of(config: &BrokerConfig) -> Vec<String> {
+pub(super) fn configured(config: &BrokerConfig) -> Vec<String> {
     let mut all: BTreeSet<String> = config.dirs.log_dirs.iter().cloned().collect();
     all.insert(config.dirs.metadata_log_dir.clone());
     all.into_iter().collect()
@@ -23,14 +23,14 @@ pub(super) fn of(config: &BrokerConfig) -> Vec<String> {
 
 /// The contents of a `meta.properties` file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Meta {
+pub(super) struct MetaProperties {
     version: i32,
     cluster_id: Option<String>,
     node_id: Option<i32>,
     directory_id: Option<String>,
 }
 
-impl Meta {
+impl MetaProperties {
     fn parse(text: &str) -> Result<Self, String> {
         let entries = ottla_config::properties::parse(text).map_err(|error| error.to_string())?;
         let get = |key: &str| {
@@ -44,8 +44,8 @@ impl Meta {
         };
         let key = if version == 0 { "broker.id" } else { "node.id" };
         let node_id = get(key).map(|value| {
-            let wrong = |_| format!("Unable to read {key} as a base-10 number.");
-            value.trim().parse::<i32>().map_err(wrong)
+            let invalid = |_| format!("Unable to read {key} as a base-10 number.");
+            value.trim().parse::<i32>().map_err(invalid)
         });
         let node_id = node_id.transpose()?;
         if version == 1 && node_id.is_none() {
@@ -62,8 +62,8 @@ impl Meta {
     }
 
     /// Reads a directory's `meta.properties`; `None` if the directory is not formatted.
-    fn of(directory: &str) -> Result<Option<Self>, String> {
-        match fs::read_to_string(file(directory)) {
+    fn load(directory: &str) -> Result<Option<Self>, String> {
+        match fs::read_to_string(meta_properties_path(directory)) {
             Ok(text) => Self::parse(&text).map(Some),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),
@@ -71,7 +71,7 @@ impl Meta {
     }
 
     /// Formats the properties like a Java `TreeMap`.
-    fn shown(&self) -> String {
+    fn to_java_string(&self) -> String {
         let node = if self.version == 0 { "broker.id" } else { "node.id" };
         let mut parts = vec![("version", self.version.to_string())];
         parts.extend(self.cluster_id.clone().map(|id| ("cluster.id", id)));
@@ -83,7 +83,7 @@ impl Meta {
     }
 }
 
-fn file(directory: &str) -> String {
+fn meta_properties_path(directory: &str) -> String {
     format!("{}/meta.properties", directory.trim_end_matches('/'))
 }
 
@@ -91,17 +91,18 @@ fn file(directory: &str) -> String {
 pub(super) fn info(directories: &[String]) -> ToolResult<()> {
     let mut found = Vec::new();
     let mut problems = Vec::new();
-    let mut first: Option<Meta> = None;
+    let mut first: Option<MetaProperties> = None;
     for directory in directories {
         let path = Path::new(directory);
         if !path.is_dir() {
-            let what = if path.exists() { "is not a directory" } else { "does not exist" };
-            problems.push(format!("{directory} {what}"));
+            let problem = if path.exists() { "is not a directory" } else { "does not exist" };
+            problems.push(format!("{directory} {problem}"));
             continue;
         }
         found.push(directory.as_str());
-        match (Meta::of(directory), &first) {
-            (Err(why), _) => problems.push(format!("Error loading {}: {why}", file(directory))),
+        match (MetaProperties::load(directory), &first) {
+            (Err(reason), _) => problems
+                .push(format!("Error loading {}: {reason}", meta_properties_path(directory))),
             (Ok(None), _) => problems.push(format!("{directory} is not formatted.")),
             (Ok(Some(meta)), None) => first = Some(meta),
             (Ok(Some(meta)), Some(first)) if meta.cluster_id != first.cluster_id => {
@@ -120,20 +121,23 @@ pub(super) fn info(directories: &[String]) -> ToolResult<()> {
                 .to_owned(),
         );
     }
-    let part = |title: &str, lines: &[&str]| {
+    let print_section = |title: &str, lines: &[&str]| {
         if !lines.is_empty() {
             print_line(title);
             lines.iter().for_each(|line| print_line(&format!("  {line}")));
             print_line("");
         }
     };
-    let one = found.len() == 1;
-    part(if one { "Found log directory:" } else { "Found log directories:" }, &found);
+    let is_single = found.len() == 1;
+    print_section(
+        if is_single { "Found log directory:" } else { "Found log directories:" },
+        &found,
+    );
     if let Some(meta) = first {
-        print_line(&format!("Found metadata: {}\n", meta.shown()));
+        print_line(&format!("Found metadata: {}\n", meta.to_java_string()));
     }
     let lines: Vec<&str> = problems.iter().map(String::as_str).collect();
-    part(if lines.len() == 1 { "Found problem:" } else { "Found problems:" }, &lines);
+    print_section(if lines.len() == 1 { "Found problem:" } else { "Found problems:" }, &lines);
     if problems.is_empty() {
         return Ok(());
     }
@@ -142,35 +146,35 @@ pub(super) fn info(directories: &[String]) -> ToolResult<()> {
 
 /// A formatted directory.
 #[derive(Clone, Debug)]
-pub(super) struct Formatted {
+pub(super) struct FormattedDirectory {
     /// The directory's path.
     pub path: String,
-    meta: Meta,
+    meta: MetaProperties,
 }
 
 /// The directories for `kafka-storage format`, by state. Each list is in Java `HashMap` order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Found {
+pub(super) struct DirectoryScan {
     /// Directories that are formatted.
-    pub formatted: Vec<Formatted>,
+    pub formatted: Vec<FormattedDirectory>,
     /// Directories that are not formatted or do not exist.
     pub empty: Vec<String>,
     /// Directories that cannot be read.
     pub unreadable: Vec<String>,
 }
 
-impl Found {
+impl DirectoryScan {
     /// Reads and classifies the directories.
-    pub(super) fn look(directories: &[String]) -> Self {
+    pub(super) fn scan(directories: &[String]) -> Self {
         let mut found = Self::default();
         for path in directories.iter().cloned() {
-            match Meta::of(&path) {
-                Ok(Some(meta)) => found.formatted.push(Formatted { path, meta }),
+            match MetaProperties::load(&path) {
+                Ok(Some(meta)) => found.formatted.push(FormattedDirectory { path, meta }),
                 Ok(None) => found.empty.push(path),
                 Err(_) => found.unreadable.push(path),
             }
         }
-        hash_order(&mut found.formatted, 16, |one| &one.path);
+        hash_order(&mut found.formatted, 16, |it| &it.path);
         hash_order(&mut found.empty, 16, |path| path);
         hash_order(&mut found.unreadable, 16, |path| path);
         found
@@ -178,8 +182,8 @@ impl Found {
 
     /// Checks that all formatted directories belong to this cluster and node.
     pub(super) fn verify(&self, cluster_id: &str, node_id: i32) -> Result<(), String> {
-        for Formatted { path, meta } in &self.formatted {
-            let file = file(path);
+        for FormattedDirectory { path, meta } in &self.formatted {
+            let file = meta_properties_path(path);
             if let Some(found) = meta.cluster_id.as_ref().filter(|found| *found != cluster_id) {
                 return Err(format!(
                     "Invalid cluster.id in: {file}. Expected {cluster_id}, but read {found}"
@@ -202,9 +206,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_as_kafka_reads_them() {
+    fn meta_properties_parse_as_in_kafka() {
         let check = |text: &str, expected: &str| {
-            let found = Meta::parse(text).map_or_else(|error| error, |meta| meta.shown());
+            let found = MetaProperties::parse(text)
+                .map_or_else(|error| error, |meta| meta.to_java_string());
             assert_eq!(found, expected, "{text:?}");
         };
         let directory = "ZLlRlUU4g7FGVMl2JyFeYg";

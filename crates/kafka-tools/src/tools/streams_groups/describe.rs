@@ -6,32 +6,36 @@ use ottla_types::Offset;
 use crate::early_exit::ToolResult;
 use crate::joptsimple::Options;
 use crate::output::print_line;
-use crate::tools::consumer_groups::describe::ends;
-use crate::tools::consumer_groups::{Partitions, error, of_runtime, reset};
-use crate::tools::group_kinds::{padded, shown, widest};
+use crate::tools::consumer_groups::describe::lookup_offsets;
+use crate::tools::consumer_groups::{Partitions, print_group_error, reset, runtime_exception};
+use crate::tools::group_types::{column_width, format_row, or_dash};
 
 /// Prints the selected view of a group. As in Kafka's tool, only `--state` prints anything for a group without members.
-pub(super) async fn show(admin: &Admin, group: &StreamsGroup, options: &Options) -> ToolResult<()> {
+pub(super) async fn print_group(
+    admin: &Admin,
+    group: &StreamsGroup,
+    options: &Options,
+) -> ToolResult<()> {
     let verbose = options.has("verbose");
-    match options.any_of(&["members", "state"]) {
-        Some("state") => state(&group.group, verbose),
+    match options.first_present(&["members", "state"]) {
+        Some("state") => print_state(&group.group, verbose),
         _ if group.members.is_empty() => {}
-        Some(_) => members(group, verbose),
-        None => offsets(admin, &group.group, verbose).await?,
+        Some(_) => print_members(group, verbose),
+        None => print_offsets(admin, &group.group, verbose).await?,
     }
     Ok(())
 }
 
-fn state(group: &GroupDescription, verbose: bool) {
+fn print_state(group: &GroupDescription, verbose: bool) {
     if group.members.is_empty() {
-        error(&format!("Streams group '{}' has no active members.", group.id));
+        print_group_error(&format!("Streams group '{}' has no active members.", group.id));
     }
     let coordinator = format!("{} ({})", group.coordinator.address, group.coordinator.id);
     let (epoch, target) = group.epochs.unwrap_or_default();
-    let widths = [widest([&group.id]), coordinator.len().max(25), 25];
+    let widths = [column_width([&group.id]), coordinator.len().max(25), 25];
     let row = |first: [&str; 3], epochs: [&str; 2], members: &str| {
-        let epochs = if verbose { padded(&[15, 25], &epochs) + " " } else { String::new() };
-        print_line(&format!("{} {epochs}{members}", padded(&widths, &first)));
+        let epochs = if verbose { format_row(&[15, 25], &epochs) + " " } else { String::new() };
+        print_line(&format!("{} {epochs}{members}", format_row(&widths, &first)));
     };
     row(
         ["GROUP", "COORDINATOR (ID)", "STATE"],
@@ -45,23 +49,23 @@ fn state(group: &GroupDescription, verbose: bool) {
     );
 }
 
-fn members(streams: &StreamsGroup, verbose: bool) {
+fn print_members(streams: &StreamsGroup, verbose: bool) {
     let group = &streams.group;
     let (id_width, member_width) =
-        (widest([&group.id]), widest(group.members.iter().map(|it| &it.id)));
-    let last = [
-        widest(streams.members.iter().map(|it| &it.process)),
-        widest(group.members.iter().map(|it| &it.client_id)),
+        (column_width([&group.id]), column_width(group.members.iter().map(|it| &it.id)));
+    let trailing_widths = [
+        column_width(streams.members.iter().map(|it| &it.process)),
+        column_width(group.members.iter().map(|it| &it.client_id)),
     ];
     let row = |id: &str, epochs: [&str; 2], member: [&str; 3], rest: [&str; 3]| {
         let first = match verbose {
             true => {
-                padded(&[id_width, 25, 15], &[id, epochs[0], epochs[1]])
-                    + &padded(&[member_width, 15, 15], &member)
+                format_row(&[id_width, 25, 15], &[id, epochs[0], epochs[1]])
+                    + &format_row(&[member_width, 15, 15], &member)
             }
-            false => padded(&[id_width, member_width], &[id, member[0]]),
+            false => format_row(&[id_width, member_width], &[id, member[0]]),
         };
-        print_line(&format!("{first} {}", padded(&last, &rest)));
+        print_line(&format!("{first} {}", format_row(&trailing_widths, &rest)));
     };
     row(
         "GROUP",
@@ -70,8 +74,8 @@ fn members(streams: &StreamsGroup, verbose: bool) {
         ["PROCESS", "CLIENT-ID", "ASSIGNMENTS"],
     );
     for (member, it) in group.members.iter().zip(&streams.members) {
-        let tasks = tasks("", &it.tasks)
-            + &if verbose { tasks("TARGET-", &it.target) } else { String::new() };
+        let tasks = task_assignment("", &it.tasks)
+            + &if verbose { task_assignment("TARGET-", &it.target) } else { String::new() };
         let epochs = [group.epochs.unwrap_or_default().1, it.topology_epoch, it.epoch]
             .map(|it| it.to_string());
         row(
@@ -83,17 +87,17 @@ fn members(streams: &StreamsGroup, verbose: bool) {
     }
 }
 
-fn tasks(prefix: &str, all: &StreamsTasks) -> String {
+fn task_assignment(prefix: &str, all: &StreamsTasks) -> String {
     let mut text = String::new();
-    for (role, tasks) in
+    for (role, task_assignment) in
         [("ACTIVE", &all.active), ("STANDBY", &all.standby), ("WARMUP", &all.warmup)]
     {
-        if !tasks.is_empty() {
+        if !task_assignment.is_empty() {
             text += &format!("{prefix}{role}: ");
         }
-        for (part, indexes) in tasks {
+        for (subtopology, indexes) in task_assignment {
             text += &format!(
-                "{part}:[{}]; ",
+                "{subtopology}:[{}]; ",
                 Vec::from_iter(indexes.iter().map(ToString::to_string)).join(",")
             );
         }
@@ -101,33 +105,37 @@ fn tasks(prefix: &str, all: &StreamsTasks) -> String {
     text
 }
 
-async fn offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -> ToolResult<()> {
+async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -> ToolResult<()> {
     let topics = group.members.iter().flat_map(|it| &it.assigned);
-    let mut all: Partitions = topics
+    let mut partitions: Partitions = topics
         .flat_map(|(topic, indexes)| indexes.iter().map(|index| (topic.clone(), *index)))
         .collect();
-    reset::partition_order(&mut all, |it| it);
-    let (starts, lasts) = (
-        ends(admin, &all, OffsetSpec::Earliest).await?,
-        ends(admin, &all, OffsetSpec::Latest).await?,
+    reset::sort_in_hash_order(&mut partitions, |it| it);
+    let (start_offsets, end_offsets) = (
+        lookup_offsets(admin, &partitions, OffsetSpec::Earliest).await?,
+        lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?,
     );
-    let committed = admin.group_offsets(&group.id).await.map_err(of_runtime)?;
-    let widths = [widest([&group.id]), widest(all.iter().map(|it| &it.0)), 10];
-    let row = |first: [&str; 3], more: [&str; 4]| {
-        let more = if verbose { padded(&[15; 4], &more) } else { more[3].to_owned() };
-        print_line(&format!("{} {more}", padded(&widths, &first)));
+    let committed = admin.group_offsets(&group.id).await.map_err(runtime_exception)?;
+    let widths = [column_width([&group.id]), column_width(partitions.iter().map(|it| &it.0)), 10];
+    let row = |first: [&str; 3], offset_cells: [&str; 4]| {
+        let offset_cells =
+            if verbose { format_row(&[15; 4], &offset_cells) } else { offset_cells[3].to_owned() };
+        print_line(&format!("{} {offset_cells}", format_row(&widths, &first)));
     };
     row(
         ["GROUP", "TOPIC", "PARTITION"],
         ["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"],
     );
-    for key in &all {
-        let (own, end) = (committed.get(key), lasts.get(key).copied().flatten());
-        let from = own.map(|it| it.offset).or_else(|| starts.get(key).copied().flatten());
+    for key in &partitions {
+        let (commit, end) = (committed.get(key), end_offsets.get(key).copied().flatten());
+        let from = commit.map(|it| it.offset).or_else(|| start_offsets.get(key).copied().flatten());
         let lag = end.map(Offset::to_wire).zip(from).map(|(end, from)| end - from.to_wire());
-        let (at, epoch) =
-            (shown(own.map(|it| it.offset)), shown(own.and_then(|it| it.leader_epoch)));
-        row([&group.id, &key.0, &key.1.to_string()], [&at, &epoch, &shown(end), &shown(lag)]);
+        let (offset, epoch) =
+            (or_dash(commit.map(|it| it.offset)), or_dash(commit.and_then(|it| it.leader_epoch)));
+        row(
+            [&group.id, &key.0, &key.1.to_string()],
+            [&offset, &epoch, &or_dash(end), &or_dash(lag)],
+        );
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::Random;
-use super::disk::{Change, DirNode, Disk, FileNode, Names, Node, NodeId, ROOT};
+use super::disk::{DirEntries, DirNode, Disk, FileChange, FileNode, Node, NodeId, ROOT};
 
 /// Which unsynced directory entries and bytes survive a crash.
 ///
@@ -45,10 +45,10 @@ impl CrashMode {
 
 /// Returns the disk as it is after the power failure.
 pub(super) fn crash(disk: &Disk, mode: CrashMode) -> Disk {
-    let mut found = Disk { nodes: Vec::new(), ..Disk::default() };
-    let mut crash = Crash { disk, mode, random: Random::new(mode.seed()), moved: HashMap::new() };
-    crash.node(ROOT, &mut found.nodes);
-    found
+    let mut survived = Disk { nodes: Vec::new(), ..Disk::default() };
+    let mut crash = Crash { disk, mode, random: Random::new(mode.seed()), copied: HashMap::new() };
+    crash.copy_node(ROOT, &mut survived.nodes);
+    survived
 }
 
 struct Crash<'a> {
@@ -56,47 +56,47 @@ struct Crash<'a> {
     mode: CrashMode,
     random: Random,
     // A file may have two names, if a rename survived and earlier changes did not.
-    moved: HashMap<NodeId, NodeId>,
+    copied: HashMap<NodeId, NodeId>,
 }
 
 impl Crash<'_> {
     /// Copies a node with its contents, and returns its new id.
-    fn node(&mut self, node: NodeId, found: &mut Vec<Node>) -> NodeId {
-        if let Some(known) = self.moved.get(&node) {
-            return *known;
+    fn copy_node(&mut self, node: NodeId, survived: &mut Vec<Node>) -> NodeId {
+        if let Some(copy) = self.copied.get(&node) {
+            return *copy;
         }
-        let new = found.len();
-        self.moved.insert(node, new);
+        let new = survived.len();
+        self.copied.insert(node, new);
         match &self.disk.nodes[node] {
             Node::File(file) => {
-                let content = self.content(file);
+                let content = self.surviving_content(file);
                 let durable = content.clone();
                 let file =
                     FileNode { content, durable, old: file.old.clone(), ..FileNode::default() };
-                found.push(Node::File(file));
+                survived.push(Node::File(file));
             }
             Node::Dir(dir) => {
-                found.push(Node::Dir(DirNode::default()));
-                let mut names = Names::new();
-                for (name, inside) in self.names(dir) {
-                    names.insert(name, self.node(inside, found));
+                survived.push(Node::Dir(DirNode::default()));
+                let mut names = DirEntries::new();
+                for (name, child) in self.surviving_entries(dir) {
+                    names.insert(name, self.copy_node(child, survived));
                 }
                 let durable = names.clone();
-                found[new] = Node::Dir(DirNode { names, durable, ..DirNode::default() });
+                survived[new] = Node::Dir(DirNode { names, durable, ..DirNode::default() });
             }
         }
         new
     }
 
-    fn names(&mut self, dir: &DirNode) -> Names {
+    fn surviving_entries(&mut self, dir: &DirNode) -> DirEntries {
         let changes = &dir.unsynced;
-        let kept = match self.mode {
+        let surviving = match self.mode {
             CrashMode::Nothing | CrashMode::Content => 0,
             CrashMode::Everything | CrashMode::Names | CrashMode::Blocks { .. } => changes.len(),
             CrashMode::Prefix(_) | CrashMode::Subset(_) => self.random.below(changes.len() + 1),
         };
         let mut names = dir.durable.clone();
-        for change in changes.iter().take(kept) {
+        for change in changes.iter().take(surviving) {
             if !matches!(self.mode, CrashMode::Blocks { .. }) || self.random.below(2) == 0 {
                 change.apply(&mut names);
             }
@@ -104,28 +104,28 @@ impl Crash<'_> {
         names
     }
 
-    fn content(&mut self, file: &FileNode) -> Vec<u8> {
+    fn surviving_content(&mut self, file: &FileNode) -> Vec<u8> {
         match self.mode {
             _ if file.unsynced.is_empty() => file.durable.clone(),
             CrashMode::Nothing | CrashMode::Names => file.durable.clone(),
             CrashMode::Everything | CrashMode::Content => file.content.clone(),
-            CrashMode::Prefix(_) => self.oldest(file),
+            CrashMode::Prefix(_) => self.prefix(file),
             CrashMode::Subset(_) => self.subset(file),
             CrashMode::Blocks { size, .. } => self.blocks(file, size.max(1)),
         }
     }
 
-    fn oldest(&mut self, file: &FileNode) -> Vec<u8> {
+    fn prefix(&mut self, file: &FileNode) -> Vec<u8> {
         let mut content = file.durable.clone();
-        let kept = self.random.below(file.unsynced.len() + 1);
-        for change in file.unsynced.iter().take(kept) {
+        let surviving = self.random.below(file.unsynced.len() + 1);
+        for change in file.unsynced.iter().take(surviving) {
             change.apply(&mut content);
         }
         // The next write may be torn.
-        if let Some(Change::Write(at, bytes)) = file.unsynced.get(kept) {
+        if let Some(FileChange::Write(at, bytes)) = file.unsynced.get(surviving) {
             let torn = self.random.below(bytes.len() + 1);
             if torn > 0 {
-                Change::Write(*at, bytes[..torn].to_vec()).apply(&mut content);
+                FileChange::Write(*at, bytes[..torn].to_vec()).apply(&mut content);
             }
         }
         content
@@ -155,7 +155,7 @@ impl Crash<'_> {
         let len = lengths[self.random.below(moments)];
         let chosen: Vec<usize> =
             (0..longest.div_ceil(size)).map(|_| self.random.below(moments)).collect();
-        let mut found = vec![0; len];
+        let mut survived = vec![0; len];
         content.clone_from(&file.durable);
         for moment in 0..moments {
             if let Some(change) = moment.checked_sub(1).and_then(|at| file.unsynced.get(at)) {
@@ -165,10 +165,10 @@ impl Crash<'_> {
                 let from = block * size;
                 let until = (from + size).min(len).min(content.len());
                 if from < until {
-                    found[from..until].copy_from_slice(&content[from..until]);
+                    survived[from..until].copy_from_slice(&content[from..until]);
                 }
             }
         }
-        found
+        survived
     }
 }

@@ -15,7 +15,7 @@ pub(super) type NodeId = usize;
 pub(super) const ROOT: NodeId = 0;
 
 /// Entries of a directory.
-pub(super) type Names = BTreeMap<OsString, NodeId>;
+pub(super) type DirEntries = BTreeMap<OsString, NodeId>;
 
 #[derive(Debug)]
 pub(super) struct Disk {
@@ -40,15 +40,15 @@ pub(super) enum Node {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DirNode {
-    pub(super) names: Names,
-    pub(super) durable: Names,
-    pub(super) unsynced: Vec<NameChange>,
+    pub(super) names: DirEntries,
+    pub(super) durable: DirEntries,
+    pub(super) unsynced: Vec<DirChange>,
     /// Whether a sync has failed, after which later syncs make nothing durable.
-    pub(super) in_doubt: bool,
+    pub(super) sync_failed: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum NameChange {
+pub(super) enum DirChange {
     Put(OsString, NodeId),
     Remove(OsString),
     /// Atomic; the last field is the renamed node.
@@ -59,19 +59,19 @@ pub(super) enum NameChange {
 pub(super) struct FileNode {
     pub(super) content: Vec<u8>,
     pub(super) durable: Vec<u8>,
-    pub(super) unsynced: Vec<Change>,
+    pub(super) unsynced: Vec<FileChange>,
     /// The durable contents before the last sync, for the kind of bit rot that restores them.
     pub(super) old: Vec<u8>,
-    pub(super) in_doubt: bool,
+    pub(super) sync_failed: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Change {
+pub(super) enum FileChange {
     Write(usize, Vec<u8>),
     SetLen(usize),
 }
 
-impl Change {
+impl FileChange {
     pub(super) fn apply(&self, content: &mut Vec<u8>) {
         match self {
             Self::SetLen(len) => content.resize(*len, 0),
@@ -89,8 +89,8 @@ pub(super) fn write(content: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     content[at..end].copy_from_slice(bytes);
 }
 
-impl NameChange {
-    pub(super) fn apply(&self, names: &mut Names) {
+impl DirChange {
+    pub(super) fn apply(&self, names: &mut DirEntries) {
         match self {
             Self::Put(name, node) => {
                 names.insert(name.clone(), *node);
@@ -107,13 +107,13 @@ impl NameChange {
 }
 
 impl DirNode {
-    fn change(&mut self, change: NameChange) {
+    fn change(&mut self, change: DirChange) {
         change.apply(&mut self.names);
         self.unsynced.push(change);
     }
 
     pub(super) fn sync(&mut self) {
-        if !self.in_doubt {
+        if !self.sync_failed {
             self.durable.clone_from(&self.names);
             self.unsynced.clear();
         }
@@ -121,13 +121,13 @@ impl DirNode {
 }
 
 impl FileNode {
-    pub(super) fn change(&mut self, change: Change) {
+    pub(super) fn change(&mut self, change: FileChange) {
         change.apply(&mut self.content);
         self.unsynced.push(change);
     }
 
     pub(super) fn sync(&mut self) {
-        if !self.in_doubt && !self.unsynced.is_empty() {
+        if !self.sync_failed && !self.unsynced.is_empty() {
             self.old = std::mem::replace(&mut self.durable, self.content.clone());
             self.unsynced.clear();
         }
@@ -181,7 +181,7 @@ impl Disk {
     /// Creates a file, or truncates an existing one.
     pub(super) fn create(&mut self, path: &Path) -> io::Result<NodeId> {
         if let Ok(node) = self.find_file(path) {
-            self.file(node).change(Change::SetLen(0));
+            self.file(node).change(FileChange::SetLen(0));
             return Ok(node);
         }
         let node = self.nodes.len();
@@ -189,11 +189,11 @@ impl Disk {
         if self.dir(parent)?.names.contains_key(name) {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        if self.block.is_none() && self.room() == Some(0) {
+        if self.block.is_none() && self.free_space() == Some(0) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.check_entry_fits(parent, name.len() + ENTRY_BYTES, 0)?;
-        self.dir(parent)?.change(NameChange::Put(name.to_owned(), node));
+        self.dir(parent)?.change(DirChange::Put(name.to_owned(), node));
         self.nodes.push(Node::File(FileNode::default()));
         Ok(node)
     }
@@ -217,7 +217,7 @@ impl Disk {
             at = match dir.names.get(*name) {
                 Some(node) => *node,
                 None => {
-                    dir.change(NameChange::Put((*name).to_owned(), new));
+                    dir.change(DirChange::Put((*name).to_owned(), new));
                     if depth + 1 < names.len() {
                         dir.sync();
                     }
@@ -235,7 +235,7 @@ impl Disk {
         if parent != target {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
-        match self.find(to).map(|there| &self.nodes[there]) {
+        match self.find(to).map(|existing| &self.nodes[existing]) {
             Ok(Node::Dir(dir)) if !dir.names.is_empty() => {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
@@ -243,14 +243,14 @@ impl Disk {
             Err(_) => self.check_entry_fits(parent, new.len().saturating_sub(old.len()), 0)?,
         }
         let (old, new) = (old.to_owned(), new.to_owned());
-        self.dir(parent)?.change(NameChange::Rename(old, new, node));
+        self.dir(parent)?.change(DirChange::Rename(old, new, node));
         Ok(())
     }
 
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
         self.find_file(path)?;
         let (parent, name) = split(path)?;
-        self.dir(parent)?.change(NameChange::Remove(name.to_owned()));
+        self.dir(parent)?.change(DirChange::Remove(name.to_owned()));
         Ok(())
     }
 
@@ -258,25 +258,25 @@ impl Disk {
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
         let names: Vec<OsString> = self.dir(path)?.names.keys().cloned().collect();
         for name in names {
-            let inside = path.join(name);
-            match self.nodes[self.find(&inside)?] {
-                Node::Dir(_) => self.remove_dir_all(&inside)?,
-                Node::File(_) => self.remove_file(&inside)?,
+            let child = path.join(name);
+            match self.nodes[self.find(&child)?] {
+                Node::Dir(_) => self.remove_dir_all(&child)?,
+                Node::File(_) => self.remove_file(&child)?,
             }
         }
         let (parent, name) = split(path)?;
-        self.dir(parent)?.change(NameChange::Remove(name.to_owned()));
+        self.dir(parent)?.change(DirChange::Remove(name.to_owned()));
         Ok(())
     }
 
     /// Checks that there is space for a directory to grow by `bytes` of entries, plus `extra` bytes.
-    fn check_entry_fits(&mut self, dir: &Path, bytes: usize, more: usize) -> io::Result<()> {
+    fn check_entry_fits(&mut self, dir: &Path, bytes: usize, extra: usize) -> io::Result<()> {
         if self.block.is_none() {
             return Ok(());
         }
         let before = entry_bytes(self.dir(dir)?);
-        let needed = self.occupied(before + bytes) - self.occupied(before) + more;
-        if 0 < needed && self.room().is_some_and(|room| room < needed) {
+        let needed = self.occupied(before + bytes) - self.occupied(before) + extra;
+        if 0 < needed && self.free_space().is_some_and(|free_space| free_space < needed) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         Ok(())
@@ -285,32 +285,32 @@ impl Disk {
     /// The length up to which a file of `len` bytes can grow; `None` without a limit.
     pub(super) fn growth_limit(&self, len: usize) -> Option<usize> {
         let block = self.block.unwrap_or(1);
-        self.room().map(|room| self.occupied(len) + room / block * block)
+        self.free_space().map(|free_space| self.occupied(len) + free_space / block * block)
     }
 
     /// Number of bytes that can still be written; `None` without a limit.
-    pub(super) fn room(&self) -> Option<usize> {
+    pub(super) fn free_space(&self) -> Option<usize> {
         self.capacity.map(|capacity| capacity.saturating_sub(self.used()))
     }
 
     /// Bytes in use. With a block size, a removed file occupies space for as long as it is open.
     pub(super) fn used(&self) -> usize {
         let open = self.open.keys().filter(|_| self.block.is_some());
-        self.used_below(ROOT) + open.map(|node| self.own_bytes(*node)).sum::<usize>()
+        self.used_below(ROOT) + open.map(|node| self.node_bytes(*node)).sum::<usize>()
     }
 
     fn used_below(&self, node: NodeId) -> usize {
         match &self.nodes[node] {
             Node::File(_) if self.block.is_some() && self.open.contains_key(&node) => 0,
-            Node::File(_) => self.own_bytes(node),
+            Node::File(_) => self.node_bytes(node),
             Node::Dir(dir) => {
-                let inside = dir.names.values().map(|node| self.used_below(*node));
-                self.own_bytes(node) + inside.sum::<usize>()
+                let children = dir.names.values().map(|node| self.used_below(*node));
+                self.node_bytes(node) + children.sum::<usize>()
             }
         }
     }
 
-    fn own_bytes(&self, node: NodeId) -> usize {
+    fn node_bytes(&self, node: NodeId) -> usize {
         match &self.nodes[node] {
             Node::File(file) => self.occupied(file.content.len()),
             Node::Dir(dir) => self.block.map_or(0, |_| self.occupied(entry_bytes(dir))),
@@ -323,7 +323,7 @@ impl Disk {
 
     /// Whether all file descriptors are in use.
     pub(super) fn is_out_of_descriptors(&self) -> bool {
-        self.descriptors_max.is_some_and(|most| most <= self.open.values().sum())
+        self.descriptors_max.is_some_and(|max| max <= self.open.values().sum())
     }
 }
 

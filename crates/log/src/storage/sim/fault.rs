@@ -9,7 +9,7 @@ use std::path::Path;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Operation {
-    /// [`Storage::open`](super::Storage::open).
+    /// [`Storage::ongoing_transactions`](super::Storage::open).
     Open,
     /// [`Storage::create`](super::Storage::create).
     Create,
@@ -33,7 +33,7 @@ pub enum Operation {
     Write,
     /// [`StorageFile::set_len`](super::StorageFile::set_len).
     SetLen,
-    /// [`StorageFile::len`](super::StorageFile::len).
+    /// [`StorageFile::file_len`](super::StorageFile::len).
     Len,
     /// [`StorageFile::sync`](super::StorageFile::sync).
     Sync,
@@ -54,7 +54,7 @@ pub enum Operation {
 pub struct Fault {
     operation: Option<Operation>,
     ending: Option<String>,
-    before: usize,
+    calls_to_skip: usize,
     forever: bool,
     errno: i32,
     pub(super) bytes: usize,
@@ -68,12 +68,19 @@ impl Fault {
 
     /// Like [`Fault::on`], for the next call of any kind.
     pub fn any() -> Self {
-        Self { operation: None, ending: None, before: 0, forever: false, errno: EIO, bytes: 0 }
+        Self {
+            operation: None,
+            ending: None,
+            calls_to_skip: 0,
+            forever: false,
+            errno: EIO,
+            bytes: 0,
+        }
     }
 
     /// Makes the `number`-th call fail instead of the next one; 1 is the next.
     pub fn nth(self, number: usize) -> Self {
-        Self { before: number.saturating_sub(1), ..self }
+        Self { calls_to_skip: number.saturating_sub(1), ..self }
     }
 
     /// Restricts the fault to paths that end with `ending`.
@@ -108,7 +115,7 @@ const ENOSPC: i32 = 28;
 
 impl Operation {
     /// Whether the call needs a file descriptor.
-    pub(super) fn opens(self) -> bool {
+    pub(super) fn needs_descriptor(self) -> bool {
         use Operation::{Create, List, Lock, Open, RemoveDir, SyncDir};
         matches!(self, Open | Create | List | RemoveDir | SyncDir | Lock)
     }
@@ -128,7 +135,7 @@ pub struct Site {
 /// Pending faults, and call counters.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
-    planned: Vec<Fault>,
+    pending: Vec<Fault>,
     sites: Option<BTreeMap<Site, bool>>,
     pub(super) syncs: usize,
     pub(super) steps: usize,
@@ -144,12 +151,12 @@ pub(super) struct Failure {
 }
 
 impl Faults {
-    pub(super) fn plan(&mut self, fault: Fault) {
-        self.planned.push(fault);
+    pub(super) fn add(&mut self, fault: Fault) {
+        self.pending.push(fault);
     }
 
     pub(super) fn clear(&mut self) {
-        self.planned.clear();
+        self.pending.clear();
     }
 
     pub(super) fn record_sites(&mut self) {
@@ -169,9 +176,9 @@ impl Faults {
         path: &Path,
     ) -> io::Result<Result<(), Failure>> {
         if self.dead {
-            return Err(no_power());
+            return Err(power_failure());
         }
-        let failure = self.due(operation, path);
+        let failure = self.take_failure(operation, path);
         if let Some(sites) = &mut self.sites {
             let caller = Location::caller();
             let site = Site { file: caller.file(), line: caller.line(), operation };
@@ -180,15 +187,15 @@ impl Faults {
         Ok(failure.map_or(Ok(()), Err))
     }
 
-    fn due(&mut self, operation: Operation, path: &Path) -> Option<Failure> {
+    fn take_failure(&mut self, operation: Operation, path: &Path) -> Option<Failure> {
         let mut failed = None;
-        self.planned.retain_mut(|fault| {
-            let meant = fault.operation.is_none_or(|wanted| wanted == operation)
-                && (fault.errno != EMFILE || operation.opens())
+        self.pending.retain_mut(|fault| {
+            let matches = fault.operation.is_none_or(|expected| expected == operation)
+                && (fault.errno != EMFILE || operation.needs_descriptor())
                 && fault.ending.as_ref().is_none_or(|end| path.to_string_lossy().ends_with(end));
-            if meant && fault.before > 0 {
-                fault.before -= 1;
-            } else if meant {
+            if matches && fault.calls_to_skip > 0 {
+                fault.calls_to_skip -= 1;
+            } else if matches {
                 let error = || io::Error::from_raw_os_error(fault.errno);
                 let failure = || Failure { error: error(), bytes: fault.bytes };
                 failed.get_or_insert_with(failure);
@@ -208,12 +215,12 @@ impl Faults {
             || (is_sync && self.power_lost_at_sync == Some(self.syncs))
         {
             self.dead = true;
-            return Err(no_power());
+            return Err(power_failure());
         }
         Ok(())
     }
 }
 
-fn no_power() -> io::Error {
+fn power_failure() -> io::Error {
     io::Error::other("simulated power failure")
 }

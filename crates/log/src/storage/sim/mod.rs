@@ -19,7 +19,7 @@ use ottla_types::WallTime;
 
 use super::{DirEntry, DiskSpace, Storage, StorageFile};
 pub use crash::CrashMode;
-use disk::{Change, Disk, Node, NodeId};
+use disk::{Disk, FileChange, Node, NodeId};
 pub use fault::{Fault, Operation, Site};
 pub use rot::Rot;
 
@@ -86,8 +86,8 @@ impl SimStorage {
 
     /// Limits the number of open files; `None` removes the limit. Listing and syncing a directory need
     /// a descriptor too.
-    pub fn set_descriptors(&self, most: Option<usize>) {
-        self.guard().descriptors_max = most;
+    pub fn set_descriptors(&self, max: Option<usize>) {
+        self.guard().descriptors_max = max;
     }
 
     /// Number of open files.
@@ -107,7 +107,7 @@ impl SimStorage {
 
     /// Makes a call fail.
     pub fn inject(&self, fault: Fault) {
-        self.guard().faults.plan(fault);
+        self.guard().faults.add(fault);
     }
 
     /// Removes all injected faults; does not undo a power failure.
@@ -141,14 +141,14 @@ impl SimStorage {
     fn enter(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, Disk>> {
         let mut disk = self.guard();
         match disk.faults.enter(operation, path)? {
-            Ok(()) if operation.opens() && disk.is_out_of_descriptors() => {
+            Ok(()) if operation.needs_descriptor() && disk.is_out_of_descriptors() => {
                 Err(io::Error::from_raw_os_error(fault::EMFILE))
             }
             Ok(()) => Ok(disk),
             Err(failure) => {
                 let opened = failure.error.raw_os_error() != Some(fault::EMFILE);
                 if let (Operation::SyncDir, true, Ok(dir)) = (operation, opened, disk.dir(path)) {
-                    dir.in_doubt = true;
+                    dir.sync_failed = true;
                 }
                 Err(failure.error)
             }
@@ -240,7 +240,7 @@ impl Storage for SimStorage {
     fn space(&self, _: &Path) -> io::Result<Option<DiskSpace>> {
         let disk = self.guard();
         let space = |(total, usable)| DiskSpace { total: total as u64, usable: usable as u64 };
-        Ok(disk.capacity.zip(disk.room()).map(space))
+        Ok(disk.capacity.zip(disk.free_space()).map(space))
     }
 
     #[track_caller]
@@ -307,7 +307,7 @@ impl StorageFile for SimFile {
             outcome = Err(failure.error);
         }
         if !bytes.is_empty() {
-            disk.file(self.node).change(Change::Write(at, bytes));
+            disk.file(self.node).change(FileChange::Write(at, bytes));
         }
         disk.faults.step(Operation::Write)?;
         outcome
@@ -318,7 +318,7 @@ impl StorageFile for SimFile {
         let (mut disk, entered) = self.enter(Operation::SetLen)?;
         entered.map_err(|failure| failure.error)?;
         let len = usize::try_from(len).map_err(io::Error::other)?;
-        disk.file(self.node).change(Change::SetLen(len));
+        disk.file(self.node).change(FileChange::SetLen(len));
         disk.faults.step(Operation::SetLen)
     }
 
@@ -340,7 +340,7 @@ impl StorageFile for SimFile {
     fn sync(&self) -> io::Result<()> {
         let (mut disk, entered) = self.enter(Operation::Sync)?;
         if let Err(failure) = entered {
-            disk.file(self.node).in_doubt = true;
+            disk.file(self.node).sync_failed = true;
             return Err(failure.error);
         }
         disk.faults.step(Operation::Sync)?;

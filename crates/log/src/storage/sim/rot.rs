@@ -27,7 +27,7 @@ impl Rot {
     pub const ALL: [Self; 5] = [Self::Flip, Self::Zero, Self::Copy, Self::Old, Self::Cut];
 }
 
-const STRETCH: usize = 64;
+const MAX_RUN_LEN: usize = 64;
 
 impl SimStorage {
     /// Corrupts a file, including its durable contents, at a position selected by `seed`. Returns whether the contents
@@ -43,11 +43,11 @@ impl SimStorage {
         let mut content = file.content.clone();
         let len = content.len();
         let (at, from) = (random.below(len), random.below(len));
-        let stretch = random.below(STRETCH).min(len.saturating_sub(at.max(from)));
+        let run_len = random.below(MAX_RUN_LEN).min(len.saturating_sub(at.max(from)));
         match rot {
             Rot::Flip if len > 0 => content[at] ^= 1 << random.below(8),
-            Rot::Zero => content[at..at + stretch].fill(0),
-            Rot::Copy => content.copy_within(from..from + stretch, at),
+            Rot::Zero => content[at..at + run_len].fill(0),
+            Rot::Copy => content.copy_within(from..from + run_len, at),
             Rot::Old => content.clone_from(&file.old),
             Rot::Cut => content.truncate(at),
             Rot::Flip => {}

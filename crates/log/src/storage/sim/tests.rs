@@ -21,7 +21,7 @@ fn write(disk: &SimStorage, path: &str, at: u64, bytes: &[u8]) -> SimFile {
 }
 
 #[test]
-fn only_what_was_synced_survives_for_sure() {
+fn only_synced_data_is_guaranteed_to_survive() {
     let disk = disk();
     let file = write(&disk, "d/f", 0, b"abcd");
     assert_eq!(
@@ -42,7 +42,7 @@ fn only_what_was_synced_survives_for_sure() {
 }
 
 #[test]
-fn a_new_directory_is_lost_with_its_name() {
+fn new_directory_is_lost_unless_its_parent_is_synced() {
     let disk = disk();
     disk.create_dir(Path::new("d/new")).unwrap();
     write(&disk, "d/new/f", 0, b"x").sync().unwrap();
@@ -53,7 +53,7 @@ fn a_new_directory_is_lost_with_its_name() {
 }
 
 #[test]
-fn a_replaced_file_is_old_or_new() {
+fn replace_small_is_atomic_at_every_crash_point() {
     let first = disk();
     let path = Path::new("d/f");
     let before = first.syncs();
@@ -75,7 +75,7 @@ fn a_replaced_file_is_old_or_new() {
 }
 
 #[test]
-fn a_rename_may_lose_its_content_and_content_its_rename() {
+fn rename_and_content_survive_a_crash_independently() {
     let disk = disk();
     write(&disk, "d/a", 0, b"x");
     disk.sync_dir(Path::new("d")).unwrap();
@@ -87,7 +87,7 @@ fn a_rename_may_lose_its_content_and_content_its_rename() {
 }
 
 #[test]
-fn blocks_are_torn_and_come_in_any_order() {
+fn blocks_of_a_write_survive_independently() {
     let disk = disk();
     let file = write(&disk, "d/f", 0, &[1; 2048]);
     disk.sync_dir(Path::new("d")).unwrap();
@@ -105,7 +105,7 @@ fn blocks_are_torn_and_come_in_any_order() {
 }
 
 #[test]
-fn a_full_disk_says_so_and_takes_what_fits() {
+fn full_disk_fails_after_a_partial_write() {
     let disk = disk();
     let file = write(&disk, "d/f", 0, b"");
     disk.set_capacity(Some(3));
@@ -118,7 +118,7 @@ fn a_full_disk_says_so_and_takes_what_fits() {
 }
 
 #[test]
-fn calls_fail_as_planned() {
+fn injected_faults_fail_the_selected_calls() {
     let disk = disk();
     let file = write(&disk, "d/f", 0, b"");
     disk.record_sites();
@@ -154,7 +154,7 @@ fn nothing_is_durable_after_a_failed_sync() {
 }
 
 #[test]
-fn bytes_rot() {
+fn rot_corrupts_files_and_reports_changes() {
     let disk = disk();
     let file = write(&disk, "d/f", 0, &[7; 100]);
     file.sync().unwrap();

@@ -28,13 +28,13 @@ use super::{DIR, Log, at, config, create};
 /// How long tombstones are kept, in milliseconds.
 pub(crate) const RETENTION_MS: i64 = 100;
 
-pub(crate) fn settings() -> LogConfig {
+pub(crate) fn compaction_config() -> LogConfig {
     let delete_retention = Duration::from_millis(RETENTION_MS.unsigned_abs());
     LogConfig { compact: true, delete: false, delete_retention, ..config() }
 }
 
 /// A log that is filled by a script.
-pub(crate) struct Told {
+pub(crate) struct ScriptedLog {
     pub(crate) storage: Arc<SimStorage>,
     pub(crate) log: Log,
     pub(crate) codec: Compression,
@@ -43,13 +43,13 @@ pub(crate) struct Told {
     sequences: HashMap<i64, u32>,
 }
 
-impl Told {
+impl ScriptedLog {
     pub(crate) fn new(config: LogConfig) -> Self {
         let (storage, log) = create(config);
-        Self::of(storage, log)
+        Self::from_log(storage, log)
     }
 
-    pub(crate) fn of(storage: Arc<SimStorage>, log: Log) -> Self {
+    pub(crate) fn from_log(storage: Arc<SimStorage>, log: Log) -> Self {
         Self {
             storage,
             log,
@@ -60,43 +60,43 @@ impl Told {
         }
     }
 
-    pub(crate) fn tell(&mut self, script: &str) -> &mut Self {
+    pub(crate) fn run_script(&mut self, script: &str) -> &mut Self {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
-            self.line(line);
+            self.run_line(line);
         }
         self
     }
 
-    fn line(&mut self, line: &str) {
-        let words: Vec<_> = line.split_whitespace().collect();
-        let id = |word: &str| word.parse::<i64>().expect("numeric argument");
-        match *words.as_slice() {
+    fn run_line(&mut self, line: &str) {
+        let tokens: Vec<_> = line.split_whitespace().collect();
+        let id = |token: &str| token.parse::<i64>().expect("numeric argument");
+        match *tokens.as_slice() {
             ["roll"] => self.log.roll(at(0)).expect("rolls"),
-            ["commit", who] => self.end(id(who), ControlType::Commit),
-            ["abort", who] => self.end(id(who), ControlType::Abort),
+            ["commit", producer] => self.append_marker(id(producer), ControlType::Commit),
+            ["abort", producer] => self.append_marker(id(producer), ControlType::Abort),
             ["compact", now] => self.compact(id(now), 1000),
             ["compact", now, map] => {
                 self.compact(id(now), id(map.trim_start_matches("map=")).unsigned_abs());
             }
             [first, ref rest @ ..] if first.starts_with('#') => {
-                self.data(rest, Some(id(&first[1..])), false);
+                self.append_records(rest, Some(id(&first[1..])), false);
             }
             [first, ref rest @ ..]
                 if first.starts_with('t') && first.len() > 1 && !first.contains('=') =>
             {
-                self.data(rest, Some(id(&first[1..])), true);
+                self.append_records(rest, Some(id(&first[1..])), true);
             }
-            ref records => self.data(records, None, false),
+            ref records => self.append_records(records, None, false),
         }
     }
 
-    fn data(&mut self, words: &[&str], producer: Option<i64>, transactional: bool) {
+    fn append_records(&mut self, tokens: &[&str], producer: Option<i64>, transactional: bool) {
         let base = self.log.end_offset();
         let mut batch = self.builder(self.codec);
         if let Some(id) = producer {
             let sequence = self.sequences.entry(id).or_default();
             let first = Sequence(*sequence);
-            *sequence += u32::try_from(words.len()).expect("few");
+            *sequence += u32::try_from(tokens.len()).expect("few");
             batch = batch.producer(
                 ProducerId::from_wire(id).expect("valid producer id"),
                 ProducerEpoch(0),
@@ -106,13 +106,13 @@ impl Told {
                 batch = batch.transactional();
             }
         }
-        for (offset, word) in (base.0..).zip(words) {
+        for (offset, token) in (base.0..).zip(tokens) {
             let timestamp = Timestamp(i64::try_from(offset + 1).expect("small"));
-            let (key, value) = match (word.strip_prefix('-'), word.strip_prefix('?')) {
+            let (key, value) = match (token.strip_prefix('-'), token.strip_prefix('?')) {
                 (Some(key), _) => (Some(key), None),
                 (None, Some(value)) => (None, Some(value)),
                 (None, None) => {
-                    let (key, value) = word.split_once('=').expect("key=value");
+                    let (key, value) = token.split_once('=').expect("key=value");
                     (Some(key), Some(value))
                 }
             };
@@ -131,7 +131,7 @@ impl Told {
         self.log.append_given(bytes, at(0)).expect("appends");
     }
 
-    fn end(&mut self, id: i64, kind: ControlType) {
+    fn append_marker(&mut self, id: i64, kind: ControlType) {
         let producer = ProducerId::from_wire(id).expect("valid producer id");
         let batch = self.builder(Compression::None).marker_of(producer, ProducerEpoch(0));
         let mut batch = batch.transactional().control();
@@ -140,17 +140,18 @@ impl Told {
         self.append(batch);
     }
 
-    fn compact(&mut self, now: i64, keys: u64) {
+    fn compact(&mut self, now: i64, map_capacity: u64) {
         self.log.flush().expect("flushes");
         let end = self.log.end_offset();
-        self.cleaned_to = pass(&mut self.log, self.cleaned_to, end, now, keys, &mut self.stats)
-            .expect("compacts");
+        self.cleaned_to =
+            run_cleaner(&mut self.log, self.cleaned_to, end, now, map_capacity, &mut self.stats)
+                .expect("compacts");
     }
 
     /// Formats the segments and their batches, one per line.
     pub(crate) fn dump(&self) -> String {
         let mut text = String::new();
-        for name in super::names(&self.storage) {
+        for name in super::file_names(&self.storage) {
             if let Some(base) = name.strip_suffix(".log") {
                 let base = base.trim_start_matches('0');
                 text += &format!("segment {}\n", if base.is_empty() { "0" } else { base });
@@ -166,9 +167,9 @@ impl Told {
 }
 
 /// Offset, key and value of all records except markers, in order.
-pub(crate) fn data(storage: &SimStorage) -> Vec<(u64, String, Option<String>)> {
-    let mut data = Vec::new();
-    for name in super::names(storage).iter().filter(|name| name.ends_with(".log")) {
+pub(crate) fn data_records(storage: &SimStorage) -> Vec<(u64, String, Option<String>)> {
+    let mut data_records = Vec::new();
+    for name in super::file_names(storage).iter().filter(|name| name.ends_with(".log")) {
         let content = storage.read_small(&Path::new(DIR).join(name)).expect("reads");
         for batch in Batches::new(Bytes::from(content.expect("file exists"))) {
             let batch = batch.expect("valid batch");
@@ -179,11 +180,11 @@ pub(crate) fn data(storage: &SimStorage) -> Vec<(u64, String, Option<String>)> {
                 let record = record.expect("valid record");
                 let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
                 let key = text(&record.key.expect("record has a key"));
-                data.push((record.offset.0, key, record.value.as_ref().map(text)));
+                data_records.push((record.offset.0, key, record.value.as_ref().map(text)));
             }
         }
     }
-    data
+    data_records
 }
 
 fn dump_file(storage: &SimStorage, name: &str) -> String {
@@ -199,7 +200,7 @@ fn dump_file(storage: &SimStorage, name: &str) -> String {
             text += &format!(" #{id}{}", sequence.unwrap_or_default());
         }
         for record in batch.records(&DecompressLimits::default()).expect("records") {
-            text += &word(&record.expect("valid record"), header.attributes.is_control());
+            text += &format_record(&record.expect("valid record"), header.attributes.is_control());
         }
         if let Some(horizon) = delete_horizon(header) {
             text += &format!(" until {horizon}");
@@ -209,7 +210,7 @@ fn dump_file(storage: &SimStorage, name: &str) -> String {
     text
 }
 
-fn word(record: &Record, control: bool) -> String {
+fn format_record(record: &Record, control: bool) -> String {
     if control {
         return format!(" {:?}", ControlType::of(record).expect("valid control record"));
     }
@@ -227,21 +228,21 @@ fn word(record: &Record, control: bool) -> String {
 }
 
 /// Runs one cleaner pass. Returns the offset it cleaned up to, or `cleaned_to` if nothing is dirty.
-pub(crate) fn pass<S: Storage>(
+pub(crate) fn run_cleaner<S: Storage>(
     log: &mut PartitionLog<S>,
     cleaned_to: Option<Offset>,
     high_watermark: Offset,
     now: i64,
-    keys: u64,
+    map_capacity: u64,
     stats: &mut Vec<CompactionStats>,
 ) -> Result<Option<Offset>, CompactionError> {
-    let mut pace = |_| ControlFlow::Continue(());
+    let mut throttle = |_| ControlFlow::Continue(());
     let cleanable = log.cleanable(cleaned_to, high_watermark, at(now))?;
     let Some(mut job) = log.prepare_compaction(cleanable, at(now))? else { return Ok(cleaned_to) };
-    let memory = usize::try_from(keys * 24).expect("small");
+    let memory = usize::try_from(map_capacity * 24).expect("small");
     let mut map = job.offset_map(MapSettings { memory, load: 1.0, seed: 5 });
-    job.index(&mut map, &mut pace)?;
-    while let Some(cleaned) = job.clean_next(&map, &mut pace)? {
+    job.index(&mut map, &mut throttle)?;
+    while let Some(cleaned) = job.clean_next(&map, &mut throttle)? {
         let deleted = log.complete_compaction(cleaned)?;
         deleted.remove().map_err(CompactionError::Write)?;
     }

@@ -22,7 +22,7 @@ pub(crate) const DIR: &str = "data/t-0";
 pub(crate) type Log = PartitionLog<SimStorage>;
 
 /// Applies retention, without writing a checkpoint.
-pub(crate) fn retain(
+pub(crate) fn apply_retention(
     log: &mut Log,
     now: i64,
     high_watermark: Offset,
@@ -57,7 +57,7 @@ pub(crate) fn try_create(
     PartitionLog::create(storage, Path::new(PARENT), partition(), None, Offset(0), config, at(0))
 }
 
-pub(crate) fn open_as(
+pub(crate) fn open_with_topic_id(
     storage: &SimStorage,
     config: &Arc<LogConfig>,
     topic_id: Option<TopicId>,
@@ -80,7 +80,7 @@ pub(crate) fn try_open(
     config: &Arc<LogConfig>,
     clean: bool,
     recovery_point: u64,
-    accept_damage: bool,
+    accept_corruption: bool,
 ) -> Result<(Log, RecoveryReport), OpenError> {
     let info = OpenInfo {
         partition: partition(),
@@ -89,7 +89,7 @@ pub(crate) fn try_open(
         recovery_point: Offset(recovery_point),
         log_start: Offset(0),
         config: Arc::clone(config),
-        accept_damage,
+        accept_damage: accept_corruption,
         now: at(0),
     };
     UnrecoveredLog::open(Arc::new(storage.clone()), PathBuf::from(DIR), info)?.recover()
@@ -113,11 +113,11 @@ pub(crate) fn batch(values: &[&str]) -> Bytes {
     builder.build().expect("builds")
 }
 
-pub(crate) fn client(log: &Log, values: &[&str]) -> PreparedAppend {
+pub(crate) fn client_batch(log: &Log, values: &[&str]) -> PreparedAppend {
     log.config().prepare(batch(values), AppendOrigin::Client, at(5)).expect("acceptable")
 }
 
-pub(crate) fn stamped(log: &Log, millis: i64) -> PreparedAppend {
+pub(crate) fn timestamped_batch(log: &Log, millis: i64) -> PreparedAppend {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push_pair(Timestamp(millis), None, Some(b"x"));
     let bytes = builder.build().expect("builds");
@@ -138,8 +138,8 @@ pub(crate) fn records(log: &mut Log) -> Vec<Record> {
         for batch in Batches::new(bytes) {
             let batch = batch.expect("valid batch");
             ottla_record::check_crc(batch.bytes()).expect("valid CRC");
-            let walk = batch.records(&DecompressLimits::default()).expect("records");
-            records.extend(walk.map(|record| record.expect("valid record")));
+            let decoded = batch.records(&DecompressLimits::default()).expect("records");
+            records.extend(decoded.map(|record| record.expect("valid record")));
         }
         assert!(from < slice.next_offset, "each read must make progress");
         from = slice.next_offset;
@@ -160,19 +160,19 @@ pub(crate) fn offsets(log: &mut Log) -> Vec<u64> {
 }
 
 /// Names of the files in the partition's directory.
-pub(crate) fn names(storage: &SimStorage) -> Vec<String> {
-    let mut names: Vec<_> =
+pub(crate) fn file_names(storage: &SimStorage) -> Vec<String> {
+    let mut file_names: Vec<_> =
         storage.list(Path::new(DIR)).expect("lists").into_iter().map(|entry| entry.name).collect();
-    names.sort();
-    names
+    file_names.sort();
+    file_names
 }
 
 /// The offset to which a follower truncates before it fetches again (KIP-279). `leader` is the leader's largest epoch
 /// up to the follower's latest epoch, with its end offset.
-pub(crate) fn common_end(log: &Log, leader: EpochEnd) -> Offset {
+pub(crate) fn truncation_offset(log: &Log, leader: EpochEnd) -> Offset {
     let common = match log.end_offset_for_epoch(leader.epoch) {
-        Some(known) if known.epoch != leader.epoch => known.end_offset,
-        Some(known) => known.end_offset.min(leader.end_offset),
+        Some(local) if local.epoch != leader.epoch => local.end_offset,
+        Some(local) => local.end_offset.min(leader.end_offset),
         None => leader.end_offset,
     };
     common.min(log.end_offset())

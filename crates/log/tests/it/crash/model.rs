@@ -16,11 +16,11 @@ pub(crate) struct Batch {
     pub(crate) epoch: u32,
     pub(crate) crc: u32,
     pub(crate) producer: Option<u64>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: BatchKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum BatchKind {
     Data { first_sequence: u32, transactional: bool },
     Marker { aborts: bool },
 }
@@ -32,47 +32,49 @@ impl std::fmt::Debug for Batch {
         write!(f, "{base}..{next} e{epoch} {crc:08x}")?;
         match (producer, kind) {
             (None, _) => Ok(()),
-            (Some(id), Kind::Marker { aborts }) => write!(f, " p{id} aborts={aborts}"),
-            (Some(id), Kind::Data { first_sequence, .. }) => write!(f, " p{id}#{first_sequence}"),
+            (Some(id), BatchKind::Marker { aborts }) => write!(f, " p{id} aborts={aborts}"),
+            (Some(id), BatchKind::Data { first_sequence, .. }) => {
+                write!(f, " p{id}#{first_sequence}")
+            }
         }
     }
 }
 
 impl Batch {
     /// A batch as read from the disk.
-    pub(crate) fn found(header: &BatchHeader) -> Self {
+    pub(crate) fn from_header(header: &BatchHeader) -> Self {
         let aborts = false;
         let first_sequence = header.base_sequence.map(|first| first.0);
         let transactional = header.attributes.is_transactional();
-        let data = |first_sequence| Kind::Data { first_sequence, transactional };
+        let data = |first_sequence| BatchKind::Data { first_sequence, transactional };
         Self {
             base: header.base_offset.0,
             next: header.next_offset().0,
             epoch: header.leader_epoch.map_or(u32::MAX, |epoch| epoch.0),
             crc: header.crc,
             producer: header.producer_id.map(|id| id.0),
-            kind: first_sequence.map_or(Kind::Marker { aborts }, data),
+            kind: first_sequence.map_or(BatchKind::Marker { aborts }, data),
         }
     }
 
-    /// Whether `found`, which was read from disk, is this batch.
-    pub(crate) fn is(&self, found: &Self) -> bool {
-        let what = |batch: &Self| (batch.base, batch.next, batch.epoch, batch.crc);
-        what(self) == what(found)
+    /// Whether `from_header`, which was read from disk, is this batch.
+    pub(crate) fn is_same_as(&self, found: &Self) -> bool {
+        let identity = |batch: &Self| (batch.base, batch.next, batch.epoch, batch.crc);
+        identity(self) == identity(found)
     }
 }
 
 /// State of a producer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Producer {
+pub(crate) struct ProducerState {
     pub(crate) last_sequence: Option<u32>,
     pub(crate) transaction_start: Option<u64>,
     /// Base offset of its last data batch.
-    pub(crate) seen_at: u64,
+    pub(crate) last_batch_offset: u64,
 }
 
 /// An aborted transaction: producer, first offset, offset of the marker.
-pub(crate) type Aborted = (u64, u64, u64);
+pub(crate) type AbortedTxn = (u64, u64, u64);
 
 /// The expected state of the log after the workload steps so far.
 #[derive(Clone, Debug, Default)]
@@ -80,15 +82,15 @@ pub(crate) struct Model {
     /// In offset order; the last batch may not be written yet.
     pub(crate) batches: Vec<Batch>,
     /// The batches as they were before a truncation that is still in progress.
-    pub(crate) before: Option<Vec<Batch>>,
+    pub(crate) before_truncation: Option<Vec<Batch>>,
     /// Offset up to which records were reported as durable.
     pub(crate) durable: u64,
     /// Offset up to which records may be missing, because they were deleted or are being deleted.
-    pub(crate) start: u64,
+    pub(crate) deleted_to: u64,
     /// The log start offset, as set in the log.
     pub(crate) log_start: u64,
     /// The offset at which the log starts if it has no batches.
-    pub(crate) first: u64,
+    pub(crate) base_offset: u64,
     pub(crate) epoch: u32,
     /// A counter that makes record values unique, so that no two batches are equal.
     pub(crate) serial: u64,
@@ -96,37 +98,43 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn end(&self) -> u64 {
-        self.batches.last().map_or(self.first, |batch| batch.next)
+        self.batches.last().map_or(self.base_offset, |batch| batch.next)
     }
 
-    pub(crate) fn producers_at(&self, end: u64) -> BTreeMap<u64, Producer> {
+    pub(crate) fn producers_at(&self, end: u64) -> BTreeMap<u64, ProducerState> {
         replay(&self.batches, end).0
     }
 
     /// The possible contents of the log: the current batches, and the batches before a truncation in progress.
     pub(crate) fn histories(&self) -> impl Iterator<Item = &[Batch]> {
-        [Some(&self.batches), self.before.as_ref()].into_iter().flatten().map(Vec::as_slice)
+        [Some(&self.batches), self.before_truncation.as_ref()]
+            .into_iter()
+            .flatten()
+            .map(Vec::as_slice)
     }
 }
 
 /// Derives the producer states and aborted transactions from the batches below `end`.
-pub(crate) fn replay(batches: &[Batch], end: u64) -> (BTreeMap<u64, Producer>, Vec<Aborted>) {
-    let mut producers: BTreeMap<u64, Producer> = BTreeMap::new();
+pub(crate) fn replay(
+    batches: &[Batch],
+    end: u64,
+) -> (BTreeMap<u64, ProducerState>, Vec<AbortedTxn>) {
+    let mut producers: BTreeMap<u64, ProducerState> = BTreeMap::new();
     let mut aborted = Vec::new();
     for batch in batches.iter().filter(|batch| batch.next <= end) {
         let Some(id) = batch.producer else { continue };
-        let known = producers.entry(id).or_default();
+        let state = producers.entry(id).or_default();
         match batch.kind {
-            Kind::Data { first_sequence, transactional } => {
+            BatchKind::Data { first_sequence, transactional } => {
                 let count = u32::try_from(batch.next - batch.base).expect("small");
-                known.last_sequence = Some(first_sequence + count - 1);
-                known.seen_at = batch.base;
-                if transactional && known.transaction_start.is_none() {
-                    known.transaction_start = Some(batch.base);
+                state.last_sequence = Some(first_sequence + count - 1);
+                state.last_batch_offset = batch.base;
+                if transactional && state.transaction_start.is_none() {
+                    state.transaction_start = Some(batch.base);
                 }
             }
-            Kind::Marker { aborts } => {
-                if let (Some(start), true) = (known.transaction_start.take(), aborts) {
+            BatchKind::Marker { aborts } => {
+                if let (Some(start), true) = (state.transaction_start.take(), aborts) {
                     aborted.push((id, start, batch.base));
                 }
             }

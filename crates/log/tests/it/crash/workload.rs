@@ -16,7 +16,7 @@ use ottla_record::{BatchBuilder, BatchHeader, Compression, ControlType, NewRecor
 use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use super::model::{Batch, Kind, Model};
+use super::model::{Batch, BatchKind, Model};
 use crate::common::{DIR, Log, PARENT, at, config, partition, try_create};
 
 /// One operation of a workload.
@@ -39,12 +39,12 @@ pub(crate) enum Step {
     },
     /// Flushes the log, with this many concurrent appends.
     Flush {
-        meanwhile: u64,
+        concurrent_appends: u64,
     },
     /// Like `Flush`, but as a group commit through the journal; optionally releases the oldest full journal file.
-    Share {
-        meanwhile: u64,
-        settle: bool,
+    GroupCommit {
+        concurrent_appends: u64,
+        release_journal: bool,
     },
     Roll,
     NextEpoch,
@@ -52,7 +52,7 @@ pub(crate) enum Step {
     Truncate(u64),
     TruncateFully,
     DeleteRecords(u64),
-    Retain {
+    Retention {
         remove: bool,
     },
     /// Writes the directory's checkpoints.
@@ -64,7 +64,7 @@ pub(crate) enum Step {
     Reopen,
 }
 
-pub(crate) fn settings() -> Arc<LogConfig> {
+pub(crate) fn log_config() -> Arc<LogConfig> {
     Arc::new(LogConfig {
         segment_bytes: 700,
         index_interval_bytes: 100,
@@ -74,28 +74,31 @@ pub(crate) fn settings() -> Arc<LogConfig> {
 }
 
 /// A random workload with this number of steps.
-pub(crate) fn draw(random: &mut Random, steps: usize) -> Vec<Step> {
-    (0..steps).map(|_| one(random)).collect()
+pub(crate) fn random_workload(random: &mut Random, steps: usize) -> Vec<Step> {
+    (0..steps).map(|_| random_step(random)).collect()
 }
 
-fn one(random: &mut Random) -> Step {
+fn random_step(random: &mut Random) -> Step {
     let count = 1 + random.below(4);
     match random.below(40) {
         0..=5 => Step::Append { producer: None, count },
         6..=11 => Step::Append { producer: Some(1 + random.below(2)), count },
         12..=15 => Step::Transact { producer: 3 + random.below(2), count },
         16..=18 => Step::Marker { producer: 3 + random.below(2), aborts: random.once_in(2) },
-        19..=22 => Step::Flush { meanwhile: random.below(3) },
+        19..=22 => Step::Flush { concurrent_appends: random.below(3) },
         23 => Step::Roll,
         24 => Step::NextEpoch,
         25 => Step::Truncate(random.below(256)),
         26 => Step::DeleteRecords(random.below(256)),
-        27 => Step::Retain { remove: random.once_in(2) },
+        27 => Step::Retention { remove: random.once_in(2) },
         28 => Step::Checkpoint,
         29 => Step::Release,
         30 => Step::Reopen,
         31 | 32 => Step::Preallocate(random.once_in(2)),
-        33..=38 => Step::Share { meanwhile: random.below(3), settle: random.once_in(2) },
+        33..=38 => Step::GroupCommit {
+            concurrent_appends: random.below(3),
+            release_journal: random.once_in(2),
+        },
         _ if random.once_in(4) => Step::TruncateFully,
         _ => Step::Append { producer: None, count: 9 },
     }
@@ -104,8 +107,8 @@ fn one(random: &mut Random) -> Step {
 /// The fixed workload: every kind of step, plus combinations that have exposed bugs.
 pub(crate) fn script() -> Vec<Step> {
     use Step::{
-        Append, Checkpoint, DeleteRecords, Flush, Marker, NextEpoch, Preallocate, Release, Reopen,
-        Retain, Roll, Share, Transact, Truncate, TruncateFully,
+        Append, Checkpoint, DeleteRecords, Flush, GroupCommit, Marker, NextEpoch, Preallocate,
+        Release, Reopen, Retention, Roll, Transact, Truncate, TruncateFully,
     };
     let mut steps = Vec::new();
     for round in 0..6 {
@@ -114,23 +117,23 @@ pub(crate) fn script() -> Vec<Step> {
             Append { producer: Some(1), count: 1 + round % 4 },
             Append { producer: None, count: 2 },
             Transact { producer: 3, count: 1 },
-            Flush { meanwhile: 1 },
+            Flush { concurrent_appends: 1 },
             Transact { producer: 4, count: 2 },
-            Share { meanwhile: 1, settle: round % 3 == 2 },
+            GroupCommit { concurrent_appends: 1, release_journal: round % 3 == 2 },
             Marker { producer: 3, aborts: round % 2 == 0 },
-            Share { meanwhile: 0, settle: false },
+            GroupCommit { concurrent_appends: 0, release_journal: false },
         ]);
         steps.extend(match round {
             0 => [Checkpoint, Roll, Append { producer: Some(2), count: 9 }],
             1 => [NextEpoch, Append { producer: Some(1), count: 1 }, Truncate(128)],
-            2 => [Flush { meanwhile: 0 }, Retain { remove: true }, Checkpoint],
+            2 => [Flush { concurrent_appends: 0 }, Retention { remove: true }, Checkpoint],
             3 => [DeleteRecords(200), Release, Reopen],
-            4 => [Retain { remove: false }, Marker { producer: 4, aborts: true }, Truncate(200)],
+            4 => [Retention { remove: false }, Marker { producer: 4, aborts: true }, Truncate(200)],
             _ => [Append { producer: Some(1), count: 3 }, TruncateFully, Reopen],
         });
     }
     steps.push(Append { producer: Some(1), count: 2 });
-    steps.push(Flush { meanwhile: 2 });
+    steps.push(Flush { concurrent_appends: 2 });
     steps
 }
 
@@ -138,24 +141,24 @@ pub(crate) fn script() -> Vec<Step> {
 const JOURNAL_BYTES: usize = 32 << 10;
 
 /// A log directory with one partition, and its model.
-pub(crate) struct Run {
+pub(crate) struct WorkloadRunner {
     storage: Arc<SimStorage>,
     pub(crate) model: Model,
-    settings: Arc<LogConfig>,
+    log_config: Arc<LogConfig>,
     journal: Option<Arc<Journal<SimStorage>>>,
 }
 
-impl Run {
+impl WorkloadRunner {
     pub(crate) fn new(storage: SimStorage) -> Self {
         let (storage, model) = (Arc::new(storage), Model::default());
-        Self { storage, model, settings: settings(), journal: None }
+        Self { storage, model, log_config: log_config(), journal: None }
     }
 
     /// Executes the steps; returns `None` if the power failed.
-    pub(crate) fn play(&mut self, steps: &[Step]) -> Option<()> {
-        let mut directory = Some(self.start()?);
+    pub(crate) fn run(&mut self, steps: &[Step]) -> Option<()> {
+        let mut directory = Some(self.open_directory()?);
         self.journal = directory.as_ref().map(|opened| Arc::new(opened.journal(JOURNAL_BYTES)));
-        let mut log = Some(try_create(&self.storage, &self.settings).ok()?);
+        let mut log = Some(try_create(&self.storage, &self.log_config).ok()?);
         for step in steps {
             if let Step::Reopen = step {
                 let closed = log.take().zip(directory.take())?;
@@ -164,12 +167,12 @@ impl Run {
             } else {
                 self.step(*step, log.as_mut()?, directory.as_ref()?)?;
             }
-            self.compare(log.as_mut()?);
+            self.assert_matches_model(log.as_mut()?);
         }
         Some(())
     }
 
-    fn start(&self) -> Option<LogDirectory<SimStorage>> {
+    fn open_directory(&self) -> Option<LogDirectory<SimStorage>> {
         let directory = LogDirectory::open(Arc::clone(&self.storage), Path::new(PARENT)).ok()?;
         directory.take_clean_mark().ok()?;
         Some(directory)
@@ -183,27 +186,30 @@ impl Run {
     ) -> Option<()> {
         match step {
             Step::Append { producer, count } => self.append(log, producer, count),
-            Step::Transact { producer, count } => self.transact(log, producer, count),
-            Step::Marker { producer, aborts } => self.marker(log, producer, aborts),
-            Step::Flush { meanwhile } => self.flush(log, meanwhile),
-            Step::Share { meanwhile, settle } => self.share(log, meanwhile, settle),
+            Step::Transact { producer, count } => self.append_transactional(log, producer, count),
+            Step::Marker { producer, aborts } => self.append_marker(log, producer, aborts),
+            Step::Flush { concurrent_appends } => self.flush(log, concurrent_appends),
+            Step::GroupCommit { concurrent_appends, release_journal } => {
+                self.group_commit(log, concurrent_appends, release_journal)
+            }
             Step::Roll => log.roll(at(1)).ok(),
             Step::NextEpoch => {
                 self.model.epoch += 1;
                 log.start_epoch(LeaderEpoch(self.model.epoch));
                 Some(())
             }
-            Step::Truncate(part) => self.truncate(log, directory, part),
+            Step::Truncate(fraction) => self.truncate(log, directory, fraction),
             Step::TruncateFully => self.truncate_fully(log, directory),
-            Step::DeleteRecords(part) => {
+            Step::DeleteRecords(fraction) => {
                 let to = self.model.log_start
-                    + (self.model.durable.max(self.model.log_start) - self.model.log_start) * part
+                    + (self.model.durable.max(self.model.log_start) - self.model.log_start)
+                        * fraction
                         / 255;
                 let end = log.end_offset();
                 self.model.log_start = log.delete_records(Offset(to), end).ok()?.0;
                 Some(())
             }
-            Step::Retain { remove } => self.retain(log, directory, remove),
+            Step::Retention { remove } => self.run_retention(log, directory, remove),
             Step::Checkpoint => self.checkpoint(log, directory),
             Step::Release => log.release().ok(),
             Step::Preallocate(preallocate) => {
@@ -226,12 +232,15 @@ impl Run {
     }
 
     fn next_sequence(&self, producer: u64) -> u32 {
-        let known = self.model.producers_at(u64::MAX);
-        known.get(&producer).and_then(|known| known.last_sequence).map_or(0, |last| last + 1)
+        let producers = self.model.producers_at(u64::MAX);
+        producers
+            .get(&producer)
+            .and_then(|producers| producers.last_sequence)
+            .map_or(0, |last| last + 1)
     }
 
     /// Adds a batch to the model before it is written, because from then on it may survive a crash.
-    fn note(&mut self, bytes: &Bytes, producer: Option<u64>, kind: Kind) {
+    fn add_to_model(&mut self, bytes: &Bytes, producer: Option<u64>, kind: BatchKind) {
         let header = BatchHeader::parse(bytes).expect("valid batch header");
         let base = self.model.end();
         let next = base + u64::from(header.last_offset_delta) + 1;
@@ -246,29 +255,33 @@ impl Run {
             builder = builder.producer(ProducerId(id), ProducerEpoch(0), Sequence(first_sequence));
         }
         let bytes = builder.build().expect("builds");
-        self.note(&bytes, producer, Kind::Data { first_sequence, transactional: false });
+        self.add_to_model(
+            &bytes,
+            producer,
+            BatchKind::Data { first_sequence, transactional: false },
+        );
         let prepared = log.config().prepare(bytes, AppendOrigin::Client, at(1)).expect("fine");
         log.append(&prepared, LeaderEpoch(self.model.epoch), at(1)).ok()?;
         Some(())
     }
 
-    fn transact(&mut self, log: &mut Log, producer: u64, count: u64) -> Option<()> {
+    fn append_transactional(&mut self, log: &mut Log, producer: u64, count: u64) -> Option<()> {
         let first_sequence = self.next_sequence(producer);
         let builder = self
             .builder(count)
             .producer(ProducerId(producer), ProducerEpoch(0), Sequence(first_sequence))
             .transactional();
-        self.append_given(
+        self.append_as_replica(
             log,
             builder,
             producer,
-            Kind::Data { first_sequence, transactional: true },
+            BatchKind::Data { first_sequence, transactional: true },
         )
     }
 
-    fn marker(&mut self, log: &mut Log, producer: u64, aborts: bool) -> Option<()> {
-        let known = self.model.producers_at(u64::MAX);
-        if known.get(&producer).is_none_or(|known| known.transaction_start.is_none()) {
+    fn append_marker(&mut self, log: &mut Log, producer: u64, aborts: bool) -> Option<()> {
+        let producers = self.model.producers_at(u64::MAX);
+        if producers.get(&producer).is_none_or(|producers| producers.transaction_start.is_none()) {
             return Some(());
         }
         let mut builder = BatchBuilder::new(Compression::None)
@@ -284,28 +297,28 @@ impl Run {
             value: Some(&[0, 0, 0, 0, 0, 7]),
             headers: &[],
         });
-        self.append_given(log, builder, producer, Kind::Marker { aborts })
+        self.append_as_replica(log, builder, producer, BatchKind::Marker { aborts })
     }
 
     /// Appends as a follower, because there is no coordinator to start transactions.
-    fn append_given(
+    fn append_as_replica(
         &mut self,
         log: &mut Log,
         builder: BatchBuilder,
         producer: u64,
-        kind: Kind,
+        kind: BatchKind,
     ) -> Option<()> {
         let builder = builder
             .base_offset(Offset(self.model.end()))
             .leader_epoch(LeaderEpoch(self.model.epoch));
         let bytes = builder.build().expect("builds");
-        self.note(&bytes, Some(producer), kind);
+        self.add_to_model(&bytes, Some(producer), kind);
         log.append_given(bytes, at(1)).ok()?.map(drop)
     }
 
-    fn flush(&mut self, log: &mut Log, meanwhile: u64) -> Option<()> {
+    fn flush(&mut self, log: &mut Log, concurrent_appends: u64) -> Option<()> {
         let job = log.prepare_flush();
-        for _ in 0..meanwhile {
+        for _ in 0..concurrent_appends {
             self.append(log, Some(1), 1)?;
         }
         match job {
@@ -319,14 +332,19 @@ impl Run {
         Some(())
     }
 
-    fn share(&mut self, log: &mut Log, meanwhile: u64, settle: bool) -> Option<()> {
+    fn group_commit(
+        &mut self,
+        log: &mut Log,
+        concurrent_appends: u64,
+        release_journal: bool,
+    ) -> Option<()> {
         let journal = Arc::clone(self.journal.as_ref()?);
         match log.prepare_share(&journal, 4096) {
             Pending::Nothing if log.is_failed() => return None,
             Pending::Nothing => {}
-            Pending::Files => self.flush(log, meanwhile)?,
+            Pending::Files => self.flush(log, concurrent_appends)?,
             Pending::Share(share) => {
-                for _ in 0..meanwhile {
+                for _ in 0..concurrent_appends {
                     self.append(log, Some(1), 1)?;
                 }
                 match journal.commit([&share]).ok()? {
@@ -337,7 +355,7 @@ impl Run {
                 }
             }
         }
-        if let Some(file) = journal.oldest_full().filter(|_| settle) {
+        if let Some(file) = journal.oldest_full().filter(|_| release_journal) {
             self.flush(log, 0)?;
             journal.release(file).ok()?;
         }
@@ -348,20 +366,20 @@ impl Run {
         &mut self,
         log: &mut Log,
         directory: &LogDirectory<SimStorage>,
-        part: u64,
+        fraction: u64,
     ) -> Option<()> {
         let start = self.model.log_start;
-        let to = start + (self.model.end() - start) * part / 255;
+        let to = start + (self.model.end() - start) * fraction / 255;
         let mut kept = self.model.batches.clone();
         kept.retain(|batch| batch.next <= to);
-        let end = kept.last().map_or(self.model.first, |batch| batch.next);
+        let end = kept.last().map_or(self.model.base_offset, |batch| batch.next);
         lower_recovery_point(directory, end)?;
-        self.model.before = Some(std::mem::replace(&mut self.model.batches, kept));
+        self.model.before_truncation = Some(std::mem::replace(&mut self.model.batches, kept));
         self.model.durable = self.model.durable.min(end);
         let got = log.truncate_to(Offset(to)).ok()?;
-        self.model.before = None;
+        self.model.before_truncation = None;
         // The checkpointed log start offset may be inside the truncated batch.
-        self.model.start = self.model.start.max(start);
+        self.model.deleted_to = self.model.deleted_to.max(start);
         assert_eq!(got.0, self.model.end(), "log end offset after truncation");
         self.model.log_start = log.log_start_offset().0;
         self.next_leader(log);
@@ -375,13 +393,13 @@ impl Run {
     ) -> Option<()> {
         lower_recovery_point(directory, 0)?;
         let start = self.model.end() + 5;
-        self.model.before = Some(std::mem::take(&mut self.model.batches));
+        self.model.before_truncation = Some(std::mem::take(&mut self.model.batches));
         // From now on no record needs to survive.
-        (self.model.durable, self.model.start) = (0, start);
+        (self.model.durable, self.model.deleted_to) = (0, start);
         log.truncate_fully(Offset(start), at(1)).ok()?;
-        self.model.before = None;
+        self.model.before_truncation = None;
         // The new log start offset is durable after the next flush.
-        (self.model.log_start, self.model.first) = (start, start);
+        (self.model.log_start, self.model.base_offset) = (start, start);
         self.next_leader(log);
         Some(())
     }
@@ -392,18 +410,18 @@ impl Run {
         log.start_epoch(LeaderEpoch(self.model.epoch));
     }
 
-    fn retain(
+    fn run_retention(
         &mut self,
         log: &mut Log,
         directory: &LogDirectory<SimStorage>,
         remove: bool,
     ) -> Option<()> {
         let high_watermark = Offset(self.model.durable);
-        let known = self.model.start;
-        self.model.start = known.max(self.model.durable);
+        let deleted_before = self.model.deleted_to;
+        self.model.deleted_to = deleted_before.max(self.model.durable);
         let expiry = log.expire(at(1), high_watermark).ok()?;
         let start = log.log_start_offset();
-        (self.model.start, self.model.log_start) = (known.max(start.0), start.0);
+        (self.model.deleted_to, self.model.log_start) = (deleted_before.max(start.0), start.0);
         let Some(expiry) = expiry else { return Some(()) };
         directory.write_checkpoint(Checkpoint::LogStarts, &[(partition(), start)].into()).ok()?;
         let deleted = log.delete_expired(expiry).ok()?;
@@ -438,22 +456,22 @@ impl Run {
         self.journal = Some(Arc::new(directory.journal(JOURNAL_BYTES)));
         let clean = directory.take_clean_mark().ok()?.is_some();
         assert!(clean, "the shutdown was clean");
-        let (log, report) = open_as_left(&self.storage, &directory, clean, false)?.ok()?;
+        let (log, report) = open_from_checkpoints(&self.storage, &directory, clean, false)?.ok()?;
         assert_eq!(report.truncated_bytes, 0);
         assert_eq!((log.log_start_offset(), log.end_offset()), (start, end));
         Some((log, directory))
     }
 
     // Compares the log with the model, without a crash.
-    fn compare(&self, log: &mut Log) {
+    fn assert_matches_model(&self, log: &mut Log) {
         let model = &self.model;
         assert_eq!(log.end_offset().0, model.end());
         assert!(model.durable <= log.flushed_to().0.max(model.durable));
         let start = log.log_start_offset().0;
         let last = model.batches.last().filter(|batch| start < batch.next);
-        let newest = last.map(|batch| batch.epoch);
+        let last_epoch = last.map(|batch| batch.epoch);
         assert!(
-            log.latest_epoch().map(|epoch| epoch.0) >= newest,
+            log.latest_epoch().map(|epoch| epoch.0) >= last_epoch,
             "the latest epoch covers the appended batches"
         );
         assert!(log.latest_epoch().is_none_or(|epoch| epoch.0 <= model.epoch));
@@ -466,8 +484,8 @@ impl Run {
 }
 
 fn lower_recovery_point(directory: &LogDirectory<SimStorage>, to: u64) -> Option<()> {
-    let known = directory.read_checkpoint(Checkpoint::RecoveryPoints).ok()?;
-    if known.values().all(|point| point.0 <= to) {
+    let recovery_points = directory.read_checkpoint(Checkpoint::RecoveryPoints).ok()?;
+    if recovery_points.values().all(|point| point.0 <= to) {
         return Some(());
     }
     let lower = [(partition(), Offset(to))].into();
@@ -476,18 +494,18 @@ fn lower_recovery_point(directory: &LogDirectory<SimStorage>, to: u64) -> Option
 
 /// Opens the partition as broker startup does, with the offsets from the directory's checkpoints. Returns `None` if the
 /// partition does not exist or a checkpoint is unreadable.
-pub(crate) fn open_as_left(
+pub(crate) fn open_from_checkpoints(
     storage: &Arc<SimStorage>,
     directory: &LogDirectory<SimStorage>,
     clean: bool,
-    accept_damage: bool,
+    accept_corruption: bool,
 ) -> Option<Result<(Log, ottla_log::RecoveryReport), ottla_log::OpenError>> {
-    let known = |which| {
-        let offsets = directory.read_checkpoint(which).ok()?;
+    let checkpointed = |checkpoint| {
+        let offsets = directory.read_checkpoint(checkpoint).ok()?;
         Some(offsets.get(&partition()).copied().unwrap_or_default())
     };
     let (recovery_point, log_start) =
-        (known(Checkpoint::RecoveryPoints)?, known(Checkpoint::LogStarts)?);
+        (checkpointed(Checkpoint::RecoveryPoints)?, checkpointed(Checkpoint::LogStarts)?);
     let dirs = directory.partitions().ok()?;
     let found = dirs.into_iter().find(|dir| dir.path == Path::new(DIR))?;
     let info = OpenInfo {
@@ -496,8 +514,8 @@ pub(crate) fn open_as_left(
         clean,
         recovery_point,
         log_start,
-        config: settings(),
-        accept_damage,
+        config: log_config(),
+        accept_damage: accept_corruption,
         now: at(0),
     };
     let opened = UnrecoveredLog::open(Arc::clone(storage), found.path, info);

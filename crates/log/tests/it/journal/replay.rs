@@ -9,7 +9,7 @@ use ottla_record::crc32c;
 use ottla_testkit::{Random, cases, seed};
 use ottla_types::Offset;
 
-use super::{Disk, TOPIC, append, change, found, open};
+use super::{TOPIC, TestDisk, append, open, overwrite, recovered_values};
 use crate::common::{PARENT, at};
 
 const SEGMENT: &str = "data/t-0/00000000000000000000.log";
@@ -20,7 +20,7 @@ fn segment(storage: &SimStorage) -> Vec<u8> {
 
 /// The segment of a log that contains the record "first" followed by `values`.
 fn segment_with(values: &[&str]) -> Vec<u8> {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     values.iter().for_each(|value| append(&mut log, value));
     segment(&disk.storage)
@@ -29,15 +29,15 @@ fn segment_with(values: &[&str]) -> Vec<u8> {
 /// A version-1 entry, which has no incarnation, for the first segment of `t-0`.
 fn entry_v1(position: usize, bytes: &[u8]) -> Vec<u8> {
     let len = u32::try_from(bytes.len()).unwrap().to_be_bytes();
-    let place = [0_u64.to_be_bytes(), (position as u64).to_be_bytes()].concat();
-    [b"\x01\x00\x03t-0", &TOPIC.0.bytes()[..], &place, &len, bytes].concat()
+    let location = [0_u64.to_be_bytes(), (position as u64).to_be_bytes()].concat();
+    [b"\x01\x00\x03t-0", &TOPIC.0.bytes()[..], &location, &len, bytes].concat()
 }
 
 const VOID_V1: &[u8] = b"\x02\x00\x03t-0";
 
 /// A disk whose partition has this segment content and whose version-1 journal has these entries.
 fn crashed_v1(content: &[u8], entries: &[Vec<u8>]) -> Arc<SimStorage> {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     drop(disk.create("t-0"));
     let storage = disk.storage;
     storage.create(Path::new(SEGMENT)).unwrap().write_at(&[content], 0).unwrap();
@@ -59,7 +59,7 @@ fn version_1_is_replayed_except_for_voided_entries() {
     let entries = [entry_v1(at, &old[at..]), VOID_V1.to_vec(), entry_v1(at, &new[at..])];
     let storage = crashed_v1(&first, &entries);
     assert!(open(&storage).unwrap().quarantined().is_empty());
-    assert_eq!(found(&storage, "t-0"), ["first", "second", "third"]);
+    assert_eq!(recovered_values(&storage, "t-0"), ["first", "second", "third"]);
 }
 
 #[test]
@@ -69,14 +69,14 @@ fn a_stale_entry_is_quarantined_and_changes_no_batch() {
     let storage = crashed_v1(&current, &[entry_v1(at, &stale[at..])]);
     let directory = open(&storage).unwrap();
     assert_eq!(segment(&storage), current);
-    let [kept] = directory.quarantined() else { panic!("{:?}", directory.quarantined()) };
-    assert_eq!(storage.read_small(kept).unwrap().unwrap(), stale[at..]);
+    let [quarantined] = directory.quarantined() else { panic!("{:?}", directory.quarantined()) };
+    assert_eq!(storage.read_small(quarantined).unwrap().unwrap(), stale[at..]);
 }
 
 #[test]
-fn an_entry_does_not_reach_into_the_next_segment() {
-    let (first, whole) = (segment_with(&[]), segment_with(&["second"]));
-    let storage = crashed_v1(&first, &[entry_v1(first.len(), &whole[first.len()..])]);
+fn entry_overlapping_the_next_segment_is_quarantined() {
+    let (first, complete) = (segment_with(&[]), segment_with(&["second"]));
+    let storage = crashed_v1(&first, &[entry_v1(first.len(), &complete[first.len()..])]);
     storage.create(Path::new("data/t-0/00000000000000000001.log")).unwrap();
     assert_eq!(open(&storage).unwrap().quarantined().len(), 1);
     assert_eq!(segment(&storage), first);
@@ -84,8 +84,8 @@ fn an_entry_does_not_reach_into_the_next_segment() {
 
 #[test]
 fn version_1_does_not_extend_a_segment_that_was_synced_and_compacted() {
-    let (first, whole) = (segment_with(&[]), segment_with(&["superseded"]));
-    let storage = crashed_v1(&first, &[entry_v1(first.len(), &whole[first.len()..])]);
+    let (first, complete) = (segment_with(&[]), segment_with(&["superseded"]));
+    let storage = crashed_v1(&first, &[entry_v1(first.len(), &complete[first.len()..])]);
     storage.create(Path::new("data/t-0/00000000000000000005.log")).unwrap();
     let points = Path::new("data/recovery-point-offset-checkpoint");
     storage.replace_small(points, b"1\n1\nt 0 6\n").unwrap();
@@ -94,7 +94,7 @@ fn version_1_does_not_extend_a_segment_that_was_synced_and_compacted() {
 }
 
 #[test]
-fn a_replay_that_finds_the_disk_full_removes_deleted_partitions_and_its_own_copies() {
+fn replay_on_full_disk_removes_deleted_partitions_and_partial_copies() {
     let (at, stale) = (segment_with(&[]).len(), segment_with(&["stale"]));
     let storage = crashed_v1(&segment_with(&["newer"]), &[entry_v1(at, &stale[at..])]);
     let files = || storage.list(Path::new("data/t-0")).unwrap().len();
@@ -113,11 +113,11 @@ fn a_replay_that_finds_the_disk_full_removes_deleted_partitions_and_its_own_copi
 
 #[test]
 fn a_marker_identifies_a_segment_whose_topic_id_is_unreadable() {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     append(&mut log, "second");
     disk.commit(&mut [&mut log]);
-    let after = disk.cut();
+    let after = disk.crash();
     after.remove_file(Path::new("data/t-0/partition.metadata")).unwrap();
     open(&after).unwrap();
     assert_eq!(segment(&after), segment_with(&["second"]));
@@ -128,14 +128,14 @@ fn a_marker_identifies_a_segment_whose_topic_id_is_unreadable() {
 fn no_entry_ever_changes_an_intact_batch() {
     for case in 0..cases(2000) {
         let mut random = Random::new(seed(1) + case);
-        let mut history = |letter: &str| {
+        let mut random_segment = |letter: &str| {
             let values: Vec<_> =
                 (0..5).map(|_| letter.repeat(usize::try_from(random.below(3)).unwrap())).collect();
             let values: Vec<&str> = values.iter().map(String::as_str).collect();
             let ends = (0..=5).map(|count| segment_with(&values[..count]).len());
             (segment_with(&values), ends.collect::<Vec<_>>())
         };
-        let ((mut current, ends), (other, bounds)) = (history("a"), history("b"));
+        let ((mut current, ends), (other, bounds)) = (random_segment("a"), random_segment("b"));
         let mut index = |below| usize::try_from(random.below(below)).unwrap();
         let lost = index(5);
         current[ends[lost]..ends[lost + 1]].fill(0);
@@ -153,21 +153,21 @@ fn no_entry_ever_changes_an_intact_batch() {
 
 #[test]
 fn a_gap_of_lost_pages_is_filled() {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     for value in ["second", "third"] {
         append(&mut log, value);
         disk.commit(&mut [&mut log]);
     }
     let after = Arc::new(disk.storage.crash(CrashMode::Everything));
-    change(&after, Path::new(SEGMENT), segment_with(&[]).len() as u64, &[0; 30]);
+    overwrite(&after, Path::new(SEGMENT), segment_with(&[]).len() as u64, &[0; 30]);
     assert!(open(&after).unwrap().quarantined().is_empty());
-    assert_eq!(found(&after, "t-0"), ["first", "second", "third"]);
+    assert_eq!(recovered_values(&after, "t-0"), ["first", "second", "third"]);
 }
 
 #[test]
-fn truncated_records_stay_gone_without_a_write_to_the_journal() {
-    let disk = Disk::new();
+fn truncated_records_are_not_replayed_even_if_writes_fail() {
+    let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     for value in ["second", "third"] {
         append(&mut log, value);
@@ -175,48 +175,48 @@ fn truncated_records_stay_gone_without_a_write_to_the_journal() {
     }
     disk.storage.inject(Fault::on(Operation::Write).from_then_on().full());
     log.truncate_to(Offset(2)).unwrap();
-    let after = disk.cut();
+    let after = disk.crash();
     open(&after).unwrap();
-    assert_eq!(found(&after, "t-0"), ["first", "second"]);
+    assert_eq!(recovered_values(&after, "t-0"), ["first", "second"]);
 }
 
 #[test]
-fn a_frame_that_was_reported_as_incomplete_is_harmless() {
-    let disk = Disk::new();
+fn frame_of_a_failed_commit_does_not_corrupt_the_log() {
+    let disk = TestDisk::new();
     let mut log = disk.create("t-0");
     append(&mut log, "second");
-    let Pending::Share(share) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
+    let Pending::Share(pending) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
     // The frame is written, and the zeros after it are not.
     disk.storage.inject(Fault::on(Operation::Write).path_ending("01").full().after_bytes(5000));
-    assert_eq!(disk.journal.commit([&share]).unwrap(), Commit::Full);
-    assert_eq!(log.complete_share(&share).unwrap(), Offset(1));
+    assert_eq!(disk.journal.commit([&pending]).unwrap(), Commit::Full);
+    assert_eq!(log.complete_share(&pending).unwrap(), Offset(1));
     log.truncate_fully(Offset(0), at(1)).unwrap();
     append(&mut log, "a longer first record");
     log.flush().unwrap();
     let after = Arc::new(disk.storage.crash(CrashMode::Everything));
     open(&after).unwrap();
-    assert_eq!(found(&after, "t-0"), ["a longer first record"]);
+    assert_eq!(recovered_values(&after, "t-0"), ["a longer first record"]);
 }
 
 #[test]
 fn records_that_cannot_be_read_back_are_not_durable() {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     let mut logs = [disk.create("t-0"), disk.create("t-1")];
-    let shares = logs.each_mut().map(|log| {
+    let appends = logs.each_mut().map(|log| {
         append(log, "second");
-        let Pending::Share(share) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
-        share
+        let Pending::Share(pending) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
+        pending
     });
     disk.storage.inject(Fault::on(Operation::Read).path_ending(".log"));
-    disk.journal.commit(&shares).unwrap();
-    assert!(shares[0].read_error().is_some() && shares[1].read_error().is_none());
-    assert_eq!(logs[0].complete_share(&shares[0]).unwrap(), Offset(1));
-    assert_eq!(logs[1].complete_share(&shares[1]).unwrap(), Offset(2));
+    disk.journal.commit(&appends).unwrap();
+    assert!(appends[0].read_error().is_some() && appends[1].read_error().is_none());
+    assert_eq!(logs[0].complete_share(&appends[0]).unwrap(), Offset(1));
+    assert_eq!(logs[1].complete_share(&appends[1]).unwrap(), Offset(2));
 }
 
 #[test]
 fn a_log_does_not_use_the_journal_of_another_directory() {
-    let disk = Disk::new();
+    let disk = TestDisk::new();
     let other = ottla_log::LogDirectory::open(Arc::clone(&disk.storage), Path::new("other"));
     let journal = Arc::new(other.unwrap().journal(64 << 10));
     let mut log = disk.create("t-0");
@@ -225,26 +225,26 @@ fn a_log_does_not_use_the_journal_of_another_directory() {
 }
 
 #[test]
-fn the_journal_works_again_after_any_call_found_no_descriptor() {
+fn journal_recovers_from_descriptor_exhaustion_at_any_call() {
     for call in 1..12 {
-        let disk = Disk::new();
+        let disk = TestDisk::new();
         let mut log = disk.create("t-0");
         append(&mut log, "second");
-        let Pending::Share(share) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
+        let Pending::Share(pending) = log.prepare_share(&disk.journal, 1 << 20) else { panic!() };
         disk.storage.inject(Fault::any().out_of_descriptors().nth(call));
-        disk.journal.commit([&share]).unwrap();
+        disk.journal.commit([&pending]).unwrap();
         disk.storage.clear_faults();
         disk.commit(&mut [&mut log]);
-        assert_eq!(Disk::files(&disk.storage).len(), 1, "call {call}");
-        let after = disk.cut();
+        assert_eq!(TestDisk::journal_files(&disk.storage).len(), 1, "call {call}");
+        let after = disk.crash();
         open(&after).unwrap();
-        assert_eq!(found(&after, "t-0"), ["first", "second"], "call {call}");
+        assert_eq!(recovered_values(&after, "t-0"), ["first", "second"], "call {call}");
     }
 }
 
 #[test]
-fn no_marker_outlives_a_roll_or_a_close() {
-    let disk = Disk::new();
+fn roll_and_close_remove_journal_markers() {
+    let disk = TestDisk::new();
     let markers = || {
         let entries = disk.storage.list(Path::new("data/t-0")).unwrap().into_iter();
         entries

@@ -89,9 +89,9 @@ impl AclFilter {
 
     /// Whether the filter matches this ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
-        let code = |wanted: i8, code: i8| wanted == ANY || wanted == code;
+        let code = |filter: i8, code: i8| filter == ANY || filter == code;
         let text =
-            |wanted: &Option<String>, text: &str| wanted.as_deref().is_none_or(|w| w == text);
+            |filter: &Option<String>, text: &str| filter.as_deref().is_none_or(|w| w == text);
         code(self.resource_type, acl.resource_type)
             && self.matches_name(acl)
             && text(&self.principal, &acl.principal)
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_of_a_filter_counts() {
+    fn every_filter_field_must_match() {
         let acl = acl(LITERAL, "orders");
         let other = || Some("other".to_owned());
         for filter in [

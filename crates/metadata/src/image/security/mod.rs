@@ -5,7 +5,7 @@
 
 mod acl;
 pub(crate) mod codes;
-pub(crate) mod kept;
+pub(crate) mod compat;
 mod scram;
 mod token;
 
@@ -35,14 +35,14 @@ pub(super) struct SecurityImage {
     by_content: OrdSet<(Arc<Acl>, Uuid)>,
     pub(super) scram: OrdMap<ScramKey, Arc<ScramCredential>>,
     pub(super) tokens: OrdMap<String, Arc<DelegationToken>>,
-    kept: kept::Cache,
+    record_cache: compat::RecordCache,
 }
 
 impl SecurityImage {
     /// Applies a record; records unrelated to security are ignored.
     pub(super) fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         use MetadataRecord as M;
-        self.kept = kept::Cache::default();
+        self.record_cache = compat::RecordCache::default();
         match record {
             M::AccessControlEntry(record) => {
                 self.remove_acl(record.id);
@@ -192,7 +192,7 @@ mod tests {
     /// A snapshot sorts ACLs by id, credentials by mechanism and user, and tokens by id, regardless of their order in
     /// the log.
     #[test]
-    fn snapshots_keep_the_records_in_order() {
+    fn snapshot_records_are_sorted() {
         let sorted = [
             version(30),
             acl(1, 3),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delta_has_what_changed() {
+    fn delta_contains_security_changes() {
         let old = image(&[acl(1, 3), acl(2, 4), scram("ada", 1, 4096), token("a", 5)]);
         let mut new = old.clone();
         for record in [
@@ -256,22 +256,22 @@ mod tests {
     #[test]
     fn an_acl_exists_until_its_last_id_is_removed() {
         let mut image = image(&[acl(1, 3), acl(2, 3)]);
-        let wanted = Arc::clone(image.acls().values().next().unwrap());
-        for (number, left) in [(2, true), (1, false), (7, false)] {
+        let duplicated = Arc::clone(image.acls().values().next().unwrap());
+        for (number, exists) in [(2, true), (1, false), (7, false)] {
             let id = Uuid::from_parts(1, number);
             image.apply(&RemoveAccessControlEntryRecord { id }.into(), Offset(1)).unwrap();
-            assert_eq!(image.has_acl(&wanted), left, "after {number}");
+            assert_eq!(image.has_acl(&duplicated), exists, "after {number}");
         }
     }
 
     #[test]
-    fn removed_things_are_gone() {
+    fn remove_records_delete_credentials_and_tokens() {
         let mut image = image(&[scram("ada", 1, 4096), token("a", 5)]);
-        let gone: [MetadataRecord; 2] = [
+        let removals: [MetadataRecord; 2] = [
             RemoveUserScramCredentialRecord { name: "ada".into(), mechanism: 1 }.into(),
             RemoveDelegationTokenRecord { token_id: "a".into() }.into(),
         ];
-        for record in &gone {
+        for record in &removals {
             image.apply(record, Offset(1)).unwrap();
         }
         assert!(image.is_empty());
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_not_shown() {
+    fn debug_output_hides_scram_keys() {
         let record = Record::new(scram("ada", 1, 4096));
         let image = image(&[record.message().clone()]);
         // Bytes print as text, or as a list of numbers.

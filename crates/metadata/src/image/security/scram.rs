@@ -32,7 +32,7 @@ impl ScramMechanism {
 
     /// Code in records and requests.
     pub fn code(self) -> i8 {
-        self.definition().code()
+        self.to_auth().code()
     }
 
     /// The mechanism with this name.
@@ -42,15 +42,15 @@ impl ScramMechanism {
 
     /// Name, such as `SCRAM-SHA-256`.
     pub fn name(self) -> &'static str {
-        self.definition().name()
+        self.to_auth().name()
     }
 
     /// RFC 5802's `Hi`: hashes a password with a salt.
     pub fn salted_password(self, password: &Secret, salt: &[u8], iterations: u32) -> Bytes {
-        self.definition().salted_password(password.expose().as_bytes(), salt, iterations).into()
+        self.to_auth().salted_password(password.expose().as_bytes(), salt, iterations).into()
     }
 
-    fn definition(self) -> ottla_auth::ScramMechanism {
+    fn to_auth(self) -> ottla_auth::ScramMechanism {
         match self {
             Self::Sha256 => ottla_auth::ScramMechanism::Sha256,
             Self::Sha512 => ottla_auth::ScramMechanism::Sha512,
@@ -82,8 +82,8 @@ pub struct ScramCredential {
 
 impl fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("ScramCredential");
-        shown.field("iterations", &self.iterations).finish_non_exhaustive()
+        let mut debug = f.debug_struct("ScramCredential");
+        debug.field("iterations", &self.iterations).finish_non_exhaustive()
     }
 }
 
@@ -97,7 +97,7 @@ impl ScramCredential {
     ) -> Self {
         // The keys do not depend on the iteration count.
         let keys = ottla_auth::ScramCredential::from_salted(
-            mechanism.definition(),
+            mechanism.to_auth(),
             salted_password,
             &salt,
             0,
@@ -159,25 +159,25 @@ mod tests {
     /// `SCRAM-SHA-512=[name=alice,iterations=8192,salt="N3E=",saltedpassword="YCE="]`, and for
     /// `SCRAM-SHA-256=[name=alice,password=alice-secret]` with the salt that it generated.
     #[test]
-    fn keys_are_those_of_kafka() {
+    fn derived_keys_match_kafka() {
         let salt = Bytes::from_static(b"7q");
-        let made = ScramCredential::new(ScramMechanism::Sha512, salt, &[0x60, 0x21], 8192);
+        let credential = ScramCredential::new(ScramMechanism::Sha512, salt, &[0x60, 0x21], 8192);
         assert_eq!(
-            hex(&made.stored_key),
+            hex(&credential.stored_key),
             "7176a349f91eb2e11d99e95730813516f2f64573dfc25ae618acaae9a8bfd66c\
              ba1a74019002d38837e3f1bcac880015b32b23775e71a56dac1226a9a4b3b1bd"
         );
         assert_eq!(
-            hex(&made.server_key),
+            hex(&credential.server_key),
             "4c617c0eddee5ac6585f2fbf501b7ce95b470d6bf01f1b549c263c18a1b5406e\
              a6b85f48d3c7d9dcc43472ea70459dae63a28af4835a6478b83b11c20f060c07"
         );
         let salt = Bytes::from_static(b"17wb0822povm4a5hipzheybinr");
         let mechanism = ScramMechanism::Sha256;
         let salted = mechanism.salted_password(&Secret::from("alice-secret"), &salt, 4096);
-        let made = ScramCredential::new(mechanism, salt, &salted, 4096);
+        let credential = ScramCredential::new(mechanism, salt, &salted, 4096);
         assert_eq!(
-            (hex(&made.stored_key), hex(&made.server_key)),
+            (hex(&credential.stored_key), hex(&credential.server_key)),
             (
                 "73fdb57fc9ee7a761335e0f1695678be8641506c73f3539ba6bc26a083af1885".to_owned(),
                 "cfd468ae7b727bef1a48f9de5016586563d78fbe0533babc0b4c2aeff7739931".to_owned()

@@ -107,7 +107,7 @@ mod tests {
 
     /// The expected value comes from `openssl dgst -sha512 -hmac`.
     #[test]
-    fn the_password_of_a_token_is_an_hmac_of_its_id() {
+    fn token_password_is_hmac_of_token_id() {
         let key = TokenKey::new(&Secret::from("a-secret"));
         let hmac = key.hmac("vS7rAoBZTRKPYDRMpqPF2A");
         let hex: String = hmac.0.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use ottla_log::{PartitionLog, Storage};
 
-use super::{LogDirectories, Move, State, assignment};
+use super::{LogDirectories, Move, MoveState, assignment};
 use crate::partition::Partition;
 
 impl<S: Storage> LogDirectories<S> {
     /// Cancels the move of a deleted replica.
     pub(in crate::directories) fn delete_move(&self, partition: &Partition<S>) {
-        let _changing = self.moves.changing.lock();
+        let _changing = self.moves.change_lock.lock();
         if let Some(entry) = self.move_of(partition) {
             self.cancel_move(&entry, &mut entry.state.lock());
         }
@@ -19,7 +19,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Cancels a move and deletes its future log. If the new directory was already reported to the controller, the old
     /// one is reported again.
-    pub(super) fn cancel_move(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
+    pub(super) fn cancel_move(&self, entry: &Arc<Move<S>>, state: &mut MoveState<S>) {
         // The move may have ended in the meantime.
         let Some(relocation) = state.relocation.take() else { return };
         let partition = entry.partition.topic_partition();
@@ -34,37 +34,39 @@ impl<S: Storage> LogDirectories<S> {
     pub(super) fn may_delete_future(&self, partition: &Partition<S>) -> bool {
         let secured = partition.with_log(PartitionLog::secure_name).unwrap_or(Ok(()));
         let dir = self.dirs.get(partition.directory());
-        secured.inspect_err(|error| dir.iter().for_each(|dir| dir.handle.report(error))).is_ok()
+        secured
+            .inspect_err(|error| dir.iter().for_each(|dir| dir.handle.report_error(error)))
+            .is_ok()
     }
 
     fn withdraw_announcement(&self, entry: &Move<S>) {
-        let here = self.dirs.get(entry.partition.directory()).and_then(|dir| dir.id);
-        if let Some(id) = here.filter(|_| entry.announced.load(Ordering::Acquire)) {
+        let current_dir = self.dirs.get(entry.partition.directory()).and_then(|dir| dir.id);
+        if let Some(id) = current_dir.filter(|_| entry.announced.load(Ordering::Acquire)) {
             self.assign(assignment(&entry.partition, id));
         }
     }
 
     /// Abandons all moves from or to a failed directory.
-    pub(in crate::directories) fn abandon_moves(&self, place: usize) {
+    pub(in crate::directories) fn abandon_moves(&self, dir_index: usize) {
         for entry in self.active_moves() {
             let mut state = entry.state.lock();
-            let affected = entry.target == place || entry.partition.directory() == place;
+            let affected = entry.target == dir_index || entry.partition.directory() == dir_index;
             if affected && state.relocation.is_some() {
-                self.leave_future(&entry, &mut state);
+                self.abandon_move(&entry, &mut state);
                 self.withdraw_announcement(&entry);
             }
         }
     }
 
     /// Ends a move and leaves its future log untouched for the next startup.
-    pub(super) fn leave_future(&self, entry: &Arc<Move<S>>, state: &mut State<S>) {
+    pub(super) fn abandon_move(&self, entry: &Arc<Move<S>>, state: &mut MoveState<S>) {
         state.relocation = None;
-        self.note_unclosed_log(entry.target);
+        self.mark_unclosed_log(entry.target);
         self.unregister_move(entry);
     }
 
-    fn note_unclosed_log(&self, place: usize) {
-        self.dirs.get(place).inspect(|dir| dir.has_unclosed_log.store(true, Ordering::Release));
+    fn mark_unclosed_log(&self, dir_index: usize) {
+        self.dirs.get(dir_index).inspect(|dir| dir.has_unclosed_log.store(true, Ordering::Release));
     }
 
     /// Closes the future logs for a clean shutdown.
@@ -73,11 +75,11 @@ impl<S: Storage> LogDirectories<S> {
             let Some(relocation) = entry.state.lock().relocation.take() else { continue };
             let mut future = relocation.into_future();
             match future.close() {
-                Ok(()) => entry.closed_at.store(future.recovery_point().0, Ordering::Release),
+                Ok(()) => entry.recovery_point.store(future.recovery_point().0, Ordering::Release),
                 Err(error) => {
                     let partition = entry.partition.topic_partition();
                     tracing::error!(%partition, %error, "failed to close the future log");
-                    self.note_unclosed_log(entry.target);
+                    self.mark_unclosed_log(entry.target);
                 }
             }
         }

@@ -8,7 +8,7 @@ use ottla_protocol::fetch_response::PartitionData;
 use ottla_record::{Batch, BatchError, Batches, ControlType, DecompressLimits, check_crc};
 use ottla_types::{Offset, ProducerId};
 
-use super::checker::{Content, Isolation, PartitionId, Read};
+use super::checker::{Isolation, PartitionId, PartitionRead, RecordContent};
 use super::context::now;
 use super::violation::{Violation, ViolationKind};
 
@@ -18,14 +18,17 @@ pub(super) fn empty_read(
     source: String,
     isolation: Isolation,
     start: Offset,
-) -> Read {
+) -> PartitionRead {
     let (range, records) = (start..start, Vec::new());
-    Read { partition, source, isolation, log_start: start, range, records, time: now() }
+    PartitionRead { partition, source, isolation, log_start: start, range, records, time: now() }
 }
 
 /// Appends a successful Fetch response to a read, skipping aborted transactions as a consumer does. The fetch must have
 /// started at the end of the read.
-pub(super) fn append_response(read: &mut Read, response: PartitionData) -> Result<(), Violation> {
+pub(super) fn append_response(
+    read: &mut PartitionRead,
+    response: PartitionData,
+) -> Result<(), Violation> {
     read.log_start = Offset::from_wire(response.log_start_offset).unwrap_or_default();
     read.time = now();
     let Some(RecordData::Bytes(bytes)) = response.records else { return Ok(()) };
@@ -54,7 +57,10 @@ pub(super) fn append_response(read: &mut Read, response: PartitionData) -> Resul
 }
 
 /// Appends a segment of a cleanly closed log to a read, and returns the segment's batches.
-pub(super) fn append_segment(read: &mut Read, segment: Bytes) -> Result<Vec<Batch>, Violation> {
+pub(super) fn append_segment(
+    read: &mut PartitionRead,
+    segment: Bytes,
+) -> Result<Vec<Batch>, Violation> {
     let mut batches = Batches::new(segment);
     let mut all = Vec::new();
     for batch in &mut batches {
@@ -73,7 +79,7 @@ pub(super) fn append_segment(read: &mut Read, segment: Bytes) -> Result<Vec<Batc
 #[derive(Default)]
 struct DecodedBatch {
     /// Empty for a control batch.
-    records: Vec<(Offset, Content)>,
+    records: Vec<(Offset, RecordContent)>,
     is_abort_marker: bool,
 }
 
@@ -86,7 +92,7 @@ fn decode(batch: &Batch) -> Result<DecodedBatch, BatchError> {
             decoded.is_abort_marker = ControlType::of(&record)? == ControlType::Abort;
             continue;
         }
-        let content = Content {
+        let content = RecordContent {
             timestamp: record.timestamp,
             key: record.key,
             value: record.value,
@@ -97,8 +103,8 @@ fn decode(batch: &Batch) -> Result<DecodedBatch, BatchError> {
     Ok(decoded)
 }
 
-fn corrupt(read: &Read, error: &dyn std::fmt::Display) -> Violation {
-    let Read { partition, source, range, .. } = read;
+fn corrupt(read: &PartitionRead, error: &dyn std::fmt::Display) -> Violation {
+    let PartitionRead { partition, source, range, .. } = read;
     ViolationKind::CorruptBatch
-        .because(format!("{partition} ({source}) after offset {}: {error}", range.end))
+        .with_detail(format!("{partition} ({source}) after offset {}: {error}", range.end))
 }

@@ -40,12 +40,17 @@ pub(super) struct BrokerClient {
     pub(super) node: NodeId,
     address: HostPort,
     connection: Option<Connection>,
-    led: Option<(Instant, Vec<PartitionId>)>,
+    cached_led_partitions: Option<(Instant, Vec<PartitionId>)>,
 }
 
 impl BrokerClient {
     pub(super) fn new(context: &Context, node: NodeId) -> Self {
-        Self { node, address: context.brokers[&node].clone(), connection: None, led: None }
+        Self {
+            node,
+            address: context.brokers[&node].clone(),
+            connection: None,
+            cached_led_partitions: None,
+        }
     }
 
     pub(super) async fn send<Q: Request>(&mut self, request: &Q) -> Result<Q::Response> {
@@ -70,13 +75,15 @@ impl BrokerClient {
 
     /// The partitions of the workload's topics that the broker recently claimed to lead.
     pub(super) async fn led_partitions(&mut self) -> Result<Vec<PartitionId>> {
-        if let Some((_, led)) = self.led.as_ref().filter(|it| it.0.elapsed() < METADATA_MAX_AGE) {
+        if let Some((_, led)) =
+            self.cached_led_partitions.as_ref().filter(|it| it.0.elapsed() < METADATA_MAX_AGE)
+        {
             return Ok(led.clone());
         }
         let all = self.assignments().await?.into_iter();
         let led =
             Vec::from_iter(all.filter(|it| it.leader == Some(self.node)).map(|it| it.partition));
-        self.led = Some((Instant::now(), led.clone()));
+        self.cached_led_partitions = Some((Instant::now(), led.clone()));
         Ok(led)
     }
 

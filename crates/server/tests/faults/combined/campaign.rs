@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::Replay;
+use ottla_testkit::ReplayHint;
 use serde_json::{Value, json};
 
 use super::disk::MountSupport;
@@ -69,7 +69,7 @@ fn run_plan(plan: &Plan, options: &Options, is_new_kind: impl Fn(&str) -> bool) 
         let skipped = feature::join(&plan.skipped);
         eprintln!("SKIPPED {skipped}: this needs root, mount and, for power cuts, loop devices");
     }
-    let _replay = Replay::with(options.repeat_command(seed));
+    let _replay = ReplayHint::new(options.repeat_command(seed));
     let started = Instant::now();
     let mut run = Run::launch(plan, &crate::binary_under_test())
         .with_context(|| format!("launching: {}", options.repeat_command(seed)))?;
@@ -96,8 +96,8 @@ fn run_plan(plan: &Plan, options: &Options, is_new_kind: impl Fn(&str) -> bool) 
             let errors = run.nodes.first_errors(node, LOGGED_ERRORS).into_iter();
             errors.map(move |line| format!("node {node} logged: {line}\n"))
         });
-        let (logged, again) = (String::from_iter(logged), options.repeat_command(seed));
-        let report = format!("FAILED {plan}{logged}{error:#}\nreproduce with: {again}\n");
+        let (logged, repeat_command) = (String::from_iter(logged), options.repeat_command(seed));
+        let report = format!("FAILED {plan}{logged}{error:#}\nreproduce with: {repeat_command}\n");
         eprint!("{report}");
         match evidence::save(&mut run, &report, is_new_kind(&kind)) {
             Ok(directory) => eprintln!("evidence: {}", directory.display()),

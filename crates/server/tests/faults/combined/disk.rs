@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result};
-use ottla_testkit::{Ballast, CutDisk, CutFileSystem, Folder, SmallDisk};
+use ottla_testkit::{Ballast, PowerCutDisk, PowerCutFileSystem, SmallDisk, TempDir};
 
 use super::feature::{Feature, Features};
 
@@ -32,9 +32,8 @@ impl MountSupport {
     pub(super) fn probe() -> Self {
         static PROBED: OnceLock<MountSupport> = OnceLock::new();
         let can_mount = |file_system| {
-            let mounted = Folder::new("probe").and_then(|folder| {
-                Disk::mount(file_system, &folder.path().join("disk"), 1).map(drop)
-            });
+            let mounted = TempDir::new("probe")
+                .and_then(|dir| Disk::mount(file_system, &dir.path().join("disk"), 1).map(drop));
             mounted
                 .inspect_err(|error| eprintln!("SKIPPED disks on {file_system:?}: {error:#}"))
                 .is_ok()
@@ -74,7 +73,7 @@ impl MountSupport {
 pub(super) struct Disk {
     // Fields are dropped in this order: the ballast must be removed while the file system is still mounted.
     ballast: Option<Ballast>,
-    image: Option<CutDisk>,
+    image: Option<PowerCutDisk>,
     _tmpfs: Option<SmallDisk>,
     root: PathBuf,
 }
@@ -82,18 +81,18 @@ pub(super) struct Disk {
 impl Disk {
     /// Mounts a file system at `directory`, which is created. An image uses its own mount point instead.
     pub(super) fn mount(file_system: FileSystem, directory: &Path, mebibytes: u32) -> Result<Self> {
-        let image = |kind| CutDisk::with_size(kind, mebibytes.into()).map(Some);
+        let image = |kind| PowerCutDisk::with_size(kind, mebibytes.into()).map(Some);
         let (image, tmpfs) = match file_system {
             FileSystem::Host => (None, None),
-            FileSystem::Ext4 => (image(CutFileSystem::Ext4)?, None),
-            FileSystem::Xfs => (image(CutFileSystem::Xfs)?, None),
+            FileSystem::Ext4 => (image(PowerCutFileSystem::Ext4)?, None),
+            FileSystem::Xfs => (image(PowerCutFileSystem::Xfs)?, None),
             FileSystem::Tmpfs => {
                 std::fs::create_dir_all(directory)?;
                 let tmpfs = SmallDisk::mount(directory, mebibytes);
                 (None, Some(tmpfs.context("mounting a tmpfs needs root")?))
             }
         };
-        let root = image.as_ref().map_or_else(|| directory.to_owned(), CutDisk::path);
+        let root = image.as_ref().map_or_else(|| directory.to_owned(), PowerCutDisk::path);
         let disk = Self { ballast: None, image, _tmpfs: tmpfs, root };
         std::fs::create_dir_all(disk.log_dir())?;
         disk.sync()?;
@@ -125,12 +124,12 @@ impl Disk {
     /// Discards all unsynced data and remounts the file system. No file on it may be open.
     pub(super) fn cut_power(&self) -> Result<()> {
         let image = self.image.as_ref().context("only an image-backed disk supports power cuts")?;
-        image.cut()?;
+        image.cut_power()?;
         image.restore()
     }
 
     /// Syncs the harness's changes, so that they survive a later power cut.
     pub(super) fn sync(&self) -> Result<()> {
-        self.image.as_ref().map_or(Ok(()), CutDisk::sync)
+        self.image.as_ref().map_or(Ok(()), PowerCutDisk::sync)
     }
 }

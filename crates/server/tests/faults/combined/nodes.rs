@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_devcluster::EmbeddedCluster;
 use ottla_sys::Notice;
-use ottla_testkit::{Folder, run_bounded, wait_until};
+use ottla_testkit::{TempDir, run_with_timeout, wait_until};
 use ottla_types::{HostPort, NodeId};
 
 use super::disk::Disk;
@@ -54,17 +54,17 @@ pub(super) struct Nodes {
     // Fields are dropped in this order: kill, unmount, delete.
     pub(super) processes: EmbeddedCluster,
     disks: BTreeMap<NodeId, Vec<Disk>>,
-    folder: Folder,
+    dir: TempDir,
     binary: PathBuf,
 }
 
 impl Nodes {
     /// Mounts the disks, and formats and starts all nodes.
     pub(super) fn launch(plan: &Plan, binary: &Path) -> Result<Self> {
-        let folder = Folder::new("faults")?;
+        let dir = TempDir::new("faults")?;
         let processes =
-            EmbeddedCluster::prepare(binary, plan.brokers, plan.controllers, folder.path())?;
-        let mut nodes = Self { processes, disks: BTreeMap::new(), folder, binary: binary.into() };
+            EmbeddedCluster::prepare(binary, plan.brokers, plan.controllers, dir.path())?;
+        let mut nodes = Self { processes, disks: BTreeMap::new(), dir, binary: binary.into() };
         // The workload alone never fills a disk of this size.
         let mebibytes = if plan.has(Feature::LargeRecords) { 768 } else { 384 };
         for node in plan.node_ids() {
@@ -95,7 +95,7 @@ impl Nodes {
 
     /// A node's directory on the host file system.
     pub(super) fn directory(&self, node: NodeId) -> PathBuf {
-        self.folder.path().join(format!("node-{node}"))
+        self.dir.path().join(format!("node-{node}"))
     }
 
     pub(super) fn disks(&self, node: NodeId) -> &[Disk] {
@@ -115,9 +115,14 @@ impl Nodes {
         let mut command = Command::new(&self.binary);
         command.args(["storage", "format", "--ignore-formatted", "--cluster-id", CLUSTER_ID]);
         command.arg("--config").arg(self.processes.properties_file(node));
-        let ran = run_bounded(&mut command, "", FORMAT_TIMEOUT)
+        let result = run_with_timeout(&mut command, "", FORMAT_TIMEOUT)
             .with_context(|| format!("running {}", self.binary.display()))?;
-        ensure!(ran.code == Some(0), "formatting node {node} failed: {}{}", ran.stdout, ran.stderr);
+        ensure!(
+            result.code == Some(0),
+            "formatting node {node} failed: {}{}",
+            result.stdout,
+            result.stderr
+        );
         Ok(())
     }
 
@@ -137,7 +142,7 @@ impl Nodes {
     pub(super) fn check_no_panic(&self) -> Result<(), Violation> {
         for node in self.ids() {
             if let Some(line) = self.log(node).lines().find(|line| line.contains("panicked")) {
-                return Err(ViolationKind::NodeExit.because(format!("node {node}: {line}")));
+                return Err(ViolationKind::NodeExit.with_detail(format!("node {node}: {line}")));
             }
         }
         Ok(())
@@ -153,7 +158,7 @@ impl Nodes {
         let log = self.log(node);
         let error = log.lines().rfind(|line| line.contains("ERROR") || line.starts_with("error"));
         let error = error.unwrap_or("none");
-        ViolationKind::NodeExit.because(format!("node {node} {problem}; last error: {error}"))
+        ViolationKind::NodeExit.with_detail(format!("node {node} {problem}; last error: {error}"))
     }
 
     /// Kills the given nodes simultaneously, skipping those that are not running.
@@ -183,9 +188,9 @@ impl Nodes {
     }
 
     /// Signals the given nodes that are running, and returns their ids.
-    pub(super) fn signal_running(&self, nodes: &[NodeId], notice: Notice) -> Result<Vec<NodeId>> {
+    pub(super) fn signal_running(&self, nodes: &[NodeId], signal: Notice) -> Result<Vec<NodeId>> {
         let running = nodes.iter().copied().filter(|node| self.processes.pid(*node).is_some());
-        running.map(|node| Ok(self.processes.signal(node, notice).map(|()| node)?)).collect()
+        running.map(|node| Ok(self.processes.signal(node, signal).map(|()| node)?)).collect()
     }
 
     fn log(&self, node: NodeId) -> String {

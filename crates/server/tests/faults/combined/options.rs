@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::feature::{self, Features};
-use crate::random::number;
+use crate::random::env_number;
 
 /// Constraints on the random plans, and how many seeds to run.
 #[derive(Clone, Debug, Default)]
@@ -28,9 +28,9 @@ pub(super) struct Options {
 impl Options {
     /// `None` unless `cargo xtask faults` runs this test.
     pub(super) fn from_environment() -> Result<Option<Self>> {
-        let Some(minutes) = number("OTTLA_MINUTES")? else { return Ok(None) };
+        let Some(minutes) = env_number("OTTLA_MINUTES")? else { return Ok(None) };
         let list = |name| std::env::var(name).ok().map(|text| feature::parse(&text)).transpose();
-        let shape = match (number("OTTLA_BROKERS")?, number("OTTLA_CONTROLLERS")?) {
+        let shape = match (env_number("OTTLA_BROKERS")?, env_number("OTTLA_CONTROLLERS")?) {
             (None, None) => None,
             (brokers, controllers) => {
                 Some((brokers.unwrap_or(3).try_into()?, controllers.unwrap_or(0).try_into()?))
@@ -45,7 +45,7 @@ impl Options {
             shape,
             only: list("OTTLA_ONLY")?,
             without: list("OTTLA_WITHOUT")?.unwrap_or_default(),
-            phases: number("OTTLA_PHASES")?,
+            phases: env_number("OTTLA_PHASES")?,
             duration: Duration::from_secs(60 * minutes),
             keep_going: std::env::var_os("OTTLA_KEEP_GOING").is_some(),
             binary: std::env::var_os(crate::BINARY_VARIABLE).map(PathBuf::from),

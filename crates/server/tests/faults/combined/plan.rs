@@ -138,13 +138,14 @@ impl Plan {
 
     /// Each topic property is always set for one topic, and at random for the others.
     fn draw_topic(&self, random: &mut Random, index: usize) -> TopicPlan {
-        let least = if self.destroys_replicas() { 2 } else { 1 };
-        let most = u16::try_from(self.brokers.min(3)).unwrap();
-        let replication_factor = (*random.choose(&[1, 2, 3, 3])).clamp(least, most);
-        let mut draw_trait = |certain: usize, one_in| random.once_in(one_in) || index == certain;
-        let is_compacted = draw_trait(1, 2) && 0 < index && self.has(Feature::Compaction);
-        let is_trimmed = draw_trait(2, 3);
-        let is_recreated = draw_trait(3, 3) && 0 < index && self.has(Feature::RecreateTopics);
+        let min_replicas = if self.destroys_replicas() { 2 } else { 1 };
+        let max_replicas = u16::try_from(self.brokers.min(3)).unwrap();
+        let replication_factor = (*random.choose(&[1, 2, 3, 3])).clamp(min_replicas, max_replicas);
+        let mut draw_property =
+            |forced_index: usize, one_in| random.once_in(one_in) || index == forced_index;
+        let is_compacted = draw_property(1, 2) && 0 < index && self.has(Feature::Compaction);
+        let is_trimmed = draw_property(2, 3);
+        let is_recreated = draw_property(3, 3) && 0 < index && self.has(Feature::RecreateTopics);
         // A follower that lags for longer than delete.retention.ms misses tombstones and markers, as in Kafka.
         let drops_tombstones = random.once_in(2) && is_compacted && replication_factor == 1;
         let sizes: &[u32] = if self.brokers == 1 { &[2, 8, 16, 32] } else { &[2, 4, 8, 12] };

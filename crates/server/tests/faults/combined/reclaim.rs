@@ -22,7 +22,7 @@ const TOPIC: &str = "bulk";
 pub(super) const TOPIC_BYTES: usize = 80 << 20;
 
 /// The space that the ballast leaves for producers to fill.
-pub(super) const LAST_BYTES: usize = 2 << 20;
+pub(super) const HEADROOM_BYTES: usize = 2 << 20;
 
 const REQUEST_BYTES: usize = 900 << 10;
 

@@ -132,12 +132,15 @@ async fn agreed_assignments(context: &Context) -> Result<Vec<Assignment>> {
         let metadata = metadata.with_context(|| format!("metadata of broker {broker}"))?;
         ensure!(metadata.brokers.len() == context.brokers.len(), "a broker is fenced");
         ensure_in_sync(&metadata)?;
-        let own = assignments(&metadata, &TOPICS);
+        let reported = assignments(&metadata, &TOPICS);
         let ids = |all: &[Assignment]| -> Vec<PartitionId> {
             all.iter().map(|it| it.partition).collect()
         };
-        ensure!(ids(agreed.get_or_insert_with(|| own.clone())) == ids(&own), "brokers disagree");
-        let has_topic = |name: &&str| own.iter().any(|it| it.partition.topic == *name);
+        ensure!(
+            ids(agreed.get_or_insert_with(|| reported.clone())) == ids(&reported),
+            "brokers disagree"
+        );
+        let has_topic = |name: &&str| reported.iter().any(|it| it.partition.topic == *name);
         ensure!(TOPICS.iter().all(has_topic), "a topic is missing");
     }
     agreed.context("no brokers")

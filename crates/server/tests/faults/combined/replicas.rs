@@ -10,13 +10,13 @@ use ottla_types::Offset;
 
 use super::batches::{append_segment, empty_read};
 use super::broker_client::Assignment;
-use super::checker::{Isolation, PartitionId, Read};
+use super::checker::{Isolation, PartitionId, PartitionRead};
 use super::context::Context;
 use super::violation::{Violation, ViolationKind};
 
 /// The content of a partition directory.
 struct Replica {
-    read: Read,
+    read: PartitionRead,
     /// Keyed by base offset.
     batches: BTreeMap<Offset, Bytes>,
 }
@@ -46,13 +46,13 @@ fn locate(partition: PartitionId, log_dirs: &[PathBuf]) -> Result<PathBuf, Viola
     if found.len() != 1 {
         let detail =
             format!("expected one directory for {partition}, found {found:?} in {log_dirs:?}");
-        return Err(ViolationKind::ReplicaMismatch.because(detail));
+        return Err(ViolationKind::ReplicaMismatch.with_detail(detail));
     }
     Ok(found.remove(0))
 }
 
 fn load(partition: PartitionId, directory: &Path) -> Result<Replica> {
-    let segments = crate::damage::files(directory, ".log")?;
+    let segments = crate::corruption::matching_files(directory, ".log")?;
     let base_offset = |path: &PathBuf| path.file_stem()?.to_str()?.parse().ok().map(Offset);
     let start = segments
         .first()
@@ -76,7 +76,7 @@ fn compare(one: &Replica, other: &Replica) -> Result<(), Violation> {
     let mut offsets = one.batches.range(start..end).chain(other.batches.range(start..end));
     match offsets.find(|(offset, _)| one.batches.get(offset) != other.batches.get(offset)) {
         None => Ok(()),
-        Some((offset, _)) => Err(ViolationKind::ReplicaMismatch.because(format!(
+        Some((offset, _)) => Err(ViolationKind::ReplicaMismatch.with_detail(format!(
             "the batch at offset {offset} differs between {} and {}",
             one.read.source, other.read.source
         ))),
@@ -86,7 +86,7 @@ fn compare(one: &Replica, other: &Replica) -> Result<(), Violation> {
 #[cfg(test)]
 mod tests {
     use ottla_record::{BatchBuilder, Compression};
-    use ottla_testkit::Folder;
+    use ottla_testkit::TempDir;
     use ottla_types::{LeaderEpoch, PartitionIndex, Timestamp, TopicId, Uuid};
 
     use super::*;
@@ -107,9 +107,9 @@ mod tests {
     }
 
     fn load_segment(base_offset: u64, content: &[u8]) -> Result<Replica, ViolationKind> {
-        let folder = Folder::new("replica").unwrap();
-        std::fs::write(folder.path().join(format!("{base_offset:020}.log")), content).unwrap();
-        load(PARTITION, folder.path()).map_err(|error| error.downcast::<Violation>().unwrap().kind)
+        let dir = TempDir::new("replica").unwrap();
+        std::fs::write(dir.path().join(format!("{base_offset:020}.log")), content).unwrap();
+        load(PARTITION, dir.path()).map_err(|error| error.downcast::<Violation>().unwrap().kind)
     }
 
     #[test]
@@ -135,8 +135,8 @@ mod tests {
 
     #[test]
     fn detects_missing_and_duplicate_partition_directory() {
-        let folder = Folder::new("replica").unwrap();
-        let log_dirs = ["one", "two"].map(|name| folder.path().join(name));
+        let dir = TempDir::new("replica").unwrap();
+        let log_dirs = ["one", "two"].map(|name| dir.path().join(name));
         assert!(locate(PARTITION, &log_dirs).is_err());
         std::fs::create_dir_all(log_dirs[0].join("orders-0")).unwrap();
         assert!(locate(PARTITION, &log_dirs).is_ok());

@@ -118,7 +118,7 @@ impl Run {
         let started = Instant::now();
         for node in self.nodes.ids() {
             if !self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(node))? {
-                bail!(ViolationKind::Unavailable.because(format!("node {node} is not ready")));
+                bail!(ViolationKind::Unavailable.with_detail(format!("node {node} is not ready")));
             }
         }
         self.retry("becoming writable", async || {
@@ -167,8 +167,8 @@ impl Run {
     fn fill_disk(&mut self, reclaim: Reclaim, bulk: &BulkTopic) -> Result<()> {
         let context = self.context.clone();
         context.log(format!("{reclaim:?}: filling disk {}", bulk.disk));
-        self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(reclaim::LAST_BYTES as u64)?;
-        let rejected = self.block_on(bulk.write(&context, &mut 0, 16 * reclaim::LAST_BYTES))?;
+        self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(reclaim::HEADROOM_BYTES as u64)?;
+        let rejected = self.block_on(bulk.write(&context, &mut 0, 16 * reclaim::HEADROOM_BYTES))?;
         context.log(format!("the last write to the bulk topic: {rejected:?}"));
         context.count("faults", 1);
         Ok(())
@@ -198,7 +198,7 @@ impl Run {
                 format!("{free} bytes are free in {log_dir:?} after {reclaim:?}: {applied:?}");
             ensure!(
                 reclaim::TOPIC_BYTES as u64 / 2 <= free,
-                ViolationKind::SpaceNotFreed.because(detail)
+                ViolationKind::SpaceNotFreed.with_detail(detail)
             );
             Ok(())
         })?;
@@ -260,7 +260,7 @@ impl Run {
             };
             if deadline < Instant::now() {
                 let detail = format!("{stage} failed for {RECOVERY_TIMEOUT:?}: {error:#}");
-                let unavailable = |_| ViolationKind::Unavailable.because(detail);
+                let unavailable = |_| ViolationKind::Unavailable.with_detail(detail);
                 return Err(anyhow!(error.downcast::<Violation>().unwrap_or_else(unavailable)));
             }
             self.watch_until(RETRY_BACKOFF, |_| false)?;

@@ -199,15 +199,15 @@ pub(super) fn draw_phase(plan: &Plan, random: &mut Random) -> Phase {
     let victim = *random.choose(&plan.broker_ids());
     let focus = reclaim.map_or(victim, |reclaim| reclaim.broker);
     let (load, active, steps) = (loads[0], Vec::new(), Vec::new());
-    let mut draw = PhaseDraw { plan, random, victim, focus, loads, load, active, steps };
-    draw.push(Action::Wait);
+    let mut generator = PhaseGenerator { plan, random, victim, focus, loads, load, active, steps };
+    generator.push(Action::Wait);
     for _ in 0..if reclaim.is_some() { 4 } else { 9 } {
-        draw.next_step(&faults);
+        generator.next_step(&faults);
     }
-    while !draw.active.is_empty() {
-        draw.heal(|_| true);
+    while !generator.active.is_empty() {
+        generator.heal(|_| true);
     }
-    Phase { reclaim, steps: draw.steps }
+    Phase { reclaim, steps: generator.steps }
 }
 
 fn draw_reclaim(plan: &Plan, features: &[Feature], random: &mut Random) -> Reclaim {
@@ -224,7 +224,7 @@ fn draw_reclaim(plan: &Plan, features: &[Feature], random: &mut Random) -> Recla
     }
 }
 
-struct PhaseDraw<'a> {
+struct PhaseGenerator<'a> {
     plan: &'a Plan,
     random: &'a mut Random,
     /// The only broker that may lose replicas in this phase.
@@ -237,7 +237,7 @@ struct PhaseDraw<'a> {
     steps: Vec<Step>,
 }
 
-impl PhaseDraw<'_> {
+impl PhaseGenerator<'_> {
     fn next_step(&mut self, faults: &[Feature]) {
         let is_down = |condition: &Condition| matches!(condition, Condition::Down(_));
         if self.active.iter().any(is_down) && !self.random.once_in(3) {

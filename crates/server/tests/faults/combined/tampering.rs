@@ -36,7 +36,7 @@ pub(super) fn apply(
             let mut chosen = choose_partitions(disks, random)?;
             chosen.retain(|path| !path.is_symlink());
             let target = nodes.directory(broker).join(format!("elsewhere-{:x}", random.bits()));
-            chosen.iter().try_for_each(|path| move_behind_link(path, &target))?;
+            chosen.iter().try_for_each(|path| replace_with_symlink(path, &target))?;
             chosen
         }
         Tampering::ReplaceLogDirectory => {
@@ -77,7 +77,7 @@ fn choose_partitions<'a>(
     Ok(found)
 }
 
-fn move_behind_link(partition: &Path, parent: &Path) -> Result<()> {
+fn replace_with_symlink(partition: &Path, parent: &Path) -> Result<()> {
     // Each gets its own parent, because two log directories may have a partition directory of the same name.
     let parent = parent.join(std::fs::read_dir(parent).map_or(0, Iterator::count).to_string());
     std::fs::create_dir_all(&parent)?;

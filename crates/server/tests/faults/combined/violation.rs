@@ -51,7 +51,7 @@ pub(super) struct Violation {
 }
 
 impl ViolationKind {
-    pub(super) fn because(self, detail: impl Into<String>) -> Violation {
+    pub(super) fn with_detail(self, detail: impl Into<String>) -> Violation {
         Violation { kind: self, detail: detail.into() }
     }
 }

@@ -18,7 +18,7 @@ use super::membership::Membership;
 use super::{ShareFetchResponse, ShareMessage};
 use crate::cluster::connection::CoordinatorConnection;
 use crate::cluster::group_clients::ClientContext;
-use crate::cluster::{Message, place};
+use crate::cluster::{Message, broker_index};
 use crate::event::Partition;
 
 /// `request.timeout.ms`.
@@ -58,7 +58,7 @@ pub(crate) struct ShareConsumer {
     /// The share sessions, keyed by broker index.
     sessions: BTreeMap<usize, ClientSession>,
     /// The last id used for a request, connection or restart.
-    last_number: u64,
+    last_id: u64,
 }
 
 /// The consumer's side of a share session.
@@ -81,23 +81,23 @@ impl ShareConsumer {
             coordinator: CoordinatorConnection::new(address),
             membership: Membership::new(group, format!("c{address}-0").into()),
             sessions: BTreeMap::new(),
-            last_number: 0,
+            last_id: 0,
         }
     }
 
     /// Runs one step; returns the delay until the next one, in milliseconds.
     pub(crate) fn step(&mut self, cx: &mut ClientContext<'_>) -> u64 {
-        let has_moved_on = self.lifetime.group_at(cx.now) != self.membership.group;
-        if has_moved_on || cx.fault_once_in(100) {
+        let has_group_changed = self.lifetime.group_at(cx.now) != self.membership.group;
+        if has_group_changed || cx.fault_once_in(100) {
             if cx.fault_once_in(2) {
                 self.crash(cx);
             } else {
                 self.shut_down(cx);
             }
-            let restart = self.next_number();
+            let restart = self.next_id();
             let member = format!("c{}-{restart}", self.address).into();
             self.membership = Membership::new(self.lifetime.group_at(cx.now), member);
-            return 100 + cx.random.below(if has_moved_on { 3_000 } else { 15_000 });
+            return 100 + cx.random.below(if has_group_changed { 3_000 } else { 15_000 });
         }
         self.membership.poll(&mut self.coordinator, cx);
         let mut by_leader: BTreeMap<usize, Vec<Partition>> =
@@ -105,7 +105,7 @@ impl ShareConsumer {
         for partition in &self.membership.assignment {
             let topic = cx.image.topic_by_id(partition.0);
             if let Some(leader) = topic.and_then(|it| it.partitions.get(&partition.1)?.leader) {
-                by_leader.entry(place(leader)).or_default().push(*partition);
+                by_leader.entry(broker_index(leader)).or_default().push(*partition);
             }
         }
         for (broker, partitions) in by_leader {
@@ -154,17 +154,17 @@ impl ShareConsumer {
         mut partitions: Vec<Partition>,
         cx: &mut ClientContext<'_>,
     ) {
-        let number = self.next_number();
+        let request_id = self.next_id();
         let session = self.sessions.entry(broker).or_default();
         let unique =
-            u64::try_from(self.address).expect("a client address fits in u64") << 32 | number;
+            u64::try_from(self.address).expect("a client address fits in u64") << 32 | request_id;
         let connection = *session.connection.get_or_insert(unique);
         let session_epoch = if partitions.is_empty() { FINAL_EPOCH } else { session.next_epoch };
         let acks = match session.next_epoch {
             INITIAL_EPOCH => BTreeMap::new(),
             _ => session.process_records(cx),
         };
-        session.in_flight = Some((number, cx.now.after(REQUEST_TIMEOUT)));
+        session.in_flight = Some((request_id, cx.now.after(REQUEST_TIMEOUT)));
         if session_epoch == FINAL_EPOCH {
             self.sessions.remove(&broker);
         }
@@ -175,7 +175,7 @@ impl ShareConsumer {
         cx.random.shuffle(&mut partitions);
         let request = FetchRequest {
             client: self.address,
-            number,
+            request_id,
             connection,
             session: ((*self.membership.group).into(), (*self.membership.member).into()),
             session_epoch,
@@ -187,9 +187,9 @@ impl ShareConsumer {
         cx.out.send(self.address, broker, Message::Share(ShareMessage::Fetch(Box::new(request))));
     }
 
-    pub(crate) fn handle_fetch_response(&mut self, (number, result): ShareFetchResponse) {
+    pub(crate) fn handle_fetch_response(&mut self, (request_id, result): ShareFetchResponse) {
         let awaits =
-            |session: &&mut ClientSession| session.in_flight.is_some_and(|it| it.0 == number);
+            |session: &&mut ClientSession| session.in_flight.is_some_and(|it| it.0 == request_id);
         let Some(session) = self.sessions.values_mut().find(awaits) else { return };
         session.in_flight = None;
         session.next_epoch = if result.is_ok() { session.next_epoch + 1 } else { INITIAL_EPOCH };
@@ -203,9 +203,9 @@ impl ShareConsumer {
         self.membership.handle_response(response, now);
     }
 
-    fn next_number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 }
 

@@ -6,18 +6,18 @@ use ottla_share::{Ask, Redundant, ShardConfig, ShareError, ShareKey, ShareShard,
 use ottla_types::MonoTime;
 
 use super::{Context, ShareBroker, ShareMessage};
-use crate::cluster::coordinator::{Caller, Kind};
-use crate::cluster::{Message, Out, Terms};
+use crate::cluster::coordinator::{Caller, SimCoordinator};
+use crate::cluster::{ClusterSettings, Message, StepOutput};
 use crate::event::{BrokerEvent, Event};
 use crate::group_event::ShareEvent;
 
 /// The single-partition topic that stores the coordinator's records.
-pub(crate) const SHARE_STATE: &str = "__share_group_state";
+pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
-impl Kind for ShareShard {
-    const TOPIC: &'static str = SHARE_STATE;
+impl SimCoordinator for ShareShard {
+    const TOPIC: &'static str = SHARE_STATE_TOPIC;
 
-    fn create(_: Terms) -> Self {
+    fn create(_: ClusterSettings) -> Self {
         // Small enough that most loads begin with a pruned log.
         let mut config = ShardConfig::default();
         config.updates_per_snapshot = 20;
@@ -26,15 +26,18 @@ impl Kind for ShareShard {
         Self::new(config)
     }
 
-    fn answer(caller: &Caller<Self>, result: Self::Response) -> (Message, Vec<BrokerEvent>) {
-        (Message::Share(ShareMessage::StateResponse { number: caller.number, result }), Vec::new())
+    fn to_message(caller: &Caller<Self>, result: Self::Response) -> (Message, Vec<BrokerEvent>) {
+        (
+            Message::Share(ShareMessage::StateResponse { request_id: caller.request_id, result }),
+            Vec::new(),
+        )
     }
 
     fn observe_response(
         caller: &Caller<Self>,
         result: &Result<Stored, ShareError>,
         (_, time): (usize, MonoTime),
-        out: &mut Out,
+        out: &mut StepOutput,
     ) {
         if let ((key, Ask::Initialize(Some(epoch), _)), Ok(_)) = (&caller.request, result) {
             let event = ShareEvent::Initialized(*epoch);
@@ -46,19 +49,21 @@ impl Kind for ShareShard {
 impl ShareBroker {
     pub(super) fn handle_state_request(
         &mut self,
-        (from, number): (usize, u64),
+        (from, request_id): (usize, u64),
         key: ShareKey,
-        ask: Ask,
+        request: Ask,
         cx: &mut Context<'_>,
     ) {
         let topic = cx.image.topic_by_id(key.topic);
         let is_known = topic.is_some_and(|topic| topic.partitions.contains_key(&key.partition));
         match self.coordinator.as_mut().filter(|_| is_known) {
-            Some(coordinator) => coordinator.ask(from, number, (key, ask), cx.now),
+            Some(coordinator) => {
+                coordinator.handle_request(from, request_id, (key, request), cx.now)
+            }
             // For an unknown partition a real broker returns a different error, which is also retried.
             None => {
                 let result = Err(ShareError::NotCoordinator);
-                cx.send(from, ShareMessage::StateResponse { number, result });
+                cx.send(from, ShareMessage::StateResponse { request_id, result });
             }
         }
     }
@@ -66,12 +71,12 @@ impl ShareBroker {
     /// Executes the coordinator's outputs; returns its next deadline if that has changed.
     pub(super) fn drive_coordinator(&mut self, cx: &mut Context<'_>) -> Option<MonoTime> {
         let coordinator = self.coordinator.as_mut()?;
-        let (effects, deadline) = coordinator.drive(cx.at, cx.replicas, cx.now, cx.out);
+        let (effects, deadline) = coordinator.drive(cx.node_index, cx.replicas, cx.now, cx.out);
         let replica = cx.replicas.get_mut(&coordinator.partition)?;
         for Redundant(before) in effects {
             if replica.leader().is_some() && before <= replica.high_watermark() {
-                replica.broker_events.push(BrokerEvent::DeletionAsked { before: before.0 });
-                replica.delete(before);
+                replica.broker_events.push(BrokerEvent::DeletionRequested { before: before.0 });
+                replica.delete_records_before(before);
             }
         }
         deadline

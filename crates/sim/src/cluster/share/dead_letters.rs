@@ -8,18 +8,18 @@ use ottla_share::DeadLetters;
 use ottla_types::{MonoTime, Offset, PartitionIndex};
 
 use super::{Context, ShareMessage};
+use crate::cluster::broker_index;
 use crate::cluster::groups::leader_of;
-use crate::cluster::place;
 use crate::event::Partition;
 
 /// The dead-letter topic of all share groups, with one partition.
-pub(crate) const DEAD_LETTERS: &str = "dlq";
+pub(crate) const DEAD_LETTER_TOPIC: &str = "dlq";
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A produce request in flight.
 pub(super) struct DeadLetterWrite {
-    pub(super) number: u64,
+    pub(super) request_id: u64,
     pub(super) offsets: Vec<Range<Offset>>,
     pub(super) deadline: MonoTime,
 }
@@ -33,12 +33,15 @@ impl DeadLetterWrite {
             batch.push_pair(cx.now.wall.timestamp(), None, Some(&offset.to_be_bytes()));
         }
         let records = batch.build().expect("the batch is small");
-        let (from, number) = (cx.at, cx.next_number());
-        let topic = cx.image.topic(DEAD_LETTERS);
-        if let Some((topic, leader)) = topic.zip(leader_of(cx.image, DEAD_LETTERS)) {
+        let (from, request_id) = (cx.node_index, cx.next_request_id());
+        let topic = cx.image.topic(DEAD_LETTER_TOPIC);
+        if let Some((topic, leader)) = topic.zip(leader_of(cx.image, DEAD_LETTER_TOPIC)) {
             let partition = Partition(topic.id, PartitionIndex(0));
-            cx.send(place(leader), ShareMessage::DeadLetters { from, number, partition, records });
+            cx.send(
+                broker_index(leader),
+                ShareMessage::DeadLetters { from, request_id, partition, records },
+            );
         }
-        Self { number, offsets, deadline: cx.now.mono.after(REQUEST_TIMEOUT) }
+        Self { request_id, offsets, deadline: cx.now.mono.after(REQUEST_TIMEOUT) }
     }
 }

@@ -27,7 +27,7 @@ const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) struct FetchRequest {
     /// The member's address on the network.
     pub(super) client: usize,
-    pub(super) number: u64,
+    pub(super) request_id: u64,
     pub(super) connection: u64,
     pub(super) session: (Group, Member),
     pub(super) session_epoch: i32,
@@ -68,7 +68,7 @@ impl DelayedResponse {
 
 impl ShareBroker {
     pub(super) fn handle_fetch(&mut self, request: &FetchRequest, cx: &mut Context<'_>) {
-        let id = cx.next_number();
+        let id = cx.next_request_id();
         let result = self.advance_session(request).map(|()| {
             self.load_share_partitions(request, cx);
             for (partition, acks) in &request.acks {
@@ -84,7 +84,7 @@ impl ShareBroker {
         self.delayed.push(DelayedResponse {
             id,
             client: request.client,
-            message: Message::ShareFetched((request.number, result)),
+            message: Message::ShareFetchResponse((request.request_id, result)),
             deadline: cx.now.mono.after(ACKNOWLEDGE_TIMEOUT),
         });
     }
@@ -119,17 +119,17 @@ impl ShareBroker {
         request: &FetchRequest,
         cx: &mut Context<'_>,
     ) -> Vec<(Partition, Range<Offset>)> {
-        let (mut records, mut left) = (Vec::new(), request.max_records);
+        let (mut records, mut remaining) = (Vec::new(), request.max_records);
         for partition in &request.partitions {
             let Some(leader) = self.leaders.get_mut(&request.key(*partition)) else { continue };
-            for acquired in leader.acquire(&request.session.1, request.mode, left, cx) {
+            for acquired in leader.acquire(&request.session.1, request.mode, remaining, cx) {
                 let count = acquired.offsets.end.since(acquired.offsets.start);
-                left = left.saturating_sub(
+                remaining = remaining.saturating_sub(
                     u32::try_from(count).expect("the record count of one read fits in u32"),
                 );
                 records.push((*partition, acquired.offsets));
             }
-            if left == 0 {
+            if remaining == 0 {
                 break;
             }
         }
@@ -158,7 +158,7 @@ impl ShareBroker {
                 || !self.leaders.values().any(|leader| leader.delays(response.id))
         };
         for response in self.delayed.extract_if(.., is_complete) {
-            cx.out.send(cx.at, response.client, response.message);
+            cx.out.send(cx.node_index, response.client, response.message);
         }
     }
 }

@@ -11,7 +11,7 @@ use ottla_types::MonoTime;
 use super::Context;
 use super::state_call::StateCall;
 use crate::cluster::group_settings::INITIALIZE_RETRY_INTERVAL;
-use crate::cluster::{Out, Step};
+use crate::cluster::{Step, StepOutput};
 use crate::event::Event;
 use crate::group_event::ShareEvent;
 
@@ -19,8 +19,8 @@ use crate::group_event::ShareEvent;
 pub(crate) fn observe_heartbeat(
     group: &GroupId,
     response: &ShareResponse,
-    (at, time): (usize, MonoTime),
-    out: &mut Out,
+    (node_index, time): (usize, MonoTime),
+    out: &mut StepOutput,
 ) {
     let ShareResponse::Heartbeat(heartbeat, work) = response else { return };
     for (topic, partitions) in heartbeat.assignment.iter().flatten() {
@@ -31,7 +31,7 @@ pub(crate) fn observe_heartbeat(
     }
     if !work.partitions.is_empty() {
         let (group, work) = (group.clone(), work.clone());
-        out.step(Duration::ZERO, Step::InitializeShareState { at, group, work });
+        out.schedule(Duration::ZERO, Step::InitializeShareState { node_index, group, work });
     }
 }
 
@@ -40,21 +40,22 @@ pub(super) struct Initializer {
     group: GroupId,
     work: StateWork,
     calls: Vec<StateCall>,
-    done: PartitionSet,
+    initialized: PartitionSet,
     deadline: MonoTime,
 }
 
 impl Initializer {
     pub(super) fn new(group: GroupId, work: StateWork, now: MonoTime) -> Self {
-        let (ask, mut calls) = (Ask::Initialize(Some(StateEpoch(work.epoch.0)), None), Vec::new());
+        let (request, mut calls) =
+            (Ask::Initialize(Some(StateEpoch(work.epoch.0)), None), Vec::new());
         for (topic, partitions) in &work.partitions {
             for partition in partitions {
                 let key = ShareKey { group: (*group).into(), topic: *topic, partition: *partition };
-                calls.push(StateCall::new(key, ask.clone(), now));
+                calls.push(StateCall::new(key, request.clone(), now));
             }
         }
         let deadline = now.after(INITIALIZE_RETRY_INTERVAL * 2 / 3);
-        Self { group, work, calls, done: PartitionSet::new(), deadline }
+        Self { group, work, calls, initialized: PartitionSet::new(), deadline }
     }
 
     pub(super) fn deadline(&self) -> MonoTime {
@@ -63,14 +64,14 @@ impl Initializer {
 
     pub(super) fn handle_response(
         &mut self,
-        number: u64,
+        request_id: u64,
         result: &Result<Stored, ShareError>,
         now: MonoTime,
     ) {
         self.calls.retain_mut(|call| {
-            let Some(result) = call.handle_response(number, result, now) else { return true };
+            let Some(result) = call.handle_response(request_id, result, now) else { return true };
             if result.is_ok() {
-                self.done.entry(call.key.topic).or_default().insert(call.key.partition);
+                self.initialized.entry(call.key.topic).or_default().insert(call.key.partition);
             }
             false
         });
@@ -83,12 +84,14 @@ impl Initializer {
             self.calls.iter_mut().for_each(|call| call.poll(cx));
             return ControlFlow::Continue(());
         }
-        let (work, done) = (self.work.clone(), self.done.clone());
-        let request =
-            Request::Share(self.group.clone(), ShareRequest::CompleteInitialization { work, done });
-        let number = cx.next_number();
+        let (work, initialized) = (self.work.clone(), self.initialized.clone());
+        let request = Request::Share(
+            self.group.clone(),
+            ShareRequest::CompleteInitialization { work, done: initialized },
+        );
+        let request_id = cx.next_request_id();
         if let Some(groups) = &mut cx.groups {
-            groups.ask(cx.at, number, request, cx.now);
+            groups.handle_request(cx.node_index, request_id, request, cx.now);
         }
         ControlFlow::Break(())
     }

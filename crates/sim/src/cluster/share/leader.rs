@@ -1,6 +1,6 @@
 //! The leader of one share-partition: the real [`SharePartition`], and the reads and writes of its state.
 //!
-//! It mirrors `queue.rs` and `task.rs` of `ottla_coordinators::share`: one write is in flight at a time and is retried
+//! It mirrors `queue.rs` and `task.rs` of `ottla_coordinator_service::share`: one write is in flight at a time and is retried
 //! unchanged, and locks expire only between writes.
 
 use std::ops::Range;
@@ -14,7 +14,7 @@ use ottla_types::{LeaderEpoch, MonoTime, Offset};
 use super::Context;
 use super::dead_letters::DeadLetterWrite;
 use super::state_call::{BACKOFF_MAX, StateCall};
-use crate::cluster::replica::{Replica, identities};
+use crate::cluster::replica::{Replica, batch_ids};
 use crate::group_event::{LeaderEvent, ShareEvent};
 
 /// The maximum size of one read; small, so that reads often end before the requested range does.
@@ -106,8 +106,8 @@ impl Leader {
         if active.write.is_none() {
             active.core.handle_timeout(now, &rules);
             active.write = active.core.unsaved().map(|(revision, update)| {
-                let ask = Ask::Write(Some(active.state_epoch), Some(self.epoch), update);
-                (revision, StateCall::new(self.key.clone(), ask, now))
+                let request = Ask::Write(Some(active.state_epoch), Some(self.epoch), update);
+                (revision, StateCall::new(self.key.clone(), request, now))
             });
         }
         active.write.iter_mut().for_each(|(_, call)| call.poll(cx));
@@ -133,8 +133,8 @@ impl Leader {
         };
         stored.records.start = start;
         let update = Update { start, complete: Some(0), batches: Vec::new() };
-        let ask = Ask::Write(Some(stored.state_epoch), Some(self.epoch), update);
-        let call = StateCall::new(self.key.clone(), ask, now);
+        let request = Ask::Write(Some(stored.state_epoch), Some(self.epoch), update);
+        let call = StateCall::new(self.key.clone(), request, now);
         self.phase = Phase::WritingStart { stored: std::mem::take(stored), call };
     }
 
@@ -142,12 +142,13 @@ impl Leader {
     /// this leader.
     pub(super) fn handle_response(
         &mut self,
-        number: u64,
+        request_id: u64,
         result: &Result<Stored, ShareError>,
         cx: &mut Context<'_>,
     ) -> Result<(), ShareError> {
         let now = cx.now.mono;
-        let complete = |call: &mut StateCall| call.handle_response(number, result, now).transpose();
+        let complete =
+            |call: &mut StateCall| call.handle_response(request_id, result, now).transpose();
         let loaded = match &mut self.phase {
             Phase::Reading(call) => complete(call)?,
             Phase::ChoosingStart { .. } => None,
@@ -170,9 +171,11 @@ impl Leader {
     }
 
     /// Archives the records of a successful dead-letter write, if this leader sent it.
-    pub(super) fn complete_dead_letters(&mut self, number: u64, cx: &mut Context<'_>) {
+    pub(super) fn complete_dead_letters(&mut self, request_id: u64, cx: &mut Context<'_>) {
         let Phase::Active(active) = &mut self.phase else { return };
-        let Some(write) = active.dead_letters.take_if(|it| it.number == number) else { return };
+        let Some(write) = active.dead_letters.take_if(|it| it.request_id == request_id) else {
+            return;
+        };
         for offsets in write.offsets {
             cx.emit(&self.key, ShareEvent::DeadLettered(offsets.clone()));
             active.core.archive(offsets);
@@ -197,9 +200,9 @@ impl Leader {
         if core.wanted(&rules, max_records).is_some() {
             core.log_starts_at(replica.log().log_start_offset());
         }
-        let read = core.wanted(&rules, max_records).and_then(|wanted| {
-            let end = read_batches(replica, &wanted)?;
-            Some(core.acquire(now, &rules, member, mode, wanted, end))
+        let read = core.wanted(&rules, max_records).and_then(|range| {
+            let end = read_batches(replica, &range)?;
+            Some(core.acquire(now, &rules, member, mode, range, end))
         });
         let acquired = read.unwrap_or_default();
         self.report_progress(cx);
@@ -275,12 +278,12 @@ impl Phase {
 }
 
 /// Reads the committed batches that overlap the range; returns their end offset, or `None` if there are none.
-fn read_batches(replica: &mut Replica, wanted: &Range<Offset>) -> Option<Offset> {
+fn read_batches(replica: &mut Replica, range: &Range<Offset>) -> Option<Offset> {
     let high_watermark = replica.high_watermark();
-    if high_watermark <= wanted.start {
+    if high_watermark <= range.start {
         return None;
     }
-    let bytes = replica.log_mut().read_bytes(wanted.start, READ_BYTES, high_watermark);
-    let batches = identities(&bytes.expect("the disk can be read"));
-    batches.iter().rfind(|batch| batch.base < wanted.end.0).map(|batch| Offset(batch.end))
+    let bytes = replica.log_mut().read_bytes(range.start, READ_BYTES, high_watermark);
+    let batches = batch_ids(&bytes.expect("the disk can be read"));
+    batches.iter().rfind(|batch| batch.base < range.end.0).map(|batch| Offset(batch.end))
 }

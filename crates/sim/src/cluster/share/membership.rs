@@ -6,7 +6,7 @@ use ottla_group::{
 };
 use ottla_types::MonoTime;
 
-use crate::cluster::clients::DATA;
+use crate::cluster::clients::DATA_TOPIC;
 use crate::cluster::connection::CoordinatorConnection;
 use crate::cluster::group_clients::ClientContext;
 use crate::event::Partition;
@@ -56,7 +56,7 @@ impl Membership {
             member: self.member.clone(),
             epoch,
             rack: None,
-            topics: self.sends_subscription.then(|| vec![DATA.into()]),
+            topics: self.sends_subscription.then(|| vec![DATA_TOPIC.into()]),
             client_id: "sim".to_owned(),
             client_host: "/127.0.0.1".to_owned(),
         };

@@ -5,9 +5,9 @@ use std::time::Duration;
 use ottla_share::{Ask, ShareError, ShareKey, Stored};
 use ottla_types::MonoTime;
 
-use super::{Context, SHARE_STATE, ShareMessage};
+use super::{Context, SHARE_STATE_TOPIC, ShareMessage};
+use crate::cluster::broker_index;
 use crate::cluster::groups::leader_of;
-use crate::cluster::place;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
@@ -16,7 +16,7 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// A pending request to the share coordinator.
 pub(super) struct StateCall {
     pub(super) key: ShareKey,
-    ask: Ask,
+    request: Ask,
     /// The request id of the attempt in flight.
     attempt: Option<u64>,
     /// When the attempt in flight times out or, if there is none, when the next one is sent.
@@ -25,8 +25,8 @@ pub(super) struct StateCall {
 }
 
 impl StateCall {
-    pub(super) fn new(key: ShareKey, ask: Ask, now: MonoTime) -> Self {
-        Self { key, ask, attempt: None, deadline: now, backoff: BACKOFF_MIN }
+    pub(super) fn new(key: ShareKey, request: Ask, now: MonoTime) -> Self {
+        Self { key, request, attempt: None, deadline: now, backoff: BACKOFF_MIN }
     }
 
     pub(super) fn deadline(&self) -> MonoTime {
@@ -43,22 +43,25 @@ impl StateCall {
         if now < self.deadline {
             return;
         }
-        let coordinator = leader_of(cx.image, SHARE_STATE).filter(|_| !self.is_in_flight());
+        let coordinator = leader_of(cx.image, SHARE_STATE_TOPIC).filter(|_| !self.is_in_flight());
         let Some(coordinator) = coordinator else { return self.back_off(now) };
-        let (from, number) = (cx.at, cx.next_number());
-        (self.attempt, self.deadline) = (Some(number), now.after(REQUEST_TIMEOUT));
-        let (key, ask) = (self.key.clone(), self.ask.clone());
-        cx.send(place(coordinator), ShareMessage::StateRequest { from, number, key, ask });
+        let (from, request_id) = (cx.node_index, cx.next_request_id());
+        (self.attempt, self.deadline) = (Some(request_id), now.after(REQUEST_TIMEOUT));
+        let (key, request) = (self.key.clone(), self.request.clone());
+        cx.send(
+            broker_index(coordinator),
+            ShareMessage::StateRequest { from, request_id, key, state_request: request },
+        );
     }
 
     /// Returns the call's result, unless the response is for another request or the error is retriable.
     pub(super) fn handle_response(
         &mut self,
-        number: u64,
+        request_id: u64,
         result: &Result<Stored, ShareError>,
         now: MonoTime,
     ) -> Option<Result<Stored, ShareError>> {
-        self.attempt.take_if(|attempt| *attempt == number)?;
+        self.attempt.take_if(|attempt| *attempt == request_id)?;
         if let Err(ShareError::Loading | ShareError::NotCoordinator | ShareError::Unavailable) =
             result
         {

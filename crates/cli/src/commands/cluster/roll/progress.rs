@@ -25,39 +25,42 @@ impl Progress {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Ok(Self { version: VERSION, cluster_id, done: Vec::new() });
             }
-            read => read.map_err(|error| unusable(path, error))?,
+            read => read.map_err(|error| state_file_error(path, error))?,
         };
-        let text = ottla_console::text_of(&bytes).map_err(|error| unusable(path, error))?;
-        let found: Self = serde_json::from_str(&text).map_err(|error| unusable(path, error))?;
-        if VERSION < found.version {
-            return Err(unusable(
+        let text = ottla_cli_support::decode_text(&bytes)
+            .map_err(|error| state_file_error(path, error))?;
+        let progress: Self =
+            serde_json::from_str(&text).map_err(|error| state_file_error(path, error))?;
+        if VERSION < progress.version {
+            return Err(state_file_error(
                 path,
                 "it was written by a newer release; finish the roll with that release",
             ));
         }
-        if found.cluster_id != cluster_id {
-            return Err(unusable(
+        if progress.cluster_id != cluster_id {
+            return Err(state_file_error(
                 path,
-                format!("it belongs to a roll of cluster {}", found.cluster_id),
+                format!("it belongs to a roll of cluster {}", progress.cluster_id),
             ));
         }
-        Ok(found)
+        Ok(progress)
     }
 
     /// Replaces the file atomically.
     pub(super) fn write(&self, path: &Path) -> Result<(), Failure> {
-        let text = serde_json::to_string(self).map_err(|error| unusable(path, error))?;
-        let beside = path.with_added_extension("tmp");
-        let written = std::fs::write(&beside, text).and_then(|()| std::fs::rename(&beside, path));
-        written.map_err(|error| unusable(path, error))
+        let text = serde_json::to_string(self).map_err(|error| state_file_error(path, error))?;
+        let temp_path = path.with_added_extension("tmp");
+        let written =
+            std::fs::write(&temp_path, text).and_then(|()| std::fs::rename(&temp_path, path));
+        written.map_err(|error| state_file_error(path, error))
     }
 
-    pub(super) fn has(&self, node: NodeId) -> bool {
+    pub(super) fn is_restarted(&self, node: NodeId) -> bool {
         self.done.contains(&node.0)
     }
 }
 
-fn unusable(path: &Path, why: impl std::fmt::Display) -> Failure {
-    Failure::new(Exit::Conflict, format!("cannot use state file {}: {why}", path.display()))
+fn state_file_error(path: &Path, reason: impl std::fmt::Display) -> Failure {
+    Failure::new(Exit::Conflict, format!("cannot use state file {}: {reason}", path.display()))
         .with_hint("Use --state to choose another file; with a new file, the roll starts from the first node.")
 }

@@ -1,23 +1,23 @@
 //! Checks whether a cluster can tolerate a node restart, both in general and right now.
 
+use ottla_cli_support::counted;
 use ottla_client::{Admin, ClientError, QuorumDescription, TopicPartition};
-use ottla_console::counted;
 use ottla_types::Timestamp;
 
-use super::super::health::{min_isr, shortened};
-use super::super::nodes::Member;
+use super::super::health::{abbreviate_list, min_isr};
+use super::super::nodes::ClusterNode;
 use crate::commands::partition::{is_healthy, reassignments};
 
 /// Describes what becomes unavailable during a restart even when all replicas are in sync.
-pub(super) async fn downtime(
+pub(super) async fn expected_downtime(
     admin: &Admin,
-    nodes: &[Member],
+    nodes: &[ClusterNode],
 ) -> Result<Option<String>, ClientError> {
-    let mut tight = Vec::new();
+    let mut at_risk_topics = Vec::new();
     for topic in admin.client().metadata(None, false).await?.topics {
-        let needed = min_isr(admin, &topic.name).await?;
-        if topic.partitions.iter().any(|one| one.replicas.len() <= needed) {
-            tight.push(topic.name);
+        let required_replicas = min_isr(admin, &topic.name).await?;
+        if topic.partitions.iter().any(|item| item.replicas.len() <= required_replicas) {
+            at_risk_topics.push(topic.name);
         }
     }
     let voters = nodes.iter().filter(|node| node.is_voter).count();
@@ -25,40 +25,45 @@ pub(super) async fn downtime(
         (voters < 3).then(|| {
             format!("a quorum of {} cannot tolerate the loss of one", counted(voters, "controller"))
         }),
-        (!tight.is_empty()).then(|| {
+        (!at_risk_topics.is_empty()).then(|| {
             format!(
                 "these topics have no more replicas than min.insync.replicas: {}",
-                shortened(&tight)
+                abbreviate_list(&at_risk_topics)
             )
         }),
     ];
-    Ok(reasons.into_iter().flatten().reduce(|one, other| format!("{one}, and {other}")))
+    Ok(reasons.into_iter().flatten().reduce(|item, other| format!("{item}, and {other}")))
 }
 
 /// Fails with the reason if it is not safe to restart a node now. All calls within one wait share `since`, the leader's
 /// time at the first call.
-pub(super) async fn check(admin: &Admin, since: &mut Option<Timestamp>) -> Result<(), String> {
-    let said = |error: ClientError| error.to_string();
-    check_quorum(&admin.describe_quorum().await.map_err(said)?, since)?;
-    let brokers = admin.describe_cluster().await.map_err(said)?.brokers;
+pub(super) async fn check_safe_to_restart(
+    admin: &Admin,
+    since: &mut Option<Timestamp>,
+) -> Result<(), String> {
+    let to_message = |error: ClientError| error.to_string();
+    check_quorum(&admin.describe_quorum().await.map_err(to_message)?, since)?;
+    let brokers = admin.describe_cluster().await.map_err(to_message)?.brokers;
     if let Some(broker) = brokers.iter().find(|broker| broker.fenced) {
         return Err(format!("broker {} is fenced", broker.id));
     }
-    let moving = reassignments(admin).await.unwrap_or_default();
-    let mut behind = Vec::new();
-    for topic in admin.client().metadata(None, false).await.map_err(said)?.topics {
-        let named =
-            topic.partitions.iter().map(|one| (TopicPartition::new(&topic.name, one.index), one));
-        behind.extend(
-            named
-                .filter(|(name, one)| !is_healthy(one, moving.get(name)))
+    let in_progress = reassignments(admin).await.unwrap_or_default();
+    let mut out_of_sync = Vec::new();
+    for topic in admin.client().metadata(None, false).await.map_err(to_message)?.topics {
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|partition| (TopicPartition::new(&topic.name, partition.index), partition));
+        out_of_sync.extend(
+            partitions
+                .filter(|(name, partition)| !is_healthy(partition, in_progress.get(name)))
                 .map(|(name, _)| name.to_string()),
         );
     }
-    if behind.is_empty() {
+    if out_of_sync.is_empty() {
         Ok(())
     } else {
-        Err(format!("replicas of {} are not in sync", shortened(&behind)))
+        Err(format!("replicas of {} are not in sync", abbreviate_list(&out_of_sync)))
     }
 }
 

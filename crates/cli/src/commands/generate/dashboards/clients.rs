@@ -7,25 +7,25 @@ use crate::commands::generate::dashboard::{Dashboard, Panel, Row, query};
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "clients",
     title: "Ottla: clients and requests",
-    about: "Client request rates, latencies and errors.",
-    choice: None,
+    description: "Client request rates, latencies and errors.",
+    variable: None,
     rows: &[
         Row { title: "Connections", panels: CONNECTIONS },
         Row { title: "Requests", panels: REQUESTS },
-        Row { title: "Time", panels: TIME },
+        Row { title: "Time", panels: LATENCY },
         Row { title: "Limits", panels: LIMITS },
     ],
 };
 
 static CONNECTIONS: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Open connections",
         "short",
         "An uneven distribution means that clients connect to only some of the brokers. Steady growth means \
          that a client is leaking connections.",
         &[query("{{instance}}", "sum by (instance) (%)", &[&CONNECTION_COUNT])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Connections opened and closed",
         "cps",
         "A high rate means that clients connect for each record, or are rejected and retry. With TLS this is \
@@ -43,7 +43,7 @@ static CONNECTIONS: &[Panel] = &[
             ),
         ],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Authentications",
         "cps",
         "Failures mean that a client has outdated credentials, or that someone is guessing passwords. The \
@@ -66,7 +66,7 @@ static CONNECTIONS: &[Panel] = &[
             ),
         ],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Clients pushing metrics",
         "short",
         "Clients that match a kafka-client-metrics subscription; their metrics are exposed at /metrics.",
@@ -75,14 +75,14 @@ static CONNECTIONS: &[Panel] = &[
 ];
 
 static REQUESTS: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Requests",
         "reqps",
         "Request rate by type. If there are many small Produce requests, increase linger.ms so that producers \
          batch more.",
         &[query("{{request}}", "sum by (request) (rate(%[$__rate_interval]))", &[&REQUESTS_TOTAL])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Errors",
         "cps",
         "Error rate by request type and error code. NOT_LEADER_OR_FOLLOWER, NOT_COORDINATOR and \
@@ -93,7 +93,7 @@ static REQUESTS: &[Panel] = &[
             &[&ERRORS_TOTAL],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Request size",
         "bytes",
         "Mean size by request type.",
@@ -106,27 +106,27 @@ static REQUESTS: &[Panel] = &[
     ),
 ];
 
-static TIME: &[Panel] = &[
-    Panel::lines(
+static LATENCY: &[Panel] = &[
+    Panel::time_series(
         "Produce latency (p99)",
         "ms",
         "99th percentile of the total time of Produce requests. Includes the fsync and, with acks=all, the wait \
          for the slowest in-sync follower; the next panel shows a breakdown.",
         &[query("{{instance}}", "%{request='Produce',quantile='0.99'}", &[&TOTAL_TIME])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Produce latency breakdown",
         "ms",
         "Mean time per phase. Long processing time means that the node's CPU is busy; long remote time means \
          that the disk or the followers are slow.",
         &[
-            query("request queue", PART, &[&QUEUE_TIME, &QUEUE_TIME]),
-            query("works", PART, &[&LOCAL_TIME, &LOCAL_TIME]),
-            query("remote (disk and followers)", PART, &[&REMOTE_TIME, &REMOTE_TIME]),
-            query("quota throttling", PART, &[&THROTTLE_TIME, &THROTTLE_TIME]),
+            query("request queue", MEAN_PRODUCE_TIME, &[&QUEUE_TIME, &QUEUE_TIME]),
+            query("works", MEAN_PRODUCE_TIME, &[&LOCAL_TIME, &LOCAL_TIME]),
+            query("remote (disk and followers)", MEAN_PRODUCE_TIME, &[&REMOTE_TIME, &REMOTE_TIME]),
+            query("quota throttling", MEAN_PRODUCE_TIME, &[&THROTTLE_TIME, &THROTTLE_TIME]),
         ],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Consumer fetch latency (p99)",
         "ms",
         "99th percentile of the total time of consumer Fetch requests. Values up to fetch.max.wait.ms are \
@@ -135,11 +135,11 @@ static TIME: &[Panel] = &[
     ),
 ];
 
-const PART: &str = "sum(rate(%_sum{request='Produce'}[$__rate_interval])) / \
+const MEAN_PRODUCE_TIME: &str = "sum(rate(%_sum{request='Produce'}[$__rate_interval])) / \
                     sum(rate(%_count{request='Produce'}[$__rate_interval])) >= 0";
 
 static LIMITS: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Quota utilization",
         "percentunit",
         "Fraction of each client quota in use. At 100% the client is throttled, either as intended or because \
@@ -150,14 +150,14 @@ static LIMITS: &[Panel] = &[
             &[&QUOTA_USED],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Throttle time (p99)",
         "ms",
         "99th percentile of the throttle time, by request type. A value above 0 means that a quota is limiting \
          clients; `ottla quota list` shows all quotas.",
         &[query("{{request}}", "max by (request) (%{quantile='0.99'})", &[&THROTTLE_TIME])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Request memory pool usage",
         "percentunit",
         "Fraction of the request memory pool in use, across all connections. Near 100%, the node stops reading \
@@ -168,7 +168,7 @@ static LIMITS: &[Panel] = &[
             &[&MEMORY_POOL_USED, &MEMORY_POOL_USED, &MEMORY_POOL_AVAILABLE],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Purgatory size",
         "short",
         "Delayed requests: Produce waits for followers, Fetch for new records.",

@@ -2,13 +2,13 @@
 
 use ottla_metrics::table::*;
 
-use crate::commands::generate::dashboard::{Dashboard, Good, Panel, Row, query};
+use crate::commands::generate::dashboard::{Dashboard, HealthyRange, Panel, Row, query};
 
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "cluster",
     title: "Ottla: cluster",
-    about: "Cluster health. Run `ottla cluster health` to explain anything shown in red.",
-    choice: None,
+    description: "Cluster health. Run `ottla cluster health` to explain anything shown in red.",
+    variable: None,
     rows: &[
         Row { title: "Health", panels: HEALTH },
         Row { title: "Load", panels: LOAD },
@@ -18,44 +18,44 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
 };
 
 static HEALTH: &[Panel] = &[
-    Panel::number(
+    Panel::stat(
         "Active controllers",
-        Good::Only(1.0),
+        HealthyRange::Exactly(1.0),
         "0 means that a majority of the controllers is down, so topics cannot be created and partitions cannot \
          be reassigned. Start the controllers that are down; `ottla quorum describe` lists them.",
         &[query("", "sum(%)", &[&ACTIVE_CONTROLLERS])],
     ),
-    Panel::number(
+    Panel::stat(
         "Fenced brokers",
-        Good::Below(1.0),
+        HealthyRange::Below(1.0),
         "Registered brokers that are not sending heartbeats to the controller. Start them, or use `ottla broker \
          unregister` to remove a broker that is gone for good.",
         &[query("", "max(%)", &[&FENCED_BROKERS])],
     ),
-    Panel::number(
+    Panel::stat(
         "Offline partitions",
-        Good::Below(1.0),
+        HealthyRange::Below(1.0),
         "Partitions without a leader, which clients cannot produce to or consume from. `ottla cluster health` \
          lists them and the brokers that hold their records.",
         &[query("", "max(%)", &[&OFFLINE_PARTITIONS])],
     ),
-    Panel::number(
+    Panel::stat(
         "Partitions below min.insync.replicas",
-        Good::Below(1.0),
+        HealthyRange::Below(1.0),
         "These partitions reject writes with acks=all until more replicas catch up. Look for a node that is \
          down or slow.",
         &[query("", "sum(%)", &[&UNDER_MIN_ISR])],
     ),
-    Panel::number(
+    Panel::stat(
         "Under-replicated partitions",
-        Good::Below(1.0),
+        HealthyRange::Below(1.0),
         "Partitions with out-of-sync replicas. Normal for a few minutes after a restart; if it persists, a node \
          is down or cannot keep up.",
         &[query("", "sum(%)", &[&UNDER_REPLICATED_PARTITIONS])],
     ),
-    Panel::number(
+    Panel::stat(
         "Offline log directories",
-        Good::Below(1.0),
+        HealthyRange::Below(1.0),
         "A disk has failed and its replicas are offline. Find it with `ottla cluster log-dirs`, replace it and \
          restart the node.",
         &[query("", "sum(%)", &[&OFFLINE_LOG_DIRECTORIES])],
@@ -63,7 +63,7 @@ static HEALTH: &[Panel] = &[
 ];
 
 static LOAD: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Records in",
         "cps",
         "Records produced per second to each node. A node far above the others leads the busiest partitions: \
@@ -74,7 +74,7 @@ static LOAD: &[Panel] = &[
             &[&MESSAGES_IN],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Bytes in",
         "Bps",
         "Bytes received from producers and through replication. Close to the network or disk bandwidth, \
@@ -92,7 +92,7 @@ static LOAD: &[Panel] = &[
             ),
         ],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Bytes out",
         "Bps",
         "Bytes sent to consumers and followers. Far more than bytes in means many groups, or consumers that \
@@ -113,14 +113,14 @@ static LOAD: &[Panel] = &[
 ];
 
 static REPLICAS: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Leader count",
         "short",
         "Uneven after a restart. Leadership returns to the preferred replicas automatically if \
          auto.leader.rebalance.enable is true, or immediately with `ottla partition elect`.",
         &[query("{{instance}}", "%", &[&LEADER_COUNT])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "ISR shrinks and expands",
         "cps",
         "Near 0 in a healthy cluster. Repeated changes mean that followers cannot keep up with their leaders: \
@@ -130,28 +130,28 @@ static REPLICAS: &[Panel] = &[
             query("{{instance}} expands", "rate(%[$__rate_interval])", &[&ISR_EXPANDS]),
         ],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Max follower lag",
         "short",
         "Lag of the slowest follower, in records. It falls while a node catches up; if it \
         grows, the node cannot keep up.",
         &[query("{{instance}}", "max by (instance) (%)", &[&FETCHER_MAX_LAG])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Reassigning partitions",
         "short",
         "Falls to 0 when the reassignments complete. If it does not fall, a target broker is down or a throttle \
          is too low; see `ottla partition list --moving`.",
         &[query("{{instance}}", "%", &[&REASSIGNING])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Preferred replica imbalance",
         "short",
         "Partitions that are not led by their preferred replica. If this stays above 0, the load is uneven: run \
          `ottla partition elect`.",
         &[query("partitions", "max(%)", &[&PREFERRED_IMBALANCE])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Failed replica fetchers",
         "short",
         "Partitions that a follower stopped replicating after a log error, and fetcher threads that crashed. If \
@@ -161,46 +161,46 @@ static REPLICAS: &[Panel] = &[
             query("{{instance}} fetchers", "sum by (instance) (%)", &[&FETCHER_DEAD]),
         ],
     )
-    .good(Good::Below(1.0)),
+    .healthy_range(HealthyRange::Below(1.0)),
 ];
 
 static NODES: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Processor",
         "short",
         "CPU cores in use. If all cores are used, the node is the bottleneck.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&PROCESS_CPU])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Memory",
         "bytes",
         "Process memory, excluding the page cache. It should stay constant.",
         &[query("{{instance}}", "%", &[&PROCESS_MEMORY])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Open files and sockets",
         "percentunit",
         "Fraction of the process's open file limit in use. Above 80%, raise the limit (`ulimit -n`, \
          LimitNOFILE) before the node starts refusing connections.",
         &[query("{{instance}}", "% / %", &[&PROCESS_OPEN_FDS, &PROCESS_MAX_FDS])],
     )
-    .good(Good::Below(0.8)),
-    Panel::lines(
+    .healthy_range(HealthyRange::Below(0.8)),
+    Panel::time_series(
         "Free disk space",
         "percentunit",
         "Free space in each node's fullest log directory. Below 15%, reduce retention, reassign partitions or \
          add disks; writes fail when a disk is full.",
         &[query("{{instance}}", "min by (instance) (% / %)", &[&DIRECTORY_FREE, &DIRECTORY_TOTAL])],
     )
-    .good(Good::From(0.15)),
-    Panel::lines(
+    .healthy_range(HealthyRange::AtLeast(0.15)),
+    Panel::time_series(
         "Request handler idle ratio",
         "percentunit",
         "Fraction of time that the worker threads are idle. Below 30%, requests start to queue.",
         &[query("{{instance}}", "%", &[&HANDLER_IDLE])],
     )
-    .good(Good::From(0.3)),
-    Panel::lines(
+    .healthy_range(HealthyRange::AtLeast(0.3)),
+    Panel::time_series(
         "Uptime",
         "s",
         "Time since each node started. A sawtooth pattern means that a node keeps crashing and restarting; \

@@ -2,13 +2,15 @@
 
 use ottla_metrics::table::*;
 
-use crate::commands::generate::dashboard::{Choice, Dashboard, Good, Panel, Row, query};
+use crate::commands::generate::dashboard::{
+    Dashboard, HealthyRange, LabelVariable, Panel, Row, query,
+};
 
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "groups",
     title: "Ottla: consumer groups",
-    about: "Consumer group lag. `ottla group describe` shows the members of a group.",
-    choice: Some(Choice {
+    description: "Consumer group lag. `ottla group describe` shows the members of a group.",
+    variable: Some(LabelVariable {
         name: "group",
         title: "Group",
         label: "consumergroup",
@@ -17,14 +19,14 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
     rows: &[
         Row { title: "Lag", panels: LAG },
         Row { title: "Progress", panels: PROGRESS },
-        Row { title: "Share groups", panels: QUEUES },
+        Row { title: "Share groups", panels: SHARE_GROUPS },
         Row { title: "Coordinators", panels: COORDINATORS },
         Row { title: "Transactions", panels: TRANSACTIONS },
     ],
 };
 
 static LAG: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Lag in records",
         "short",
         "Lag of each group, summed over its topics. A constant lag is fine. If it grows, consumers are down or \
@@ -35,7 +37,7 @@ static LAG: &[Panel] = &[
             &[&GROUP_LAG],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Lag in time",
         "s",
         "Age of the oldest unconsumed record in the group's slowest partition.",
@@ -45,7 +47,7 @@ static LAG: &[Panel] = &[
             &[&GROUP_LAG_SECONDS],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Partitions with the highest lag",
         "short",
         "The ten partitions with the highest lag. If one is far above the others, its consumer is stuck on a \
@@ -59,7 +61,7 @@ static LAG: &[Panel] = &[
 ];
 
 static PROGRESS: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Records consumed",
         "cps",
         "Growth of committed offsets per second. If it is 0 despite lag, the group has stalled; `ottla group \
@@ -70,13 +72,13 @@ static PROGRESS: &[Panel] = &[
             &[&GROUP_OFFSET],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Commits",
         "cps",
         "Offset commits of all groups. Thousands per second suggest a consumer that commits after each record.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&OFFSET_COMMITS])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Rebalances",
         "short",
         "Each rebalance redistributes partitions among members. Continuous rebalances mean that members keep \
@@ -102,33 +104,33 @@ static PROGRESS: &[Panel] = &[
     ),
 ];
 
-static QUEUES: &[Panel] = &[
-    Panel::lines(
+static SHARE_GROUPS: &[Panel] = &[
+    Panel::time_series(
         "Share group lag",
         "short",
         "Records that each share group with members has yet to process. If this grows, add members, or look for \
          a stuck record with `ottla group describe`.",
         &[query("{{consumergroup}}", "sum by (consumergroup) (%)", &[&SHARE_LAG])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Acknowledgements",
         "cps",
         "Records per second that members accept, release, reject or renew. Many releases mean that processing \
          is failing.",
         &[query("{{acktype}}", "sum by (acktype) (rate(%[$__rate_interval]))", &[&SHARE_RECORDS])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Dead letters lost",
         "short",
         "Records that were archived without being written to the dead letter topic, because the topic is \
          missing or rejects them.",
         &[query("{{instance}}", "increase(%[$__rate_interval])", &[&DEAD_LETTERS_LOST])],
     )
-    .good(Good::Below(1.0)),
+    .healthy_range(HealthyRange::Below(1.0)),
 ];
 
 static COORDINATORS: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Groups",
         "short",
         "Number of groups by state. If PreparingRebalance persists, a member is not responding.",
@@ -139,13 +141,13 @@ static COORDINATORS: &[Panel] = &[
             query("streams {{state}}", "sum by (state) (%)", &[&STREAMS_GROUP_COUNT]),
         ],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Committed offsets",
         "short",
         "One per group and partition. Offsets of unused groups expire after offsets.retention.minutes.",
         &[query("{{instance}}", "%", &[&OFFSET_COUNT])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "__consumer_offsets partitions",
         "short",
         "Groups on a loading partition have to wait. Groups on a failed partition are unavailable: check the \
@@ -155,15 +157,15 @@ static COORDINATORS: &[Panel] = &[
 ];
 
 static TRANSACTIONS: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Partitions with a hanging transaction",
         "short",
         "A transaction has been open for longer than the maximum timeout and is blocking read_committed \
          consumers. Find it with `ottla txn open` and abort it with `ottla txn abort`.",
         &[query("{{instance}}", "%", &[&LATE_TRANSACTIONS])],
     )
-    .good(Good::Below(1.0)),
-    Panel::lines(
+    .healthy_range(HealthyRange::Below(1.0)),
+    Panel::time_series(
         "Transactions pending completion",
         "short",
         "Committed or aborted transactions that cannot complete yet, because one of their partitions or their \
@@ -173,7 +175,7 @@ static TRANSACTIONS: &[Panel] = &[
             query("{{instance}} log append pending", "%", &[&ENDS_TO_WRITE]),
         ],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Transaction verification failures",
         "cps",
         "Attempts to start a transaction on a partition that failed verification. A few are normal during \

@@ -2,23 +2,30 @@
 
 use ottla_metrics::table::*;
 
-use crate::commands::generate::dashboard::{Choice, Dashboard, Good, Panel, Row, query};
+use crate::commands::generate::dashboard::{
+    Dashboard, HealthyRange, LabelVariable, Panel, Row, query,
+};
 
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "topics",
     title: "Ottla: topics",
-    about: "Traffic, size and replication of each topic.",
-    choice: Some(Choice { name: "topic", title: "Topic", label: "topic", metric: &LOG_SIZE }),
+    description: "Traffic, size and replication of each topic.",
+    variable: Some(LabelVariable {
+        name: "topic",
+        title: "Topic",
+        label: "topic",
+        metric: &LOG_SIZE,
+    }),
     rows: &[
         Row { title: "Traffic", panels: TRAFFIC },
         Row { title: "Size", panels: SIZE },
-        Row { title: "Safety", panels: SAFETY },
-        Row { title: "Errors", panels: REFUSED },
+        Row { title: "Safety", panels: REPLICATION },
+        Row { title: "Errors", panels: ERRORS },
     ],
 };
 
 static TRAFFIC: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Records in",
         "cps",
         "If this is 0 for a topic that should have traffic, the producer is down or its requests are failing; \
@@ -29,7 +36,7 @@ static TRAFFIC: &[Panel] = &[
             &[&MESSAGES_IN],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Bytes in",
         "Bps",
         "Bytes received from producers, after compression.",
@@ -39,7 +46,7 @@ static TRAFFIC: &[Panel] = &[
             &[&BYTES_IN],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Bytes out",
         "Bps",
         "Bytes sent to consumers. If this is 0 for a topic that receives records, it has no consumers or they \
@@ -53,14 +60,14 @@ static TRAFFIC: &[Panel] = &[
 ];
 
 static SIZE: &[Panel] = &[
-    Panel::lines(
+    Panel::time_series(
         "Size on disk",
         "bytes",
         "Total size of all replicas. If it grows steadily, check retention.ms and retention.bytes with `ottla \
          topic describe`.",
         &[query("{{topic}}", "sum by (topic) (%{topic=~'$topic'})", &[&LOG_SIZE])],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Offset range",
         "short",
         "Log end offset minus log start offset, summed over all partitions. Approximates the record count \
@@ -71,7 +78,7 @@ static SIZE: &[Panel] = &[
             &[&LOG_END_OFFSET, &LOG_START_OFFSET],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Busiest partitions",
         "cps",
         "Records per second in the ten busiest partitions. If one is far above the others of its topic, most \
@@ -84,8 +91,8 @@ static SIZE: &[Panel] = &[
     ),
 ];
 
-static SAFETY: &[Panel] = &[
-    Panel::lines(
+static REPLICATION: &[Panel] = &[
+    Panel::time_series(
         "Under-replicated partitions",
         "short",
         "Partitions with out-of-sync replicas. If this stays above 0, a node is down or cannot keep up: see \
@@ -96,15 +103,15 @@ static SAFETY: &[Panel] = &[
             &[&PARTITION_UNDER_REPLICATED],
         )],
     )
-    .good(Good::Below(1.0)),
-    Panel::lines(
+    .healthy_range(HealthyRange::Below(1.0)),
+    Panel::time_series(
         "Partitions below min.insync.replicas",
         "short",
         "These partitions reject writes with acks=all. Start the brokers that host the missing replicas.",
         &[query("{{topic}}", "sum by (topic) (%{topic=~'$topic'})", &[&PARTITION_UNDER_MIN_ISR])],
     )
-    .good(Good::Below(1.0)),
-    Panel::lines(
+    .healthy_range(HealthyRange::Below(1.0)),
+    Panel::time_series(
         "Max follower lag",
         "short",
         "Lag of each topic's slowest follower, in records. It should return to 0 after a restart.",
@@ -112,8 +119,8 @@ static SAFETY: &[Panel] = &[
     ),
 ];
 
-static REFUSED: &[Panel] = &[
-    Panel::lines(
+static ERRORS: &[Panel] = &[
+    Panel::time_series(
         "Failed produce and fetch requests",
         "cps",
         "Request errors, counted per partition. A few are normal during leader changes; the clients dashboard \
@@ -131,7 +138,7 @@ static REFUSED: &[Panel] = &[
             ),
         ],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Bytes rejected (batch too large)",
         "Bps",
         "Increase the topic's max.message.bytes, or configure the producer to send smaller batches.",
@@ -141,7 +148,7 @@ static REFUSED: &[Panel] = &[
             &[&BYTES_REJECTED],
         )],
     ),
-    Panel::lines(
+    Panel::time_series(
         "Rejected batches",
         "cps",
         "Across all topics. No key: a producer is writing records without a key to a compacted topic. Checksum: \

@@ -8,7 +8,9 @@ use std::ops::RangeBounds;
 
 use ottla_types::Offset;
 
-use super::{Checked, Checker, Isolation, PartitionId, Read, SentRecord, TransactionState};
+use super::{
+    CheckResult, Checker, Isolation, PartitionId, PartitionRead, SentRecord, TransactionState,
+};
 use crate::combined::violation::ViolationKind;
 
 /// The limits within which a broker may remove records from a topic. Each is the lowest ever requested, because a
@@ -67,24 +69,24 @@ impl Checker {
         let finished =
             self.partitions.get(&partition).map_or(Offset::ZERO, |it| it.deletable_before);
         let pending = self.pending_deletes.iter().filter(|it| it.0.has_same_name(partition));
-        pending.fold(finished, |most, it| most.max(it.1))
+        pending.fold(finished, |highest, it| highest.max(it.1))
     }
 
-    pub(super) fn check_partial_read(&mut self, read: &Read) -> Checked {
+    pub(super) fn check_partial_read(&mut self, read: &PartitionRead) -> CheckResult {
         self.check_log_start(read)?;
         let start = read.range.start.max(read.log_start);
         self.check_gaps(read, start..read.range.end.max(start), Coverage::Partial).map(drop)
     }
 
     /// Returns the number of records that compaction has removed.
-    pub(super) fn check_complete_read(&mut self, read: &Read) -> Checked<usize> {
+    pub(super) fn check_complete_read(&mut self, read: &PartitionRead) -> CheckResult<usize> {
         self.check_log_start(read)?;
         self.check_gaps(read, read.log_start.., Coverage::Complete)
     }
 
     /// Checks that the newest record of a key is not a value from before a tombstone. The read must be a snapshot: a
     /// consumer may see the value before one compaction and miss the tombstone after the next.
-    pub(super) fn check_removed_tombstones(&self, read: &Read) -> Checked {
+    pub(super) fn check_removed_tombstones(&self, read: &PartitionRead) -> CheckResult {
         let newest: HashMap<_, _> = read.records.iter().map(|it| (&it.1.key, it)).collect();
         for (offset, record) in self.committed_in(read.partition, read.log_start..) {
             let is_tombstone = record.content.value.is_none()
@@ -93,7 +95,7 @@ impl Checker {
                 && *older < offset
                 && content.value.is_some()
             {
-                return Err(ViolationKind::ResurrectedKey.because(format!(
+                return Err(ViolationKind::ResurrectedKey.with_detail(format!(
                     "{} ({}) is missing the tombstone at offset {offset}, but still has its key at offset {older}",
                     read.partition, read.source
                 )));
@@ -115,7 +117,7 @@ impl Checker {
         self.policies.get(partition.topic).copied().unwrap_or_default()
     }
 
-    fn check_log_start(&mut self, read: &Read) -> Checked {
+    fn check_log_start(&mut self, read: &PartitionRead) -> CheckResult {
         let deletable = self.deletable_before(read.partition);
         let model = self.partitions.entry(read.partition).or_default();
         let (from, sent_bytes) = (model.verified_start.max(deletable), model.sent_bytes);
@@ -132,7 +134,7 @@ impl Checker {
             let age_ms = read.time.0 - record.content.timestamp.0;
             let is_expired = policy.retention_ms.is_some_and(|limit| limit <= age_ms);
             if !is_oversized && !is_expired && !self.is_cleanable(record, read, Coverage::Partial) {
-                return Err(ViolationKind::PrematureDeletion.because(format!(
+                return Err(ViolationKind::PrematureDeletion.with_detail(format!(
                     "{} ({}) starts at offset {}, but {offset} is {age_ms} ms old and {policy:?}",
                     read.partition, read.source, read.log_start
                 )));
@@ -144,10 +146,10 @@ impl Checker {
 
     fn check_gaps(
         &self,
-        read: &Read,
+        read: &PartitionRead,
         offsets: impl RangeBounds<Offset>,
         coverage: Coverage,
-    ) -> Checked<usize> {
+    ) -> CheckResult<usize> {
         let is_visible = |record: &SentRecord| {
             read.isolation == Isolation::ReadUncommitted
                 || self.transaction_state(record) == TransactionState::Committed
@@ -158,7 +160,7 @@ impl Checker {
         let (cleaned, lost): (Vec<_>, Vec<_>) =
             missing.partition(|(_, record)| self.is_cleanable(record, read, coverage));
         let Some((first, _)) = lost.first() else { return Ok(cleaned.len()) };
-        Err(ViolationKind::LostRecord.because(format!(
+        Err(ViolationKind::LostRecord.with_detail(format!(
             "{} ({}, {:?}, offsets {} to {}) is missing {} committed records, the first at offset {first}",
             read.partition,
             read.source,
@@ -170,7 +172,7 @@ impl Checker {
     }
 
     /// Whether the log cleaner may have removed a committed record.
-    fn is_cleanable(&self, record: &SentRecord, read: &Read, coverage: Coverage) -> bool {
+    fn is_cleanable(&self, record: &SentRecord, read: &PartitionRead, coverage: Coverage) -> bool {
         let policy = self.policy(record.partition);
         let Some(key) = record.content.key.as_ref().filter(|_| policy.is_compacted) else {
             return false;

@@ -16,10 +16,12 @@ use ottla_types::{Offset, TopicId};
 
 use super::violation::{Violation, ViolationKind};
 pub(super) use missing::CleanupPolicy;
-pub(super) use record::{Content, Isolation, PartitionId, Read, RecordId, TransactionId};
+pub(super) use record::{
+    Isolation, PartitionId, PartitionRead, RecordContent, RecordId, TransactionId,
+};
 pub(super) use share::ShareEpoch;
 
-type Checked<T = ()> = Result<T, Violation>;
+type CheckResult<T = ()> = Result<T, Violation>;
 
 /// The expected state of all partitions.
 #[derive(Debug, Default)]
@@ -38,7 +40,7 @@ pub(super) struct Checker {
 #[derive(Debug)]
 struct SentRecord {
     partition: PartitionId,
-    content: Content,
+    content: RecordContent,
     transaction: Option<TransactionId>,
     /// Known once the record is committed.
     offset: Option<Offset>,
@@ -67,7 +69,7 @@ struct PartitionModel {
     committed: BTreeMap<Offset, RecordId>,
     /// All sent records for each key, in send order.
     by_key: HashMap<Bytes, Vec<RecordId>>,
-    /// Sum of [`Content::max_log_bytes`] over all sent records.
+    /// Sum of [`RecordContent::max_log_bytes`] over all sent records.
     sent_bytes: u64,
     /// Highest offset in a finished DeleteRecords request.
     deletable_before: Offset,
@@ -85,7 +87,7 @@ impl Checker {
     pub(super) fn register(
         &mut self,
         partition: PartitionId,
-        content: &mut Content,
+        content: &mut RecordContent,
         transaction: Option<TransactionId>,
     ) -> RecordId {
         let id = RecordId(self.records.len());
@@ -107,32 +109,37 @@ impl Checker {
     }
 
     /// Marks a record as committed at an offset.
-    pub(super) fn commit_record(&mut self, id: RecordId, offset: Offset, source: &str) -> Checked {
+    pub(super) fn commit_record(
+        &mut self,
+        id: RecordId,
+        offset: Offset,
+        source: &str,
+    ) -> CheckResult {
         let record = &mut self.records[id.0];
         let partition = record.partition;
-        let place = || format!("record {} at offset {offset} of {partition} ({source})", id.0);
+        let location = || format!("record {} at offset {offset} of {partition} ({source})", id.0);
         let first = *record.offset.get_or_insert(offset);
         let model = self.partitions.entry(partition).or_default();
         if first != offset {
-            let detail = || format!("{} was previously at offset {first}", place());
+            let detail = || format!("{} was previously at offset {first}", location());
             model.duplicates.entry(first.min(offset)).or_insert_with(detail);
         }
         let other = *model.committed.entry(offset).or_insert(id);
         if other != id {
-            let detail = format!("{} replaces committed record {}", place(), other.0);
-            return Err(ViolationKind::OffsetConflict.because(detail));
+            let detail = format!("{} replaces committed record {}", location(), other.0);
+            return Err(ViolationKind::OffsetConflict.with_detail(detail));
         }
         Ok(())
     }
 
     /// As [`Self::commit_record`], for the one idempotent producer, whose records must keep their order.
-    pub(super) fn commit_in_order(&mut self, id: RecordId, offset: Offset) -> Checked {
+    pub(super) fn commit_in_order(&mut self, id: RecordId, offset: Offset) -> CheckResult {
         self.commit_record(id, offset, "acknowledged to the idempotent producer")?;
         let partition = self.records[id.0].partition;
         let model = self.partitions.entry(partition).or_default();
         match model.last_in_order.replace((id, offset)) {
             Some((last, last_offset)) if last.cmp(&id) != last_offset.cmp(&offset) => {
-                Err(ViolationKind::Reordering.because(format!(
+                Err(ViolationKind::Reordering.with_detail(format!(
                     "{partition} has record {} at offset {last_offset} and record {} at {offset}",
                     last.0, id.0
                 )))
@@ -178,7 +185,7 @@ impl Checker {
     }
 
     /// Checks a read during which producers may have been active.
-    pub(super) fn check_read(&mut self, read: &Read) -> Checked {
+    pub(super) fn check_read(&mut self, read: &PartitionRead) -> CheckResult {
         self.observe_all(read)?;
         self.check_duplicates(read)?;
         self.check_partial_read(read)
@@ -186,7 +193,7 @@ impl Checker {
 
     /// Checks complete reads of all partitions, taken after the producers have stopped. Returns the number of committed
     /// records that compaction has removed from them.
-    pub(super) fn check_all_partitions(&mut self, reads: &[Read]) -> Checked<usize> {
+    pub(super) fn check_all_partitions(&mut self, reads: &[PartitionRead]) -> CheckResult<usize> {
         // Observe all reads first: one visible record commits its transaction in every partition.
         reads.iter().try_for_each(|read| self.observe_all(read))?;
         reads.iter().try_for_each(|read| self.check_duplicates(read))?;
@@ -195,25 +202,25 @@ impl Checker {
             let exists = reads.iter().any(|read| read.partition == *partition);
             if exists && deletion == Some(&TopicDeletion::Confirmed) {
                 let detail = format!("{partition} exists after its deletion was confirmed");
-                return Err(ViolationKind::DeletedTopicVisible.because(detail));
+                return Err(ViolationKind::DeletedTopicVisible.with_detail(detail));
             }
             if !exists && deletion.is_none() && !model.committed.is_empty() {
                 let detail = format!("{partition} no longer exists, but was never deleted");
-                return Err(ViolationKind::LostRecord.because(detail));
+                return Err(ViolationKind::LostRecord.with_detail(detail));
             }
         }
         reads.iter().map(|read| self.check_complete_read(read)).sum()
     }
 
     /// Checks the segments of a stopped replica that was in sync.
-    pub(super) fn check_replica(&mut self, read: &Read) -> Checked {
+    pub(super) fn check_replica(&mut self, read: &PartitionRead) -> CheckResult {
         self.observe_all(read)?;
         self.check_complete_read(read)?;
         self.check_removed_tombstones(read)
     }
 
     /// Checks that a read contains no duplicate whose first copy is still in the log.
-    fn check_duplicates(&self, read: &Read) -> Checked {
+    fn check_duplicates(&self, read: &PartitionRead) -> CheckResult {
         let Some(model) = self.partitions.get(&read.partition) else { return Ok(()) };
         let is_read = |first: &Offset| {
             let has_id =
@@ -221,14 +228,14 @@ impl Checker {
             read.records.iter().any(|(offset, _)| first < offset && has_id(offset))
         };
         match model.duplicates.range(read.log_start..).find(|(first, _)| is_read(first)) {
-            Some((_, detail)) => Err(ViolationKind::DuplicateRecord.because(detail.clone())),
+            Some((_, detail)) => Err(ViolationKind::DuplicateRecord.with_detail(detail.clone())),
             None => Ok(()),
         }
     }
 
-    fn observe_all(&mut self, read: &Read) -> Checked {
+    fn observe_all(&mut self, read: &PartitionRead) -> CheckResult {
         if let Some(pair) = read.records.windows(2).find(|pair| pair[1].0 <= pair[0].0) {
-            return Err(ViolationKind::Reordering.because(format!(
+            return Err(ViolationKind::Reordering.with_detail(format!(
                 "offset {} follows {} in {} ({})",
                 pair[1].0, pair[0].0, read.partition, read.source
             )));
@@ -243,12 +250,12 @@ impl Checker {
         &mut self,
         partition: PartitionId,
         offset: Offset,
-        content: &Content,
+        content: &RecordContent,
         isolation: Isolation,
         source: &str,
-    ) -> Checked<RecordId> {
+    ) -> CheckResult<RecordId> {
         let violation = |kind: ViolationKind, problem: String| {
-            Err(kind.because(format!("offset {offset} of {partition} ({source}) {problem}")))
+            Err(kind.with_detail(format!("offset {offset} of {partition} ({source}) {problem}")))
         };
         let Some(id) = content.id().filter(|id| id.0 < self.records.len()) else {
             return violation(ViolationKind::PhantomRecord, format!("has {content:?}"));

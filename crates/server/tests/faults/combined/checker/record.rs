@@ -40,14 +40,14 @@ pub(crate) struct TransactionId(pub(super) usize);
 
 /// Everything that a producer puts into a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Content {
+pub(crate) struct RecordContent {
     pub(crate) timestamp: Timestamp,
     pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
     pub(crate) headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-impl Content {
+impl RecordContent {
     pub(super) fn set_id(&mut self, id: RecordId) {
         self.headers.insert(0, (Bytes::from_static(ID_HEADER), Some(id.0.to_string().into())));
     }
@@ -76,19 +76,19 @@ pub(crate) enum Isolation {
 
 /// All records that a broker returned, or that a replica's segments contain, for a range of offsets.
 #[derive(Clone, Debug)]
-pub(crate) struct Read {
+pub(crate) struct PartitionRead {
     pub(crate) partition: PartitionId,
     /// The broker or directory that was read, for error messages.
     pub(crate) source: String,
     pub(crate) isolation: Isolation,
     pub(crate) log_start: Offset,
     pub(crate) range: Range<Offset>,
-    pub(crate) records: Vec<(Offset, Content)>,
+    pub(crate) records: Vec<(Offset, RecordContent)>,
     /// Wall-clock time after the read.
     pub(crate) time: Timestamp,
 }
 
-impl Read {
+impl PartitionRead {
     pub(super) fn contains(&self, offset: Offset) -> bool {
         self.records.binary_search_by_key(&offset, |(offset, _)| *offset).is_ok()
     }

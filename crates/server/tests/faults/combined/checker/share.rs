@@ -5,7 +5,9 @@
 
 use ottla_types::Offset;
 
-use super::{Checked, Checker, Content, Isolation, PartitionId, RecordId, TransactionState};
+use super::{
+    CheckResult, Checker, Isolation, PartitionId, RecordContent, RecordId, TransactionState,
+};
 use crate::combined::violation::ViolationKind;
 
 /// A consumer with this epoch must not receive a record whose acceptance was confirmed in an earlier epoch.
@@ -24,8 +26,8 @@ impl Checker {
         consumer: ShareEpoch,
         partition: PartitionId,
         offset: Offset,
-        content: &Content,
-    ) -> Checked<RecordId> {
+        content: &RecordContent,
+    ) -> CheckResult<RecordId> {
         let id =
             self.observe(partition, offset, content, Isolation::ReadCommitted, "share fetch")?;
         let record = &mut self.records[id.0];
@@ -33,7 +35,7 @@ impl Checker {
         if record.accepted_in.is_some_and(|accepted| accepted < consumer) {
             let detail =
                 format!("offset {offset} of {partition} was delivered after its acceptance");
-            return Err(ViolationKind::Redelivery.because(detail));
+            return Err(ViolationKind::Redelivery.with_detail(detail));
         }
         Ok(id)
     }
@@ -44,7 +46,7 @@ impl Checker {
 
     /// Checks that every committed record from the log start offset onward was delivered. A crash may restore records
     /// that the share group skipped after DeleteRecords.
-    pub(crate) fn check_delivered(&self, partition: PartitionId, log_start: Offset) -> Checked {
+    pub(crate) fn check_delivered(&self, partition: PartitionId, log_start: Offset) -> CheckResult {
         let deleted = self.deletable_before(partition);
         let undelivered =
             self.committed_in(partition, log_start.max(deleted)..).find(|(_, record)| {
@@ -53,7 +55,7 @@ impl Checker {
             });
         undelivered.map_or(Ok(()), |(offset, _)| {
             let detail = format!("offset {offset} of {partition} never reached the share group");
-            Err(ViolationKind::UndeliveredRecord.because(detail))
+            Err(ViolationKind::UndeliveredRecord.with_detail(detail))
         })
     }
 

@@ -22,19 +22,19 @@ const fn partition(incarnation: u64, index: u32) -> PartitionId {
 #[derive(Default)]
 struct Fixture {
     checker: Checker,
-    log: Vec<(Offset, Content)>,
+    log: Vec<(Offset, RecordContent)>,
 }
 
 impl Fixture {
     /// Acknowledged records, one for each word: `a` is a record with the key a, `-a` a tombstone.
-    fn with(words: &str) -> Self {
+    fn with_records(keys: &str) -> Self {
         let mut fixture = Self::default();
-        words.split_whitespace().for_each(|word| fixture.append(word, None));
+        keys.split_whitespace().for_each(|key| fixture.append(key, None));
         fixture
     }
 
-    fn compacted(words: &str) -> Self {
-        let mut fixture = Self::with(words);
+    fn compacted(keys: &str) -> Self {
+        let mut fixture = Self::with_records(keys);
         fixture.checker.policy_mut(TOPIC).is_compacted = true;
         fixture
     }
@@ -42,28 +42,28 @@ impl Fixture {
     fn send(
         &mut self,
         partition: PartitionId,
-        word: &str,
+        key: &str,
         transaction: Option<TransactionId>,
-    ) -> (RecordId, Content) {
-        let mut content = Content {
+    ) -> (RecordId, RecordContent) {
+        let mut content = RecordContent {
             timestamp: Timestamp(0),
-            key: Some(word.trim_start_matches('-').to_owned().into()),
-            value: (!word.starts_with('-')).then(|| "value".into()),
+            key: Some(key.trim_start_matches('-').to_owned().into()),
+            value: (!key.starts_with('-')).then(|| "value".into()),
             headers: vec![("trace".into(), Some("1".into()))],
         };
         (self.checker.register(partition, &mut content, transaction), content)
     }
 
-    fn append(&mut self, word: &str, transaction: Option<TransactionId>) {
-        let (id, content) = self.send(FIRST, word, transaction);
+    fn append(&mut self, key: &str, transaction: Option<TransactionId>) {
+        let (id, content) = self.send(FIRST, key, transaction);
         let offset = Offset(self.log.len() as u64);
         self.checker.commit_record(id, offset, "test").unwrap();
         self.log.push((offset, content));
     }
 
     /// A read of the whole log that returns only these offsets.
-    fn read(&self, offsets: &[usize]) -> Read {
-        Read {
+    fn read(&self, offsets: &[usize]) -> PartitionRead {
+        PartitionRead {
             partition: FIRST,
             source: "test".to_owned(),
             isolation: Isolation::ReadUncommitted,
@@ -74,11 +74,11 @@ impl Fixture {
         }
     }
 
-    fn read_committed(&self, offsets: &[usize]) -> Read {
-        Read { isolation: Isolation::ReadCommitted, ..self.read(offsets) }
+    fn read_committed(&self, offsets: &[usize]) -> PartitionRead {
+        PartitionRead { isolation: Isolation::ReadCommitted, ..self.read(offsets) }
     }
 
-    fn check(&mut self, read: &Read) -> Option<ViolationKind> {
+    fn check(&mut self, read: &PartitionRead) -> Option<ViolationKind> {
         kind(self.checker.check_read(read))
     }
 
@@ -93,30 +93,30 @@ impl Fixture {
 
     fn check_start(&mut self, start: usize) -> Option<ViolationKind> {
         let read = self.read(&Vec::from_iter(start..self.log.len()));
-        self.check(&Read { log_start: Offset(start as u64), ..read })
+        self.check(&PartitionRead { log_start: Offset(start as u64), ..read })
     }
 
-    fn deliver(&mut self, consumer: ShareEpoch, offset: usize) -> Checked<RecordId> {
+    fn deliver(&mut self, consumer: ShareEpoch, offset: usize) -> CheckResult<RecordId> {
         let (offset, content) = &self.log[offset];
         self.checker.check_delivery(consumer, FIRST, *offset, content)
     }
 }
 
-fn kind<T>(result: Checked<T>) -> Option<ViolationKind> {
+fn kind<T>(result: CheckResult<T>) -> Option<ViolationKind> {
     result.err().map(|violation| violation.kind)
 }
 
 #[test]
 fn detects_gap_in_a_fetch() {
-    let mut fixture = Fixture::with("a a a");
+    let mut fixture = Fixture::with_records("a a a");
     assert_eq!(fixture.check_offsets(&[0, 1, 2]), None);
     assert_eq!(fixture.check_offsets(&[0, 2]), Some(LostRecord));
 }
 
 #[test]
 fn detects_lost_tail_only_in_a_complete_read() {
-    let mut fixture = Fixture::with("a b c");
-    let short = Read { range: Offset(0)..Offset(2), ..fixture.read(&[0, 1]) };
+    let mut fixture = Fixture::with_records("a b c");
+    let short = PartitionRead { range: Offset(0)..Offset(2), ..fixture.read(&[0, 1]) };
     assert_eq!(fixture.check(&short), None);
     assert_eq!(kind(fixture.checker.check_replica(&short)), Some(LostRecord));
     assert_eq!(kind(fixture.checker.check_all_partitions(&[short])), Some(LostRecord));
@@ -124,7 +124,7 @@ fn detects_lost_tail_only_in_a_complete_read() {
 
 #[test]
 fn unacknowledged_record_may_be_absent_until_it_was_read() {
-    let mut fixture = Fixture::with("a");
+    let mut fixture = Fixture::with_records("a");
     let (_, content) = fixture.send(FIRST, "b", None);
     fixture.log.push((Offset(1), content));
     assert_eq!(fixture.check_final(&[0]), None);
@@ -134,7 +134,7 @@ fn unacknowledged_record_may_be_absent_until_it_was_read() {
 
 #[test]
 fn detects_change_in_any_part_of_a_record() {
-    let changes: [fn(&mut Content); 6] = [
+    let changes: [fn(&mut RecordContent); 6] = [
         |it| it.key = Some("b".into()),
         |it| it.value = Some("valuf".into()),
         |it| it.value = None,
@@ -143,7 +143,7 @@ fn detects_change_in_any_part_of_a_record() {
         |it| it.timestamp = Timestamp(1),
     ];
     for change in changes {
-        let mut fixture = Fixture::with("a");
+        let mut fixture = Fixture::with_records("a");
         change(&mut fixture.log[0].1);
         assert_eq!(fixture.check_offsets(&[0]), Some(ChangedRecord));
     }
@@ -151,9 +151,9 @@ fn detects_change_in_any_part_of_a_record() {
 
 #[test]
 fn detects_record_that_was_never_sent_to_the_partition() {
-    let mut fixture = Fixture::with("a");
+    let mut fixture = Fixture::with_records("a");
     assert_eq!(
-        fixture.check(&Read { partition: SECOND, ..fixture.read(&[0]) }),
+        fixture.check(&PartitionRead { partition: SECOND, ..fixture.read(&[0]) }),
         Some(PhantomRecord)
     );
     fixture.log[0].1.headers.clear();
@@ -162,14 +162,14 @@ fn detects_record_that_was_never_sent_to_the_partition() {
 
 #[test]
 fn detects_record_of_a_deleted_topic_in_its_successor() {
-    let mut fixture = Fixture::with("a");
-    let read = Read { partition: RECREATED, ..fixture.read(&[0]) };
+    let mut fixture = Fixture::with_records("a");
+    let read = PartitionRead { partition: RECREATED, ..fixture.read(&[0]) };
     assert_eq!(fixture.check(&read), Some(DeletedTopicVisible));
 }
 
 #[test]
 fn topic_may_vanish_once_deletion_is_requested_and_must_once_it_is_confirmed() {
-    let mut fixture = Fixture::with("a");
+    let mut fixture = Fixture::with_records("a");
     assert_eq!(kind(fixture.checker.check_all_partitions(&[])), Some(LostRecord));
     fixture.checker.request_topic_deletion(FIRST.topic_id);
     assert_eq!(kind(fixture.checker.check_all_partitions(&[])), None);
@@ -180,31 +180,31 @@ fn topic_may_vanish_once_deletion_is_requested_and_must_once_it_is_confirmed() {
 
 #[test]
 fn detects_duplicate_record() {
-    let mut fixture = Fixture::with("a");
+    let mut fixture = Fixture::with_records("a");
     fixture.log.push((Offset(1), fixture.log[0].1.clone()));
     assert_eq!(fixture.check_offsets(&[0, 1]), Some(DuplicateRecord));
 }
 
 #[test]
 fn detects_reused_offset() {
-    let mut fixture = Fixture::with("a");
+    let mut fixture = Fixture::with_records("a");
     let (id, _) = fixture.send(FIRST, "b", None);
     assert_eq!(kind(fixture.checker.commit_record(id, Offset(0), "test")), Some(OffsetConflict));
 }
 
 #[test]
 fn detects_reordering_in_a_read_and_of_the_idempotent_producer() {
-    assert_eq!(Fixture::with("a b").check_offsets(&[1, 0]), Some(Reordering));
+    assert_eq!(Fixture::with_records("a b").check_offsets(&[1, 0]), Some(Reordering));
     let mut fixture = Fixture::default();
-    let [one, two, three] = ["a", "b", "c"].map(|word| fixture.send(FIRST, word, None).0);
+    let [one, two, three] = ["a", "b", "c"].map(|key| fixture.send(FIRST, key, None).0);
     assert_eq!(kind(fixture.checker.commit_in_order(two, Offset(5))), None);
     assert_eq!(kind(fixture.checker.commit_in_order(one, Offset(4))), None);
     assert_eq!(kind(fixture.checker.commit_in_order(three, Offset(3))), Some(Reordering));
 }
 
 #[test]
-fn log_start_may_advance_only_as_far_as_delete_records_asked() {
-    let mut fixture = Fixture::with("a b c");
+fn log_start_may_advance_only_to_the_delete_records_offset() {
+    let mut fixture = Fixture::with_records("a b c");
     assert_eq!(fixture.check_start(1), Some(PrematureDeletion));
     fixture.checker.request_delete_records(FIRST, Offset(1));
     fixture.checker.finish_delete_records(FIRST, Offset(1));
@@ -228,7 +228,7 @@ fn delete_records_applies_to_a_later_incarnation_only_while_it_is_pending() {
 
 #[test]
 fn retention_by_time_removes_only_expired_records_from_the_start() {
-    let mut fixture = Fixture::with("a b c");
+    let mut fixture = Fixture::with_records("a b c");
     fixture.checker.policy_mut(TOPIC).allow_retention_ms(READ_TIME_MS + 1);
     assert_eq!(fixture.check_start(1), Some(PrematureDeletion));
     fixture.checker.policy_mut(TOPIC).allow_retention_ms(READ_TIME_MS);
@@ -238,7 +238,7 @@ fn retention_by_time_removes_only_expired_records_from_the_start() {
 
 #[test]
 fn retention_by_size_leaves_at_least_the_limit() {
-    let mut fixture = Fixture::with("a b c");
+    let mut fixture = Fixture::with_records("a b c");
     let two_records = 2 * fixture.log[0].1.max_log_bytes();
     fixture.checker.policy_mut(TOPIC).allow_retention_bytes(two_records);
     assert_eq!(fixture.check_start(1), None);
@@ -271,7 +271,7 @@ fn aborted_record_may_be_compacted_but_supersedes_nothing() {
 }
 
 #[test]
-fn tombstone_may_go_after_delete_retention_but_not_before_its_key() {
+fn tombstone_may_be_removed_after_delete_retention_but_not_before_older_values() {
     let mut fixture = Fixture::compacted("a -a b");
     assert_eq!(fixture.check_final(&[1, 2]), None);
     assert_eq!(fixture.check_final(&[2]), Some(LostRecord));
@@ -305,7 +305,7 @@ fn transaction_in_doubt_must_be_atomic_across_partitions() {
     let (_, other) = fixture.send(SECOND, "b", Some(transaction));
     fixture.checker.request_commit(transaction);
     let without = fixture.read_committed(&[]);
-    let mut reads = [without.clone(), Read { partition: SECOND, ..without }];
+    let mut reads = [without.clone(), PartitionRead { partition: SECOND, ..without }];
     assert_eq!(kind(fixture.checker.check_all_partitions(&reads)), None);
     reads[1].records.push((Offset(0), other));
     assert_eq!(kind(fixture.checker.check_all_partitions(&reads)), Some(LostRecord));
@@ -313,7 +313,7 @@ fn transaction_in_doubt_must_be_atomic_across_partitions() {
 
 #[test]
 fn detects_redelivery_only_after_a_confirmed_acceptance_in_an_earlier_epoch() {
-    let mut fixture = Fixture::with("a b");
+    let mut fixture = Fixture::with_records("a b");
     let earlier = fixture.checker.next_share_epoch();
     let accepted = fixture.deliver(earlier, 0).unwrap();
     fixture.deliver(earlier, 1).unwrap();
@@ -325,8 +325,8 @@ fn detects_redelivery_only_after_a_confirmed_acceptance_in_an_earlier_epoch() {
 }
 
 #[test]
-fn share_group_must_get_committed_records_and_no_aborted_ones() {
-    let mut fixture = Fixture::with("a b");
+fn share_group_must_receive_exactly_the_committed_records() {
+    let mut fixture = Fixture::with_records("a b");
     let aborted = fixture.checker.begin_transaction();
     fixture.append("c", Some(aborted));
     let epoch = fixture.checker.next_share_epoch();

@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, NodeId, Offset};
 use super::pace;
 use crate::combined::batches::{append_response, empty_read};
 use crate::combined::broker_client::{BrokerClient, error_code};
-use crate::combined::checker::{Isolation, PartitionId, Read};
+use crate::combined::checker::{Isolation, PartitionId, PartitionRead};
 use crate::combined::context::Context;
 
 const PARTITION_MAX_BYTES: i32 = 64 << 10;
@@ -43,10 +43,10 @@ async fn fetch_once(
     positions: &mut HashMap<PartitionId, Offset>,
 ) -> Result<()> {
     let led = client.led_partitions().await?.into_iter();
-    let wanted =
+    let fetch_offsets =
         Vec::from_iter(led.map(|it| (it, positions.get(&it).copied().unwrap_or_default())));
-    let responses = client.fetch(&wanted, isolation, PARTITION_MAX_BYTES).await?;
-    for ((partition, from), response) in wanted.into_iter().zip(responses) {
+    let responses = client.fetch(&fetch_offsets, isolation, PARTITION_MAX_BYTES).await?;
+    for ((partition, from), response) in fetch_offsets.into_iter().zip(responses) {
         if response.error_code == 0 {
             let mut read =
                 empty_read(partition, format!("broker {}", client.node), isolation, from);
@@ -66,7 +66,7 @@ pub(crate) async fn read_to_end(
     client: &mut BrokerClient,
     partition: PartitionId,
     isolation: Isolation,
-) -> Result<Read> {
+) -> Result<PartitionRead> {
     let start = client.log_start(partition).await?;
     let mut read = empty_read(partition, format!("broker {}", client.node), isolation, start);
     loop {

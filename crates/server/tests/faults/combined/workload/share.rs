@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::admin::set_configs;
 use super::pace;
-use crate::combined::checker::{Content, PartitionId, ShareEpoch};
+use crate::combined::checker::{PartitionId, RecordContent, ShareEpoch};
 use crate::combined::context::Context;
 use crate::combined::plan::TOPICS;
 
@@ -66,7 +66,7 @@ async fn poll_and_acknowledge(
         let record = delivery.record.clone();
         let partition = PartitionId { topic: TOPIC, topic_id, index: record.partition };
         let (timestamp, key, value) = (record.timestamp, record.key, record.value);
-        let content = Content { timestamp, key, value, headers: record.headers };
+        let content = RecordContent { timestamp, key, value, headers: record.headers };
         let checked = context.checker().check_delivery(epoch, partition, record.offset, &content);
         let id = context.report(checked);
         if delivery.deliveries == 1 && random.once_in(20) {

@@ -12,7 +12,7 @@ use ottla_types::{ErrorCode, NodeId};
 
 use super::pace;
 use crate::combined::broker_client::BrokerClient;
-use crate::combined::checker::{Content, PartitionId, RecordId, TransactionId};
+use crate::combined::checker::{PartitionId, RecordContent, RecordId, TransactionId};
 use crate::combined::context::{Context, now};
 use crate::combined::schedule::Load;
 use crate::combined::violation::ViolationKind;
@@ -87,7 +87,7 @@ pub(crate) async fn write(
             Err(code) => {
                 let detail =
                     format!("broker {} returned {} for {partition}", client.node, code.name());
-                context.report::<()>(Err(ViolationKind::FatalProduceError.because(detail)));
+                context.report::<()>(Err(ViolationKind::FatalProduceError.with_detail(detail)));
             }
         }
     }
@@ -116,7 +116,7 @@ pub(super) fn new_record(
     partition: PartitionId,
     transaction: Option<TransactionId>,
     random: &mut Random,
-) -> (RecordId, Content) {
+) -> (RecordId, RecordContent) {
     let topic = context.plan.topic(partition.topic).expect("topic is in the plan");
     let key = match random.below(8) {
         0 if !topic.is_compacted => None,
@@ -136,7 +136,7 @@ pub(super) fn new_record(
     let header = random.once_in(4).then(|| {
         (Bytes::from_static(b"trace"), random.once_in(2).then(|| context.payload(8, random)))
     });
-    let mut content = Content {
+    let mut content = RecordContent {
         timestamp: now(),
         key: key.map(Bytes::from),
         value,
@@ -145,12 +145,12 @@ pub(super) fn new_record(
     (context.checker().register(partition, &mut content, transaction), content)
 }
 
-pub(super) fn borrowed_headers(content: &Content) -> Vec<(&[u8], Option<&[u8]>)> {
+pub(super) fn borrowed_headers(content: &RecordContent) -> Vec<(&[u8], Option<&[u8]>)> {
     content.headers.iter().map(|(key, value)| (&**key, value.as_deref())).collect()
 }
 
 pub(super) fn borrowed<'a>(
-    content: &'a Content,
+    content: &'a RecordContent,
     headers: &'a [(&'a [u8], Option<&'a [u8]>)],
 ) -> NewRecord<'a> {
     let (key, value) = (content.key.as_deref(), content.value.as_deref());

@@ -1,0 +1,119 @@
+//! Checks that parsing cost, measured in allocated bytes, grows linearly with the input size.
+
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use ottla_auth::{
+    JaasModule, JsonWebKeys, KerberosRules, OAuthMessage, Operation, PlainMessage, Principal,
+    ScramMechanism, ScramServer, TlsNameRules, UnsecuredTokens,
+};
+use ottla_testkit::CountingAllocator;
+use ottla_types::WallTime;
+
+#[global_allocator]
+static MEMORY: CountingAllocator = CountingAllocator;
+
+const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
+
+fn scram(message: &str) {
+    let _ = ScramServer::start(ScramMechanism::Sha256, message.as_bytes());
+}
+
+fn plain(message: &str) {
+    let _ = PlainMessage::parse(message.as_bytes()).map(|message| message.check(None));
+}
+
+fn oauth(message: &str) {
+    let _ = OAuthMessage::parse(message.as_bytes());
+}
+
+fn claims(claims: &str) {
+    let token = format!("eyJhbGciOiJub25lIn0.{}.", URL_SAFE_NO_PAD.encode(claims));
+    let _ = UnsecuredTokens::default().check(&token, NOW);
+}
+
+fn keys(text: &str) {
+    let _ = JsonWebKeys::parse(text);
+}
+
+fn jaas(text: &str) {
+    let _ = JaasModule::parse_all(text);
+}
+
+fn principals(text: &str) {
+    let _ = Principal::parse_list(text);
+}
+
+fn tls_rules(text: &str) {
+    let _ = TlsNameRules::parse(text);
+}
+
+fn tls_name(name: &str) {
+    let rules = TlsNameRules::parse("RULE:x/y/,RULE:(.|..)*?/$1$1/U").unwrap();
+    let _ = rules.apply(name);
+}
+
+fn kerberos_rules(text: &str) {
+    let _ = KerberosRules::parse("R", [text]);
+}
+
+fn kerberos_name(name: &str) {
+    let rules = KerberosRules::parse("R", ["RULE:[2:$1$2@$0](.*)s/a|@.*/bb/g/L"]).unwrap();
+    let _ = rules.apply(name);
+}
+
+fn operation(text: &str) {
+    let _ = text.parse::<Operation>();
+}
+
+type Parser = fn(&str);
+
+/// Each parser with an input of three parts, the second of which is repeated.
+const INPUTS: [(Parser, [&str; 3]); 30] = [
+    (plain, ["\0a\0", "b", ""]),
+    (plain, ["", "\0", ""]),
+    (scram, ["n,,n=a,r=b", ",c=d", ""]),
+    (scram, ["n,,n=", "=2C", ",r=b"]),
+    (scram, ["n,a=", "=3D", ",n=a,r=b"]),
+    (scram, ["", ",", ""]),
+    (oauth, ["n,,\x01auth=Bearer x\x01", "a=b\x01", "\x01"]),
+    (oauth, ["n,,\x01auth=Bearer ", "x", "\x01\x01"]),
+    (oauth, ["n,,\x01auth=Bearer ", " ", "x\x01\x01"]),
+    (claims, [r#"{"sub":"a","exp":1e10,"scope":[""#, "a\",\"", "\"]}"]),
+    (claims, [r#"{"sub":"a","exp":1e10,"x":"#, "[", "]}"]),
+    (claims, [r#"{"sub":"a","exp":1"#, "0", "}"]),
+    (keys, [r#"{"keys":["#, r#"{"kty":"RSA","n":"AQAB","e":"AQAB"},"#, "{}]}"]),
+    (jaas, ["a required", " b=\"c\"", ";"]),
+    (jaas, ["a required b=\"", "\\\"", "\";"]),
+    (jaas, ["", "a required;", ""]),
+    (jaas, ["a required ", "/**/", ";"]),
+    (jaas, ["a required ", "\"", ";"]),
+    (principals, ["", "User:a;", ""]),
+    (tls_rules, ["", "DEFAULT,", ""]),
+    (tls_rules, ["", "RULE:a/b/L,", ""]),
+    (tls_rules, ["RULE:", "a", "/b/"]),
+    (tls_rules, ["RULE:(a)/", "$1", "/"]),
+    (tls_name, ["CN=", "a", ""]),
+    (kerberos_rules, ["RULE:[1:", "$1", "]"]),
+    (kerberos_rules, ["RULE:[1:$1](", "a", ")s/a/b/"]),
+    (kerberos_name, ["", "a", "/b@R"]),
+    (kerberos_name, ["", "a/", "b@R"]),
+    (operation, ["", "_", "READ"]),
+    (operation, ["", "READ", ""]),
+];
+
+#[test]
+fn allocations_grow_linearly_with_input() {
+    for (parse, [before, repeated, after]) in INPUTS {
+        let allocated = [300, 3_000].map(|times| {
+            let input = format!("{before}{}{after}", repeated.repeat(times));
+            let (_, bytes) = CountingAllocator::allocations();
+            parse(&input);
+            CountingAllocator::allocations().1 - bytes
+        });
+        assert!(
+            allocated[1] < 15 * allocated[0] + 10_000,
+            "{before}{repeated}{after}: {allocated:?} bytes"
+        );
+    }
+}

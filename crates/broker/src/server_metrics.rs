@@ -1,0 +1,36 @@
+//! Exposes this crate's quota and fetch session metrics to telemetry.
+
+use std::sync::Arc;
+
+use ottla_node_context::NodeContext;
+use ottla_telemetry::{FetchSessionStats, QuotaUsage, ServerMetrics};
+use parking_lot::Mutex;
+
+use crate::fetch_session::FetchSessionCache;
+use crate::quotas::Quotas;
+
+/// Reads the quota and fetch session metrics.
+pub(crate) struct ServerMetricsSource {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) sessions: Arc<Mutex<FetchSessionCache>>,
+}
+
+impl ServerMetrics for ServerMetricsSource {
+    fn quota_usage(&self) -> Vec<QuotaUsage> {
+        self.quotas.usage_report(&self.node.config.load().quotas, self.node.clock.now())
+    }
+
+    fn exempt_request_time(&self) -> f64 {
+        self.quotas.exempt_rate(&self.node.config.load().quotas, self.node.clock.now())
+    }
+
+    fn fetch_sessions(&self) -> FetchSessionStats {
+        let sessions = self.sessions.lock();
+        FetchSessionStats {
+            open: sessions.len(),
+            partitions: sessions.partitions(),
+            evictions: sessions.evictions,
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Code shared by the `ottla` commands and the Kafka-compatible tools: file readers, common request sequences, and the
+//! wait and signal handling of long-running commands.
+//!
+//! Argument parsing, tables and error messages are not shared: they differ between the two, and scripts depend on them.
+
+#![doc = include_str!("../README.md")]
+#![allow(clippy::print_stderr, reason = "waits are reported on stderr")]
+
+mod controller_file;
+mod lookup;
+mod messages;
+mod metadata_files;
+mod offsets_file;
+mod outage;
+mod random;
+pub mod saved_offsets;
+pub mod segment_file;
+mod signals;
+mod text_file;
+pub mod throttle;
+mod wait;
+
+pub use controller_file::ControllerFile;
+pub use lookup::{SystemLookup, apply_java_trust_store, checks_revocation};
+pub use messages::{counted, unknown_topic};
+pub use metadata_files::{MetadataFiles, UnusableFile};
+pub use offsets_file::Offsets;
+pub use outage::Outage;
+pub use random::random_uuid;
+pub use signals::Signals;
+pub use text_file::{LineError, decode_text, read_text};
+pub use wait::{
+    MAX_STARTUP_TIME, METADATA_MAX_AGE, report_waits, startup_timeout, wait_until_sent,
+};

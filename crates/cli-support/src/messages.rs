@@ -1,0 +1,16 @@
+//! Helpers for composing messages.
+
+/// Formats a count with a singular or plural noun: `1 config`, `2 configs`.
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    let suffix = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{suffix}")
+}
+
+/// The error message for an unknown topic, suggesting a similar name if one exists.
+pub fn unknown_topic<'a>(name: &str, existing: impl Iterator<Item = &'a str>) -> String {
+    match ottla_config::nearest(name, existing) {
+        Some(similar) => format!("topic {name} does not exist; did you mean {similar}?"),
+        None => format!("topic {name} does not exist"),
+    }
+}

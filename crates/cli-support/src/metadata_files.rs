@@ -1,0 +1,140 @@
+//! Builds the cluster image from metadata log files, without a running node.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use ottla_metadata::{ClusterImage, Record, SnapshotLoader};
+use ottla_record::{Batch, DecompressLimits};
+use ottla_types::{LeaderEpoch, Offset, Timestamp};
+
+use crate::segment_file::walk_batches;
+
+/// The metadata loaded from the files.
+#[derive(Debug, Default)]
+pub struct MetadataFiles {
+    /// The image.
+    pub image: ClusterImage,
+    /// Timestamp of the last batch read.
+    pub last_timestamp: Timestamp,
+}
+
+/// A file that is unreadable or corrupt.
+#[derive(Debug)]
+pub struct UnusableFile {
+    /// The file.
+    pub path: PathBuf,
+    /// The cause; its kind is `InvalidData` if the content is at fault.
+    pub error: io::Error,
+}
+
+impl fmt::Display for UnusableFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.path.display(), self.error)
+    }
+}
+
+impl MetadataFiles {
+    /// Reads the records below `limit` from a single file, from `__cluster_metadata-0`, or from the log directory that
+    /// contains it.
+    ///
+    /// # Errors
+    /// Fails if a file is unreadable or corrupt, or if records are missing.
+    pub fn read(path: &Path, limit: Option<Offset>) -> Result<Self, UnusableFile> {
+        let error_at = |path: &Path| {
+            let path = path.to_owned();
+            |error| UnusableFile { path, error }
+        };
+        let (limit, mut read) = (limit.unwrap_or(Offset(u64::MAX)), Self::default());
+        let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log");
+        if !path.is_dir() {
+            let result = if is_log(path) { read.replay(path, limit) } else { read.load(path) };
+            return result.map(|()| read).map_err(error_at(path));
+        }
+        let inner = path.join("__cluster_metadata-0");
+        let entries = std::fs::read_dir(if inner.is_dir() { &inner } else { path });
+        let files = entries.and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
+        let mut files: Vec<PathBuf> = files.map_err(error_at(path))?;
+        files.sort();
+        let is_usable_snapshot = |path: &&PathBuf| {
+            snapshot_id(path).is_some_and(|(end, _)| Offset::ZERO < end && end <= limit)
+        };
+        if let Some(newest) = files.iter().rfind(is_usable_snapshot) {
+            read.load(newest).map_err(error_at(newest))?;
+        }
+        for log in files.iter().filter(|path| is_log(path)) {
+            read.replay(log, limit).map_err(error_at(log))?;
+        }
+        Ok(read)
+    }
+
+    fn load(&mut self, path: &Path) -> io::Result<()> {
+        let (end, epoch) = snapshot_id(path).unwrap_or_default();
+        let mut loader = SnapshotLoader::new(end, epoch);
+        let corruption = walk(path, |batch, valid| {
+            if !valid || batch.header().attributes.is_control() {
+                return Ok(());
+            }
+            self.last_timestamp = batch.header().max_timestamp;
+            records(batch)?.iter().try_for_each(|record| loader.add(record).map_err(invalid))
+        })?;
+        self.image = loader.finish();
+        corruption.map_or(Ok(()), |reason| Err(invalid(reason)))
+    }
+
+    /// Applies a file's batches, starting at the image's end offset. On a running node, the last batch may be
+    /// incomplete.
+    fn replay(&mut self, path: &Path, limit: Offset) -> io::Result<()> {
+        let apply = |batch: &Batch, valid: bool| {
+            let (header, end) = (batch.header(), self.image.end());
+            let (base, epoch) = (header.base_offset, header.leader_epoch.unwrap_or_default());
+            if base < end || limit < header.next_offset() {
+                return Ok(());
+            }
+            self.last_timestamp = header.max_timestamp;
+            if !valid {
+                Err(invalid(format!("the batch at offset {base} is corrupt")))
+            } else if end < base {
+                Err(invalid(format!("the records between {end} and {base} are missing")))
+            } else if header.attributes.is_control() {
+                self.image.advance(header.next_offset(), epoch);
+                Ok(())
+            } else {
+                self.image.apply_batch(base, epoch, &records(batch)?).map_err(invalid)
+            }
+        };
+        walk(path, apply).map(drop)
+    }
+}
+
+/// Parses the end offset and epoch from a snapshot's file name.
+fn snapshot_id(path: &Path) -> Option<(Offset, LeaderEpoch)> {
+    let (end, epoch) = path.file_name()?.to_str()?.strip_suffix(".checkpoint")?.split_once('-')?;
+    Some((Offset(end.parse().ok()?), LeaderEpoch(epoch.parse().ok()?)))
+}
+
+/// Like [`walk_batches`], but stops calling `each` after its first error.
+fn walk(
+    path: &Path,
+    mut each: impl FnMut(&Batch, bool) -> io::Result<()>,
+) -> io::Result<Option<String>> {
+    let mut result = Ok(());
+    let corruption = walk_batches(std::fs::read(path)?.into(), |_, batch, valid| {
+        if result.is_ok() {
+            result = each(batch, valid);
+        }
+    });
+    result.map(|()| corruption)
+}
+
+fn records(batch: &Batch) -> io::Result<Vec<Record>> {
+    let records = batch.records(&DecompressLimits::default()).map_err(invalid)?;
+    records
+        .map(|record| {
+            Record::decode(record.map_err(invalid)?.value.unwrap_or_default()).map_err(invalid)
+        })
+        .collect()
+}
+
+fn invalid(reason: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
+}

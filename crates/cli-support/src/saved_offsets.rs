@@ -1,0 +1,97 @@
+//! Loads saved group offsets from a file, and validates them against the existing topics.
+//!
+//! The entire file is validated before any offset is set, since it may cover hundreds of topics and several groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::{Client, ClientError, ClusterMetadata};
+
+use crate::offsets_file::{Offsets, by_group, rows};
+use crate::text_file::{LineError, read_text};
+use crate::unknown_topic;
+
+/// The offsets for each group in a file.
+pub type OffsetsByGroup = BTreeMap<String, Offsets>;
+
+/// Why a file's offsets cannot be applied.
+#[derive(Debug)]
+pub enum LoadOffsetsError {
+    /// The file is unreadable. The string is a message suffix to append to the file name.
+    Unreadable(String),
+    /// The file has invalid lines; each message includes the file name and line number.
+    Invalid(Vec<String>),
+    /// The metadata request failed.
+    Client(ClientError),
+}
+
+/// Loads the offsets of `groups` from a file, along with any warnings. The file must contain every group in `named`; a
+/// file without a group column applies to the single named group.
+pub async fn load(
+    client: &Client,
+    path: &str,
+    groups: &[String],
+    named: &[&str],
+) -> Result<(OffsetsByGroup, Vec<String>), LoadOffsetsError> {
+    let text = read_text(path).map_err(LoadOffsetsError::Unreadable)?;
+    let only = match named {
+        [one] => Some(*one),
+        _ => None,
+    };
+    let with_path = |error: &dyn std::fmt::Display| format!("{path}, {error}");
+    let read = rows(&text).and_then(|rows| by_group(rows, only));
+    let (mut plans, duplicates) =
+        read.map_err(|error| LoadOffsetsError::Invalid(vec![with_path(&error)]))?;
+    let is_missing = |group: &&&str| !plans.contains_key(**group);
+    let missing_groups = named
+        .iter()
+        .filter(is_missing)
+        .map(|group| format!("{path} has no offsets for group {group}"));
+    let missing_groups: Vec<String> = missing_groups.collect();
+    if !missing_groups.is_empty() {
+        return Err(LoadOffsetsError::Invalid(missing_groups));
+    }
+    plans.retain(|group, _| groups.contains(group));
+    let topics = plans.values().flat_map(|plan| plan.keys().map(|(topic, _)| topic.as_str()));
+    let topics: Vec<&str> = topics.collect::<BTreeSet<&str>>().into_iter().collect();
+    let metadata = client.metadata(Some(&topics), false).await.map_err(LoadOffsetsError::Client)?;
+    if unknown_partition_errors(&plans, &metadata, &[]).is_empty() {
+        return Ok((plans, duplicates.iter().map(|error| with_path(error)).collect()));
+    }
+    let all = client.metadata(None, false).await.map_err(LoadOffsetsError::Client)?.topics;
+    let all: Vec<&str> = all.iter().map(|topic| topic.name.as_str()).collect();
+    Err(LoadOffsetsError::Invalid(
+        unknown_partition_errors(&plans, &metadata, &all)
+            .iter()
+            .map(|error| with_path(error))
+            .collect(),
+    ))
+}
+
+/// Errors for lines that refer to unknown topics or partitions, without duplicates. `all` lists the existing topic
+/// names, for suggestions.
+fn unknown_partition_errors(
+    plans: &OffsetsByGroup,
+    metadata: &ClusterMetadata,
+    all: &[&str],
+) -> Vec<LineError> {
+    let mut errors = BTreeMap::new();
+    let mut reported = BTreeSet::new();
+    for ((topic, index), (_, line)) in plans.values().flatten() {
+        let found =
+            metadata.topic(topic).map(|found| &found.partitions).filter(|it| !it.is_empty());
+        let message = match found {
+            None => unknown_topic(topic, all.iter().copied()),
+            Some(partitions) if partitions.iter().any(|partition| partition.index == *index) => {
+                continue;
+            }
+            Some(partitions) => {
+                let count = partitions.len();
+                format!("{topic} has no partition {index}: it has {count}, numbered from 0")
+            }
+        };
+        if reported.insert(message.clone()) {
+            errors.insert(*line, message);
+        }
+    }
+    errors.into_iter().map(|(line, message)| LineError::new(line, message)).collect()
+}

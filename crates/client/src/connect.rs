@@ -1,0 +1,274 @@
+//! Connects to any broker or to a specific one, and handles unresponsive brokers.
+
+use std::future::Future;
+use std::time::Duration;
+
+use ottla_types::{ErrorCode, HostPort, NodeId};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::api::Request;
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::error::{ClientError, Refusal};
+
+/// Whether a connection is shared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectionMode {
+    /// Shared by all users of the client.
+    Shared,
+    /// A new connection for the caller alone. Fetch and JoinGroup requests wait on the broker, and would block later
+    /// responses.
+    Dedicated,
+}
+
+impl Client {
+    /// Returns a connection to any broker: the last one used, or else the first to respond among the known brokers and
+    /// the bootstrap addresses (KIP-899). If an address does not respond within a second, the next one is tried in
+    /// parallel.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::NoBroker`] if no address responds.
+    pub async fn bootstrap(&self) -> Result<Connection, ClientError> {
+        if let Some(open) = self.state().bootstrap.clone().filter(|open| !open.is_closed()) {
+            return Ok(open);
+        }
+        let start = Instant::now();
+        let wait = self.wait_registry().register("connecting to a broker", start);
+        loop {
+            let error = match self.connect_to_any().await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => error,
+            };
+            let may_be_starting = !self.state().has_connected && error.is_connection_refused();
+            if !may_be_starting || self.options().start_patience <= start.elapsed() {
+                return Err(error);
+            }
+            wait.set_error(&error);
+            tokio::time::sleep(STARTUP_BACKOFF).await;
+        }
+    }
+
+    async fn connect_to_any(&self) -> Result<Connection, ClientError> {
+        let candidates = self.candidates();
+        let attempts = candidates.iter().map(|address| {
+            let (client, address) = (self.clone(), address.clone());
+            async move {
+                match client.find_open_connection(&address) {
+                    Some(open) => Ok(open),
+                    None => client.open(address).await,
+                }
+            }
+        });
+        let errors = match first_success(attempts.collect(), NEXT_BROKER_DELAY).await {
+            Ok(connection) => {
+                self.state().bootstrap = Some(connection.clone());
+                return Ok(connection);
+            }
+            Err(errors) => errors,
+        };
+        let tried: Vec<_> = candidates.into_iter().zip(errors.into_iter().map(Box::new)).collect();
+        // If the only address accepts the connection but is not a Kafka listener, return that error directly.
+        match <[_; 1]>::try_from(tried) {
+            Ok([(_, error)]) if !matches!(*error, ClientError::Connect(_)) => Err(*error),
+            Ok(one) => Err(ClientError::NoBroker { tried: one.into() }),
+            Err(tried) => Err(ClientError::NoBroker { tried }),
+        }
+    }
+
+    /// Addresses of the known brokers, then the bootstrap addresses; rotated by the number of times
+    /// that the client has switched to another broker.
+    fn candidates(&self) -> Vec<HostPort> {
+        let state = self.state();
+        let mut all: Vec<HostPort> = Vec::new();
+        for address in state.addresses.values().chain(&self.options().bootstrap) {
+            if !all.contains(address) {
+                all.push(address.clone());
+            }
+        }
+        let rotation = state.broker_switches.checked_rem(all.len()).unwrap_or_default();
+        all.rotate_left(rotation);
+        all
+    }
+
+    /// An open connection to this address.
+    fn find_open_connection(&self, address: &HostPort) -> Option<Connection> {
+        let state = self.state();
+        let mut all = state.nodes.values().chain(&state.bootstrap);
+        all.find(|open| open.address() == address && !open.is_closed()).cloned()
+    }
+
+    async fn open(&self, address: HostPort) -> Result<Connection, ClientError> {
+        let wait_registry = self.wait_registry().clone();
+        let opened =
+            Connection::open_tracked(address, &self.options().connection, wait_registry).await?;
+        self.state().has_connected = true;
+        Ok(opened)
+    }
+
+    /// Returns a connection to a broker at its advertised address.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Advertised`] if that address is unreachable but a bootstrap address is reachable. Returns
+    /// [`ClientError::Connect`] if another broker's advertised address is reachable, which means that this broker is
+    /// down.
+    pub async fn node(&self, id: NodeId) -> Result<Connection, ClientError> {
+        self.node_for(id, ConnectionMode::Shared).await
+    }
+
+    pub(crate) async fn node_for(
+        &self,
+        id: NodeId,
+        mode: ConnectionMode,
+    ) -> Result<Connection, ClientError> {
+        let is_shared = mode == ConnectionMode::Shared;
+        if let Some(open) =
+            self.state().nodes.get(&id).filter(|open| is_shared && !open.is_closed())
+        {
+            return Ok(open.clone());
+        }
+        let cached = self.state().addresses.get(&id).cloned();
+        let advertised = match cached {
+            Some(address) => address,
+            None => {
+                let metadata = self.metadata(Some(&[]), false).await?;
+                let node = metadata.broker(id).map(|node| node.address.clone());
+                node.ok_or_else(|| Refusal {
+                    what: format!("broker {id}"),
+                    code: ErrorCode::BrokerNotAvailable,
+                    message: None,
+                })?
+            }
+        };
+        let open = self.find_open_connection(&advertised).filter(|_| is_shared);
+        let connection = match open {
+            Some(open) => open,
+            None => match self.open(advertised.clone()).await {
+                Ok(opened) => opened,
+                Err(error) => {
+                    return Err(self.unreachable_broker_error(id, advertised, error).await);
+                }
+            },
+        };
+        let mut state = self.state();
+        state.has_reached_advertised = true;
+        if is_shared {
+            state.nodes.insert(id, connection.clone());
+        }
+        Ok(connection)
+    }
+
+    /// Builds the error for an unreachable broker: either it is down, or its advertised address is wrong.
+    async fn unreachable_broker_error(
+        &self,
+        node: NodeId,
+        advertised: HostPort,
+        source: ClientError,
+    ) -> ClientError {
+        {
+            // The broker's address or the leaders may have changed; the next call fetches new metadata.
+            let mut state = self.state();
+            state.addresses.remove(&node);
+            state.topics.clear();
+        }
+        let bootstrap = match self.bootstrap().await {
+            Ok(bootstrap) => bootstrap,
+            Err(error) => return error,
+        };
+        let state = self.state();
+        let bootstrap_is = |address: &HostPort| {
+            address == bootstrap.address() || *address == HostPort::from(bootstrap.peer())
+        };
+        // If other brokers are reachable at their advertised addresses, this one is down.
+        let others_are_reachable =
+            state.has_reached_advertised || state.addresses.values().any(bootstrap_is);
+        if others_are_reachable || bootstrap_is(&advertised) {
+            return source;
+        }
+        let bootstrap = bootstrap.address().clone();
+        ClientError::Advertised { node, advertised, bootstrap, source: Box::new(source) }
+    }
+
+    /// Sends a request that any broker can handle.
+    ///
+    /// # Errors
+    /// See [`Self::bootstrap`].
+    pub async fn any<Q: Request>(&self, request: &Q) -> Result<Q::Response, ClientError> {
+        self.bootstrap().await?.send(request).await
+    }
+}
+
+/// Returns the first successful result of several attempts. The next attempt starts when an earlier one fails or after
+/// `stagger`; running attempts continue.
+///
+/// # Errors
+/// Returns the errors of all attempts, in order, if none succeeds.
+pub(crate) async fn first_success<T, F>(
+    attempts: Vec<F>,
+    stagger: Duration,
+) -> Result<T, Vec<ClientError>>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, ClientError>> + Send + 'static,
+{
+    let mut errors = Vec::with_capacity(attempts.len());
+    let mut running = JoinSet::new();
+    let mut waiting = attempts.into_iter().enumerate();
+    loop {
+        let next = waiting.next();
+        let is_last = next.is_none();
+        if let Some((index, attempt)) = next {
+            running.spawn(async move { (index, attempt.await) });
+        }
+        let stagger = if is_last { FOREVER } else { stagger };
+        // After `stagger`, the next attempt starts while this one continues.
+        match tokio::time::timeout(stagger, running.join_next()).await {
+            Err(_) | Ok(Some(Err(_))) => {}
+            Ok(Some(Ok((_, Ok(value))))) => return Ok(value),
+            Ok(Some(Ok((index, Err(error))))) => errors.push((index, error)),
+            Ok(None) => break,
+        }
+    }
+    errors.sort_by_key(|(index, _)| *index);
+    Err(errors.into_iter().map(|(_, error)| error).collect())
+}
+
+/// Longer than any attempt, each of which has its own timeout.
+const FOREVER: Duration = Duration::from_secs(86_400);
+/// Backoff between attempts to connect to a node that is starting.
+const STARTUP_BACKOFF: Duration = Duration::from_millis(100);
+/// If a broker has not responded after this time, the next one is tried in parallel.
+const NEXT_BROKER_DELAY: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type AttemptResult = Result<&'static str, ClientError>;
+
+    /// Returns `outcome` after `millis` milliseconds.
+    async fn after(millis: u64, outcome: Result<&'static str, &'static str>) -> AttemptResult {
+        tokio::time::sleep_until(Instant::now() + Duration::from_millis(millis)).await;
+        outcome.map_err(|error| ClientError::Invalid(error.to_owned()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hanging_attempt_delays_the_next_only_by_the_stagger() {
+        let run = async |attempts| {
+            let start = Instant::now();
+            let value = first_success(attempts, Duration::from_millis(250)).await;
+            let errors = |all: Vec<ClientError>| {
+                all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+            };
+            (value.map_err(errors), start.elapsed().as_millis())
+        };
+        let silent = || after(30_000, Err("silent"));
+        assert_eq!(run(vec![silent(), after(10, Ok("b"))]).await, (Ok("b"), 260));
+        assert_eq!(run(vec![after(5, Err("a")), after(10, Ok("b"))]).await, (Ok("b"), 15));
+        // A slow attempt can still succeed.
+        assert_eq!(run(vec![after(300, Ok("a")), silent()]).await, (Ok("a"), 300));
+        let both = Err("silent c".to_owned());
+        assert_eq!(run(vec![silent(), after(10, Err("c"))]).await, (both, 30_000));
+        assert_eq!(run(Vec::new()).await, (Err(String::new()), 0));
+    }
+}

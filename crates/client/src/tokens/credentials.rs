@@ -1,0 +1,141 @@
+//! The credentials that a client presents to an identity provider to get a token: its secret, or an assertion.
+//!
+//! Files are read for each request, because other programs replace them, as Kubernetes does with its tokens.
+
+use std::time::Duration;
+
+use ottla_auth::{AssertionClaims, AssertionRole, ClientCredentials, JaasModule};
+use ottla_net::Endpoint;
+use ottla_tls::JwtAlgorithm;
+use ottla_types::Secret;
+
+use super::{SettingLookup, now, parse_number};
+use crate::login::LoginError;
+
+pub(super) enum ProviderCredentials {
+    Secret(ClientCredentials),
+    Assertion { assertion: Box<Assertion>, role: AssertionRole, scope: Option<String> },
+}
+
+pub(super) enum Assertion {
+    /// The path of an assertion that another program has signed.
+    File(String),
+    Signed {
+        claims: AssertionClaims,
+        algorithm: JwtAlgorithm,
+        key_file: String,
+        passphrase: Option<Secret>,
+        template_file: Option<String>,
+    },
+}
+
+const ASSERTION_FILE_KEY: &str = "sasl.oauthbearer.assertion.file";
+const ISSUER_KEY: &str = "sasl.oauthbearer.assertion.claim.iss";
+
+impl ProviderCredentials {
+    /// Selects credentials as Kafka's clients do: an assertion file, then a self-signed assertion, then the client
+    /// secret. The keys added in Kafka 4.1 take precedence over the login module options that they replace.
+    pub(super) fn from_settings(
+        module: &JaasModule,
+        setting: SettingLookup<'_, '_>,
+    ) -> Result<Self, LoginError> {
+        let text = |name: &str, option: &str| {
+            let option = || module.option(option).map(Secret::expose).map(str::trim);
+            let text = setting(name).or_else(option).filter(|text| !text.is_empty());
+            text.map(str::to_owned)
+        };
+        let (id, secret) = (
+            "sasl.oauthbearer.client.credentials.client.id",
+            "sasl.oauthbearer.client.credentials.client.secret",
+        );
+        let (client_id, scope) = (text(id, "clientId"), text("sasl.oauthbearer.scope", "scope"));
+        let retriever = setting("sasl.oauthbearer.jwt.retriever.class");
+        let role = if retriever.is_some_and(|class| class.ends_with(".JwtBearerJwtRetriever")) {
+            AssertionRole::Grant
+        } else if setting(ASSERTION_FILE_KEY).is_some() || setting(ISSUER_KEY).is_some() {
+            AssertionRole::Credentials { client_id }
+        } else {
+            return Ok(Self::Secret(ClientCredentials {
+                id: client_id.ok_or(LoginError::NotSet(id))?,
+                secret: text(secret, "clientSecret").ok_or(LoginError::NotSet(secret))?.into(),
+                scope,
+                url_encoded: is_enabled(setting, "sasl.oauthbearer.header.urlencode"),
+            }));
+        };
+        Ok(Self::Assertion { assertion: Box::new(Assertion::from_settings(setting)?), role, scope })
+    }
+
+    /// Returns the `Authorization` header and the form body for one request, or a file error.
+    pub(super) async fn request(&self) -> Result<(Option<Secret>, Secret), String> {
+        Ok(match self {
+            Self::Secret(client) => (Some(client.authorization()), client.body().into()),
+            Self::Assertion { assertion, role, scope } => {
+                (None, role.body(&assertion.build().await?, scope.as_deref()))
+            }
+        })
+    }
+}
+
+impl Assertion {
+    fn from_settings(setting: SettingLookup<'_, '_>) -> Result<Self, LoginError> {
+        let text = |name| setting(name).map(str::to_owned);
+        if let Some(path) = text(ASSERTION_FILE_KEY) {
+            return Ok(Self::File(path));
+        }
+        let seconds = |name, default_seconds: u32| {
+            parse_number(setting, name)
+                .map(|set| Duration::from_secs(set.unwrap_or(default_seconds).into()))
+        };
+        let key = "sasl.oauthbearer.assertion.algorithm";
+        let name = setting(key).unwrap_or("RS256");
+        let unsupported = || LoginError::Unsupported { key, value: name.to_owned() };
+        let key_file = "sasl.oauthbearer.assertion.private.key.file";
+        Ok(Self::Signed {
+            claims: AssertionClaims {
+                issuer: text(ISSUER_KEY),
+                subject: text("sasl.oauthbearer.assertion.claim.sub"),
+                audience: text("sasl.oauthbearer.assertion.claim.aud"),
+                life: seconds("sasl.oauthbearer.assertion.claim.exp.seconds", 300)?,
+                backdated: seconds("sasl.oauthbearer.assertion.claim.nbf.seconds", 60)?,
+                with_id: is_enabled(setting, "sasl.oauthbearer.assertion.claim.jti.include"),
+            },
+            algorithm: JwtAlgorithm::from_name(name).ok_or_else(unsupported)?,
+            key_file: text(key_file).ok_or(LoginError::NotSet(key_file))?,
+            passphrase: text("sasl.oauthbearer.assertion.private.key.passphrase").map(Secret::from),
+            template_file: text("sasl.oauthbearer.assertion.template.file"),
+        })
+    }
+
+    async fn build(&self) -> Result<Secret, String> {
+        match self {
+            Self::File(path) => read("assertion", path).await,
+            Self::Signed { claims, algorithm, key_file, passphrase, template_file } => {
+                let template = match template_file {
+                    Some(path) => Some(read("template", path).await?),
+                    None => None,
+                };
+                let template = template.as_ref().map(Secret::expose);
+                let unsigned =
+                    claims.write(algorithm.name(), template, now(), ottla_sys::random_bytes());
+                let path = template_file.as_deref().unwrap_or_default();
+                let unsigned = unsigned.map_err(|error| format!("template {path}: {error}"))?;
+                let (key, description) = (read("key", key_file).await?, format!("key {key_file}"));
+                let signature =
+                    algorithm.sign(unsigned.as_bytes(), &key, passphrase.as_ref(), &description);
+                Ok(unsigned.signed(&signature.map_err(|error| error.to_string())?))
+            }
+        }
+    }
+}
+
+fn is_enabled(setting: SettingLookup<'_, '_>, name: &str) -> bool {
+    setting(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+}
+
+async fn read(what: &str, path: &str) -> Result<Secret, String> {
+    let bytes =
+        Endpoint::file(path).get().await.map_err(|error| format!("{what} {path}: {error}"))?;
+    let text = str::from_utf8(&bytes)
+        .map_err(|_| format!("{what} {path}: not valid UTF-8; save the file as UTF-8"))?;
+    Ok(text.trim_start_matches('\u{feff}').trim().into())
+}

@@ -1,0 +1,153 @@
+//! Detects settings that require an unsupported security feature.
+//!
+//! The node refuses to start with such settings, so that it never runs without a protection that was configured.
+//! Security keys that only affect TLS, SASL or an authorizer are accepted if none of these is in use.
+
+use crate::{
+    address::SecurityProtocol,
+    broker::SecurityConfig,
+    key::{Key, Status},
+    revocation::RevocationConfig,
+    settings::Texts,
+    table,
+    value::Value,
+};
+
+/// Whether a config can affect connection security.
+pub fn is_security_config(name: &str) -> bool {
+    let key = table::broker_key(table::listener_base(name).unwrap_or(name));
+    key.is_some_and(Key::is_of_secure_listeners)
+}
+
+/// Finds a listener- or mechanism-specific key that overrides `name`.
+pub(crate) fn overriding_key<'a>(name: &str, texts: &'a Texts) -> Option<&'a str> {
+    let base = table::listener_base(name).unwrap_or(name);
+    let prefix = name.strip_suffix(base)?;
+    let is_narrower = |it: &&String| {
+        *it != name && it.starts_with(prefix) && table::listener_base(it) == Some(base)
+    };
+    texts.keys().find(is_narrower).map(String::as_str)
+}
+
+/// The unsupported feature that this setting requires, if any. `secured` is whether any listener uses TLS or SASL.
+pub(crate) fn unsupported_feature(name: &str, text: &str, secured: bool) -> Option<&'static str> {
+    let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
+    let Status::Refused(feature) = key.status else { return None };
+    let applies = secured || !key.is_of_secure_listeners();
+    (applies && is_customized(key, text)).then_some(feature)
+}
+
+/// Whether this setting has no effect, because there is no authorizer or no listener that uses TLS or SASL.
+pub(crate) fn is_unused(name: &str, text: &str, config: &SecurityConfig) -> bool {
+    if AUTHORIZER_KEYS.contains(&name) {
+        return config.authorizer.is_none();
+    }
+    if !config.listeners.is_empty() {
+        return false;
+    }
+    let key = table::broker_key(table::listener_base(name).unwrap_or(name));
+    key.is_some_and(|key| key.is_of_secure_listeners() && is_customized(key, text))
+}
+
+/// The reason a security setting has no effect on a node that has TLS or SASL listeners.
+pub(crate) fn why_inert(name: &str, texts: &Texts, config: &SecurityConfig) -> Option<String> {
+    let key = table::broker_key(table::listener_base(name).unwrap_or(name))?;
+    if config.listeners.is_empty()
+        || !key.is_of_secure_listeners()
+        || key.parse(texts.get(name)?).ok()? == key.default_value()
+    {
+        return None;
+    }
+    if let Status::Meaningless(reason) = key.status {
+        return Some(reason.to_owned());
+    }
+    if key.name != name && NODE_WIDE_KEYS.contains(&key.name) {
+        return Some(format!(
+            "{} applies to the whole node and cannot have a listener prefix",
+            key.name
+        ));
+    }
+    let (layer, uses): (_, fn(SecurityProtocol) -> bool) = match key.name.split('.').next()? {
+        "ssl" | "ottla" => ("TLS", SecurityProtocol::has_tls),
+        "sasl" | "connections" => ("SASL", SecurityProtocol::has_sasl),
+        _ => return None,
+    };
+    let listeners = config.listeners.iter().filter(|(_, listener)| uses(listener.protocol));
+    let listeners =
+        Vec::from_iter(listeners.map(|(name, listener)| (name.to_lowercase(), listener)));
+    if let Some((prefix, _)) = name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'))
+    {
+        return listeners.iter().all(|(listener, _)| listener != prefix).then(|| {
+            format!("no {layer} listener on this node matches the prefix {prefix}, which must be the listener name \
+                 in lower case")
+        });
+    }
+    let listener_key = |listener: &str| format!("listener.name.{listener}.{name}");
+    let exempt = listeners.iter().find(|(listener, security)| {
+        name == "ssl.client.auth"
+            && security.protocol.has_sasl()
+            && !texts.contains_key(&listener_key(listener))
+    });
+    match exempt {
+        Some((listener, _)) => Some(format!(
+            "as in Kafka (KIP-684), it does not apply to SASL_SSL listeners; to require client certificates \
+             there, set {}",
+            listener_key(listener)
+        )),
+        None => listeners.is_empty().then(|| format!("no listener of this node uses {layer}")),
+    }
+}
+
+/// Whether the value is not empty, the default, or a built-in class.
+fn is_customized(key: &Key, text: &str) -> bool {
+    let Ok(value) = key.parse(text) else { return false };
+    let is_empty = value == Value::Null || text.trim().is_empty();
+    !is_empty && value != key.default_value() && !is_built_in(key, text)
+}
+
+/// Whether `text` names a Kafka class whose behavior Ottla has built in, under its current or a former name.
+fn is_built_in(key: &Key, text: &str) -> bool {
+    let built_in_classes: &[&str] = match key.name {
+        "principal.builder.class" => &["DefaultKafkaPrincipalBuilder", "DefaultPrincipalBuilder"],
+        "sasl.server.callback.handler.class" => &[SIGNED_TOKEN_HANDLER, UNSECURED_TOKEN_HANDLER],
+        "sasl.login.callback.handler.class" => {
+            &["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler"]
+        }
+        "sasl.oauthbearer.jwt.retriever.class" => &[
+            "DefaultJwtRetriever",
+            "ClientCredentialsJwtRetriever",
+            "FileJwtRetriever",
+            "JwtBearerJwtRetriever",
+        ],
+        "sasl.oauthbearer.jwt.validator.class" => &["DefaultJwtValidator", "BrokerJwtValidator"],
+        _ => &[],
+    };
+    kafka_class_name(text).is_some_and(|class| built_in_classes.contains(&class))
+}
+
+/// Kafka's callback handler that validates signed tokens.
+pub(crate) const SIGNED_TOKEN_HANDLER: &str = "OAuthBearerValidatorCallbackHandler";
+/// Kafka's callback handler that accepts unsecured tokens.
+pub(crate) const UNSECURED_TOKEN_HANDLER: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
+
+/// The simple name of a class in one of Kafka's packages, or `None` for other classes. The package is dropped because
+/// it has changed between releases.
+pub(crate) fn kafka_class_name(class: &str) -> Option<&str> {
+    let class = class.trim();
+    let inner = class.strip_prefix("org.apache.kafka.").or_else(|| class.strip_prefix("kafka."))?;
+    inner.rsplit(['.', '$']).next()
+}
+
+/// The supported SASL mechanisms, for both listeners and outbound connections.
+pub(crate) const MECHANISMS: &[&str] =
+    &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI"];
+
+const NODE_WIDE_KEYS: &[&str] = &[
+    "delegation.token.secret.key",
+    RevocationConfig::FETCH_KEY,
+    "sasl.mechanism.controller.protocol",
+    "sasl.mechanism.inter.broker.protocol",
+];
+
+/// Keys of Kafka's built-in authorizer, which reads them from the same file.
+pub(crate) const AUTHORIZER_KEYS: &[&str] = &["super.users", "allow.everyone.if.no.acl.found"];

@@ -1,0 +1,304 @@
+//! Sends every API from six kinds of client to Apache Kafka 4.3.1 and to Ottla, with the same ACLs.
+//!
+//! `table` lists the requests and the permissions that they need, and `outcome` defines what is compared. Allowed
+//! differences are in `REASONS`. A reason that matches no difference also fails the test.
+
+mod outcome;
+mod persistence;
+mod table;
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, ensure};
+use ottla_conformance::ensure_java;
+use ottla_conformance::script::{self, Endpoint, ScriptRunner};
+use ottla_protocol::ApiKey;
+use ottla_testkit::{Node, NodeKind, NodeOptions};
+use serde_json::{Value as Json, json};
+
+use table::Request;
+
+/// Allowed differences: a prefix of the cell name, and the reason.
+const REASONS: &[(&str, &str)] = &[
+    ("@Vote", QUORUM_REASON),
+    ("@BeginQuorumEpoch", QUORUM_REASON),
+    ("@EndQuorumEpoch", QUORUM_REASON),
+];
+const QUORUM_REASON: &str = "the controllers of a quorum use implementation-specific messages";
+
+/// The clients: an unauthenticated client, a user without ACLs, a user with the ACLs that the API needs, a user who has
+/// both allow and deny ACLs for them, a super user, and a broker on the inter-broker listener. The third and fourth are
+/// different users for each request.
+const CLIENTS: [&str; 6] = ["anonymous", "stranger", "may", "denied", "root", "broker"];
+const ALLOWED: usize = 2;
+const DENIED: usize = 3;
+
+const PASSWORD: &str = "hush";
+const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+
+/// One request, and the number in the names of its users.
+struct Row {
+    number: usize,
+    api: ApiKey,
+    request: Request,
+}
+
+/// The outcome of one request from one client.
+struct Cell {
+    name: String,
+    outcome: String,
+}
+
+#[test]
+fn authorization_matches_kafka_for_every_api() -> Result<()> {
+    ensure_java!();
+    let rows = rows();
+    let (kafka, ottla) = std::thread::scope(|scope| {
+        let kafka = scope.spawn(|| collect_outcomes(NodeKind::Kafka, &rows));
+        let ottla = collect_outcomes(NodeKind::target(), &rows);
+        (kafka.join(), ottla)
+    });
+    let kafka = kafka.ok().context("the Kafka thread panicked")??;
+    let ottla = ottla?;
+    let mut used = BTreeSet::new();
+    let mut differences = Vec::new();
+    for (kafka, ottla) in kafka.iter().zip(&ottla) {
+        if kafka.outcome == ottla.outcome {
+            continue;
+        }
+        match REASONS.iter().find(|(cells, _)| kafka.name.starts_with(cells)) {
+            Some((cells, _)) => drop(used.insert(*cells)),
+            None => differences.push(format!(
+                "{}\n    Kafka {}\n    Ottla {}",
+                kafka.name, kafka.outcome, ottla.outcome
+            )),
+        }
+    }
+    println!("{} outcomes compared", kafka.len());
+    ensure!(
+        differences.is_empty(),
+        "{} differences:\n{}",
+        differences.len(),
+        differences.join("\n")
+    );
+    let unused: Vec<_> = REASONS.iter().filter(|(cells, _)| !used.contains(cells)).collect();
+    ensure!(
+        unused.is_empty() || NodeKind::target() == NodeKind::Kafka,
+        "reasons that match no difference: {unused:?}"
+    );
+    // The allowed and the denied client must get different outcomes, or the table lists the wrong permissions.
+    let per_row = kafka.chunks(CLIENTS.len()).zip(&rows);
+    let unused: Vec<_> = per_row
+        .filter(|(cells, row)| {
+            !row.request.permissions.is_empty() && cells[ALLOWED].outcome == cells[DENIED].outcome
+        })
+        .map(|(cells, _)| format!("{}: {}", cells[ALLOWED].name, cells[ALLOWED].outcome))
+        .collect();
+    ensure!(unused.is_empty(), "permissions that have no effect:\n{}", unused.join("\n"));
+    Ok(())
+}
+
+fn rows() -> Vec<Row> {
+    let all = ApiKey::all().flat_map(|api| table::requests(api).iter().map(move |r| (api, *r)));
+    all.enumerate().map(|(number, (api, request))| Row { number, api, request }).collect()
+}
+
+/// Starts a node with the users and ACLs of all rows, and sends every request from every client.
+fn collect_outcomes(kind: NodeKind, rows: &[Row]) -> Result<Vec<Cell>> {
+    let mut options = options(rows.len());
+    options.listeners = vec!["LOGIN", "BROKERS"];
+    let node = Node::start(kind, options)?;
+    let (users, brokers) = (node.listener("LOGIN")?, node.listener("BROKERS")?);
+    let endpoint = |address: &str, user: &str| Endpoint {
+        address: address.to_owned(),
+        credentials: Some((user.to_owned(), PASSWORD.to_owned())),
+    };
+    let controller = node.controller().to_owned();
+    let mut runner =
+        ScriptRunner::connect_to(&node, [endpoint(users, "root"), endpoint(&controller, "root")])?;
+    run_script(&mut runner, &setup_script()).with_context(|| node.tail())?;
+    run_script(&mut runner, &format!("CreateAcls 3 {}", json!({"creations": acls(rows)})))?;
+    // Wait until the last ACL is in effect on both the broker and the controller.
+    runner.switch_client(endpoint(users, "ready"), false)?;
+    runner.switch_client(endpoint(&controller, "ready"), true)?;
+    let describe_acls = "DescribeAcls 3 {\"resourceTypeFilter\": 1, \"patternTypeFilter\": 1, \"resourceNameFilter\": null, \
+               \"principalFilter\": null, \"hostFilter\": null, \"operation\": 1, \"permissionType\": 1}";
+    run_script(
+        &mut runner,
+        &format!("{describe_acls}\n  until errorCode = 0\n@{describe_acls}\n  until errorCode = 0"),
+    )?;
+    runner.switch_client(endpoint(users, "root"), false)?;
+    run_script(&mut runner, SHARE_GROUP).with_context(|| node.tail())?;
+    let mut cells = Vec::new();
+    for row in rows {
+        for client in CLIENTS {
+            let user = match client {
+                "may" | "denied" => format!("{client}{}", row.number),
+                _ => client.to_owned(),
+            };
+            let line = row.line(client);
+            let at_controller = line.starts_with('@');
+            let address: &str = match client {
+                _ if at_controller => &controller,
+                "anonymous" => node.bootstrap(),
+                "broker" => brokers,
+                _ => users,
+            };
+            let mut endpoint = endpoint(address, &user);
+            endpoint.credentials = endpoint.credentials.filter(|_| client != "anonymous");
+            runner.switch_client(endpoint, at_controller)?;
+            let response =
+                run_script(&mut runner, &line).with_context(|| format!("{client}: {line}"))?;
+            let version = line.split(' ').take(2).collect::<Vec<_>>().join(" ");
+            let grants: Vec<_> = row
+                .request
+                .permissions
+                .iter()
+                .map(|(operation, _, name)| format!("{operation:?} {name}"))
+                .collect();
+            let name = format!("{version} {client} ({})", grants.join(", "));
+            cells.push(Cell { name, outcome: outcome::outcome(&response) });
+        }
+    }
+    Ok(cells)
+}
+
+impl Row {
+    /// Returns the request as a script line.
+    fn line(&self, client: &str) -> String {
+        let line = self.request.line.replace("{who}", client);
+        match line.strip_prefix('@') {
+            Some(rest) => format!("@{} {rest}", self.api),
+            None => format!("{} {line}", self.api),
+        }
+    }
+}
+
+/// Executes a script and returns the last response.
+fn run_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {
+    let mut last = Json::Null;
+    for step in script::parse(text)? {
+        last = runner.execute(&step, *step.versions.start())?;
+    }
+    Ok(last)
+}
+
+fn options(rows: usize) -> NodeOptions {
+    let row_users = |row| [format!("may{row}"), format!("denied{row}")];
+    let fixed_users = ["node", "root", "broker", "stranger", "ready"].map(str::to_owned);
+    let users = fixed_users.into_iter().chain((0..rows).flat_map(row_users));
+    let users: String = users.map(|user| format!(" user_{user}=\"{PASSWORD}\"")).collect();
+    let jaas_config =
+        |name: &str| format!("{PLAIN} username=\"{name}\" password=\"{PASSWORD}\"{users};");
+    let map =
+        "PLAINTEXT:PLAINTEXT,LOGIN:SASL_PLAINTEXT,BROKERS:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT";
+    NodeOptions::default()
+        .with("listener.security.protocol.map", map)
+        .with("inter.broker.listener.name", "BROKERS")
+        .with("sasl.enabled.mechanisms", "PLAIN")
+        .with("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .with("sasl.mechanism.controller.protocol", "PLAIN")
+        .with("listener.name.login.plain.sasl.jaas.config", &jaas_config("broker"))
+        .with("listener.name.brokers.plain.sasl.jaas.config", &jaas_config("broker"))
+        .with("listener.name.controller.plain.sasl.jaas.config", &jaas_config("node"))
+        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .with("super.users", "User:root;User:node")
+        .with("delegation.token.secret.key", "secret")
+        .with("transaction.state.log.num.partitions", "1")
+        .with("offsets.topic.num.partitions", "1")
+        .with("share.coordinator.state.topic.num.partitions", "1")
+        .with("group.consumer.assignment.interval.ms", "0")
+        .with("group.share.assignment.interval.ms", "0")
+        // Members send only one heartbeat.
+        .with("group.consumer.max.session.timeout.ms", "600000")
+        .with("group.consumer.session.timeout.ms", "600000")
+        .with("group.share.max.session.timeout.ms", "600000")
+        .with("group.share.session.timeout.ms", "600000")
+}
+
+/// Returns the ACLs for all rows, the broker's ACL, and a final ACL that signals that all are in effect.
+fn acls(rows: &[Row]) -> Vec<Json> {
+    let acl = |user: &str, (operation, kind, name): table::Permission, permission: i8| {
+        json!({
+            "resourceType": kind as i8, "resourceName": name, "resourcePatternType": 3,
+            "principal": format!("User:{user}"), "host": "*", "operation": operation as i8,
+            "permissionType": permission,
+        })
+    };
+    let (allow, deny) = (3, 2);
+    let mut all = Vec::new();
+    for row in rows {
+        for grant in row.request.permissions {
+            for (client, permission) in [("may", allow), ("denied", allow), ("denied", deny)] {
+                let mut acl = acl(&format!("{client}{}", row.number), *grant, permission);
+                acl["resourceName"] = grant.2.replace("{who}", client).into();
+                all.push(acl);
+            }
+        }
+    }
+    let cluster = |operation| (operation, table::Kind::Cluster, "kafka-cluster");
+    all.push(acl("broker", cluster(table::Operation::ClusterAction), allow));
+    all.push(acl("ready", cluster(table::Operation::Describe), allow));
+    all
+}
+
+/// Returns the script with which a super user creates the topics, groups, transactional ids and token for the table's
+/// requests.
+fn setup_script() -> String {
+    let per_client = |kind: &str| CLIENTS.map(|client| format!("{kind}-{client}"));
+    let shared = |names: [&str; 2]| names.map(str::to_owned);
+    let named =
+        [&shared(["t", "u"])[..], &per_client("c"), &per_client("d"), &per_client("e")].concat();
+    let topics = [&named[..], &per_client("a"), &per_client("b"), &per_client("f")].concat();
+    let topics: Vec<_> = topics
+        .iter()
+        .map(|name| json!({"name": name, "numPartitions": 1, "replicationFactor": 1}))
+        .collect();
+    let mut lines =
+        vec![format!("CreateTopics 7 {}", json!({"topics": topics, "timeoutMs": 20000}))];
+    for name in named {
+        lines.push(format!(
+            "Metadata 12 {{\"topics\": [{{\"name\": \"{name}\"}}], \"allowAutoTopicCreation\": false}}\n  \
+             until topics[0].errorCode = 0\n  keep {name} = topics[0].topicId"
+        ));
+    }
+    let [group, transaction] = [("g", 0), ("x", 1)].map(|(key, kind)| {
+        format!(
+            "FindCoordinator 3 {{\"key\": \"{key}\", \"keyType\": {kind}}}\n  until errorCode = 0"
+        )
+    });
+    lines.extend([group, transaction]);
+    for group in [&shared(["g", "h"])[..], &per_client("old"), &per_client("young")].concat() {
+        let offset = json!({"partitionIndex": 0, "committedOffset": 1, "committedMetadata": ""});
+        let topics = ["t", "u"].map(|name| json!({"name": name, "partitions": [offset]}));
+        let commit = json!({"groupId": group, "generationIdOrMemberEpoch": -1, "memberId": "", "topics": topics});
+        lines.push(format!(
+            "OffsetCommit 9 {commit}\n  until topics[0].partitions[0].errorCode = 0"
+        ));
+    }
+    for id in ["x", "y"] {
+        let begin = json!({"transactionalId": id, "transactionTimeoutMs": 60000});
+        lines.push(format!("InitProducerId 4 {begin}\n  until errorCode = 0"));
+    }
+    lines.join("\n") + "\n" + MEMBER_AND_TOKEN
+}
+
+/// Creates a share group with initialized state, for which the broker needs its own ACL.
+const SHARE_GROUP: &str = r#"
+ShareGroupHeartbeat 1 {"groupId": "share", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "subscribedTopicNames": ["t"]}
+  until errorCode = 0
+DescribeShareGroupOffsets 0 {"groups": [{"groupId": "share", "topics": null}]}
+  until groups[0].topics[0].topicName = "t"
+"#;
+
+/// Creates a consumer group member with an assigned partition, and a token whose owner has no other token.
+const MEMBER_AND_TOKEN: &str = r#"
+ConsumerGroupHeartbeat 1 {"groupId": "new", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "rebalanceTimeoutMs": 60000, "subscribedTopicNames": ["t"], "topicPartitions": []}
+  until errorCode = 0
+ConsumerGroupDescribe 1 {"groupIds": ["new"]}
+  until groups[0].members[0].targetAssignment.topicPartitions[0].topicName = "t"
+CreateDelegationToken 3 {"ownerPrincipalType": "User", "ownerPrincipalName": "keeper", "renewers": [], "maxLifetimeMs": 600000}
+  until errorCode = 0
+  keep token = tokenId
+  keep hmac = hmac
+"#;

@@ -1,0 +1,201 @@
+//! A broker that is not a partition's leader returns the current leader and its address, so that the client can
+//! continue there without a Metadata request (KIP-951).
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_conformance::{Driver, RawClient, ensure_java, load};
+use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::{
+    ApiKey, FetchRequest, FetchResponse, MetadataRequest, MetadataResponse, ProduceResponse,
+};
+use ottla_testkit::{Cluster, ottla_at, wait_until};
+use ottla_types::{ErrorCode, Uuid};
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The relevant parts of a response: the error, the leader with its epoch, and the node endpoints.
+#[derive(Debug, PartialEq)]
+struct LeaderHint {
+    error: Option<ErrorCode>,
+    leader: (i32, i32),
+    addresses: Vec<(i32, String)>,
+}
+
+impl LeaderHint {
+    /// Returns the expected response from a broker other than `leader`.
+    fn expected(cluster: &Cluster, error: ErrorCode, leader: u64, epoch: i32) -> Result<Self> {
+        let id = i32::try_from(leader)?;
+        let addresses = vec![(id, cluster.bootstrap_of(leader).to_owned())];
+        Ok(Self { error: Some(error), leader: (id, epoch), addresses })
+    }
+}
+
+fn topic_id(cluster: &Cluster, topic: &str) -> Result<Uuid> {
+    let mut client = RawClient::connect(cluster.bootstrap_of(1))?;
+    let request = MetadataRequest { topics: None, ..Default::default() };
+    let response: MetadataResponse = client.call(ApiKey::Metadata, 12, &request)?;
+    let found = response.topics.iter().find(|it| it.name.as_deref() == Some(topic));
+    Ok(found.with_context(|| format!("{response:?}"))?.topic_id)
+}
+
+/// Produces a record to partition 0 on the broker at this address.
+fn produce(address: &str, version: i16, (topic, id): (&str, Uuid)) -> Result<LeaderHint> {
+    let mut request = load::produce((topic, 0), -1, b"x", 1)?;
+    request.topic_data[0].topic_id = id;
+    let mut client = RawClient::connect(address)?;
+    let response: ProduceResponse = client.call(ApiKey::Produce, version, &request)?;
+    let partition_response = &response.responses[0].partition_responses[0];
+    let nodes = response.node_endpoints.iter();
+    Ok(LeaderHint {
+        error: ErrorCode::from_code(partition_response.error_code),
+        leader: (
+            partition_response.current_leader.leader_id,
+            partition_response.current_leader.leader_epoch,
+        ),
+        addresses: nodes.map(|it| (it.node_id, format!("{}:{}", it.host, it.port))).collect(),
+    })
+}
+
+/// Fetches from partition 0 on the broker at this address, with this leader epoch.
+fn fetch(address: &str, version: i16, id: Uuid, epoch: i32) -> Result<LeaderHint> {
+    let partition = FetchPartition {
+        current_leader_epoch: epoch,
+        partition_max_bytes: 1000,
+        ..Default::default()
+    };
+    let topic = FetchTopic { topic_id: id, partitions: [partition].into(), ..Default::default() };
+    let request = FetchRequest { topics: [topic].into(), ..Default::default() };
+    let mut client = RawClient::connect(address)?;
+    let response: FetchResponse = client.call(ApiKey::Fetch, version, &request)?;
+    let partition_response = &response.responses[0].partitions[0];
+    let nodes = response.node_endpoints.iter();
+    Ok(LeaderHint {
+        error: ErrorCode::from_code(partition_response.error_code),
+        leader: (
+            partition_response.current_leader.leader_id,
+            partition_response.current_leader.leader_epoch,
+        ),
+        addresses: nodes.map(|it| (it.node_id, format!("{}:{}", it.host, it.port))).collect(),
+    })
+}
+
+/// Makes the second replica the preferred leader, elects it and returns its id.
+fn move_leader(cluster: &Cluster, topic: &str) -> Result<u64> {
+    let mut replicas = cluster.partitions(topic)?[0].replicas.clone();
+    replicas.swap(0, 1);
+    let to: Vec<String> = replicas.iter().map(u64::to_string).collect();
+    cluster.ottla(&["partition", "move", topic, "--to", &to.join(",")], "")?;
+    cluster.ottla(&["partition", "elect", topic], "")?;
+    Ok(replicas[0])
+}
+
+fn start_cluster() -> Result<Cluster> {
+    let overrides = [
+        "auto.leader.rebalance.enable=false",
+        "broker.session.timeout.ms=120000",
+        "replica.lag.time.max.ms=120000",
+    ];
+    Cluster::start_with_separate_roles(3, 1, &overrides)
+}
+
+#[test]
+fn non_leader_returns_the_current_leader() -> Result<()> {
+    let cluster = start_cluster()?;
+    cluster.ottla(&["topic", "create", "two", "-p", "1", "-r", "2"], "")?;
+    let replicas = cluster.wait_in_sync("two")?[0].replicas.clone();
+    let (leader, other) = (replicas[0], replicas[1]);
+    let non_replica = 6 - leader - other;
+    let (id, address_of) =
+        (topic_id(&cluster, "two")?, |node| cluster.bootstrap_of(node).to_owned());
+    let not_leader = ErrorCode::NotLeaderOrFollower;
+    for node in [other, non_replica] {
+        let expected = LeaderHint::expected(&cluster, not_leader, leader, 0)?;
+        for version in [10, 12, 13] {
+            ensure!(
+                produce(&address_of(node), version, ("two", id))? == expected,
+                "version {version} on node {node}"
+            );
+        }
+    }
+    for version in [16, 17] {
+        let expected = LeaderHint::expected(&cluster, not_leader, leader, 0)?;
+        ensure!(fetch(&address_of(non_replica), version, id, -1)? == expected, "{version}");
+    }
+    // A fetch with a stale epoch returns the new leader, even from the new leader itself.
+    let new_leader = move_leader(&cluster, "two")?;
+    let mut hint = None;
+    let expected = LeaderHint::expected(&cluster, ErrorCode::FencedLeaderEpoch, new_leader, 1)?;
+    wait_until("the new leader to report itself", TIMEOUT, || {
+        hint = fetch(&address_of(new_leader), 16, id, 0).ok();
+        hint.as_ref() == Some(&expected)
+    })
+    .with_context(|| format!("{hint:?}"))?;
+
+    check_leader_change_during_produce(&cluster)?;
+    cluster.stop()
+}
+
+/// The leader changes while a produce request waits for replication.
+fn check_leader_change_during_produce(cluster: &Cluster) -> Result<()> {
+    cluster.ottla(&["topic", "create", "three", "-p", "1", "-r", "3"], "")?;
+    let replicas = cluster.wait_in_sync("three")?[0].replicas.clone();
+    let (id, leader) = (topic_id(cluster, "three")?, cluster.bootstrap_of(replicas[0]).to_owned());
+    cluster.pause(replicas[2])?;
+    let hint = std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| produce(&leader, 12, ("three", id)));
+        let end = "kafka_log_log_logendoffset{topic=\"three\",partition=\"0\"} 1\n";
+        wait_until("the record", TIMEOUT, || {
+            cluster.http_get(replicas[0], "/metrics").is_ok_and(|text| text.contains(end))
+        })?;
+        let servers = format!("{leader},{}", cluster.bootstrap_of(replicas[1]));
+        let to = format!("{},{},{}", replicas[1], replicas[0], replicas[2]);
+        ottla_at(&servers, &["partition", "move", "three", "--to", &to, "--no-wait"], "")?;
+        ottla_at(&servers, &["partition", "elect", "three"], "")?;
+        waiting.join().ok().context("the producer panicked")?
+    })?;
+    cluster.resume(replicas[2])?;
+    let expected = LeaderHint::expected(cluster, ErrorCode::NotLeaderOrFollower, replicas[1], 1)?;
+    ensure!(hint == expected, "got {hint:?}, expected {expected:?}");
+    Ok(())
+}
+
+fn acknowledged(driver: &mut Driver) -> u64 {
+    let state = driver.call(&json!({"do": "load.state", "load": "l"}));
+    state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
+}
+
+/// Kafka's producer would wait a minute before refreshing metadata, so it can only follow the leader through the hints.
+#[test]
+fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
+    ensure_java!();
+    let cluster = start_cluster()?;
+    cluster.ottla(&["topic", "create", "moves", "-p", "1", "-r", "2"], "")?;
+    cluster.wait_in_sync("moves")?;
+    let mut driver = Driver::start(cluster.bootstrap())?;
+    let minute = "60000";
+    let config = json!({"acks": "all", "retry.backoff.ms": minute, "retry.backoff.max.ms": minute});
+    driver.call(&json!({"do": "load.start", "load": "l", "topic": "moves", "partitions": 1, "per_second": 200, "config": config}))?;
+    let wait_for_more = |driver: &mut Driver| {
+        let goal = acknowledged(driver) + 400;
+        wait_until("acknowledged records", TIMEOUT, || acknowledged(driver) >= goal)
+    };
+    wait_for_more(&mut driver)?;
+    let started = Instant::now();
+    for _ in 0..2 {
+        move_leader(&cluster, "moves")?;
+        wait_for_more(&mut driver)?;
+    }
+    ensure!(
+        started.elapsed() < Duration::from_secs(40),
+        "the leader changes took {:?}",
+        started.elapsed()
+    );
+    driver.call(&json!({"do": "load.stop", "load": "l"}))?;
+    let report = driver.call(&json!({"do": "load.verify", "load": "l"}))?;
+    for anomaly in ["lost", "duplicated", "reordered"] {
+        ensure!(report[anomaly] == json!(0), "{anomaly} of {report}");
+    }
+    cluster.stop()
+}

@@ -1,0 +1,238 @@
+//! Runs coordinators: one shard for each internal topic partition that this broker leads.
+//!
+//! The `coordinator` crate runs the state machines on their partitions; this module adds locking, tasks and timers.
+//! Requests are handled on the connection's task under a briefly held shard lock. One task runs the timers of all
+//! shards; a shard has its own task only while it is loading or waiting for the high watermark. [`load`] replays a
+//! partition.
+
+mod kind;
+mod load;
+mod shard;
+mod timers;
+
+use std::sync::Arc;
+
+use dashmap::DashMap;
+pub(crate) use kind::{CoordinatorKind, Request, Response};
+use ottla_log::Admission;
+use ottla_metadata::ImageDelta;
+use ottla_metrics::Recent;
+use ottla_node_context::{Clock, NodeContext};
+use ottla_partitions::{Partition, ReplicaManager};
+use ottla_types::{LeaderEpoch, MonoTime, Now, PartitionIndex, TopicId, java_string_hash};
+pub(crate) use shard::Shard;
+use timers::Timers;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+/// All of this broker's shards for one kind of coordinator. Cheap to clone.
+pub(crate) struct Coordinator<K: CoordinatorKind>(Arc<Inner<K>>);
+
+impl<K: CoordinatorKind> Clone for Coordinator<K> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+struct Inner<K: CoordinatorKind> {
+    shards: DashMap<PartitionIndex, Arc<Shard<K>>>,
+    env: Arc<ShardEnv<K>>,
+    timers: JoinHandle<()>,
+}
+
+impl<K: CoordinatorKind> Drop for Inner<K> {
+    fn drop(&mut self) {
+        self.timers.abort();
+    }
+}
+
+/// State shared by all shards.
+pub(crate) struct ShardEnv<K: CoordinatorKind> {
+    clock: Clock,
+    runtime: Handle,
+    timers: Timers,
+    /// Recent partition load times, in milliseconds.
+    load_times: Recent,
+    context: K,
+}
+
+impl<K: CoordinatorKind> ShardEnv<K> {
+    fn now(&self) -> Now {
+        Now { mono: self.clock.now(), wall: self.clock.wall() }
+    }
+}
+
+/// The response to one request.
+pub enum CoordinatorResponse<R> {
+    /// The response is ready.
+    Ready(R),
+    /// The response is sent later.
+    Pending(oneshot::Receiver<R>),
+}
+
+impl<A: Send + 'static> CoordinatorResponse<A> {
+    /// Waits for the response; returns `None` if the coordinator has stopped.
+    pub async fn wait(self) -> Option<A> {
+        match self {
+            Self::Ready(response) => Some(response),
+            Self::Pending(receiver) => receiver.await.ok(),
+        }
+    }
+}
+
+impl<K: CoordinatorKind> Coordinator<K> {
+    /// Creates a coordinator with no shards. Must be called inside a tokio runtime.
+    pub(crate) fn start(clock: Clock, context: K) -> Self {
+        let env = Arc::new(ShardEnv {
+            clock,
+            runtime: Handle::current(),
+            timers: Timers::default(),
+            load_times: Recent::default(),
+            context,
+        });
+        Self(Arc::new_cyclic(|inner| Inner {
+            shards: DashMap::new(),
+            timers: env.runtime.spawn(timers::run(inner.clone(), env.clone())),
+            env,
+        }))
+    }
+
+    /// The context shared by all shards.
+    pub(crate) fn context(&self) -> &K {
+        &self.0.env.context
+    }
+
+    /// Applies a metadata delta: loads partitions that this broker now leads and unloads the others.
+    pub(crate) fn apply_delta(&self, replicas: &ReplicaManager, delta: &ImageDelta) {
+        let node = Some(replicas.node.id());
+        let (mut lost, mut led) = (Vec::new(), Vec::new());
+        for changed in delta.partitions.iter().filter(|changed| &*changed.topic.name == K::TOPIC) {
+            let (topic, index) = (changed.topic.id, changed.partition);
+            match &changed.state.new {
+                Some(state) if state.leader == node => led.push((topic, index, state.leader_epoch)),
+                _ => lost.push((topic, index)),
+            }
+        }
+        // A recreated topic appears in both lists.
+        for (topic, index) in lost {
+            self.on_resignation(topic, index);
+        }
+        for (topic, index, epoch) in led {
+            let hosted = replicas.partitions.find(Some(topic), K::TOPIC);
+            match hosted.and_then(|topic| topic.partition(index)) {
+                Some(partition) => self.on_election(partition, epoch),
+                // The replica is offline, which has already been logged.
+                None => self.on_resignation(topic, index),
+            }
+        }
+    }
+
+    /// Loads a partition that this broker leads in `epoch`, unless it is already loaded and no other broker has led it
+    /// since.
+    pub(crate) fn on_election(&self, partition: Arc<Partition>, epoch: LeaderEpoch) {
+        let index = partition.topic_partition().partition;
+        if let Some(existing) = self.shard(index) {
+            // A shard that failed to load is closed, so it is reloaded here.
+            if existing.topic_id() == partition.topic_id()
+                && !existing.is_closed()
+                && existing.advance_epoch(epoch)
+            {
+                return;
+            }
+            self.on_resignation(existing.topic_id(), index);
+        }
+        let shard = Shard::new(partition, epoch, self.0.env.clone());
+        self.0.shards.insert(index, shard.clone());
+        self.0.env.runtime.spawn(load::run(shard));
+    }
+
+    /// Closes the shard of a partition that was deleted or has a new leader; pending requests are rejected.
+    pub(crate) fn on_resignation(&self, topic: TopicId, index: PartitionIndex) {
+        let lost = self.0.shards.remove_if(&index, |_, shard| shard.topic_id() == topic);
+        if let Some((_, shard)) = lost {
+            shard.close();
+            shard.read(|machine| self.context().retire(machine));
+        }
+    }
+
+    /// Closes all shards on shutdown: pending requests are rejected and nothing more is appended.
+    pub(crate) fn close(&self) {
+        self.shards().iter().for_each(|shard| shard.close());
+    }
+
+    /// Submits a request to a partition's shard. If there is no shard, this broker is not the coordinator.
+    pub(crate) fn submit(
+        &self,
+        partition: PartitionIndex,
+        request: Request<K>,
+    ) -> CoordinatorResponse<Response<K>> {
+        self.submit_admitted(partition, request, Admission::default())
+    }
+
+    /// Like [`Self::submit`], for a request whose append may begin a transaction.
+    pub(crate) fn submit_admitted(
+        &self,
+        partition: PartitionIndex,
+        request: Request<K>,
+        admission: Admission,
+    ) -> CoordinatorResponse<Response<K>> {
+        match self.shard(partition) {
+            Some(shard) => shard.submit(request, admission),
+            None => CoordinatorResponse::Ready(K::not_coordinator_response(request)),
+        }
+    }
+
+    /// Average and maximum recent partition load time, in milliseconds.
+    pub(crate) fn load_times(&self) -> Option<(f64, f64)> {
+        self.0.env.load_times.read(self.0.env.clock.now().since(MonoTime::ZERO))
+    }
+
+    /// All shards, in partition order.
+    pub(crate) fn shards(&self) -> Vec<Arc<Shard<K>>> {
+        let mut shards: Vec<_> = self.0.shards.iter().map(|entry| entry.value().clone()).collect();
+        shards.sort_by_key(|shard| shard.index());
+        shards
+    }
+
+    pub(crate) fn shard(&self, index: PartitionIndex) -> Option<Arc<Shard<K>>> {
+        self.0.shards.get(&index).map(|shard| shard.clone())
+    }
+}
+
+/// The internal topic partition for `key`. `partitions` is the partition count to assume while the topic does not
+/// exist.
+pub(crate) fn partition_for(
+    node: &NodeContext,
+    topic: &str,
+    partitions: u32,
+    key: &str,
+) -> PartitionIndex {
+    let image = node.image.load();
+    let actual_count =
+        image.topic(topic).and_then(|topic| u32::try_from(topic.partitions.len()).ok());
+    hash_to_partition(key, actual_count.unwrap_or(partitions))
+}
+
+/// Kafka's mapping: the absolute value of Java's `String.hashCode` (0 for `i32::MIN`) modulo the partition count.
+fn hash_to_partition(key: &str, partitions: u32) -> PartitionIndex {
+    let hash = java_string_hash(key).checked_abs().map_or(0, i32::unsigned_abs);
+    PartitionIndex(hash % partitions.max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_to_partition_mapping_matches_kafka() {
+        // The hashes are 101574, 3556498, a negative value and `i32::MIN`.
+        assert_eq!(hash_to_partition("foo", 50), PartitionIndex(24));
+        assert_eq!(hash_to_partition("test", 50), PartitionIndex(48));
+        assert_eq!(java_string_hash("my-group"), -1_906_497_762);
+        assert_eq!(hash_to_partition("my-group", 50), PartitionIndex(12));
+        assert_eq!(java_string_hash("polygenelubricants"), i32::MIN);
+        assert_eq!(hash_to_partition("polygenelubricants", 50), PartitionIndex(0));
+        assert_eq!(hash_to_partition("", 50), PartitionIndex(0));
+    }
+}

@@ -1,0 +1,44 @@
+//! The broker-side integration of one kind of coordinator state machine.
+
+use std::sync::Arc;
+
+use ottla_coordinator::Machine;
+use ottla_record::Compression;
+
+use super::Shard;
+
+/// A kind of coordinator: its topic, its settings and its specific side effects.
+pub(crate) trait CoordinatorKind: Sized + Send + Sync + 'static {
+    /// The internal topic that stores the coordinator's state.
+    const TOPIC: &'static str;
+    /// Describes the topic's contents in log messages.
+    const SUBJECT: &'static str;
+
+    /// The state machine for one partition.
+    type Machine: Machine;
+
+    /// Creates a state machine that is not loaded yet.
+    fn new_machine(&self) -> Self::Machine;
+
+    /// Read size in bytes when loading a partition.
+    fn load_buffer_size(&self) -> usize;
+
+    /// Compression codec for the topic's records.
+    fn compression(&self) -> Compression {
+        Compression::None
+    }
+
+    /// The response to send when this broker is not the coordinator.
+    fn not_coordinator_response(request: Request<Self>) -> Response<Self>;
+
+    /// Executes an effect. Must not block: the shard is locked.
+    fn execute_effect(shard: &Arc<Shard<Self>>, effect: <Self::Machine as Machine>::Effect);
+
+    /// Saves the counters of a closed state machine.
+    fn retire(&self, _machine: &Self::Machine) {}
+}
+
+/// A request to a coordinator.
+pub(crate) type Request<K> = <<K as CoordinatorKind>::Machine as Machine>::Request;
+/// A coordinator's response.
+pub(crate) type Response<K> = <<K as CoordinatorKind>::Machine as Machine>::Response;

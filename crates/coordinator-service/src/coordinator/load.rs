@@ -1,0 +1,128 @@
+//! Loads a shard by reading its partition from start to end.
+//!
+//! The records are replayed into a new state machine without holding a lock; the shard responds with
+//! `COORDINATOR_LOAD_IN_PROGRESS` until that state machine is swapped in. As in Kafka, if the partition cannot be read,
+//! this broker is not its coordinator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_coordinator::{Machine, replay};
+use ottla_log::{ReadError, Shortage};
+use ottla_partitions::Partition;
+use ottla_record::BatchError;
+use ottla_types::{Blame, ErrorCode, MonoTime, Offset};
+use tokio::task::JoinError;
+
+use super::{CoordinatorKind, Shard};
+
+/// Why a partition could not be loaded.
+#[derive(Debug, thiserror::Error)]
+enum LoadError {
+    #[error("the partition no longer exists on this broker")]
+    PartitionRemoved,
+    #[error("no batch found at offset {0}, which is below the log end offset")]
+    MissingBatch(Offset),
+    #[error("failed to read the log")]
+    Read(#[from] ReadError),
+    #[error("failed to decode a batch")]
+    Batch(#[from] BatchError),
+    #[error("the partition is unavailable: {0}")]
+    Unavailable(ErrorCode),
+}
+
+impl LoadError {
+    /// Classifies the cause. A partition may move to another broker while it is loading.
+    fn blame(&self) -> Blame {
+        match self {
+            Self::PartitionRemoved | Self::Unavailable(_) => Blame::Client,
+            Self::Read(error) => error.blame(),
+            Self::MissingBatch(_) | Self::Batch(_) => Blame::Disk,
+        }
+    }
+}
+
+/// Loads the shard and then activates it.
+pub(super) async fn run<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
+    let env = shard.env();
+    let started = env.clock.now();
+    let outcome = match replay_with_retry(&shard).await {
+        Ok(Ok((machine, end))) => match wait_until_committed(shard.partition(), end).await {
+            Ok(()) => {
+                shard.finish_loading(machine, end);
+                let now = env.clock.now();
+                let took = now.since(started);
+                env.load_times.record(now.since(MonoTime::ZERO), took.as_secs_f64() * 1000.0);
+                let partition = shard.partition().topic_partition();
+                tracing::debug!(%partition, %end, ?took, "finished loading {}", K::SUBJECT);
+                return;
+            }
+            Err(error) => Some(error),
+        },
+        Ok(Err(error)) => Some(error),
+        Err(_) => None,
+    };
+    if shard.is_closed() {
+        return;
+    }
+    let (partition, subject) = (shard.partition().topic_partition(), K::SUBJECT);
+    let source = outcome.as_ref().and_then(std::error::Error::source);
+    match &outcome {
+        Some(error) if error.blame() == Blame::Client => {
+            tracing::info!(%partition, %error, "stopped loading {subject}");
+        }
+        Some(error) => tracing::error!(%partition, %error, source, "failed to load {subject}"),
+        None => tracing::error!(%partition, "loading {subject} panicked"),
+    }
+    shard.close();
+}
+
+/// Replays the log into a new state machine, retrying for as long as no file descriptor is available.
+async fn replay_with_retry<K: CoordinatorKind>(
+    shard: &Shard<K>,
+) -> Result<Result<(K::Machine, Offset), LoadError>, JoinError> {
+    loop {
+        let (mut machine, chunk_size) =
+            (shard.context().new_machine(), shard.context().load_buffer_size());
+        let partition = shard.partition().clone();
+        let reading = move || read(&partition, chunk_size, &mut machine).map(|end| (machine, end));
+        match tokio::task::spawn_blocking(reading).await? {
+            Err(error) if Shortage::of(&error).is_some() && !shard.is_closed() => {}
+            outcome => return Ok(outcome),
+        }
+        tokio::time::sleep(SHORTAGE_BACKOFF).await;
+    }
+}
+
+const SHORTAGE_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Waits until the log is committed up to `end`: after a crash its last records may not be durable yet.
+async fn wait_until_committed(partition: &Partition, end: Offset) -> Result<(), LoadError> {
+    loop {
+        match partition.wait_until_offset_committed(end).await {
+            Ok(()) => return Ok(()),
+            Err(ErrorCode::RequestTimedOut) => {}
+            Err(code) => return Err(LoadError::Unavailable(code)),
+        }
+    }
+}
+
+/// Replays the entire log; returns its end offset.
+fn read(
+    partition: &Partition,
+    chunk_size: usize,
+    machine: &mut impl Machine,
+) -> Result<Offset, LoadError> {
+    let range = partition.with_log(|log| (log.log_start_offset(), log.end_offset()));
+    let (mut next, end) = range.ok_or(LoadError::PartitionRemoved)?;
+    while next < end {
+        let bytes = partition.with_log(|log| log.read_bytes(next, chunk_size, end));
+        let bytes = bytes.ok_or(LoadError::PartitionRemoved)??;
+        let read = replay(machine, next, bytes)?;
+        if read == next {
+            return Err(LoadError::MissingBatch(next));
+        }
+        next = read;
+    }
+    Ok(end)
+}

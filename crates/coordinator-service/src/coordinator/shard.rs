@@ -1,0 +1,239 @@
+//! A shard: a coordinator driver behind a briefly held lock, with its partition and timers.
+//!
+//! Every entry point takes the lock, passes an event to the driver and executes its outputs. Lock order: the shard's
+//! lock is taken before the partition's, never the reverse.
+
+use std::sync::Arc;
+
+use ottla_coordinator::{Driver, Log, Output, Phase, Record, Writer, append_failure};
+use ottla_log::{Admission, AppendOrigin};
+use ottla_partitions::{CoordinatorBatch, Partition};
+use ottla_types::{
+    AppendFailure, ErrorCode, LeaderEpoch, MonoTime, Now, Offset, PartitionIndex, TopicId,
+};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::kind::{CoordinatorKind, Request, Response};
+use super::{CoordinatorResponse, ShardEnv};
+
+/// The coordinator of one partition.
+pub(crate) struct Shard<K: CoordinatorKind> {
+    partition: Arc<Partition>,
+    env: Arc<ShardEnv<K>>,
+    state: Mutex<State<K>>,
+}
+
+type ShardDriver<K> = Driver<<K as CoordinatorKind>::Machine, oneshot::Sender<Response<K>>>;
+
+struct State<K: CoordinatorKind> {
+    driver: ShardDriver<K>,
+    /// Whether a task is waiting for the high watermark.
+    has_watcher: bool,
+    /// The deadline that is registered with the timers.
+    deadline: Option<MonoTime>,
+}
+
+impl<K: CoordinatorKind> Shard<K> {
+    /// Creates a shard that is not loaded yet.
+    pub(super) fn new(
+        partition: Arc<Partition>,
+        epoch: LeaderEpoch,
+        env: Arc<ShardEnv<K>>,
+    ) -> Arc<Self> {
+        let driver = Driver::new(env.context.new_machine(), epoch);
+        let state = Mutex::new(State { driver, has_watcher: false, deadline: None });
+        Arc::new(Self { partition, env, state })
+    }
+
+    pub(crate) fn index(&self) -> PartitionIndex {
+        self.partition.topic_partition().partition
+    }
+
+    pub(super) fn topic_id(&self) -> TopicId {
+        self.partition.topic_id()
+    }
+
+    pub(crate) fn partition(&self) -> &Arc<Partition> {
+        &self.partition
+    }
+
+    pub(super) fn env(&self) -> &ShardEnv<K> {
+        &self.env
+    }
+
+    /// The context shared by all shards.
+    pub(crate) fn context(&self) -> &K {
+        &self.env.context
+    }
+
+    /// Spawns a background task.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.env.runtime.spawn(task);
+    }
+
+    /// Runs a read-only closure on the state machine.
+    pub(crate) fn read<T>(&self, reader: impl FnOnce(&K::Machine) -> T) -> T {
+        reader(self.state.lock().driver.machine())
+    }
+
+    /// The shard's leader epoch; `None` once it is closed.
+    pub(crate) fn epoch(&self) -> Option<LeaderEpoch> {
+        let driver = &self.state.lock().driver;
+        (driver.phase() != Phase::Closed).then_some(driver.epoch())
+    }
+
+    /// Handles a request; `admission` controls whether its append may begin a transaction.
+    pub(super) fn submit(
+        self: &Arc<Self>,
+        request: Request<K>,
+        admission: Admission,
+    ) -> CoordinatorResponse<Response<K>> {
+        let (sender, mut receiver) = oneshot::channel();
+        self.apply(admission, |state, now| state.driver.handle(now, request, sender));
+        match receiver.try_recv() {
+            Ok(response) => CoordinatorResponse::Ready(response),
+            Err(_) => CoordinatorResponse::Pending(receiver),
+        }
+    }
+
+    /// Called when the shard's deadline is reached.
+    pub(super) fn handle_timeout(self: &Arc<Self>) {
+        self.apply(Admission::default(), |state, now| {
+            state.deadline.take_if(|at| *at <= now.mono);
+            state.driver.handle_timeout(now);
+        });
+    }
+
+    /// Delivers a non-request event to the state machine, unless the shard is closed.
+    pub(crate) fn update(self: &Arc<Self>, event: impl FnOnce(&mut K::Machine, Now)) {
+        self.apply(Admission::default(), |state, now| {
+            state.driver.tell(|machine| event(machine, now));
+        });
+    }
+
+    /// Activates `machine`, which has replayed the partition up to `end`.
+    pub(super) fn finish_loading(self: &Arc<Self>, machine: K::Machine, end: Offset) {
+        self.apply(Admission::default(), |state, _| state.driver.replayed(machine, end));
+    }
+
+    /// Permanently closes the shard; pending requests are rejected.
+    pub(super) fn close(self: &Arc<Self>) {
+        self.apply(Admission::default(), |state, now| state.driver.close(now));
+    }
+
+    /// Records a later epoch in which this broker is the leader. Returns false if another broker may have been the
+    /// leader in between.
+    pub(super) fn advance_epoch(&self, epoch: LeaderEpoch) -> bool {
+        self.state.lock().driver.leads_in(epoch)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.state.lock().driver.phase() == Phase::Closed
+    }
+
+    fn apply(self: &Arc<Self>, admission: Admission, event: impl FnOnce(&mut State<K>, Now)) {
+        let mut state = self.state.lock();
+        let now = self.env.now();
+        event(&mut state, now);
+        let mut log = ShardLog { shard: self, admission };
+        while let Some(output) = state.driver.poll(now, &mut log) {
+            match output {
+                Output::Reply { caller, response } => {
+                    // The client may have disconnected and dropped the receiver.
+                    let _ = caller.send(response);
+                }
+                Output::Effect(effect) => K::execute_effect(self, effect),
+            }
+        }
+        self.ensure_watcher(&mut state);
+        let next = state.driver.poll_timeout();
+        if next != state.deadline {
+            self.env.timers.rearm(self.index(), state.deadline, next);
+            state.deadline = next;
+        }
+    }
+
+    /// Keeps one task waiting for the high watermark while any append is uncommitted.
+    fn ensure_watcher(self: &Arc<Self>, state: &mut State<K>) {
+        if !state.has_watcher && state.driver.next_uncommitted().is_some() {
+            state.has_watcher = true;
+            self.env.runtime.spawn(watch_high_watermark(self.clone()));
+        }
+    }
+
+    /// The next offset that the high watermark must reach; `None` stops the watcher task.
+    fn next_uncommitted(&self) -> Option<Offset> {
+        let mut state = self.state.lock();
+        let next = state.driver.next_uncommitted();
+        state.has_watcher = next.is_some();
+        next
+    }
+
+    fn stop_watching(&self) {
+        let mut state = self.state.lock();
+        state.driver.give_up_commits();
+        state.has_watcher = false;
+    }
+}
+
+/// The partition's log, borrowed for one event.
+struct ShardLog<'a, K: CoordinatorKind> {
+    shard: &'a Shard<K>,
+    /// Whether the event may begin a transaction.
+    admission: Admission,
+}
+
+impl<K: CoordinatorKind> Log for ShardLog<'_, K> {
+    fn append(
+        &mut self,
+        now: Now,
+        writer: Writer,
+        records: &[Record],
+    ) -> Result<Offset, AppendFailure> {
+        let Shard { partition: log, env, .. } = self.shard;
+        let (partition, subject) = (log.topic_partition(), K::SUBJECT);
+        let records = writer.batch(records, env.context.compression(), now.wall.timestamp());
+        let records = records.map_err(|error| {
+            tracing::error!(%partition, %error, "failed to build a batch of {subject}");
+            AppendFailure::Other
+        })?;
+        let origin = match writer {
+            Writer::Marker(end) => AppendOrigin::Marker { bumps_epochs: end.bumps_epochs },
+            Writer::Coordinator | Writer::Transaction(_) => AppendOrigin::Coordinator,
+        };
+        let batch = CoordinatorBatch { records, origin, admission: self.admission };
+        match log.append_from_coordinator(batch, now.wall) {
+            Ok(appended) => Ok(appended.last_offset.next()),
+            Err(rejection) => {
+                let (code, text) = (rejection.code, rejection.message());
+                // The log directory has already logged why it rejects appends, and clients retry.
+                if code != ErrorCode::KafkaStorageError {
+                    tracing::warn!(%partition, %code, text, "failed to append records for {subject}");
+                }
+                Err(append_failure(code))
+            }
+        }
+    }
+
+    fn high_watermark(&self) -> Offset {
+        self.shard.partition.high_watermark()
+    }
+}
+
+async fn watch_high_watermark<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
+    while let Some(end) = shard.next_uncommitted() {
+        match shard.partition.wait_until_offset_committed(end).await {
+            // `RequestTimedOut` is an early wake-up caused by a partition change.
+            Ok(()) | Err(ErrorCode::RequestTimedOut) => {
+                shard.apply(Admission::default(), |_, _| {});
+            }
+            Err(code) => {
+                // Pending requests complete after the commit timeout, or when the metadata shows a new leader.
+                tracing::warn!(partition = %shard.partition.topic_partition(), %code, "failed to commit coordinator records");
+                shard.stop_watching();
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The group, transaction and share coordinators that run on a broker's partitions.
+
+#![doc = include_str!("../README.md")]
+
+mod coordinator;
+mod error_code;
+mod group;
+mod producer_ids;
+mod share;
+mod transaction;
+mod write_markers;
+
+use std::sync::Arc;
+
+use ottla_metadata::ImageDelta;
+use ottla_node_context::{BrokerLinks, Forwarder, SharedImage};
+use ottla_partitions::ReplicaManager;
+
+pub use coordinator::CoordinatorResponse;
+pub use error_code::{group_code, group_error, txn_error};
+pub use group::{GroupHandle, GroupMetrics, OFFSETS_TOPIC};
+pub use producer_ids::ProducerIds;
+pub use share::{
+    AcquireRequest, Delivery, SHARE_TOPIC, ShareHandle, ShareMeters, SharePartitionHandle,
+    SharePartitionManager, SharePartitionMetrics, ShareSessions, ShareStore, TopicIdPartition,
+};
+pub use transaction::{
+    PartitionVerification, ProducerQueues, ProducerTurn, TRANSACTION_TOPIC, TransactionHandle,
+    TransactionVerifier, outcomes,
+};
+pub use write_markers::write_markers;
+
+/// The coordinators of a broker.
+pub struct Coordinators {
+    /// The group coordinator.
+    pub groups: GroupHandle,
+    /// The transaction coordinator.
+    pub transactions: TransactionHandle,
+    /// The share coordinator and the share-partitions that this broker leads.
+    pub shares: ShareHandle,
+    /// Allocates ids for idempotent producers.
+    pub producer_ids: ProducerIds,
+    /// Sends verification requests to local and remote transaction coordinators.
+    pub verifier: TransactionVerifier,
+}
+
+impl Coordinators {
+    /// Creates the coordinators with no shards. Must be called inside a tokio runtime.
+    pub fn start(replicas: &Arc<ReplicaManager>, forwarder: &Forwarder) -> Self {
+        let links = Arc::new(BrokerLinks::new(replicas.node.clone(), "transactions"));
+        let producer_ids = ProducerIds::new(replicas.node.clone(), forwarder.clone());
+        let groups = GroupHandle::start(replicas);
+        let transactions = TransactionHandle::start(replicas, &groups, &links, &producer_ids);
+        let verifier = TransactionVerifier::new(transactions.clone(), links);
+        let shares = ShareHandle::start(replicas, &groups, forwarder);
+        Self { groups, shares, transactions, producer_ids, verifier }
+    }
+
+    /// Applies a published metadata delta.
+    pub fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
+        self.groups.apply(delta, image);
+        self.transactions.apply(delta, image);
+        self.shares.apply(delta, image);
+    }
+
+    /// Rejects pending requests on shutdown; nothing more is appended.
+    pub fn close(&self) {
+        self.groups.close();
+        self.transactions.close();
+        self.shares.close();
+    }
+}

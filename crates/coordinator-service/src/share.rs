@@ -1,0 +1,139 @@
+//! Share groups (KIP-932) on this broker. A share group's three components may run on three different brokers.
+//!
+//! The group coordinator tracks the members. Each partition leader has a [`SharePartitionHandle`], which delivers records. The share
+//! coordinator, accessed through the [`ShareStore`], persists the share-partition state. This module executes the state
+//! operations that the group coordinator requests from the share coordinators.
+
+mod dead_letters;
+mod manager;
+mod meters;
+mod remote;
+mod sessions;
+mod share_partition;
+mod store;
+mod task;
+
+use std::sync::Arc;
+
+use ottla_config::{ShareConfig, ShareGroupConfig};
+use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, StateWork};
+use ottla_metadata::{ClusterImage, ImageDelta};
+use ottla_node_context::{Forwarder, SharedImage};
+use ottla_partitions::{Rejection, ReplicaManager};
+use ottla_share::{Ask, ShareError, StateEpoch};
+use ottla_types::{Offset, PartitionIndex, TopicId};
+
+use crate::error_code::share_rejection;
+use crate::group::{GroupHandle, configured_groups};
+pub use manager::{SharePartitionManager, SharePartitionMetrics};
+pub use meters::ShareMeters;
+pub use sessions::{ShareSessions, TopicIdPartition};
+pub use share_partition::{AcquireRequest, Delivery, SharePartitionHandle};
+pub use store::ShareStore;
+
+/// The share coordinator's internal topic.
+pub const SHARE_TOPIC: &str = "__share_group_state";
+
+/// Share groups on this broker. Cheap to clone.
+#[derive(Clone)]
+pub struct ShareHandle {
+    /// Access to the share coordinators.
+    pub store: Arc<ShareStore>,
+    /// The share-partitions that this broker leads.
+    pub partitions: Arc<SharePartitionManager>,
+    groups: GroupHandle,
+}
+
+impl ShareHandle {
+    pub(crate) fn start(
+        replicas: &Arc<ReplicaManager>,
+        groups: &GroupHandle,
+        forwarder: &Forwarder,
+    ) -> Self {
+        let store = Arc::new(ShareStore::start(replicas));
+        Self {
+            partitions: Arc::new(SharePartitionManager::new(replicas, &store, forwarder)),
+            store,
+            groups: groups.clone(),
+        }
+    }
+
+    pub(crate) fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
+        self.store.apply(delta);
+        self.partitions.apply(delta, image);
+    }
+
+    pub(crate) fn close(&self) {
+        self.partitions.close();
+        self.store.close();
+    }
+
+    /// Initializes share-partition state with the start offsets from `start` and reports the result to the group
+    /// coordinator; returns the partitions that failed.
+    ///
+    /// # Errors
+    /// Fails if the group coordinator rejects the request.
+    pub async fn initialize(
+        &self,
+        group: &GroupId,
+        work: StateWork,
+        start: impl Fn(TopicId, PartitionIndex) -> Option<Offset>,
+    ) -> Result<Vec<(TopicId, PartitionIndex, Rejection)>, Rejection> {
+        let make_request =
+            |topic, index| Ask::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index));
+        let (mut done, mut failed) = (PartitionSet::new(), Vec::new());
+        for (key, result) in self.store.call_all(group, &work.partitions, make_request).await {
+            match result {
+                Ok(_) => drop(done.entry(key.topic).or_default().insert(key.partition)),
+                Err(rejection) => failed.push((key.topic, key.partition, rejection)),
+            }
+        }
+        let request = ShareRequest::CompleteInitialization { work, done };
+        let ShareResponse::Work(superseded) = self.groups.submit_share(group, request).await?
+        else {
+            unreachable!("the response lists the superseded partitions")
+        };
+        for (topic, partitions) in superseded.partitions {
+            let fenced = |index| (topic, index, share_rejection(ShareError::FencedState));
+            failed.extend(partitions.into_iter().map(fenced));
+        }
+        Ok(failed)
+    }
+
+    /// Deletes an empty group's state for `topics`, or for all topics; returns the result for each topic that had
+    /// state.
+    ///
+    /// # Errors
+    /// Fails if the group coordinator rejects the request.
+    pub async fn delete(
+        &self,
+        group: &GroupId,
+        topics: Option<Vec<TopicId>>,
+    ) -> Result<Vec<(TopicId, Result<(), Rejection>)>, Rejection> {
+        let ShareResponse::Work(work) =
+            self.groups.submit_share(group, ShareRequest::Delete(topics)).await?
+        else {
+            unreachable!("the response to a deletion lists the state to delete")
+        };
+        let outcomes = self.store.call_all(group, &work.partitions, |_, _| Ask::Delete).await;
+        let failures: Vec<_> = outcomes
+            .into_iter()
+            .filter_map(|(key, result)| Some((key.topic, result.err()?)))
+            .collect();
+        let result = |id: TopicId| {
+            failures.iter().find(|it| it.0 == id).map_or(Ok(()), |it| Err(it.1.clone()))
+        };
+        let results: Vec<_> = work.partitions.keys().map(|id| (*id, result(*id))).collect();
+        let deleted = results.iter().filter(|it| it.1.is_ok()).map(|it| it.0).collect();
+        self.groups.submit_share(group, ShareRequest::Deleted(deleted)).await?;
+        Ok(results)
+    }
+}
+
+/// The effective configs of the groups that have overrides.
+pub(crate) fn group_configs<'a>(
+    image: &'a ClusterImage,
+    broker: &'a ShareConfig,
+) -> impl Iterator<Item = (&'a str, ShareGroupConfig)> {
+    configured_groups(image).map(|(group, overrides)| (group, broker.of_group(overrides)))
+}

@@ -1,0 +1,298 @@
+//! Writes a share-partition's dead letters (KIP-1191), using the same headers and target partition as Kafka 4.4.
+//!
+//! Dead letters are written at least once: the record stays in the archiving state, even across a leader change, until
+//! the dead-letter topic has committed it. As in Kafka, a missing topic or a rejected write does not block the
+//! share-partition.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_codec::{Few, RecordData, Str};
+use ottla_config::DEAD_LETTER_TOPIC;
+use ottla_metadata::{ClusterImage, ConfigKind, ConfigResource};
+use ottla_metrics::{label, table};
+use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::{CreateTopicsRequest, ProduceRequest};
+use ottla_record::{BatchBuilder, Batches, Compression, DecompressLimits, NewRecord, Record};
+use ottla_share::DeadLetters;
+use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp, TopicId};
+
+use super::{SharePartitionHandle, SharePartitionManager};
+
+const ENABLE_CONFIG: &str = "errors.deadletterqueue.group.enable";
+const COPY_RECORD_CONFIG: &str = "errors.deadletterqueue.copy.record.enable";
+/// Number of bytes read from the source partition at a time.
+const READ_BYTES: usize = 256 << 10;
+
+/// Why dead letters could not be written.
+enum WriteFailure {
+    Retriable,
+    Permanent(String),
+}
+
+/// The destination of a share-partition's dead letters.
+#[derive(Clone)]
+struct Destination {
+    name: Str,
+    id: TopicId,
+    partition: PartitionIndex,
+    leader: NodeId,
+    max_bytes: usize,
+    copy_records: bool,
+}
+
+/// Writes one batch of the oldest pending dead letters. Returns the offset below which all are handled, or `None` if
+/// the write must be retried. `is_enabled` is false once the group no longer has a dead-letter topic.
+pub(super) async fn write(
+    manager: &SharePartitionManager,
+    handle: &Arc<SharePartitionHandle>,
+    pending: &[DeadLetters],
+    is_enabled: bool,
+) -> Option<Offset> {
+    let (group, mut end) = (&*handle.key.group, pending.last()?.records.offsets.end);
+    if !is_enabled {
+        return Some(end);
+    }
+    let mut attempt = async || {
+        let destination = resolve_destination(manager, handle).await?;
+        let (source, target, letters) = (handle.clone(), destination.clone(), pending.to_vec());
+        let now = manager.replicas.node.clock.wall().timestamp();
+        // Building the batch may block on disk reads and decompression.
+        let batch =
+            tokio::task::spawn_blocking(move || batch(&source, &target, &letters, now)).await;
+        let (bytes, batch_end) = batch.map_err(|_| WriteFailure::Retriable)??;
+        end = batch_end;
+        send(manager, destination, bytes).await
+    };
+    let result = attempt().await;
+    let ranges = pending.iter().map(|it| &it.records.offsets).filter(|it| it.start < end);
+    let records = ranges.map(|it| it.end.min(end).since(it.start)).sum();
+    match result {
+        Ok(()) => manager
+            .replicas
+            .node
+            .metrics
+            .meter(&table::DEAD_LETTERS, &label::ShareGroup { group }.pairs())
+            .mark(records),
+        Err(WriteFailure::Retriable) => return None,
+        Err(WriteFailure::Permanent(why)) => {
+            manager.meters.lost_dead_letters.add(records);
+            let (partition, first) =
+                (handle.partition.topic_partition(), pending.first()?.records.offsets.start);
+            tracing::warn!(group, %partition, %first, records, why, "archiving records without writing dead letters");
+        }
+    }
+    Some(end)
+}
+
+fn config_value<'a>(
+    image: &'a ClusterImage,
+    kind: ConfigKind,
+    name: &str,
+    key: &str,
+) -> Option<&'a str> {
+    Some(image.configs().get(&ConfigResource { kind, name: name.into() })?.get(key)?.trim())
+}
+
+async fn resolve_destination(
+    manager: &SharePartitionManager,
+    handle: &SharePartitionHandle,
+) -> Result<Destination, WriteFailure> {
+    let (node, group) = (&manager.replicas.node, &*handle.key.group);
+    let (image, broker) = (node.image.load_full(), node.config.load_full());
+    let is_enabled = |kind, name, key| {
+        config_value(&image, kind, name, key).is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    };
+    let name = config_value(&image, ConfigKind::Group, group, DEAD_LETTER_TOPIC)
+        .ok_or(WriteFailure::Retriable)?;
+    let (prefix, fail) =
+        (&broker.shares.dead_letter_prefix, |why| Err(WriteFailure::Permanent(why)));
+    if !name.starts_with(prefix) || name.starts_with("__") {
+        return fail(format!("{DEAD_LETTER_TOPIC} is {name}, but must start with {prefix}"));
+    }
+    let Some(topic) = image.topic(name) else {
+        return match broker.shares.creates_dead_letter_topics {
+            true => Err(create_topic(manager, name).await),
+            false => {
+                fail(format!("topic {name} does not exist; create it with {ENABLE_CONFIG}=true"))
+            }
+        };
+    };
+    if !is_enabled(ConfigKind::Topic, name, ENABLE_CONFIG) {
+        return fail(format!("topic {name} must have {ENABLE_CONFIG}=true"));
+    }
+    let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+    let partition = PartitionIndex(
+        handle.key.partition.0.checked_rem(partitions).ok_or(WriteFailure::Retriable)?,
+    );
+    let topic_max = config_value(&image, ConfigKind::Topic, name, "max.message.bytes")
+        .and_then(|it| it.parse().ok());
+    Ok(Destination {
+        name: Str::from(name),
+        id: topic.id,
+        partition,
+        leader: topic
+            .partitions
+            .get(&partition)
+            .and_then(|it| it.leader)
+            .ok_or(WriteFailure::Retriable)?,
+        max_bytes: topic_max.unwrap_or_else(|| {
+            usize::try_from(broker.topic_defaults.message_bytes_max).unwrap_or(usize::MAX)
+        }),
+        copy_records: is_enabled(ConfigKind::Group, group, COPY_RECORD_CONFIG),
+    })
+}
+
+/// Creates the dead-letter topic. Dead letters are retried until it appears in the metadata.
+async fn create_topic(manager: &SharePartitionManager, name: &str) -> WriteFailure {
+    let enabled = CreatableTopicConfig {
+        name: Str::from_static(ENABLE_CONFIG),
+        value: Some(Str::from_static("true")),
+    };
+    let topic = CreatableTopic {
+        name: Str::from(name),
+        num_partitions: -1,
+        replication_factor: -1,
+        configs: vec![enabled],
+        ..Default::default()
+    };
+    let request =
+        CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+    let result =
+        manager.forwarder.send(&request).await.ok().and_then(|it| it.topics.into_iter().next());
+    match result.and_then(|it| ErrorCode::from_code(it.error_code)) {
+        None | Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => WriteFailure::Retriable,
+        Some(code) if code.retriable() => WriteFailure::Retriable,
+        Some(code) => WriteFailure::Permanent(format!("failed to create topic {name}: {code}")),
+    }
+}
+
+/// Builds a batch of as many dead letters as fit; returns it with the offset after the last one. If a source record is
+/// too large or deleted, its dead letter has no key or value.
+fn batch(
+    handle: &SharePartitionHandle,
+    target: &Destination,
+    pending: &[DeadLetters],
+    now: Timestamp,
+) -> Result<(Bytes, Offset), WriteFailure> {
+    let (mut builder, mut end) = (BatchBuilder::new(Compression::None), Offset::ZERO);
+    let (mut source, partition) = (SourceReader::default(), handle.key.partition.to_string());
+    let offsets = pending.iter().flat_map(|it| {
+        (it.records.offsets.start.0..it.records.offsets.end.0).map(move |at| (Offset(at), it))
+    });
+    for (offset, letters) in offsets {
+        let (at, deliveries) = (offset.to_string(), letters.records.deliveries.to_string());
+        let cause = if letters.are_rejected {
+            "Offset rejected by client."
+        } else {
+            "Offset delivery count exceeded the threshold."
+        };
+        let headers = [
+            ("__dlq.errors.topic", handle.partition.topic().as_str()),
+            ("__dlq.errors.partition", &partition),
+            ("__dlq.errors.offset", &at),
+            ("__dlq.errors.group", &handle.key.group),
+            ("__dlq.errors.delivery.count", &deliveries),
+            ("__dlq.errors.message", cause),
+        ]
+        .map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+        let original = if target.copy_records { source.record(handle, offset)? } else { None };
+        let (key, value) =
+            original.map_or((None, None), |it| (it.key.as_deref(), it.value.as_deref()));
+        let mut letter = NewRecord { timestamp: now, key, value, headers: &headers };
+        if target.max_bytes < builder.uncompressed_len() + letter.encoded_len(builder.count(), 0) {
+            if 0 < builder.count() {
+                break;
+            }
+            (letter.key, letter.value) = (None, None);
+        }
+        builder.push(&letter);
+        end = offset.next();
+    }
+    Ok((builder.build().map_err(|error| WriteFailure::Permanent(error.to_string()))?, end))
+}
+
+/// The decoded records of one source batch, and the raw batches after it.
+#[derive(Default)]
+struct SourceReader {
+    records: Vec<Record>,
+    end: Offset,
+    bytes: Bytes,
+}
+
+impl SourceReader {
+    /// Offsets must be requested in ascending order.
+    fn record(
+        &mut self,
+        handle: &SharePartitionHandle,
+        offset: Offset,
+    ) -> Result<Option<&Record>, WriteFailure> {
+        if self.end <= offset {
+            let find = |bytes: &Bytes| {
+                Batches::new(bytes.clone()).flatten().find(|it| offset < it.header().next_offset())
+            };
+            let mut found = find(&self.bytes);
+            if found.is_none() {
+                self.bytes = handle
+                    .partition
+                    .read_committed_bytes(offset, READ_BYTES)
+                    .map_err(|_| WriteFailure::Retriable)?;
+                found = find(&self.bytes);
+            }
+            let Some(batch) = found else { return Ok(None) };
+            self.end = batch.header().next_offset();
+            self.records = batch
+                .records(&DecompressLimits::default())
+                .into_iter()
+                .flatten()
+                .map_while(Result::ok)
+                .collect();
+        }
+        Ok(self
+            .records
+            .binary_search_by_key(&offset, |it| it.offset)
+            .ok()
+            .and_then(|at| self.records.get(at)))
+    }
+}
+
+async fn send(
+    manager: &SharePartitionManager,
+    target: Destination,
+    batch: Bytes,
+) -> Result<(), WriteFailure> {
+    let partition_data = Few::from_buf([PartitionProduceData {
+        index: target.partition.to_wire(),
+        records: Some(RecordData::Bytes(batch)),
+    }]);
+    let topic =
+        TopicProduceData { name: target.name.clone(), topic_id: target.id.0, partition_data };
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: 10_000,
+        topic_data: Few::from_buf([topic]),
+        ..Default::default()
+    };
+    let response = manager
+        .dead_letter_links
+        .send(target.leader, &request)
+        .await
+        .map_err(|_| WriteFailure::Retriable)?;
+    let result = response
+        .responses
+        .iter()
+        .flat_map(|it| &it.partition_responses)
+        .next()
+        .ok_or(WriteFailure::Retriable)?;
+    match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code if code.retriable() && code != ErrorCode::CorruptMessage => {
+            Err(WriteFailure::Retriable)
+        }
+        code => Err(WriteFailure::Permanent(format!(
+            "topic {} rejected the dead letters: {code}",
+            target.name
+        ))),
+    }
+}

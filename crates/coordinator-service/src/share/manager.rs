@@ -1,0 +1,231 @@
+//! This broker's share-partitions. Each is loaded on a member's first fetch and unloaded when its group has no share
+//! sessions left.
+//!
+//! Lock order: the share-partition map, then one share-partition, then the sessions or a partition.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use ottla_config::ShareGroupConfig;
+use ottla_metadata::{ClusterImage, ImageDelta};
+use ottla_node_context::{BrokerLinks, Forwarder};
+use ottla_partitions::{FetchIsolation, OffsetSpec, Rejection, ReplicaManager};
+use ottla_share::{Group, Member, Revision, ShareKey};
+use ottla_types::ErrorCode;
+use parking_lot::Mutex;
+
+use super::meters::ShareMeters;
+use super::{SharePartitionHandle, ShareSessions, ShareStore, TopicIdPartition, group_configs};
+
+/// Manages the share-partitions that this broker leads.
+pub struct SharePartitionManager {
+    /// The members' share sessions.
+    pub sessions: Mutex<ShareSessions>,
+    /// Broker-wide metrics.
+    pub meters: ShareMeters,
+    pub(super) replicas: Arc<ReplicaManager>,
+    pub(super) forwarder: Forwarder,
+    /// Separate from the store's connections, so that a slow dead-letter topic does not delay acknowledgements.
+    pub(super) dead_letter_links: BrokerLinks,
+    pub(super) store: Arc<ShareStore>,
+    by_group: Mutex<HashMap<Group, HashMap<TopicIdPartition, Arc<SharePartitionHandle>>>>,
+    /// The default group config, and the configs of groups with overrides.
+    configs: ArcSwap<(ShareGroupConfig, HashMap<Group, ShareGroupConfig>)>,
+}
+
+/// Metrics of one share-partition.
+#[derive(Clone, Debug)]
+pub struct SharePartitionMetrics {
+    /// The share group.
+    pub group: Arc<str>,
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition.
+    pub partition: Arc<str>,
+    /// Number of records from the oldest incomplete record to the last delivered one.
+    pub in_flight: u64,
+    /// Number of records that are not yet complete.
+    pub lag: u64,
+}
+
+impl SharePartitionManager {
+    pub(super) fn new(
+        replicas: &Arc<ReplicaManager>,
+        store: &Arc<ShareStore>,
+        forwarder: &Forwarder,
+    ) -> Self {
+        let defaults = replicas.node.config.load().shares.of_group(|_| None);
+        Self {
+            sessions: Mutex::default(),
+            meters: ShareMeters::new(&replicas.node.metrics),
+            forwarder: forwarder.clone(),
+            dead_letter_links: BrokerLinks::new(replicas.node.clone(), "dead-letters"),
+            replicas: replicas.clone(),
+            store: store.clone(),
+            by_group: Mutex::default(),
+            configs: ArcSwap::from_pointee((defaults, HashMap::new())),
+        }
+    }
+
+    /// Whether the cluster's finalized features enable share groups.
+    pub fn is_enabled(image: &ClusterImage) -> bool {
+        1 <= image.feature("share.version")
+    }
+
+    /// A group's effective config.
+    pub fn config(&self, group: &Group) -> ShareGroupConfig {
+        let configs = self.configs.load();
+        *configs.1.get(group).unwrap_or(&configs.0)
+    }
+
+    pub(super) fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
+        let shares = &self.replicas.node.config.load().shares;
+        let overrides = group_configs(image, shares).map(|(group, mut overrides)| {
+            overrides.has_dead_letters &= 2 <= image.feature("share.version");
+            (group.into(), overrides)
+        });
+        self.configs.store(Arc::new((shares.of_group(|_| None), overrides.collect())));
+        if !Self::is_enabled(image) {
+            return self.close();
+        }
+        if delta.partitions.is_empty() && delta.topics_deleted.is_empty() {
+            return;
+        }
+        for handle in self.list() {
+            let topic = image.topic_by_id(handle.key.topic);
+            let state = topic.and_then(|topic| topic.partitions.get(&handle.key.partition));
+            // If the epoch advanced by two or more, another broker may have been the leader in between.
+            let is_leader = state.is_some_and(|it| {
+                it.leader == Some(self.replicas.node.id()) && it.leader_epoch <= handle.epoch.next()
+            });
+            if !is_leader {
+                self.unload(&handle, ErrorCode::NotLeaderOrFollower.into());
+            }
+        }
+    }
+
+    pub(super) fn close(&self) {
+        *self.sessions.lock() = ShareSessions::default();
+        self.list()
+            .iter()
+            .for_each(|handle| self.unload(handle, ErrorCode::NotLeaderOrFollower.into()));
+    }
+
+    /// Metrics for each loaded share-partition.
+    pub fn metrics(&self) -> Vec<SharePartitionMetrics> {
+        let to_metrics = |handle: Arc<SharePartitionHandle>| {
+            let end = handle.partition.high_watermark();
+            let (in_flight, lag) = handle.with_core(|core| (core.in_flight(), core.lag(end)))?;
+            Some(SharePartitionMetrics {
+                group: Arc::from(&*handle.key.group),
+                topic: Arc::from(handle.partition.topic().as_str()),
+                partition: Arc::from(handle.key.partition.to_string()),
+                in_flight: in_flight.end.since(in_flight.start),
+                lag,
+            })
+        };
+        self.list().into_iter().filter_map(to_metrics).collect()
+    }
+
+    fn list(&self) -> Vec<Arc<SharePartitionHandle>> {
+        self.by_group.lock().values().flat_map(HashMap::values).cloned().collect()
+    }
+
+    /// Looks up a group's share-partition, loading it if it is missing and `load_if_missing` is set. The caller must have a share
+    /// session in the group.
+    ///
+    /// # Errors
+    /// Fails if this broker does not lead the partition, or the share-partition is not loaded.
+    pub fn find(
+        self: &Arc<Self>,
+        group: &Group,
+        partition_id: TopicIdPartition,
+        load_if_missing: bool,
+    ) -> Result<Arc<SharePartitionHandle>, Rejection> {
+        let mut by_group = self.by_group.lock();
+        if let Some(handle) = by_group.get(group).and_then(|handles| handles.get(&partition_id)) {
+            return Ok(handle.clone());
+        }
+        let hosted = self.replicas.partitions.find(Some(partition_id.0), "");
+        let partition = self.replicas.partition_or_error(
+            hosted.as_ref(),
+            Some(partition_id.0),
+            "",
+            partition_id.1,
+        )?;
+        let epoch = partition
+            .list_offset(OffsetSpec::Latest, FetchIsolation::LogEnd, -1)?
+            .and_then(|end| end.epoch);
+        if !load_if_missing {
+            let text = "this broker has not delivered any records from the partition since becoming its leader";
+            return Err(Rejection::with_static_message(ErrorCode::UnknownTopicOrPartition, text));
+        }
+        let key = ShareKey {
+            group: group.clone(),
+            topic: partition_id.0,
+            partition: partition.topic_partition().partition,
+        };
+        let handle = SharePartitionHandle::start(self, key, partition, epoch.unwrap_or_default());
+        by_group.entry(group.clone()).or_default().insert(partition_id, handle.clone());
+        Ok(handle)
+    }
+
+    /// Closes a member's session and releases its records; returns the revisions that persist the releases.
+    pub fn end_session(&self, id: &(Group, Member)) -> Vec<(Arc<SharePartitionHandle>, Revision)> {
+        self.sessions.lock().remove(id);
+        let (group, member) = id;
+        let handles = Vec::from_iter(
+            self.by_group.lock().get(group).into_iter().flat_map(HashMap::values).cloned(),
+        );
+        let config = self.config(group);
+        handles
+            .into_iter()
+            .filter_map(|handle| handle.release_all(&config, member).map(|it| (handle.clone(), it)))
+            .collect()
+    }
+
+    /// Closes the sessions that a connection opened.
+    pub fn on_disconnect(&self, connection: u64) {
+        let sessions = self.sessions.lock().opened_by(connection);
+        sessions.iter().for_each(|id| drop(self.end_session(id)));
+    }
+
+    /// Unloads a share-partition that is unused and has no state to lose, so that the next member reloads its state:
+    /// the group's offsets may be reset in the meantime. Returns whether it was unloaded.
+    pub(super) fn unload_if_unused(&self, handle: &Arc<SharePartitionHandle>) -> bool {
+        let is_unused = || !self.sessions.lock().has_group(&handle.key.group);
+        if !is_unused() {
+            return false;
+        }
+        let mut by_group = self.by_group.lock();
+        let should_unload = handle.is_idle() && is_unused();
+        if should_unload {
+            remove(&mut by_group, handle, ErrorCode::NotLeaderOrFollower.into());
+        }
+        should_unload
+    }
+
+    pub(super) fn unload(&self, handle: &Arc<SharePartitionHandle>, reason: Rejection) {
+        remove(&mut self.by_group.lock(), handle, reason);
+    }
+}
+
+fn remove(
+    by_group: &mut HashMap<Group, HashMap<TopicIdPartition, Arc<SharePartitionHandle>>>,
+    handle: &Arc<SharePartitionHandle>,
+    reason: Rejection,
+) {
+    handle.close(reason);
+    let ShareKey { group, topic, partition } = &handle.key;
+    let (Some(handles), partition_id) = (by_group.get_mut(group), (*topic, partition.to_wire()))
+    else {
+        return;
+    };
+    if handles.get(&partition_id).is_some_and(|current| Arc::ptr_eq(current, handle)) {
+        handles.remove(&partition_id);
+    }
+    if handles.is_empty() {
+        by_group.remove(group);
+    }
+}

@@ -1,0 +1,306 @@
+//! A share-partition on its leader. Requests are handled under its lock; [its task](super::task) does the slow work.
+
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use ottla_codec::{FileRange, RecordData};
+use ottla_config::ShareGroupConfig;
+use ottla_log::ReadBuffers;
+use ottla_partitions::{FetchIsolation, Partition, Rejection, RequestWaiter};
+use ottla_share::{
+    Ack, Acquired, Member, Mode, Revision, Rules, ShareError, ShareKey, SharePartition,
+};
+use ottla_types::{LeaderEpoch, MonoTime, Offset};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use super::meters::SharePartitionMeters;
+use super::{SharePartitionManager, task};
+use crate::error_code::share_rejection;
+
+/// One share group's view of a partition that this broker leads.
+pub struct SharePartitionHandle {
+    /// The partition.
+    pub partition: Arc<Partition>,
+    pub(super) key: ShareKey,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) state: Mutex<State>,
+    meters: SharePartitionMeters,
+    /// Wakes the task.
+    pub(super) wakeup: Notify,
+    /// The last persisted revision, and the error that closed the share-partition, if any.
+    pub(super) persisted: watch::Sender<(Revision, Option<Rejection>)>,
+}
+
+pub(super) struct State {
+    pub(super) phase: Phase,
+    /// Fetches waiting for records to be released or for in-flight capacity.
+    waiters: Vec<Weak<RequestWaiter>>,
+}
+
+pub(super) enum Phase {
+    Loading,
+    Active(SharePartition),
+    Closed(Rejection),
+}
+
+/// The parameters of a member's fetch from a share-partition.
+#[derive(Clone, Copy, Debug)]
+pub struct AcquireRequest<'a> {
+    /// The member.
+    pub member: &'a Member,
+    /// The configuration of the member's group.
+    pub config: &'a ShareGroupConfig,
+    /// Whether the member may receive more records than it requested.
+    pub mode: Mode,
+    /// Number of records requested.
+    pub max_records: u32,
+    /// Nothing is delivered until the requested record count or this many bytes are available.
+    pub min_bytes: usize,
+    /// Maximum number of bytes, unless the first batch is larger.
+    pub max_bytes: usize,
+}
+
+/// The records delivered to a member.
+#[derive(Debug, Default)]
+pub struct Delivery {
+    /// Complete record batches.
+    pub records: RecordData,
+    /// The ranges in those batches that the member has acquired.
+    pub acquired: Vec<Acquired>,
+}
+
+impl State {
+    pub(super) fn active(&mut self) -> Result<Option<&mut SharePartition>, Rejection> {
+        match &mut self.phase {
+            Phase::Loading => Ok(None),
+            Phase::Active(core) => Ok(Some(core)),
+            Phase::Closed(reason) => Err(reason.clone()),
+        }
+    }
+
+    pub(super) fn wake_waiters(&mut self) {
+        self.waiters.drain(..).filter_map(|wait| wait.upgrade()).for_each(|wait| wait.count_down());
+    }
+}
+
+impl SharePartitionHandle {
+    pub(super) fn start(
+        manager: &Arc<SharePartitionManager>,
+        key: ShareKey,
+        partition: Arc<Partition>,
+        epoch: LeaderEpoch,
+    ) -> Arc<Self> {
+        let state = Mutex::new(State { phase: Phase::Loading, waiters: Vec::new() });
+        let handle = Arc::new(Self {
+            meters: SharePartitionMeters::new(
+                &manager.replicas.node.metrics,
+                Some(partition.topic()),
+            ),
+            partition,
+            key,
+            epoch,
+            state,
+            wakeup: Notify::new(),
+            persisted: watch::Sender::default(),
+        });
+        tokio::spawn(task::run(manager.clone(), handle.clone()));
+        handle
+    }
+
+    /// Wakes `wait` when more records may be deliverable.
+    pub fn wake_on_change(&self, wait: &Arc<RequestWaiter>) {
+        let mut state = self.state.lock();
+        if state.waiters.len() == state.waiters.capacity() {
+            state.waiters.retain(|wait| 0 < wait.strong_count());
+        }
+        state.waiters.push(Arc::downgrade(wait));
+        self.partition.wake_at_change(wait);
+    }
+
+    /// Counts a fetch; returns the file range that must be read from disk before the next records can be delivered.
+    pub fn begin_fetch(&self, config: &ShareGroupConfig, max_bytes: usize) -> Option<FileRange> {
+        self.meters.record_fetch();
+        let next = self.with_core(|core| core.wanted(&rules(config), 1))??;
+        // A member acquires only a few hundred records, however many bytes it allows.
+        self.partition.uncached_range(next.start, max_bytes.min(MAX_READ_AHEAD))
+    }
+
+    /// Acquires the next records for a member; the result may be empty.
+    ///
+    /// # Errors
+    /// Fails if the share-partition is closed or the log cannot be read.
+    pub fn deliver(
+        &self,
+        now: MonoTime,
+        request: &AcquireRequest<'_>,
+        buffers: &Arc<ReadBuffers>,
+    ) -> Result<Delivery, Rejection> {
+        let mut state = self.state.lock();
+        let Some(core) = state.active()? else { return Ok(Delivery::default()) };
+        let (rules, before) = (rules(request.config), (core.poll_timeout(), core.has_unsaved()));
+        let read = |range| {
+            self.partition.read_offset_range(
+                range,
+                request.max_bytes,
+                read_limit(request.config),
+                buffers,
+            )
+        };
+        let mut delivery = Delivery::default();
+        // If these rounds only skip records, more rounds follow once the task has persisted the skips.
+        for _ in 0..MAX_READ_ROUNDS {
+            let Some(range) = core.wanted(&rules, request.max_records) else { break };
+            let slice = read(range.clone())?;
+            core.log_starts_at(slice.log_start);
+            slice.absent.iter().for_each(|absent| core.pass_over(absent.clone()));
+            let is_short = slice.end < range.end && slice.records.len() < request.min_bytes;
+            if !is_short && !slice.records.is_empty() {
+                delivery.acquired = core.acquire(
+                    now,
+                    &rules,
+                    request.member,
+                    request.mode,
+                    range.clone(),
+                    slice.end,
+                );
+            }
+            if let Some((first, last)) = delivery.acquired.first().zip(delivery.acquired.last()) {
+                // A record that has been redelivered several times is acquired with fewer records than were read.
+                let acquired_fewer = last.offsets.end < slice.end.min(range.end);
+                let reread = acquired_fewer
+                    .then(|| read(first.offsets.start..last.offsets.end).ok())
+                    .flatten();
+                delivery.records =
+                    reread.filter(|reread| last.offsets.end <= reread.end).unwrap_or(slice).records;
+                break;
+            }
+            if slice.absent.is_empty() && slice.log_start <= range.start {
+                break;
+            }
+        }
+        if before != (core.poll_timeout(), core.has_unsaved()) {
+            self.wakeup.notify_one();
+        }
+        Ok(delivery)
+    }
+
+    /// Applies a member's acknowledgements; they take effect once the returned revision is [persisted](Self::stored).
+    ///
+    /// # Errors
+    /// Fails if the member has not acquired the records or the share-partition is closed.
+    pub fn acknowledge(
+        &self,
+        now: MonoTime,
+        config: &ShareGroupConfig,
+        member: &Member,
+        acks: &[(Range<Offset>, Ack)],
+    ) -> Result<Revision, Rejection> {
+        let (mut state, rules) = (self.state.lock(), rules(config));
+        let core = state.active()?.ok_or_else(|| share_rejection(ShareError::NotHeld))?;
+        let was_full = !core.has_room(&rules);
+        let result = core.acknowledge(now, &rules, member, acks);
+        self.meters.record_acknowledge(if result.is_ok() { acks } else { &[] });
+        let revision = result.map_err(share_rejection)?;
+        if was_full && core.has_room(&rules) {
+            state.wake_waiters();
+        }
+        self.wakeup.notify_one();
+        Ok(revision)
+    }
+
+    /// Waits until the state is loaded or the share-partition is closed.
+    pub async fn wait_until_loaded(&self) {
+        let mut changes = self.persisted.subscribe();
+        while matches!(self.state.lock().phase, Phase::Loading) && changes.changed().await.is_ok() {
+        }
+    }
+
+    /// The delivered records that are not yet complete, and the member that holds the oldest one.
+    ///
+    /// # Errors
+    /// Fails if the share-partition is closed.
+    pub fn pending(&self) -> Result<(Vec<Acquired>, Option<Member>), Rejection> {
+        let mut state = self.state.lock();
+        let Some(core) = state.active()? else { return Ok(Default::default()) };
+        let holder = core.pending().next().and_then(|(_, holder)| holder.cloned());
+        Ok((core.pending().map(|(records, _)| records).collect(), holder))
+    }
+
+    /// Releases or rejects records on behalf of an administrator; takes effect once the returned revision is
+    /// [persisted](Self::stored).
+    ///
+    /// # Errors
+    /// Fails if the records are not in flight or the share-partition is closed.
+    pub fn admin_acknowledge(
+        &self,
+        config: &ShareGroupConfig,
+        offsets: Range<Offset>,
+        reject: bool,
+    ) -> Result<Revision, Rejection> {
+        let mut state = self.state.lock();
+        let core = state.active()?.ok_or_else(|| share_rejection(ShareError::NotInFlight))?;
+        self.wakeup.notify_one();
+        core.overrule(&rules(config), offsets, reject).map_err(share_rejection)
+    }
+
+    /// Waits until the share coordinator has persisted `revision`.
+    ///
+    /// # Errors
+    /// Fails if the share-partition is closed first.
+    pub async fn wait_until_persisted(&self, revision: Revision) -> Result<(), Rejection> {
+        let mut persisted = self.persisted.subscribe();
+        let seen = persisted
+            .wait_for(|(persisted, reason)| revision <= *persisted || reason.is_some())
+            .await;
+        seen.ok()
+            .filter(|seen| seen.0 < revision)
+            .and_then(|seen| seen.1.clone())
+            .map_or(Ok(()), Err)
+    }
+
+    pub(super) fn release_all(
+        &self,
+        config: &ShareGroupConfig,
+        member: &Member,
+    ) -> Option<Revision> {
+        let revision = self.with_core(|core| core.release_all(&rules(config), member));
+        self.wakeup.notify_one();
+        revision
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.with_core(|core| core.is_idle()).unwrap_or(true)
+    }
+
+    pub(super) fn close(&self, reason: Rejection) {
+        let mut state = self.state.lock();
+        if state.active().is_ok() {
+            state.phase = Phase::Closed(reason.clone());
+            state.wake_waiters();
+            self.persisted.send_modify(|persisted| persisted.1 = Some(reason));
+            self.wakeup.notify_one();
+        }
+    }
+
+    pub(super) fn with_core<T>(&self, change: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
+        self.state.lock().active().ok().flatten().map(change)
+    }
+}
+
+pub(super) fn rules(config: &ShareGroupConfig) -> Rules {
+    let mut rules = Rules::default();
+    (rules.lock, rules.renews) = (config.lock, config.renews);
+    (rules.deliveries_max, rules.in_flight_max) = (config.deliveries_max, config.in_flight_max);
+    rules.dead_letters = config.has_dead_letters;
+    rules
+}
+
+pub(super) fn read_limit(config: &ShareGroupConfig) -> FetchIsolation {
+    if config.read_committed { FetchIsolation::LastStable } else { FetchIsolation::HighWatermark }
+}
+
+/// Maximum number of log reads per delivery; bounds how long the lock is held.
+const MAX_READ_ROUNDS: usize = 8;
+/// Maximum bytes read ahead into the page cache for a lagging member, unless the log itself reads more.
+const MAX_READ_AHEAD: usize = 1 << 20;

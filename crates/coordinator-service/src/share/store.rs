@@ -1,0 +1,218 @@
+//! This broker's share coordinator shards, and access to the share coordinators on other brokers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_config::ShareConfig;
+use ottla_coordinator::{Machine, Phase};
+use ottla_group::PartitionSet;
+use ottla_metadata::ImageDelta;
+use ottla_node_context::BrokerLinks;
+use ottla_partitions::{Rejection, ReplicaManager};
+use ottla_record::Compression;
+use ottla_share::{Ask, Redundant, ShardConfig, ShareError, ShareKey, ShareShard, Stored};
+use ottla_types::{ErrorCode, PartitionIndex, TopicId};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{SHARE_TOPIC, remote};
+use crate::coordinator::{self, Coordinator, CoordinatorKind, Shard};
+use crate::error_code::share_rejection;
+
+/// Reads and writes share-partition state through the share coordinators.
+pub struct ShareStore {
+    replicas: Arc<ReplicaManager>,
+    links: BrokerLinks,
+    shards: Coordinator<ShareContext>,
+}
+
+/// The share coordinator's settings, none of which is dynamic.
+struct ShareContext(ShareConfig);
+
+impl CoordinatorKind for ShareContext {
+    const TOPIC: &'static str = SHARE_TOPIC;
+    const SUBJECT: &'static str = "share-partitions";
+
+    type Machine = ShareShard;
+
+    fn new_machine(&self) -> ShareShard {
+        let mut config = ShardConfig::default();
+        config.commit_timeout = self.0.write_timeout;
+        config.updates_per_snapshot = self.0.updates_per_snapshot;
+        config.snapshot_age_max = self.0.snapshot_age_max;
+        config.prune_interval = self.0.prune_interval;
+        ShareShard::new(config)
+    }
+
+    fn load_buffer_size(&self) -> usize {
+        usize::try_from(self.0.load_buffer_bytes).unwrap_or(usize::MAX)
+    }
+
+    fn compression(&self) -> Compression {
+        Compression::from_id(self.0.compression_codec.into()).unwrap_or(Compression::None)
+    }
+
+    fn not_coordinator_response(_: (ShareKey, Ask)) -> Result<Stored, ShareError> {
+        Err(ShareError::NotCoordinator)
+    }
+
+    fn execute_effect(shard: &Arc<Shard<Self>>, Redundant(before): Redundant) {
+        if let Err(code) = shard.partition().delete_records(before.to_wire()) {
+            tracing::debug!(partition = %shard.index(), %code, "failed to prune old share state records");
+        }
+    }
+}
+
+impl ShareStore {
+    pub(super) fn start(replicas: &Arc<ReplicaManager>) -> Self {
+        let node = &replicas.node;
+        Self {
+            replicas: replicas.clone(),
+            links: BrokerLinks::new(node.clone(), "shares"),
+            shards: Coordinator::start(node.clock, ShareContext(node.config.load().shares.clone())),
+        }
+    }
+
+    /// The numbers of loading, active and failed shards on this broker.
+    pub fn shard_counts(&self) -> [usize; 3] {
+        let all = Vec::from_iter(self.shards.shards().iter().map(|it| it.read(Machine::phase)));
+        [Phase::Loading, Phase::Active, Phase::Closed]
+            .map(|phase| all.iter().filter(|it| **it == phase).count())
+    }
+
+    pub(super) fn apply(&self, delta: &ImageDelta) {
+        self.shards.apply_delta(&self.replicas, delta);
+        let deleted: Vec<_> = delta.topics_deleted.iter().map(|topic| topic.id).collect();
+        if !deleted.is_empty() {
+            for shard in self.shards.shards() {
+                shard.update(|shares, _| shares.topics_deleted(&deleted));
+            }
+        }
+    }
+
+    pub(super) fn close(&self) {
+        self.shards.close();
+    }
+
+    /// Connections to other brokers.
+    pub fn links(&self) -> &BrokerLinks {
+        &self.links
+    }
+
+    /// The [`SHARE_TOPIC`] partition for the string form of a [`ShareKey`].
+    pub fn partition_for(&self, key: &str) -> PartitionIndex {
+        let node = &self.replicas.node;
+        coordinator::partition_for(
+            node,
+            SHARE_TOPIC,
+            node.config.load().topics.share_log.partitions,
+            key,
+        )
+    }
+
+    /// Submits a request to the local coordinator immediately, before the future is polled, so that requests stay in
+    /// order.
+    ///
+    /// # Errors
+    /// Fails if this broker is not the coordinator or the coordinator rejects the request.
+    pub fn call_local(
+        &self,
+        key: ShareKey,
+        operation: Ask,
+    ) -> impl Future<Output = Result<Stored, Rejection>> + use<> {
+        let image = self.replicas.node.image.load();
+        let exists = image
+            .topic_by_id(key.topic)
+            .is_some_and(|it| it.partitions.contains_key(&key.partition));
+        let pending = exists
+            .then(|| self.shards.submit(self.partition_for(&key.to_string()), (key, operation)));
+        async move {
+            let pending = pending.ok_or(ErrorCode::UnknownTopicOrPartition)?.wait().await;
+            pending.unwrap_or(Err(ShareError::NotCoordinator)).map_err(share_rejection)
+        }
+    }
+
+    /// Sends a request to the local or remote coordinator, without retrying.
+    pub(super) async fn call(&self, key: &ShareKey, operation: Ask) -> Result<Stored, Rejection> {
+        let leader =
+            self.replicas.node.image.load().topic(SHARE_TOPIC).and_then(|topic| {
+                topic.partitions.get(&self.partition_for(&key.to_string()))?.leader
+            });
+        match leader {
+            Some(leader) if leader == self.replicas.node.id() => {
+                self.call_local(key.clone(), operation).await
+            }
+            Some(leader) => remote::call(&self.links, leader, key, operation).await,
+            None => {
+                let text = "the __share_group_state topic has not been created yet, or its partition has no leader";
+                Err(Rejection::with_static_message(ErrorCode::CoordinatorNotAvailable, text))
+            }
+        }
+    }
+
+    /// Sends a request for each of a group's partitions, retrying retriable errors for a limited time.
+    pub async fn call_all(
+        self: &Arc<Self>,
+        group: &str,
+        partitions: &PartitionSet,
+        make_operation: impl Fn(TopicId, PartitionIndex) -> Ask,
+    ) -> Vec<(ShareKey, Result<Stored, Rejection>)> {
+        // Shorter than the interval after which the group coordinator reissues the same work.
+        let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
+        let (mut calls, mut results) = (JoinSet::new(), Vec::new());
+        for (topic, indexes) in partitions {
+            for partition in indexes {
+                if MAX_CONCURRENT_CALLS <= calls.len() {
+                    results.extend(calls.join_next().await.and_then(Result::ok));
+                }
+                let key = ShareKey { group: group.into(), topic: *topic, partition: *partition };
+                let (store, make_operation) = (self.clone(), make_operation(*topic, *partition));
+                calls.spawn(async move {
+                    let result = store.call_with_retry(&key, &make_operation, deadline).await;
+                    (key, result)
+                });
+            }
+        }
+        results.extend(calls.join_all().await);
+        results.sort_by(|left, right| left.0.cmp(&right.0));
+        results
+    }
+
+    async fn call_with_retry(
+        &self,
+        key: &ShareKey,
+        operation: &Ask,
+        deadline: Instant,
+    ) -> Result<Stored, Rejection> {
+        let (mut backoff, mut last_error) =
+            (MIN_BACKOFF, ErrorCode::CoordinatorNotAvailable.into());
+        while Instant::now() < deadline {
+            match timeout_at(deadline, self.call(key, operation.clone())).await {
+                Ok(Err(rejection)) if is_retriable(&rejection) => last_error = rejection,
+                Ok(result) => return result,
+                Err(_) => break,
+            }
+            sleep(backoff).await;
+            backoff = MAX_BACKOFF.min(backoff * 2);
+        }
+        Err(last_error)
+    }
+}
+
+/// Whether a retry may succeed. A coordinator may not have the metadata of a new topic yet.
+pub(super) fn is_retriable(rejection: &Rejection) -> bool {
+    use ErrorCode as E;
+    matches!(
+        rejection.code,
+        E::NotCoordinator
+            | E::CoordinatorNotAvailable
+            | E::CoordinatorLoadInProgress
+            | E::UnknownTopicOrPartition
+            | E::RequestTimedOut
+    )
+}
+
+pub(super) const MIN_BACKOFF: Duration = Duration::from_millis(10);
+pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// Maximum number of concurrent calls per group.
+const MAX_CONCURRENT_CALLS: usize = 64;

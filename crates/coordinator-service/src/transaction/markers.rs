@@ -1,0 +1,305 @@
+//! Completes transactions by sending markers to the leaders of their partitions. Each broker has at most one request in
+//! flight, and markers are retried until every partition has written its marker.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ottla_codec::Str;
+use ottla_node_context::{BrokerLinks, NodeContext};
+use ottla_partitions::ReplicaManager;
+use ottla_protocol::WriteTxnMarkersRequest;
+use ottla_protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use ottla_protocol::write_txn_markers_response::WritableTxnMarkerResult;
+use ottla_txn::{Markers, Outcome};
+use ottla_types::{ErrorCode, NodeId, TopicName, TopicPartition};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use super::kind::TransactionContext;
+use crate::coordinator::Shard;
+use crate::group::GroupHandle;
+use crate::write_markers::write_markers;
+
+/// Backoff before resending a marker that the leader did not write.
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+
+/// Markers that a shard needs written.
+pub(super) struct PendingMarkers {
+    pub(super) shard: Weak<Shard<TransactionContext>>,
+    pub(super) markers: Markers,
+}
+
+impl PendingMarkers {
+    /// Reports the completed partitions to the shard.
+    fn report_done(&self, partitions: &BTreeSet<TopicPartition>) {
+        if let Some(shard) = self.shard.upgrade().filter(|_| !partitions.is_empty()) {
+            let Markers { id, producer, .. } = &self.markers;
+            shard.update(|transactions, now| {
+                transactions.marked(now, id, *producer, partitions);
+            });
+        }
+    }
+
+    /// The same markers for a subset of the partitions.
+    fn for_partitions(&self, partitions: BTreeSet<TopicPartition>) -> Self {
+        let markers = Markers { partitions, ..self.markers.clone() };
+        Self { shard: self.shard.clone(), markers }
+    }
+}
+
+/// The destination broker; `None` while the partitions have no leader.
+type Target = Option<NodeId>;
+
+/// Sends markers to local and remote partition leaders.
+pub(super) struct MarkerSender {
+    pub(super) replicas: Arc<ReplicaManager>,
+    pub(super) groups: GroupHandle,
+    pub(super) links: Arc<BrokerLinks>,
+}
+
+/// Sends markers for as long as the coordinator exists.
+pub(super) async fn run(
+    sender: Weak<MarkerSender>,
+    mut inbox: mpsc::UnboundedReceiver<PendingMarkers>,
+    without_leader: Arc<AtomicUsize>,
+) {
+    let mut queued: BTreeMap<Target, Vec<PendingMarkers>> = BTreeMap::new();
+    let mut in_flight: BTreeSet<Target> = BTreeSet::new();
+    let mut deliveries: JoinSet<(Target, Vec<PendingMarkers>)> = JoinSet::new();
+    loop {
+        let incoming = tokio::select! {
+            pending = inbox.recv() => match pending {
+                Some(pending) => vec![pending],
+                None => return,
+            },
+            Some(delivered) = deliveries.join_next() => match delivered {
+                Ok((target, retries)) => {
+                    in_flight.remove(&target);
+                    retries
+                }
+                Err(error) => {
+                    tracing::error!(%error, "the marker send task failed");
+                    return;
+                }
+            },
+        };
+        let Some(sender) = sender.upgrade() else { return };
+        for pending in incoming {
+            group_by_leader(&sender.replicas.node, &pending, &mut queued);
+        }
+        let leaderless = queued.get(&None).map_or(0, Vec::len);
+        without_leader.store(leaderless, Ordering::Relaxed);
+        for (target, pending) in std::mem::take(&mut queued) {
+            if in_flight.insert(target) {
+                let sender = sender.clone();
+                deliveries.spawn(async move { (target, sender.deliver(target, pending).await) });
+            } else {
+                queued.insert(target, pending);
+            }
+        }
+    }
+}
+
+/// Groups markers by partition leader. Deleted partitions need no marker.
+fn group_by_leader(
+    node: &NodeContext,
+    pending: &PendingMarkers,
+    queued: &mut BTreeMap<Target, Vec<PendingMarkers>>,
+) {
+    let image = node.image.load();
+    let mut by_leader: BTreeMap<Target, BTreeSet<TopicPartition>> = BTreeMap::new();
+    let mut deleted = BTreeSet::new();
+    for partition in &pending.markers.partitions {
+        let topic = image.topic(&partition.topic);
+        match topic.and_then(|topic| topic.partitions.get(&partition.partition)) {
+            Some(state) => {
+                let leader = state.leader.filter(|leader| image.is_active(*leader));
+                by_leader.entry(leader).or_default().insert(partition.clone());
+            }
+            None => {
+                deleted.insert(partition.clone());
+            }
+        }
+    }
+    pending.report_done(&deleted);
+    for (leader, partitions) in by_leader {
+        queued.entry(leader).or_default().push(pending.for_partitions(partitions));
+    }
+}
+
+/// One broker's results, by producer id. A transaction has two results if the broker became the leader of another of
+/// its partitions in the meantime.
+type ResultsByProducer = HashMap<i64, Vec<WritableTxnMarkerResult>>;
+
+impl MarkerSender {
+    /// Sends markers to a broker; returns those that must be retried.
+    async fn deliver(
+        &self,
+        target: Target,
+        mut pending: Vec<PendingMarkers>,
+    ) -> Vec<PendingMarkers> {
+        let mut markers = Vec::new();
+        // A closed shard has lost its partition, so the new coordinator writes its markers.
+        pending.retain(|pending| {
+            let epoch = pending.shard.upgrade().and_then(|shard| shard.epoch());
+            markers.extend(epoch.map(|epoch| to_wire_marker(&pending.markers, epoch.to_wire())));
+            epoch.is_some()
+        });
+        if pending.is_empty() {
+            return pending;
+        }
+        let written = match target {
+            None => None,
+            Some(node) if node == self.replicas.node.id() => {
+                Some(write_markers(&self.replicas, &self.groups, markers).await)
+            }
+            Some(node) => {
+                let request = WriteTxnMarkersRequest { markers };
+                let sent = self.links.send(node, &request).await;
+                sent.inspect_err(
+                    |error| tracing::debug!(%node, %error, "failed to send transaction markers"),
+                )
+                .map(|response| response.markers)
+                .ok()
+            }
+        };
+        let mut results = ResultsByProducer::new();
+        for result in written.into_iter().flatten() {
+            results.entry(result.producer_id).or_default().push(result);
+        }
+        let retries: Vec<PendingMarkers> =
+            pending.into_iter().filter_map(|pending| apply_results(pending, &results)).collect();
+        if !retries.is_empty() {
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+        retries
+    }
+}
+
+/// Reports the completed partitions to the shard; returns the remaining markers.
+fn apply_results(
+    mut pending: PendingMarkers,
+    results: &ResultsByProducer,
+) -> Option<PendingMarkers> {
+    let (id, producer) = (pending.markers.id.clone(), pending.markers.producer);
+    let producer_results = results.get(&producer.0.to_wire()).map_or(&[][..], Vec::as_slice);
+    let mut done = BTreeSet::new();
+    pending.markers.partitions.retain(|partition| {
+        match producer_results.iter().find_map(|result| error_code_for(result, partition)) {
+            // `InvalidProducerEpoch` means that a newer epoch has written to the partition, so this transaction's
+            // marker is already there.
+            Some(
+                ErrorCode::None
+                | ErrorCode::InvalidProducerEpoch
+                | ErrorCode::UnsupportedForMessageFormat
+                | ErrorCode::UnsupportedVersion,
+            ) => {
+                done.insert(partition.clone());
+                false
+            }
+            Some(ErrorCode::TransactionCoordinatorFenced) => {
+                tracing::warn!(%id, %partition, "coordinator fenced; a newer coordinator will complete this transaction");
+                false
+            }
+            other => {
+                tracing::debug!(%id, %partition, ?other, "retrying transaction marker");
+                true
+            }
+        }
+    });
+    pending.report_done(&done);
+    (!pending.markers.partitions.is_empty()).then_some(pending)
+}
+
+fn error_code_for(
+    result: &WritableTxnMarkerResult,
+    partition: &TopicPartition,
+) -> Option<ErrorCode> {
+    let topic = result.topics.iter().find(|topic| *topic.name == *partition.topic)?;
+    let index = partition.partition.to_wire();
+    let found = topic.partitions.iter().find(|found| found.partition_index == index)?;
+    ErrorCode::from_code(found.error_code)
+}
+
+fn to_wire_marker(markers: &Markers, coordinator_epoch: i32) -> WritableTxnMarker {
+    let mut topics: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
+    for partition in &markers.partitions {
+        topics.entry(&partition.topic).or_default().push(partition.partition.to_wire());
+    }
+    let (producer, epoch) = markers.producer;
+    WritableTxnMarker {
+        producer_id: producer.to_wire(),
+        producer_epoch: epoch.to_wire(),
+        transaction_result: markers.outcome == Outcome::Commit,
+        topics: topics
+            .into_iter()
+            .map(|(name, partition_indexes)| WritableTxnMarkerTopic {
+                name: Str::from(name.as_str()),
+                partition_indexes,
+            })
+            .collect(),
+        coordinator_epoch,
+        transaction_version: i8::try_from(markers.version.level()).unwrap_or(i8::MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::write_txn_markers_response::{
+        WritableTxnMarkerPartitionResult, WritableTxnMarkerTopicResult,
+    };
+    use ottla_txn::{TransactionVersion, TransactionalId};
+    use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId};
+
+    use super::*;
+
+    fn pending_markers(partitions: &[i32]) -> PendingMarkers {
+        let topic = TopicName::parse("t").unwrap();
+        let to_partition = |index: &i32| {
+            TopicPartition::new(topic.clone(), PartitionIndex::from_wire(*index).unwrap())
+        };
+        let markers = Markers {
+            id: TransactionalId::from("id"),
+            producer: (ProducerId(7), ProducerEpoch(1)),
+            outcome: Outcome::Commit,
+            version: TransactionVersion::V2,
+            partitions: partitions.iter().map(to_partition).collect(),
+        };
+        PendingMarkers { shard: Weak::new(), markers }
+    }
+
+    fn result(partitions: &[(i32, ErrorCode)]) -> WritableTxnMarkerResult {
+        let partitions = partitions.iter().map(|(partition_index, error)| {
+            let (partition_index, error_code) = (*partition_index, error.code());
+            WritableTxnMarkerPartitionResult { partition_index, error_code }
+        });
+        let partitions = partitions.collect();
+        let topic = WritableTxnMarkerTopicResult { name: "t".into(), partitions };
+        WritableTxnMarkerResult { producer_id: 7, topics: vec![topic] }
+    }
+
+    #[test]
+    fn results_are_matched_per_partition() {
+        // Partition 2 had a different leader when the markers were first queued.
+        let not_leader = ErrorCode::NotLeaderOrFollower;
+        let written =
+            vec![result(&[(0, ErrorCode::None), (1, not_leader)]), result(&[(2, ErrorCode::None)])];
+        let results = ResultsByProducer::from([(7, written)]);
+        let remaining = |partitions: &[i32]| {
+            let retries = apply_results(pending_markers(partitions), &results)?;
+            Some(
+                retries
+                    .markers
+                    .partitions
+                    .iter()
+                    .map(|p| p.partition.to_wire())
+                    .collect::<Vec<_>>(),
+            )
+        };
+        assert_eq!(remaining(&[0, 1]), Some(vec![1]));
+        assert_eq!(remaining(&[2]), None);
+        assert_eq!(remaining(&[3]), Some(vec![3]), "a partition without a result is retried");
+    }
+}

@@ -1,0 +1,136 @@
+//! Reconciliation: moves a member one step from its current assignment towards its target assignment.
+//!
+//! A member is assigned a partition only when no other member owns it. A partition becomes free only when its owner has
+//! acknowledged the revocation.
+
+use std::collections::{BTreeSet, HashMap};
+
+use ottla_types::{PartitionIndex, TopicId};
+
+use super::member::{AssignedPartitions, CurrentAssignment, MemberState, Partitions};
+use super::partitions::{PartitionCursor, PartitionMap, PartitionSet};
+use crate::names::Epoch;
+
+/// The input to one reconciliation step.
+pub(super) struct Reconciliation<'a> {
+    pub(super) current: &'a CurrentAssignment,
+    pub(super) target_epoch: Epoch,
+    pub(super) target: &'a Partitions,
+    /// Whether the subscribed topics have changed.
+    pub(super) subscription_changed: bool,
+    /// Subscribed topics that exist.
+    pub(super) subscribed: BTreeSet<TopicId>,
+    /// Partitions that any member owns, including this one.
+    pub(super) partition_epochs: &'a HashMap<TopicId, PartitionMap<Epoch>>,
+    /// Partitions that the member reports as owned; `None` if it does not report them.
+    pub(super) owned: Option<&'a [(TopicId, Vec<PartitionIndex>)]>,
+}
+
+impl Reconciliation<'_> {
+    /// Computes the member's next assignment state.
+    pub(super) fn next(&self) -> CurrentAssignment {
+        let current = self.current;
+        match current.state {
+            MemberState::Stable if current.epoch != self.target_epoch => {
+                self.advance(current.epoch)
+            }
+            MemberState::Stable if self.subscription_changed => self.revoke_unsubscribed(),
+            MemberState::Stable => current.clone(),
+            MemberState::Unrevoked if self.owns_any(&current.revoking) => {
+                if self.subscription_changed { self.revoke_unsubscribed() } else { current.clone() }
+            }
+            MemberState::Unrevoked | MemberState::Unreleased => self.advance(current.epoch),
+            // `check_heartbeat` fences a member that reports partitions in this state, so this member owns none.
+            MemberState::Unknown => self.advance(self.target_epoch),
+        }
+    }
+
+    /// Whether the member owns any of these partitions. Returns true if it did not report its owned partitions.
+    fn owns_any(&self, held: &AssignedPartitions) -> bool {
+        let Some(owned) = self.owned else { return true };
+        owned.iter().any(|(topic, partitions)| {
+            let held = held.get(topic);
+            held.is_some_and(|held| partitions.iter().any(|index| held.contains(*index)))
+        })
+    }
+
+    /// Revokes partitions of topics that the member no longer subscribes to, without waiting for a
+    /// new target.
+    fn revoke_unsubscribed(&self) -> CurrentAssignment {
+        let mut next = self.current.clone();
+        for (topic, partitions) in &self.current.assigned {
+            if !self.subscribed.contains(topic) {
+                next.assigned.remove(topic);
+                next.revoking.entry(*topic).or_default().merge(partitions, |_, later| later);
+            }
+        }
+        if next.assigned.len() == self.current.assigned.len() {
+            return next;
+        }
+        next.previous_epoch = next.epoch;
+        if self.owns_any(&next.revoking) {
+            next.state = MemberState::Unrevoked;
+        } else {
+            next.revoking = self.current.revoking.clone();
+        }
+        next
+    }
+
+    fn advance(&self, epoch: Epoch) -> CurrentAssignment {
+        let current = self.current;
+        let (mut retained, mut revoked, mut newly_assigned) =
+            (AssignedPartitions::new(), AssignedPartitions::new(), AssignedPartitions::new());
+        let mut unreleased = false;
+        for (topic, held) in &current.assigned {
+            let target = self.target.get(topic).filter(|_| self.subscribed.contains(topic));
+            let mut target = PartitionCursor::new(target.map(PartitionSet::as_map));
+            let (retain, revoke): (Vec<_>, Vec<_>) =
+                held.iter().partition(|(index, _)| target.seek(*index));
+            insert_nonempty(&mut retained, *topic, retain);
+            insert_nonempty(&mut revoked, *topic, revoke);
+        }
+        for (topic, target) in self.target {
+            if !self.subscribed.contains(topic) {
+                continue;
+            }
+            let mut held = PartitionCursor::new(current.assigned.get(topic));
+            let mut pending_revocation = PartitionCursor::new(current.revoking.get(topic));
+            let mut taken = PartitionCursor::new(self.partition_epochs.get(topic));
+            let mut free = Vec::new();
+            for index in target.iter().filter(|index| !held.seek(*index)) {
+                // A partition that this member is revoking can be reassigned to it.
+                if taken.seek(index) && !pending_revocation.seek(index) {
+                    unreleased = true;
+                } else {
+                    free.push((index, self.target_epoch));
+                }
+            }
+            insert_nonempty(&mut newly_assigned, *topic, free);
+        }
+        let next = |progress, epoch, assigned, revoking| CurrentAssignment {
+            epoch,
+            previous_epoch: current.epoch,
+            state: progress,
+            assigned,
+            revoking,
+        };
+        if !revoked.is_empty() && self.owns_any(&revoked) {
+            return next(MemberState::Unrevoked, epoch, retained, revoked);
+        }
+        for (topic, partitions) in newly_assigned {
+            retained.entry(topic).or_default().merge(&partitions, |_, later| later);
+        }
+        let progress = if unreleased { MemberState::Unreleased } else { MemberState::Stable };
+        next(progress, self.target_epoch, retained, AssignedPartitions::new())
+    }
+}
+
+fn insert_nonempty(
+    all: &mut AssignedPartitions,
+    topic: TopicId,
+    partitions: Vec<(PartitionIndex, Epoch)>,
+) {
+    if !partitions.is_empty() {
+        all.insert(topic, partitions.into_iter().collect());
+    }
+}

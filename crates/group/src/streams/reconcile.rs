@@ -1,0 +1,122 @@
+//! A member's current task assignment, and its reconciliation towards the target assignment.
+//!
+//! A member first revokes the tasks that are not in its target and acknowledges the revocation; only then does it
+//! advance to the assignment epoch. It is assigned a task once no other member has that task as active, and no other
+//! thread in its process has it in any role, because those threads share a state directory.
+
+use std::collections::BTreeMap;
+
+use ottla_codec::Str;
+
+use super::StreamsGroup;
+use crate::api::{Task, TaskRole, Tasks};
+use crate::names::{Epoch, MemberId};
+
+/// Tasks, each with the epoch in which it was assigned to the member. Only the epochs of active tasks are persisted.
+pub(super) type AssignedTasks = BTreeMap<(TaskRole, Task), Epoch>;
+
+/// A member's reconciliation state. The discriminants match Kafka's records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum MemberState {
+    #[default]
+    Stable = 1,
+    /// The member must revoke tasks.
+    Unrevoked = 2,
+    /// The member is waiting for other members to release tasks.
+    Unreleased = 3,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CurrentAssignment {
+    pub(super) epoch: Epoch,
+    pub(super) previous_epoch: Epoch,
+    pub(super) state: MemberState,
+    pub(super) assigned: AssignedTasks,
+    pub(super) revoking: AssignedTasks,
+}
+
+impl CurrentAssignment {
+    pub(super) fn owned_tasks(&self) -> impl Iterator<Item = &(TaskRole, Task)> {
+        self.assigned.keys().chain(self.revoking.keys())
+    }
+
+    pub(super) fn tasks(&self) -> Tasks {
+        self.assigned.keys().cloned().collect()
+    }
+
+    pub(super) fn is_reconciled_to(&self, epoch: Epoch) -> bool {
+        (self.state, self.epoch) == (MemberState::Stable, epoch)
+    }
+}
+
+impl StreamsGroup {
+    /// Computes the member's next assignment, or `None` if it cannot advance. `owned` contains the tasks that it
+    /// reports as owned.
+    pub(super) fn next_assignment(
+        &self,
+        id: &MemberId,
+        owned: Option<&Tasks>,
+    ) -> Option<CurrentAssignment> {
+        let (initial, no_tasks) = (CurrentAssignment::default(), Tasks::new());
+        let (old, target_epoch) =
+            (self.current_assignments.get(id).unwrap_or(&initial), self.assignment_epoch());
+        let may_own = |tasks: &AssignedTasks| {
+            tasks.keys().any(|task| owned.is_none_or(|owned| owned.contains(task)))
+        };
+        let is_new = !self.current_assignments.contains_key(id);
+        if (old.is_reconciled_to(target_epoch) && !is_new) || may_own(&old.revoking) {
+            return None;
+        }
+        let target = self.targets.get(id).unwrap_or(&no_tasks);
+        let (mut assigned, revoking): (AssignedTasks, AssignedTasks) =
+            old.assigned.clone().into_iter().partition(|(task, _)| target.contains(task));
+        if may_own(&revoking) {
+            // A revocation that follows another gets a new epoch, so that the first one's timeout does not apply to it.
+            let epoch = if old.revoking.is_empty() {
+                old.epoch
+            } else {
+                old.epoch.next().min(target_epoch)
+            };
+            let state = MemberState::Unrevoked;
+            return Some(CurrentAssignment {
+                epoch,
+                previous_epoch: old.epoch,
+                state,
+                assigned,
+                revoking,
+            });
+        }
+        for task in target {
+            if !assigned.contains_key(task) && self.is_free_for(id, task) {
+                assigned.insert(task.clone(), target_epoch);
+            }
+        }
+        let state = if assigned.len() < target.len() {
+            MemberState::Unreleased
+        } else {
+            MemberState::Stable
+        };
+        let previous_epoch = if old.epoch == target_epoch { old.previous_epoch } else { old.epoch };
+        let new = CurrentAssignment {
+            epoch: target_epoch,
+            previous_epoch,
+            state,
+            assigned,
+            revoking: AssignedTasks::new(),
+        };
+        (is_new || new != *old).then_some(new)
+    }
+
+    pub(super) fn process_of(&self, id: &MemberId) -> Option<&Str> {
+        self.members.get(id).map(|it| &it.process_id)
+    }
+
+    fn is_free_for(&self, id: &MemberId, (role, task): &(TaskRole, Task)) -> bool {
+        let process = |id| self.process_of(id);
+        let mut others = self.task_owners.get(task).into_iter().flatten().filter(|it| it.1 != *id);
+        !others.any(|(other_role, other)| {
+            (*role, *other_role) == (TaskRole::Active, TaskRole::Active)
+                || process(other) == process(id)
+        })
+    }
+}

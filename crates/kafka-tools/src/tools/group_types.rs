@@ -1,0 +1,158 @@
+//! Code shared by `kafka-share-groups` and `kafka-streams-groups`: listing and deleting the groups of one type.
+
+use ottla_client::{Admin, GroupListing};
+use ottla_types::ErrorCode;
+
+use super::consumer_groups::{print_group_error, runtime_exception};
+use crate::early_exit::{EarlyExit, ToolResult, exception_class};
+use crate::java::hash_order;
+use crate::joptsimple::Options;
+use crate::output::{capitalized, print_line};
+
+/// A group type.
+pub(super) struct GroupType {
+    /// The type's name in ListGroups.
+    pub(super) name: &'static str,
+    pub(super) states: &'static [&'static str],
+    /// How Kafka's tool describes a group id that is not of this type.
+    pub(super) wrong_type_message: &'static str,
+}
+
+/// Joins the ids, each in single quotes, in the order that Kafka's tools use.
+pub(super) fn quoted_list(ids: &[String]) -> String {
+    let mut ids = ids.to_vec();
+    hash_order(&mut ids, 16, |id| id);
+    Vec::from_iter(ids.iter().map(|id| format!("'{id}'"))).join(", ")
+}
+
+/// Formats a table row, padding each cell to its width. Cells beyond `widths` are not padded.
+pub(super) fn format_row(widths: &[usize], cells: &[&str]) -> String {
+    let cell = |(at, cell): (usize, &&str)| {
+        format!("{cell:<width$}", width = widths.get(at).copied().unwrap_or(0))
+    };
+    Vec::from_iter(cells.iter().enumerate().map(cell)).join(" ")
+}
+
+/// The width of a column that holds these names; at least 15.
+pub(super) fn column_width<'a>(names: impl IntoIterator<Item = &'a String>) -> usize {
+    names.into_iter().map(String::len).max().unwrap_or(0).max(15)
+}
+
+/// Formats a value, or a dash if it is absent.
+pub(super) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |it| it.to_string())
+}
+
+impl GroupType {
+    async fn groups(&self, admin: &Admin) -> ToolResult<Vec<GroupListing>> {
+        let mut groups = admin.list_groups().await.map_err(runtime_exception)?;
+        groups.retain(|group| group.kind.eq_ignore_ascii_case(self.name));
+        hash_order(&mut groups, 16, |group| &group.id);
+        Ok(groups)
+    }
+
+    /// The groups that the options select.
+    pub(super) async fn selected_groups(
+        &self,
+        admin: &Admin,
+        options: &Options,
+    ) -> ToolResult<Vec<String>> {
+        if options.has("all-groups") {
+            return Ok(self.groups(admin).await?.into_iter().map(|group| group.id).collect());
+        }
+        Ok(options.values("group").into_iter().map(str::to_owned).collect())
+    }
+
+    /// The exception for a group that a describe call did not find.
+    pub(super) async fn not_found_error(&self, admin: &Admin, id: &str) -> EarlyExit {
+        let text = match admin.list_groups().await.is_ok_and(|all| all.iter().any(|it| it.id == id))
+        {
+            true => format!("Group {id} is not a {} group.", self.name),
+            false => format!("Group {id} not found."),
+        };
+        EarlyExit::kafka(ErrorCode::GroupIdNotFound, text).wrap_in_execution_exception()
+    }
+
+    pub(super) async fn list(&self, admin: &Admin, options: &Options) -> ToolResult<()> {
+        let text = options.value("state")?.unwrap_or_default();
+        let state_filter =
+            Vec::from_iter(text.split(',').map(str::trim).filter(|_| !text.is_empty()));
+        let contains_state =
+            |all: &[&str], state: &str| all.iter().any(|it| it.eq_ignore_ascii_case(state));
+        if !state_filter.iter().all(|state| contains_state(self.states, state)) {
+            let valid = self.states.join(", ");
+            return Err(EarlyExit::illegal_argument(format!(
+                "Invalid state list '{text}'. Valid states are: {valid}"
+            )));
+        }
+        let mut groups = self.groups(admin).await?;
+        if !options.has("state") {
+            groups.iter().for_each(|group| print_line(&group.id));
+            return Ok(());
+        }
+        groups
+            .retain(|group| state_filter.is_empty() || contains_state(&state_filter, &group.state));
+        let widths = [column_width(groups.iter().map(|group| &group.id))];
+        print_line(&format_row(&widths, &["GROUP", "STATE"]));
+        groups
+            .iter()
+            .for_each(|group| print_line(&format_row(&widths, &[&group.id, &group.state])));
+        Ok(())
+    }
+
+    /// Deletes those of the groups that are empty and of this type, and returns their ids. After a partial failure,
+    /// `suffix` is appended to the printed list of deleted groups.
+    pub(super) async fn delete(
+        &self,
+        admin: &Admin,
+        mut ids: Vec<String>,
+        suffix: &str,
+    ) -> ToolResult<Vec<String>> {
+        let (groups, name) = (self.groups(admin).await?, self.name);
+        ids.sort();
+        ids.dedup();
+        hash_order(&mut ids, 16, |id| id);
+        let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+        for id in ids {
+            let reason = match groups.iter().find(|group| group.id == id) {
+                None => format!(
+                    "java.lang.IllegalArgumentException: Group '{id}' {}.",
+                    self.wrong_type_message
+                ),
+                Some(group) if group.state != "Empty" => {
+                    format!(
+                        "{}: {} group '{id}' is not EMPTY.",
+                        exception_class(ErrorCode::NonEmptyGroup),
+                        capitalized(name)
+                    )
+                }
+                Some(_) => match admin.delete_group(&id).await {
+                    Ok(()) => {
+                        deleted.push(id);
+                        continue;
+                    }
+                    Err(failure) => EarlyExit::execution_exception(failure).into_message(),
+                },
+            };
+            failed.push(format!("* Group '{id}' could not be deleted due to: {reason}"));
+        }
+        if failed.is_empty() {
+            print_line(&format!(
+                "Deletion of requested {name} groups ({}) was successful.",
+                quoted_list(&deleted)
+            ));
+            return Ok(deleted);
+        }
+        print_group_error(&format!(
+            "Deletion of some {name} groups failed:\n{}",
+            failed.join("\n")
+        ));
+        if !deleted.is_empty() {
+            print_line(&format!(
+                "\nThese {name} groups were deleted successfully: {}{suffix}",
+                quoted_list(&deleted)
+            ));
+        }
+        Ok(deleted)
+    }
+}

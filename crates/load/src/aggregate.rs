@@ -1,0 +1,145 @@
+//! Aggregates the values of a series in bounded memory.
+
+use std::fmt;
+
+use hdrhistogram::Histogram;
+
+use crate::metric::Kind;
+
+/// A statistic of a series, named as in k6.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Stat {
+    Count,
+    Rate,
+    Value,
+    Avg,
+    Min,
+    Med,
+    Max,
+    Percentile(f64),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Aggregate {
+    pub(crate) kind: Kind,
+    pub(crate) count: u64,
+    pub(crate) sum: f64,
+    last: f64,
+    min: f64,
+    max: f64,
+    /// Only for trends: the values in microseconds, with three significant digits.
+    micros: Option<Histogram<u64>>,
+}
+
+impl Stat {
+    const NAMES: [(&str, Self); 7] = [
+        ("count", Self::Count),
+        ("rate", Self::Rate),
+        ("value", Self::Value),
+        ("avg", Self::Avg),
+        ("min", Self::Min),
+        ("med", Self::Med),
+        ("max", Self::Max),
+    ];
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        if let Some((_, stat)) = Self::NAMES.iter().find(|(name, _)| *name == text) {
+            return Some(*stat);
+        }
+        let percent = text.strip_prefix("p(")?.strip_suffix(')')?.trim().parse().ok()?;
+        (0.0..=100.0).contains(&percent).then_some(Self::Percentile(percent))
+    }
+
+    /// The standard statistics for a metric kind. A trend also supports any other percentile.
+    pub(crate) const fn for_kind(kind: Kind) -> &'static [Self] {
+        use Stat::Percentile;
+        match kind {
+            Kind::Counter | Kind::Data => &[Self::Count, Self::Rate],
+            Kind::Gauge => &[Self::Value, Self::Min, Self::Max],
+            Kind::Rate => &[Self::Rate],
+            Kind::Trend => &[
+                Self::Avg,
+                Self::Min,
+                Self::Med,
+                Self::Max,
+                Percentile(90.0),
+                Percentile(95.0),
+                Percentile(99.0),
+                Percentile(99.9),
+                Percentile(99.99),
+            ],
+        }
+    }
+
+    pub(crate) fn applies_to(self, kind: Kind) -> bool {
+        Self::for_kind(kind).contains(&self)
+            || matches!((self, kind), (Self::Percentile(_), Kind::Trend))
+    }
+}
+
+impl fmt::Display for Stat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Percentile(percent) => write!(f, "p({percent})"),
+            _ => f.pad(
+                Self::NAMES.iter().find(|(_, stat)| stat == self).map_or("", |(name, _)| name),
+            ),
+        }
+    }
+}
+
+impl Aggregate {
+    pub(crate) fn new(kind: Kind) -> Self {
+        let micros = (kind == Kind::Trend)
+            .then(|| Histogram::new(3).expect("histograms support up to five significant digits"));
+        Self { kind, count: 0, sum: 0.0, last: 0.0, min: f64::INFINITY, max: 0.0, micros }
+    }
+
+    pub(crate) fn add(&mut self, value: f64, times: u64) {
+        self.count += times;
+        self.sum += value * times as f64;
+        (self.last, self.min, self.max) = (value, self.min.min(value), self.max.max(value));
+        if let Some(micros) = &mut self.micros {
+            // The histogram resizes automatically, so no value is out of range.
+            let _ = micros.record_n((value * 1e3 + 0.5) as u64, times);
+        }
+    }
+
+    /// Adds later values of the same series.
+    pub(crate) fn append(&mut self, later: &Self) {
+        self.count += later.count;
+        self.sum += later.sum;
+        (self.last, self.min, self.max) =
+            (later.last, self.min.min(later.min), self.max.max(later.max));
+        if let Some((histogram, later)) = self.micros.as_mut().zip(later.micros.as_ref()) {
+            let _ = histogram.add(later);
+        }
+    }
+
+    /// Merges another series that covers the same period. Gauge values are summed; the minimum and maximum remain those
+    /// of a single series.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        let last = self.last + other.last;
+        self.append(other);
+        self.last = last;
+    }
+
+    /// Computes a statistic. Returns `None` if there are no values, except for counters.
+    pub(crate) fn stat(&self, stat: Stat, seconds: f64) -> Option<f64> {
+        let is_counter = matches!(self.kind, Kind::Counter | Kind::Data);
+        Some(match stat {
+            Stat::Count => self.sum,
+            Stat::Rate if is_counter => self.sum / seconds.max(1e-9),
+            _ if self.count == 0 => return None,
+            Stat::Rate | Stat::Avg => self.sum / self.count as f64,
+            Stat::Value => self.last,
+            Stat::Min => self.min,
+            Stat::Max => self.max,
+            Stat::Med => return self.stat(Stat::Percentile(50.0), seconds),
+            Stat::Percentile(percent) => {
+                (self.micros.as_ref()?.value_at_percentile(percent) as f64 / 1e3)
+                    .clamp(self.min, self.max)
+            }
+        })
+    }
+}

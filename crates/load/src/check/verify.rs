@@ -1,0 +1,336 @@
+//! Evaluates the checks on a journal after its topics have been read back.
+//!
+//! The `history` crate detects lost, duplicated and reordered records and aborted reads. It needs ten times as much
+//! memory as the journal, so it gets one chunk of one writer's records at a time. It does not model transactions, so
+//! their record counts are checked here.
+
+use std::collections::BTreeMap;
+
+use ottla_history::{Anomaly, ClientId, Deed, Operation, Outcome, Read, Sent, Value};
+use ottla_types::{MonoTime, Offset, PartitionIndex};
+
+use super::Check;
+use super::journal::{
+    Entry, Journal, MAX_TRACKED_RECORDS, Observation, RecordPosition, WriterState,
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct Verdict {
+    /// Checked and failed counts, by scenario and check.
+    pub(crate) counts: BTreeMap<(usize, Check), (u64, u64)>,
+    /// The first failures of each check.
+    pub(crate) examples: BTreeMap<Check, Vec<String>>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Verdict {
+    pub(super) fn count(&mut self, scenario: usize, check: Check, checked: usize, failed: u64) {
+        let counts = self.counts.entry((scenario, check)).or_default();
+        *counts = (counts.0 + checked as u64, counts.1 + failed);
+    }
+
+    pub(super) fn add_example(&mut self, check: Check, text: impl FnOnce() -> String) {
+        let all = self.examples.entry(check).or_default();
+        all.extend((all.len() < MAX_EXAMPLES).then(text));
+    }
+}
+
+impl Journal {
+    pub(super) fn verify(&self, verdict: &mut Verdict) {
+        let mut skipped = 0;
+        for writer in &self.writers {
+            let mut last_reads = BTreeMap::new();
+            for (chunk, first) in writer.entries.chunks(CHUNK_SIZE).zip((0..).step_by(CHUNK_SIZE)) {
+                let checked: Vec<_> =
+                    (first..).zip(chunk).filter(|(_, entry)| !self.may_be_missing(entry)).collect();
+                skipped += chunk.len() - checked.len();
+                self.verify_chunk(writer, &checked, &mut last_reads, verdict);
+            }
+            self.verify_exactly_once(writer, verdict);
+        }
+        if 0 < skipped {
+            verdict.warnings.push(format!("{skipped} records were not checked: they could not be read, or retention or compaction may \
+                 have removed them"));
+        }
+        if 0 < self.untracked {
+            verdict.warnings.push(format!(
+                "only the first {MAX_TRACKED_RECORDS} records were checked; the remaining {} were skipped",
+                self.untracked
+            ));
+        }
+    }
+
+    fn may_be_missing(&self, entry: &Entry) -> bool {
+        let from = self.logs.get(entry.log.0 as usize).map(|log| log.complete_from);
+        entry.observation != Observation::ReadBack
+            && Some(entry.offset().unwrap_or_default()) < from
+    }
+
+    /// `last_reads` holds each partition's last record from earlier chunks, so that ordering is also checked across
+    /// chunks.
+    fn verify_chunk(
+        &self,
+        writer: &WriterState,
+        chunk: &[(u32, &Entry)],
+        last_reads: &mut BTreeMap<PartitionIndex, Read>,
+        verdict: &mut Verdict,
+    ) {
+        let mut reads: Vec<Read> = last_reads.values().copied().collect();
+        let sent = |read: &Read| Sent {
+            partition: read.partition,
+            value: read.value,
+            offset: Some(read.offset),
+        };
+        let (mut acked, mut failed, mut unknown) =
+            (Vec::from_iter(reads.iter().map(sent)), Vec::new(), Vec::new());
+        let (carried, mut read_back) = (acked.len(), 0);
+        for (number, entry) in chunk {
+            let read = Read {
+                partition: entry.log,
+                offset: entry.offset().unwrap_or(Offset::ZERO),
+                value: Value((*number).into()),
+            };
+            match (entry.outcome, entry.observation) {
+                (Outcome::Failed, _) => failed.push(sent(&read)),
+                (Outcome::Unknown, Observation::None | Observation::ReadBack) => {
+                    unknown.push(sent(&read))
+                }
+                (Outcome::Acked, Observation::ReadBack) => {
+                    acked.push(sent(&read));
+                    last_reads.insert(entry.log, read);
+                }
+                // A consumed record must be durable too. Its offset may since have been reused by another record.
+                _ => acked.push(Sent { offset: None, ..sent(&read) }),
+            }
+            if entry.observation == Observation::ReadBack
+                || (entry.outcome, entry.observation) == (Outcome::Failed, Observation::Consumed)
+            {
+                read_back += 1;
+                reads.push(read);
+                reads.extend(writer.duplicates.get(number).map(|&(partition, offset)| Read {
+                    partition,
+                    offset,
+                    ..read
+                }));
+            }
+        }
+        let expected = acked.len() - carried;
+        let operations = [
+            Deed::Send(acked, Outcome::Acked),
+            Deed::Send(failed, Outcome::Failed),
+            Deed::Send(unknown, Outcome::Unknown),
+            Deed::Poll(reads),
+        ];
+        let report = ottla_history::check(&operations.map(|deed| Operation {
+            client: ClientId(0),
+            begun: MonoTime::ZERO,
+            ended: MonoTime::ZERO,
+            deed,
+        }));
+        self.count_chunk(writer, chunk, (&report, expected, read_back), verdict);
+    }
+
+    /// Adds a chunk's results to the verdict. `expected` records had to be in the log, and `record_read_back` records were
+    /// found.
+    fn count_chunk(
+        &self,
+        writer: &WriterState,
+        chunk: &[(u32, &Entry)],
+        (report, expected, read_back): (&ottla_history::Report, usize, usize),
+        verdict: &mut Verdict,
+    ) {
+        for (check, checked, anomaly, problem) in [
+            (
+                Check::NoLoss,
+                expected,
+                Anomaly::Unseen,
+                "was acknowledged or consumed, but is not in the log",
+            ),
+            (Check::NoDuplicates, read_back, Anomaly::Duplicate, "is duplicated in the log"),
+            (
+                Check::Order,
+                read_back,
+                Anomaly::IntNonmonotonicSend,
+                "precedes a record that its producer sent earlier",
+            ),
+            (
+                Check::CommittedOnly,
+                read_back,
+                Anomaly::AbortedRead,
+                "was rejected or aborted, but was visible to consumers",
+            ),
+        ] {
+            verdict.count(writer.scenario, check, checked, report.count(anomaly));
+            for found in report.examples().iter().filter(|found| found.anomaly == anomaly) {
+                let acked_offset = || writer.entries.get(found.value?.0 as usize)?.offset();
+                verdict.add_example(check, || {
+                    self.describe_failure(
+                        (found.partition, found.offset.or_else(acked_offset)),
+                        problem,
+                    )
+                });
+            }
+        }
+        verdict.count(writer.scenario, Check::Offsets, read_back, 0);
+        for (_, entry) in chunk.iter().filter(|(_, entry)| entry.has_wrong_offset) {
+            verdict.count(writer.scenario, Check::Offsets, 0, 1);
+            let problem = "was acknowledged with a different offset, or follows a higher offset";
+            verdict.add_example(Check::Offsets, || {
+                self.describe_failure((entry.log, entry.offset()), problem)
+            });
+        }
+    }
+
+    fn verify_exactly_once(&self, writer: &WriterState, verdict: &mut Verdict) {
+        let mut record_result =
+            |scenario, entry: &Entry, passed: bool, problem: &dyn Fn() -> String| {
+                verdict.count(scenario, Check::ExactlyOnce, 1, u64::from(!passed));
+                if !passed {
+                    verdict.add_example(Check::ExactlyOnce, || {
+                        self.describe_failure((entry.log, entry.offset()), &problem())
+                    });
+                }
+            };
+        for numbers in &writer.transactions {
+            let entries = writer.entries.get(numbers.clone()).unwrap_or_default();
+            let Some(first) =
+                entries.first().filter(|_| !entries.iter().any(|it| self.may_be_missing(it)))
+            else {
+                continue;
+            };
+            let once =
+                entries.iter().filter(|entry| entry.observation == Observation::ReadBack).count();
+            let twice = writer.duplicates.range(numbers.start as u32..numbers.end as u32).count();
+            let is_complete =
+                once == entries.len() && twice == 0 && first.outcome != Outcome::Failed;
+            let is_absent = once == 0 && first.outcome != Outcome::Acked;
+            let problem = || {
+                format!(
+                    "starts a transaction of {} records, of which {} are visible",
+                    entries.len(),
+                    once + twice
+                )
+            };
+            record_result(writer.scenario, first, is_complete || is_absent, &problem);
+        }
+        for entry in writer.entries.iter().filter(|entry| !self.may_be_missing(entry)) {
+            let Some((scenario, end)) =
+                self.logs.get(entry.log.0 as usize).and_then(|log| log.copied_by)
+            else {
+                continue;
+            };
+            let expected =
+                u8::from(entry.observation == Observation::ReadBack && entry.offset() < Some(end));
+            if 0 < expected.max(entry.copies) {
+                record_result(scenario, entry, entry.copies == expected, &|| {
+                    format!("has {} copies instead of {expected}", entry.copies)
+                });
+            }
+        }
+    }
+
+    fn describe_failure(&self, (log, offset): RecordPosition, problem: &str) -> String {
+        let name = self
+            .logs
+            .get(log.0 as usize)
+            .map(|log| format!("{}-{}", log.topic, log.index))
+            .unwrap_or_default();
+        offset.map_or_else(
+            || format!("a record of {name} {problem}"),
+            |offset| format!("the record at offset {offset} of {name} {problem}"),
+        )
+    }
+}
+
+/// Number of records checked at a time; small enough to fit in the CPU cache.
+const CHUNK_SIZE: usize = 8192;
+const MAX_EXAMPLES: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::RecordStamp;
+    use super::*;
+
+    const LOG: PartitionIndex = PartitionIndex(0);
+
+    fn stamp(number: u32) -> RecordStamp {
+        RecordStamp { run_id: 0, writer: 0, number, due: Duration::ZERO, is_copy: false }
+    }
+
+    /// Returns the failed checks when `records` records were acknowledged in order and the log contains those in
+    /// `read`.
+    fn failures(records: u64, read: &[u32], change: impl FnOnce(&mut Journal)) -> String {
+        let mut journal = Journal::default();
+        journal.add_writer(0);
+        journal.log_index(&"t".into(), LOG);
+        journal.track_records(0, records);
+        journal.record_batch_result(
+            0,
+            &Vec::from_iter(0..records),
+            (LOG, Some(Offset::ZERO)),
+            Outcome::Acked,
+        );
+        read.iter()
+            .zip(0..)
+            .for_each(|(number, at)| journal.record_read_back(stamp(*number), LOG, Offset(at)));
+        change(&mut journal);
+        let mut verdict = Verdict::default();
+        journal.verify(&mut verdict);
+        let failed = verdict.counts.iter().filter(|(_, counts)| 0 < counts.1);
+        failed
+            .map(|((_, check), (all, failed))| format!("{check:?} {failed}/{all}"))
+            .collect::<Vec<_>>()
+            .join(", ")
+    }
+
+    #[test]
+    fn each_log_anomaly_fails_its_check() {
+        assert_eq!(failures(3, &[0, 1, 2], |_| {}), "");
+        assert_eq!(failures(3, &[0, 1], |_| {}), "NoLoss 1/3");
+        assert_eq!(failures(3, &[0, 2], |_| {}), "NoLoss 1/3, Offsets 1/2");
+        assert_eq!(failures(3, &[0, 1, 2, 1], |_| {}), "NoDuplicates 1/3");
+        assert_eq!(failures(3, &[], |it| it.logs[0].complete_from = Offset(2)), "NoLoss 1/1");
+        let mut across_chunks = Vec::from_iter(0..9000);
+        across_chunks.swap(CHUNK_SIZE - 1, CHUNK_SIZE);
+        assert_eq!(failures(9000, &across_chunks, |_| {}), "Order 1/9000, Offsets 2/9000");
+    }
+
+    #[test]
+    fn partially_visible_or_aborted_transaction_fails() {
+        let ended = |outcome| move |it: &mut Journal| it.record_transaction(0, 0..2, outcome);
+        assert_eq!(failures(2, &[], ended(Outcome::Unknown)), "");
+        assert_eq!(failures(2, &[0, 1], ended(Outcome::Unknown)), "");
+        assert_eq!(failures(2, &[0], ended(Outcome::Unknown)), "ExactlyOnce 1/1");
+        assert_eq!(
+            failures(2, &[0, 1], ended(Outcome::Failed)),
+            "CommittedOnly 2/2, ExactlyOnce 1/1"
+        );
+        let consumed_before_abort = |it: &mut Journal| {
+            it.record_consumed(stamp(1));
+            it.record_transaction(0, 0..2, Outcome::Failed);
+        };
+        assert_eq!(failures(2, &[], consumed_before_abort), "CommittedOnly 1/1");
+    }
+
+    #[test]
+    fn records_below_committed_offset_need_exactly_one_copy() {
+        for (copies, failed) in
+            [(&[0, 1][..], ""), (&[0], "ExactlyOnce 1/2"), (&[0, 0, 1, 2], "ExactlyOnce 2/3")]
+        {
+            let copy = |it: &mut Journal| {
+                it.logs[0].copied_by = Some((1, Offset(2)));
+                let log = it.log_index(&"copy".into(), LOG);
+                copies.iter().zip(0..).for_each(|(number, at)| {
+                    it.record_read_back(
+                        RecordStamp { is_copy: true, ..stamp(*number) },
+                        log,
+                        Offset(at),
+                    )
+                });
+            };
+            assert_eq!(failures(3, &[0, 1, 2], copy), failed);
+        }
+    }
+}

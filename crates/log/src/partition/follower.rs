@@ -1,0 +1,144 @@
+//! Appends batches whose offsets and epochs are already assigned, as a follower receives them from its leader. The
+//! producer state is updated but not validated, because the leader has done that.
+
+use bytes::Bytes;
+use ottla_record::format::HEADER_LEN;
+use ottla_record::{Batch, BatchHeader, Batches};
+use ottla_types::{LeaderEpoch, WallTime};
+
+use super::PartitionLog;
+use super::append::{AppendInfo, max_timestamp, read_marker};
+use crate::error::AppendError;
+use crate::producer::Marker;
+use crate::segment::OutgoingBatch;
+use crate::storage::Storage;
+
+/// A complete batch with a verified checksum.
+struct ReplicatedBatch {
+    batch: Batch,
+    /// The header with the actual maximum timestamp, because an old leader may have stored a wrong one.
+    header: BatchHeader,
+    /// The parsed marker, if the batch is a transaction marker.
+    marker: Option<Marker>,
+}
+
+impl<S: Storage> PartitionLog<S> {
+    /// Appends batches from the leader of `epoch`, like [`PartitionLog::append_given`], stopping at the first batch of
+    /// a later epoch. A delayed response may contain records from after the next election, and only the next leader can
+    /// confirm where they belong (KAFKA-18723).
+    ///
+    /// # Errors
+    /// See [`PartitionLog::append_given`].
+    pub fn append_as_follower(
+        &mut self,
+        records: Bytes,
+        epoch: LeaderEpoch,
+        now: WallTime,
+    ) -> Result<Option<AppendInfo>, AppendError> {
+        self.append_checked(records, Some(epoch), now)
+    }
+
+    /// Appends batches with their existing offsets and epochs, from a committed log or from this log's copy in another
+    /// directory. Checksums are verified, and an incomplete last batch is ignored. Offsets may have gaps but must not
+    /// decrease.
+    ///
+    /// Returns `None` if there is no complete batch.
+    ///
+    /// # Errors
+    /// A batch is corrupt, its offsets are below the log end offset, or the disk failed.
+    pub fn append_given(
+        &mut self,
+        records: Bytes,
+        now: WallTime,
+    ) -> Result<Option<AppendInfo>, AppendError> {
+        self.append_checked(records, None, now)
+    }
+
+    fn append_checked(
+        &mut self,
+        records: Bytes,
+        max_epoch: Option<LeaderEpoch>,
+        now: WallTime,
+    ) -> Result<Option<AppendInfo>, AppendError> {
+        self.verify_log_end()?;
+        // Validate all batches before writing anything.
+        let replicated = self.validate_replicated(records, max_epoch)?;
+        let (Some(first), Some(last)) = (replicated.first(), replicated.last()) else {
+            return Ok(None);
+        };
+        let info = AppendInfo {
+            base_offset: first.header.base_offset,
+            last_offset: last.header.last_offset(),
+            max_timestamp: max_timestamp(replicated.iter().map(|replicated| &replicated.header)),
+            log_append_time: None,
+            log_start_offset: self.log_start,
+            bytes: replicated.iter().map(|replicated| replicated.batch.bytes().len()).sum(),
+            duplicate: false,
+        };
+        let mut rest = replicated.as_slice();
+        while !rest.is_empty() {
+            let (together, remaining) = rest.split_at(batches_in_one_segment(rest));
+            self.write_replicated(together, now)?;
+            rest = remaining;
+        }
+        Ok(Some(info))
+    }
+
+    fn validate_replicated(
+        &self,
+        records: Bytes,
+        max_epoch: Option<LeaderEpoch>,
+    ) -> Result<Vec<ReplicatedBatch>, AppendError> {
+        let mut replicated = Vec::new();
+        let mut expected = self.end;
+        for batch in Batches::new(records) {
+            let batch = batch?;
+            if max_epoch.is_some_and(|max_epoch| Some(max_epoch) < batch.header().leader_epoch) {
+                break;
+            }
+            let batch = Batch::parse_checked(batch.into_bytes())?;
+            let first = batch.header().base_offset;
+            if first < expected {
+                return Err(AppendError::UnexpectedOffset { first, end: expected });
+            }
+            expected = batch.header().next_offset();
+            let limits = &self.config.decompress_limits;
+            let marker = read_marker(&batch, limits)?;
+            let header = batch.header().with_true_time(batch.bytes(), limits);
+            replicated.push(ReplicatedBatch { batch, header, marker });
+        }
+        Ok(replicated)
+    }
+
+    fn write_replicated(
+        &mut self,
+        replicated: &[ReplicatedBatch],
+        now: WallTime,
+    ) -> Result<(), AppendError> {
+        let outgoing: Vec<_> = replicated.iter().map(outgoing).collect();
+        self.write(&outgoing, now)?;
+        for ReplicatedBatch { header, marker, .. } in replicated {
+            if let Some(epoch) = header.leader_epoch {
+                self.epochs.assign(epoch, header.base_offset);
+            }
+            self.update_producer_state(header, *marker);
+        }
+        Ok(())
+    }
+}
+
+/// The number of leading batches, at least one, that fit in a segment starting with the first: its indexes hold offsets
+/// up to 2^31 above the base offset.
+fn batches_in_one_segment(replicated: &[ReplicatedBatch]) -> usize {
+    let Some(first) = replicated.first() else { return 0 };
+    let base = first.header.base_offset;
+    let in_index_range = |replicated: &&ReplicatedBatch| {
+        replicated.header.last_offset().since(base) <= i32::MAX.unsigned_abs().into()
+    };
+    replicated.iter().take_while(in_index_range).count().max(1)
+}
+
+fn outgoing(replicated: &ReplicatedBatch) -> OutgoingBatch<'_> {
+    let (head, body) = replicated.batch.bytes().split_at(HEADER_LEN);
+    OutgoingBatch { header: replicated.header, header_bytes: head, body }
+}

@@ -1,0 +1,187 @@
+//! How a log uses its directory's [`Journal`]: the tail of the active segment is made durable in the journal, together
+//! with other partitions' appends, and the segment itself is synced later.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use ottla_types::Offset;
+
+use super::PartitionLog;
+use crate::error::LogError;
+use crate::journal::{Incarnation, Journal, Share, remove_marker};
+use crate::storage::{Storage, if_exists, sync_dir_entries};
+
+/// How to make the latest records durable.
+#[derive(Debug)]
+pub enum Pending<S: Storage> {
+    /// The records are already durable.
+    Nothing,
+    /// Through the journal: pass the share to [`Journal::advance_high_watermark`].
+    Share(Share<S::File>),
+    /// By syncing the files, with [`PartitionLog::prepare_flush`]: there are changes other than
+    /// appends, or too many records.
+    Files,
+}
+
+/// A log's state in its directory's journal.
+#[derive(Debug)]
+pub(super) struct JournalState {
+    /// The incarnations whose markers exist, oldest first. Only the last one gets new entries.
+    incarnations: Vec<Arc<Incarnation>>,
+    /// A segment's base offset, and the number of its bytes that are durable.
+    durable: (Offset, u64),
+    /// Whether some records are durable only through the journal.
+    pub(super) depends_on_journal: bool,
+}
+
+impl JournalState {
+    pub(super) fn new(durable: (Offset, u64)) -> Self {
+        Self { incarnations: Vec::new(), durable, depends_on_journal: false }
+    }
+
+    /// Records that a segment is durable up to a position.
+    pub(super) fn advance_durable(&mut self, (base, position): (Offset, u64)) {
+        let previous = if self.durable.0 == base { self.durable.1 } else { 0 };
+        self.durable = (base, previous.max(position));
+    }
+
+    /// Resets the durable position after the active segment was truncated or replaced.
+    pub(super) fn reset(&mut self, base: Offset) {
+        self.durable = (base, 0);
+    }
+}
+
+impl<S: Storage> PartitionLog<S> {
+    /// Chooses how to make all records appended so far durable; the journal is used for at most `max_bytes`.
+    ///
+    /// When a segment uses the journal for the first time, this syncs the log's directory, unless a flush is due
+    /// anyway.
+    pub fn prepare_share(&mut self, journal: &Arc<Journal<S>>, max_bytes: usize) -> Pending<S> {
+        let flush_is_due = self.has_unsynced_dir_entries();
+        let pending = self.prepare_share_without_sync(journal, max_bytes);
+        if flush_is_due || !self.dir_unsynced {
+            return pending;
+        }
+        match sync_dir_entries(&*self.location.storage, &self.location.dir) {
+            Ok(()) => self.dir_unsynced = false,
+            Err(error) => self.health.fail_unless_shortage(&error),
+        }
+        // If the sync failed, the flush reports the error.
+        match self.dir_unsynced {
+            true => Pending::Files,
+            false => self.prepare_share_without_sync(journal, max_bytes),
+        }
+    }
+
+    /// Like [`PartitionLog::prepare_share`], but returns [`Pending::Files`] instead of syncing the directory, for a
+    /// caller that holds a lock.
+    pub fn prepare_share_without_sync(
+        &mut self,
+        journal: &Arc<Journal<S>>,
+        max_bytes: usize,
+    ) -> Pending<S> {
+        if !self.health.is_open() || (self.flushed == self.end && !self.has_unsynced_dir_entries())
+        {
+            return Pending::Nothing;
+        }
+        let (base, size) = (self.active_segment_base(), self.active().size());
+        let position =
+            if self.journal_state.durable.0 == base { self.journal_state.durable.1 } else { 0 };
+        let len = size.checked_sub(position).and_then(|len| usize::try_from(len).ok());
+        // Another log directory's journal would not be replayed into this one.
+        let Some(len) = len.filter(|len| *len <= max_bytes && journal.covers(&self.location.dir))
+        else {
+            return Pending::Files;
+        };
+        // A new marker is made durable by the flush that a new segment or epoch needs anyway.
+        let Some(incarnation) = self.incarnation(journal) else { return Pending::Files };
+        if self.has_unsynced_dir_entries() || self.flushed < base {
+            return Pending::Files;
+        }
+        let Self { segments, location, .. } = self;
+        let active = segments.last_mut().expect("a log has a segment");
+        // The flush reports the error.
+        let Ok(file) = active.file(location) else { return Pending::Files };
+        let (topic, end) = (self.topic_id.unwrap_or_default(), self.end);
+        let outcome = OnceLock::new();
+        Pending::Share(Share { incarnation, topic, position, len, file, end, outcome })
+    }
+
+    /// The active segment's incarnation, created if necessary. `None` if its marker cannot be created, in which case
+    /// the log does not use the journal.
+    fn incarnation(&mut self, journal: &Journal<S>) -> Option<Arc<Incarnation>> {
+        let base = self.active_segment_base();
+        let current = |last: &&Arc<Incarnation>| last.segment == base && journal.accepts(last);
+        if let Some(current) = self.journal_state.incarnations.last().filter(current) {
+            return Some(Arc::clone(current));
+        }
+        // A symbolic link's target may be missing when the journal is replayed.
+        if !matches!(self.location.storage.link_target(&self.location.dir), Ok(None)) {
+            return None;
+        }
+        let new = Arc::new(journal.new_incarnation(&self.location.dir, base)?);
+        self.location.storage.create(&new.marker(&self.location.dir)).ok()?;
+        self.dir_unsynced = true;
+        self.journal_state.incarnations.reserve_exact(1);
+        self.journal_state.incarnations.push(Arc::clone(&new));
+        Some(new)
+    }
+
+    /// Whether no record depends on the journal for durability. Until that is true the files must stay open, because
+    /// closing one may lose a pending write error.
+    pub fn is_settled(&self) -> bool {
+        !self.journal_state.depends_on_journal
+    }
+
+    /// Applies the result of [`Journal::advance_high_watermark`] for a share, and returns the offset up to which the log is durable.
+    /// That is below [`Share::end`] if the share was not written to the journal, or if the log was truncated or moved
+    /// in the meantime.
+    ///
+    /// # Errors
+    /// The log failed earlier.
+    pub fn complete_share(&mut self, share: &Share<S::File>) -> Result<Offset, LogError> {
+        self.reject_if_failed()?;
+        let mut incarnations = self.journal_state.incarnations.iter();
+        if share.is_durable()
+            && incarnations.any(|incarnations| Arc::ptr_eq(incarnations, &share.incarnation))
+        {
+            self.flushed = self.flushed.max(share.end);
+            if share.incarnation.segment == self.active_segment_base() {
+                let durable = share.position + share.len as u64;
+                self.journal_state.advance_durable((share.incarnation.segment, durable));
+            }
+            self.journal_state.depends_on_journal = true;
+        }
+        self.check_invariants();
+        Ok(self.flushed)
+    }
+
+    /// Ends the incarnations of the segments before `base`, which must have been synced since their
+    /// last append.
+    pub(super) fn end_synced_incarnations(&mut self, base: Offset) -> io::Result<()> {
+        while let Some(old) =
+            self.journal_state.incarnations.first().filter(|old| old.segment < base)
+        {
+            if_exists(self.location.storage.remove_file(&old.marker(&self.location.dir)))?;
+            self.journal_state.incarnations.remove(0);
+        }
+        Ok(())
+    }
+
+    /// Syncs the segments before `base` that have used the journal, and ends their incarnations. Once the directory is
+    /// synced, no journal entry applies to them any more.
+    pub(super) fn end_incarnations(&mut self, base: Offset) -> io::Result<()> {
+        while let Some(old) =
+            self.journal_state.incarnations.first().filter(|old| old.segment < base)
+        {
+            let ended = remove_marker(
+                &*self.location.storage,
+                &old.marker(&self.location.dir),
+                old.segment,
+            );
+            ended.inspect_err(|error| self.health.fail_unless_shortage(error))?;
+            self.journal_state.incarnations.remove(0);
+        }
+        Ok(())
+    }
+}

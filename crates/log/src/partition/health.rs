@@ -1,0 +1,50 @@
+//! Tracks whether a log accepts modifications.
+
+use std::error::Error;
+
+use crate::storage::Shortage;
+
+/// A log's health. A failure is permanent: only recovery, which creates a new log, clears it.
+#[derive(Debug, Default)]
+pub(super) struct LogHealth(State);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Open,
+    /// A truncation is in progress. If it is interrupted, even by a panic, the files are in an unknown state.
+    Truncating,
+    /// The end of the log is unknown, or its disk is gone.
+    Failed,
+}
+
+impl LogHealth {
+    /// Whether the log accepts modifications.
+    pub(super) fn is_open(&self) -> bool {
+        self.0 == State::Open
+    }
+
+    /// Makes the log reject all later changes.
+    pub(super) fn fail(&mut self) {
+        self.0 = State::Failed;
+    }
+
+    /// Fails the log unless `error` is a resource shortage. For operations that change nothing on a shortage.
+    pub(super) fn fail_unless_shortage(&mut self, error: &(dyn Error + 'static)) {
+        if Shortage::of(error).is_none() {
+            self.fail();
+        }
+    }
+
+    pub(super) fn begin_truncation(&mut self) {
+        assert!(self.is_open(), "only an open log can be truncated");
+        self.0 = State::Truncating;
+    }
+
+    pub(super) fn end_truncation(&mut self, succeeded: bool) {
+        self.0 = match self.0 {
+            State::Truncating if succeeded => State::Open,
+            State::Open | State::Truncating | State::Failed => State::Failed,
+        };
+    }
+}

@@ -1,0 +1,152 @@
+//! A BrokerHeartbeat request that also reports the broker's replica logs for leaderless partitions.
+//!
+//! The logs are sent in an Ottla-specific tagged field, which Kafka controllers and older releases skip. The field is
+//! not in the protocol schema, so a request without logs is byte-for-byte identical to Kafka's. See
+//! `docs/formats/quorum.md` for the layout.
+
+use ottla_client::Request;
+use ottla_codec::{
+    Counter, DecodeError, DecodeErrorKind, EncodeError, Message, Reader, Sink, encode_to_bytes,
+    wire,
+};
+use ottla_metadata::controller::{LogCondition, ReplicaLog};
+use ottla_node_context::Downgrade;
+use ottla_protocol::{ApiKey, BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_types::{DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
+
+/// A heartbeat together with the replica logs it reports.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ReportingHeartbeat {
+    /// The standard Kafka request.
+    pub heartbeat: BrokerHeartbeatRequest,
+    /// The broker's replica logs for leaderless partitions.
+    pub logs: Vec<ReplicaLog>,
+}
+
+/// Far above the tags that Kafka uses. A new layout requires a new tag.
+const LOGS_TAG: u32 = 20_000;
+/// Byte position of the tagged field count in all versions: after an id, an epoch, an offset and two flags.
+const TAG_COUNT_POSITION: usize = 4 + 8 + 8 + 1 + 1;
+/// Encoded sizes of a log without epochs and of one epoch entry.
+const LOG_LEN: usize = 16 + 4 + 4 + 16 + 1 + 8 + 1;
+const EPOCH_LEN: usize = 4 + 8;
+/// Indexed by wire code.
+const CONDITIONS: [LogCondition; 3] =
+    [LogCondition::Intact, LogCondition::Uncertain, LogCondition::Incomplete];
+
+impl Message for ReportingHeartbeat {
+    const NAME: &'static str = BrokerHeartbeatRequest::NAME;
+    const VERSIONS: (i16, i16) = BrokerHeartbeatRequest::VERSIONS;
+
+    fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
+        let mut tags = reader.clone();
+        let heartbeat = BrokerHeartbeatRequest::decode(reader, version)?;
+        let mut logs = Vec::new();
+        tags.skip("heartbeat", TAG_COUNT_POSITION)?;
+        tags.tags("tags", |tag, field| {
+            if tag == LOGS_TAG {
+                logs = wire::array(field, "Logs", true, LOG_LEN, decode_log)?;
+            }
+            Ok(tag == LOGS_TAG)
+        })?;
+        Ok(Self { heartbeat, logs })
+    }
+
+    fn encode<S: Sink>(&self, version: i16, sink: &mut S) -> Result<(), EncodeError> {
+        if self.logs.is_empty() {
+            return self.heartbeat.encode(version, sink);
+        }
+        let mut encoded = encode_to_bytes(&self.heartbeat, version)?.to_vec();
+        // Kafka defines only two tagged fields, so the count fits in one byte.
+        *encoded.get_mut(TAG_COUNT_POSITION).expect("the request has tagged fields") += 1;
+        sink.put(&encoded);
+        let mut size = Counter::default();
+        wire::put_array(&mut size, "Logs", true, &self.logs, encode_log)?;
+        wire::put_tag(sink, "Logs", LOGS_TAG, size)?;
+        wire::put_array(sink, "Logs", true, &self.logs, encode_log)
+    }
+}
+
+impl Request for ReportingHeartbeat {
+    type Response = BrokerHeartbeatResponse;
+    const API: ApiKey = ApiKey::BrokerHeartbeat;
+}
+
+impl Downgrade for ReportingHeartbeat {
+    fn downgrade(&self, version: i16) -> Option<Self> {
+        self.heartbeat
+            .downgrade(version)
+            .map(|heartbeat| Self { heartbeat, logs: self.logs.clone() })
+    }
+}
+
+fn encode_log<S: Sink>(sink: &mut S, log: &ReplicaLog) -> Result<(), EncodeError> {
+    sink.put(&log.topic.0.bytes());
+    sink.put_i32(log.partition.to_wire());
+    sink.put_i32(log.leader_epoch.to_wire());
+    sink.put(&log.directory.0.bytes());
+    let condition = (0..).zip(CONDITIONS).find(|(_, condition)| *condition == log.condition);
+    sink.put_i8(condition.map_or(-1, |(code, _)| code));
+    sink.put_i64(log.end.to_wire());
+    wire::put_array(sink, "Epochs", true, &log.epochs, |sink, (epoch, end)| {
+        sink.put_i32(epoch.to_wire());
+        sink.put_i64(end.to_wire());
+        Ok(())
+    })
+}
+
+fn decode_log(reader: &mut Reader) -> Result<ReplicaLog, DecodeError> {
+    let topic = TopicId(Uuid(reader.array16("TopicId")?));
+    let partition = parse_field("Partition", reader.i32("Partition")?, PartitionIndex::from_wire)?;
+    let epoch = parse_field("LeaderEpoch", reader.i32("LeaderEpoch")?, LeaderEpoch::from_wire)?;
+    let directory = DirectoryId(Uuid(reader.array16("Directory")?));
+    let mut log = ReplicaLog::new(topic, partition, epoch, directory);
+    let condition = |code: u8| CONDITIONS.get(usize::from(code)).copied();
+    log.condition = parse_field("Condition", reader.u8("Condition")?, condition)?;
+    log.end = parse_field("EndOffset", reader.i64("EndOffset")?, Offset::from_wire)?;
+    log.epochs = wire::array(reader, "Epochs", true, EPOCH_LEN, |reader| {
+        let epoch = parse_field("Epoch", reader.i32("Epoch")?, LeaderEpoch::from_wire)?;
+        Ok((epoch, parse_field("EndOffset", reader.i64("EndOffset")?, Offset::from_wire)?))
+    })?;
+    Ok(log)
+}
+
+fn parse_field<R: Copy + Into<i64>, T>(
+    field: &'static str,
+    raw: R,
+    parse: impl Fn(R) -> Option<T>,
+) -> Result<T, DecodeError> {
+    parse(raw).ok_or_else(|| DecodeError { field, kind: DecodeErrorKind::InvalidValue(raw.into()) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_round_trip_and_standard_decoder_skips_them() {
+        let id = Uuid([5; 16]);
+        let mut log =
+            ReplicaLog::new(TopicId(id), PartitionIndex(3), LeaderEpoch(9), DirectoryId(id));
+        (log.condition, log.end) = (LogCondition::Incomplete, Offset(70));
+        log.epochs = vec![(LeaderEpoch(8), Offset(70)), (LeaderEpoch(2), Offset(11))];
+        let heartbeat = BrokerHeartbeatRequest {
+            offline_log_dirs: vec![id],
+            cordoned_log_dirs: Some(Vec::new()),
+            ..Default::default()
+        };
+        let newest = ReportingHeartbeat { heartbeat, logs: vec![log] };
+        let (oldest, latest) = ReportingHeartbeat::VERSIONS;
+        for version in oldest..=latest {
+            let sent = newest.downgrade(version).unwrap_or_else(|| newest.clone());
+            let bytes = encode_to_bytes(&sent, version).unwrap();
+            let mut reader = Reader::new(bytes.clone());
+            assert_eq!(
+                BrokerHeartbeatRequest::decode(&mut reader, version).unwrap(),
+                sent.heartbeat
+            );
+            assert!(reader.is_empty());
+            assert_eq!(ReportingHeartbeat::decode(&mut Reader::new(bytes), version).unwrap(), sent);
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The metadata quorum thread and a node's cluster membership.
+//!
+//! [`quorum`] drives the quorum and the controller, [`publisher`] publishes committed metadata to the node, and
+//! [`lifecycle`] keeps a broker registered.
+
+#![doc = include_str!("../README.md")]
+
+pub mod controller_registration;
+mod heartbeat;
+pub mod lifecycle;
+mod peers;
+pub mod publisher;
+pub mod quorum;
+
+pub use heartbeat::ReportingHeartbeat;
+pub use peers::{HELLO_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION};

@@ -1,0 +1,574 @@
+//! The broker lifecycle: registration, heartbeats, unfencing and controlled shutdown.
+//!
+//! One task registers the broker, reports its applied metadata offset, asks to be unfenced once it has caught up to its
+//! own registration, and requests controlled shutdown. The startup sequence follows Kafka's
+//! (kafka.server.BrokerLifecycleManager).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ottla_codec::Str;
+use ottla_config::SecurityProtocol;
+use ottla_metadata::features::MetadataVersion;
+use ottla_node_context::{BrokerPhase, ForwardError, Forwarder, NodeContext};
+use ottla_partitions::{Assignment, ReplicaManager};
+use ottla_protocol::assign_replicas_to_dirs_request::{
+    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
+};
+use ottla_protocol::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
+use ottla_protocol::{
+    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+};
+use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, MonoTime, Offset, PartitionIndex, TopicId};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::ReportingHeartbeat;
+
+/// The log message for entering `phase`.
+fn phase_message(phase: BrokerPhase) -> &'static str {
+    match phase {
+        BrokerPhase::Starting => "the broker is catching up with the cluster metadata",
+        BrokerPhase::Recovery => "the broker has caught up and is waiting to be unfenced",
+        BrokerPhase::Running => "the broker has been unfenced and is serving clients",
+        BrokerPhase::Unregistered => "the broker is no longer registered",
+        BrokerPhase::PendingShutdown => "controlled shutdown started",
+        BrokerPhase::Stopped => "the broker is ready to shut down",
+    }
+}
+
+/// An advertised listener, with its port resolved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdvertisedListener {
+    /// Name of the listener.
+    pub name: String,
+    /// Host that clients connect to.
+    pub host: String,
+    /// Port that clients connect to.
+    pub port: u16,
+    /// Security protocol of the listener.
+    pub protocol: SecurityProtocol,
+}
+
+/// Arguments for starting the lifecycle task.
+pub struct LifecycleArgs {
+    /// This broker's replicas and log directories.
+    pub replicas: Arc<ReplicaManager>,
+    /// Sends requests to the active controller.
+    pub forwarder: Forwarder,
+    /// The advertised listeners. A change amends the registration.
+    pub listeners: watch::Receiver<Vec<AdvertisedListener>>,
+    /// Broker epoch of the previous run, if it shut down cleanly.
+    pub previous_epoch: Option<BrokerEpoch>,
+}
+
+/// Handle to the lifecycle task.
+pub struct Lifecycle {
+    node: Arc<NodeContext>,
+    stop: watch::Sender<bool>,
+    task: JoinHandle<()>,
+}
+
+impl Lifecycle {
+    /// Starts the task.
+    pub fn start(start: LifecycleArgs) -> Self {
+        let node = start.replicas.node.clone();
+        let (stop, stopping) = watch::channel(false);
+        let published = node.published.subscribe();
+        let listeners = start.listeners.borrow().clone();
+        let driver = LifecycleTask {
+            args: start,
+            node: node.clone(),
+            stopping,
+            published,
+            listeners,
+            was_running: false,
+        };
+        Self { node, stop, task: tokio::spawn(driver.run()) }
+    }
+
+    /// Requests controlled shutdown and waits for the controller's approval, until `timeout` elapses or `no_controller_left`
+    /// completes because no controller remains. Skips the request if there is no timeout
+    /// (`controlled.shutdown.enable=false`).
+    pub async fn shut_down(
+        self,
+        timeout: Option<Duration>,
+        no_controller_left: impl Future<Output = ()>,
+    ) {
+        if let Some(timeout) = timeout {
+            self.stop.send_replace(true);
+            let mut phase = self.node.registration.phase.subscribe();
+            let stopped = phase.wait_for(|phase| *phase == BrokerPhase::Stopped);
+            tokio::select! {
+                _ = stopped => {}
+                () = no_controller_left => tracing::warn!("no controller remains to approve the controlled shutdown"),
+                () = tokio::time::sleep(timeout) => {
+                    tracing::warn!("timed out waiting for the controller to approve the controlled shutdown");
+                }
+            }
+        }
+        self.task.abort();
+    }
+}
+
+struct LifecycleTask {
+    args: LifecycleArgs,
+    node: Arc<NodeContext>,
+    stopping: watch::Receiver<bool>,
+    /// Offset up to which metadata has been published on this node.
+    published: watch::Receiver<Offset>,
+    /// The listeners in the current registration.
+    listeners: Vec<AdvertisedListener>,
+    /// Whether the listeners have been opened.
+    was_running: bool,
+}
+
+enum Event {
+    Heartbeat,
+    Stop,
+    Assignments,
+}
+
+/// Tracks log directory failures that have not been reported to the controller yet.
+#[derive(Debug, Default)]
+struct DirectoryFailures {
+    /// Number of offline directories in the last acknowledged heartbeat.
+    reported: usize,
+    /// When an unreported failure was first seen.
+    since: Option<MonoTime>,
+}
+
+impl DirectoryFailures {
+    fn mark_reported(&mut self, offline: usize) {
+        *self = Self { reported: offline, since: None };
+    }
+
+    /// How long a failure has gone unreported, or `None` if all are reported.
+    fn unreported_for(&mut self, offline: usize, now: MonoTime) -> Option<Duration> {
+        (self.reported < offline).then(|| now.since(*self.since.get_or_insert(now)))
+    }
+}
+
+/// Initial retry backoff.
+const BACKOFF: Duration = Duration::from_millis(20);
+/// Maximum retry backoff.
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+impl LifecycleTask {
+    async fn run(mut self) {
+        let Some(mut epoch) = self.register_with_timeout().await else { return };
+        let mut failures = DirectoryFailures::default();
+        let mut unregistered = false;
+        loop {
+            let stopping = *self.stopping.borrow();
+            let sent = self.node.clock.now();
+            match self.send_heartbeat(epoch, stopping).await {
+                Ok(response) => {
+                    unregistered = false;
+                    // The controller's session timeout for this broker starts no earlier than this.
+                    self.node.registration.record_heartbeat(sent);
+                    if self.supports_directories() {
+                        failures.mark_reported(
+                            self.args.replicas.directories.offline_directory_count(),
+                        );
+                    }
+                    self.check_directory_failures(&mut failures);
+                    self.update_phase(&response, stopping);
+                    if *self.node.registration.phase.borrow() == BrokerPhase::Stopped {
+                        return;
+                    }
+                    // An amendment clears the cordoned directories, which the next heartbeat reports.
+                    if self.amend_registration(&mut epoch).await {
+                        continue;
+                    }
+                    let interval = self.heartbeat_interval(stopping);
+                    match self.next_event(interval).await {
+                        Event::Heartbeat | Event::Stop => {}
+                        Event::Assignments => self.send_assignments(epoch).await,
+                    }
+                }
+                Err(ForwardError::Rejected(
+                    ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered,
+                )) => {
+                    if stopping {
+                        // The broker is not registered, so it has no leaderships to hand over.
+                        self.node.registration.phase.send_replace(BrokerPhase::Stopped);
+                        return;
+                    }
+                    self.wait_while_unregistered(!std::mem::replace(&mut unregistered, true)).await;
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "broker heartbeat failed");
+                    self.check_directory_failures(&mut failures);
+                    tokio::time::sleep(BACKOFF_MAX).await;
+                }
+            }
+        }
+    }
+
+    /// Re-registers, which keeps the broker epoch, if the registration lacks log directories or the listeners have
+    /// changed. Returns whether the listeners were amended.
+    async fn amend_registration(&mut self, epoch: &mut i64) -> bool {
+        let listeners = self.args.listeners.borrow_and_update().clone();
+        if !self.lacks_directories() && listeners == self.listeners {
+            return false;
+        }
+        let registered = std::mem::replace(&mut self.listeners, listeners);
+        match self.try_to_register().await {
+            Ok(new_epoch) => {
+                *epoch = new_epoch;
+                registered != self.listeners
+            }
+            Err(error) => {
+                self.listeners = registered;
+                tracing::warn!(%error, "failed to register log directories or listeners; retrying");
+                false
+            }
+        }
+    }
+
+    /// Waits while this process is not registered: either the operator unregistered it or another process registered
+    /// with its id. As in Kafka, it does not re-register automatically, because that would undo either action.
+    async fn wait_while_unregistered(&mut self, is_first_rejection: bool) {
+        if is_first_rejection {
+            self.node.registration.phase.send_replace(BrokerPhase::Unregistered);
+            tracing::error!(
+                "this broker was unregistered, or another broker registered with the same node.id; restart it \
+                 to rejoin the cluster"
+            );
+        }
+        let interval = self.node.config.load().lifecycle.heartbeat_interval;
+        // On timeout the next heartbeat is sent.
+        let _ = tokio::time::timeout(interval, self.stopping.wait_for(|stopping| *stopping)).await;
+    }
+
+    /// Whether the metadata records broker log directories, as it does from metadata.version 3.7-IV2 (KIP-858).
+    fn supports_directories(&self) -> bool {
+        let image = self.node.image.load();
+        image.metadata_version().is_some_and(MetadataVersion::directories)
+    }
+
+    /// Whether this process registered before the metadata supported log directories and must now add them.
+    fn lacks_directories(&self) -> bool {
+        let node = &self.node;
+        let image = node.image.load();
+        let registration = image.broker(node.id());
+        let registration = registration
+            .filter(|registration| registration.incarnation == node.identity.incarnation);
+        self.supports_directories()
+            && registration.is_some_and(|registration| registration.directories.is_empty())
+    }
+
+    /// Stops the node if a log directory failure cannot be reported to the controller in time. Otherwise this broker
+    /// would remain the leader of the partitions in that directory.
+    fn check_directory_failures(&self, failures: &mut DirectoryFailures) {
+        let node = &self.node;
+        let limit = node.config.load().lifecycle.directory_failure_timeout;
+        let offline = self.args.replicas.directories.offline_directory_count();
+        if failures.unreported_for(offline, node.clock.now()).is_some_and(|time| limit < time) {
+            node.fatal.send_replace(Some(format!(
+                "failed to report a log directory failure to the controller within {} ms \
+                 (log.dir.failure.timeout.ms)",
+                limit.as_millis()
+            )));
+        }
+    }
+
+    /// Waits for the next event.
+    async fn next_event(&mut self, interval: Duration) -> Event {
+        let catching_up = *self.node.registration.phase.borrow() < BrokerPhase::Running;
+        // Assignments stay queued until the metadata version supports log directories.
+        let can_assign = self.supports_directories();
+        tokio::select! {
+            () = tokio::time::sleep(interval) => Event::Heartbeat,
+            changed = self.stopping.changed(), if !*self.stopping.borrow() => {
+                if changed.is_err() { std::future::pending::<()>().await; }
+                Event::Stop
+            }
+            Ok(()) = self.args.listeners.changed() => Event::Heartbeat,
+            _ = self.published.changed(), if catching_up => Event::Heartbeat,
+            () = self.args.replicas.directories.heartbeat_soon.notified() => Event::Heartbeat,
+            () = self.args.replicas.directories.assignments_ready(), if can_assign => Event::Assignments,
+        }
+    }
+
+    fn heartbeat_interval(&self, stopping: bool) -> Duration {
+        if stopping || *self.node.registration.phase.borrow() < BrokerPhase::Running {
+            BACKOFF
+        } else {
+            self.node.config.load().lifecycle.heartbeat_interval
+        }
+    }
+
+    fn update_phase(&self, response: &BrokerHeartbeatResponse, stopping: bool) {
+        // Partition leaders are elected together with the record that unfences a broker. Until that record is applied
+        // locally, this broker would reject requests for partitions that it leads.
+        let node = &self.node;
+        let is_fenced = response.is_fenced || !node.image.load().is_active(node.id());
+        let phase = match (stopping, response.is_caught_up, is_fenced) {
+            (true, _, _) if response.should_shut_down => BrokerPhase::Stopped,
+            (true, _, _) => BrokerPhase::PendingShutdown,
+            (false, _, false) => BrokerPhase::Running,
+            (false, true, true) => BrokerPhase::Recovery,
+            (false, false, true) => BrokerPhase::Starting,
+        };
+        let before = self.node.registration.phase.send_replace(phase);
+        if before != phase {
+            tracing::info!("{}", phase_message(phase));
+        }
+    }
+
+    /// Performs the initial registration; stops the node if no controller accepts it in time.
+    async fn register_with_timeout(&self) -> Option<i64> {
+        let node = &self.node;
+        let limit = node.config.load().lifecycle.registration_timeout;
+        let registered = tokio::time::timeout(limit, self.register()).await.ok();
+        if registered.is_none() {
+            node.fatal.send_replace(Some(format!(
+                "unable to register with the controller quorum within {} ms \
+                 (initial.broker.registration.timeout.ms)",
+                limit.as_millis()
+            )));
+        }
+        registered
+    }
+
+    /// Retries until the controller accepts the registration.
+    pub(crate) async fn register(&self) -> i64 {
+        let (mut backoff, mut last_logged) = (BACKOFF, None);
+        loop {
+            match self.try_to_register().await {
+                Ok(epoch) => return epoch,
+                Err(ForwardError::Rejected(code)) if code != ErrorCode::NotController => {
+                    // Log each reason only once: the session of a killed process takes seconds to expire.
+                    if last_logged.replace(code) != Some(code) {
+                        tracing::warn!(%code, "the controller rejected the broker registration: {}", rejection_reason(code));
+                    }
+                    self.args.forwarder.disconnect().await;
+                }
+                Err(error) => tracing::debug!(%error, "broker registration failed; retrying"),
+            }
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    async fn try_to_register(&self) -> Result<i64, ForwardError> {
+        let response = self.args.forwarder.send(&self.registration()).await?;
+        match ErrorCode::from_code(response.error_code) {
+            Some(ErrorCode::None) => {
+                self.node.registration.set_epoch(response.broker_epoch);
+                tracing::debug!(epoch = response.broker_epoch, "registered");
+                Ok(response.broker_epoch)
+            }
+            other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
+        }
+    }
+
+    /// An amendment keeps the registered directories, because the controller moves leadership only when a heartbeat
+    /// reports a directory as failed.
+    fn directories_to_register(&self) -> Vec<DirectoryId> {
+        let (node, image) = (&self.node, self.node.image.load());
+        let registration = image
+            .broker(node.id())
+            .filter(|registration| registration.incarnation == node.identity.incarnation);
+        match registration.filter(|registration| !registration.directories.is_empty()) {
+            Some(registration) => registration.directories.clone(),
+            None => self.args.replicas.directories.online_directories(),
+        }
+    }
+
+    fn registration(&self) -> BrokerRegistrationRequest {
+        let node = &self.node;
+        let listeners = self.listeners.iter().map(|listener| Listener {
+            name: Str::from(listener.name.as_str()),
+            host: Str::from(listener.host.as_str()),
+            port: listener.port,
+            security_protocol: listener.protocol.id(),
+        });
+        let features = ottla_metadata::features::supported_features();
+        BrokerRegistrationRequest {
+            broker_id: node.id().to_wire(),
+            cluster_id: Str::from(node.cluster_id()),
+            incarnation_id: node.identity.incarnation.0,
+            listeners: listeners.collect(),
+            features: features
+                .iter()
+                .map(|(name, range)| Feature {
+                    name: Str::from(name.as_str()),
+                    min_supported_version: range.min,
+                    max_supported_version: range.max,
+                })
+                .collect(),
+            rack: node.config.load().rack.as_deref().map(Str::from),
+            log_dirs: self.directories_to_register().into_iter().map(|id| id.0).collect(),
+            previous_broker_epoch: BrokerEpoch::option_to_wire(self.args.previous_epoch),
+            ..Default::default()
+        }
+    }
+
+    async fn send_heartbeat(
+        &mut self,
+        epoch: i64,
+        stopping: bool,
+    ) -> Result<BrokerHeartbeatResponse, ForwardError> {
+        let published = self.published.borrow_and_update().to_wire();
+        let (image, replicas) = (self.node.image.load_full(), &self.args.replicas);
+        let supports_cordoning =
+            image.metadata_version().is_some_and(MetadataVersion::cordoned_directories);
+        let ids = |directories: Vec<DirectoryId>| directories.iter().map(|id| id.0).collect();
+        let registration = &self.node.registration;
+        self.was_running |= *registration.phase.borrow() == BrokerPhase::Running;
+        let is_unreachable =
+            !self.was_running && registration.has_closed_listener.load(Ordering::Acquire);
+        let heartbeat = BrokerHeartbeatRequest {
+            broker_id: self.node.id().to_wire(),
+            broker_epoch: epoch,
+            current_metadata_offset: published - 1,
+            want_fence: !stopping
+                && !image.is_active(self.node.id())
+                && (is_unreachable || replicas.must_stay_fenced(&image)),
+            want_shut_down: stopping,
+            offline_log_dirs: ids(replicas.directories.offline_directories()),
+            cordoned_log_dirs: supports_cordoning
+                .then(|| ids(replicas.directories.cordoned_directories())),
+        };
+        let request =
+            ReportingHeartbeat { heartbeat, logs: replicas.directories.leaderless_logs(&image) };
+        let response = self.args.forwarder.send(&request).await?;
+        match ErrorCode::from_code(response.error_code) {
+            Some(ErrorCode::None) => Ok(response),
+            other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
+        }
+    }
+
+    /// Reports replica-to-directory assignments to the controller.
+    async fn send_assignments(&self, epoch: i64) {
+        let node = &self.node;
+        let assignments = self.args.replicas.directories.take_assignments();
+        if assignments.is_empty() {
+            return;
+        }
+        let request = AssignReplicasToDirsRequest {
+            broker_id: node.id().to_wire(),
+            broker_epoch: epoch,
+            directories: group_by_directory(&assignments),
+        };
+        let rejected = match self.args.forwarder.send(&request).await {
+            Ok(response) if response.error_code == 0 => {
+                let codes = assignment_error_codes(&response);
+                let code =
+                    |assignment: &Assignment| codes.get(assignment).copied().unwrap_or_default();
+                let (accepted, rejected): (Vec<_>, Vec<_>) =
+                    assignments.into_iter().partition(|assignment| code(assignment) == 0);
+                self.args.replicas.directories.on_assignments_accepted(&accepted);
+                // A replica unknown to the controller is deleted or about to be, so its assignment is not retried.
+                rejected.into_iter().filter(|assignment| is_retriable(code(assignment))).collect()
+            }
+            Ok(response) => {
+                let code = ErrorCode::from_code(response.error_code);
+                let code = code.unwrap_or(ErrorCode::UnknownServerError);
+                tracing::warn!(%code, "failed to assign replicas to directories; retrying");
+                assignments
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to assign replicas to directories; retrying");
+                assignments
+            }
+        };
+        if !rejected.is_empty() {
+            tokio::time::sleep(BACKOFF_MAX).await;
+            self.args.replicas.directories.requeue_assignments(rejected);
+        }
+    }
+}
+
+/// Explains a rejected registration, for the log.
+fn rejection_reason(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::DuplicateBrokerRegistration => {
+            "another process is still registered with this broker id; if it was killed, its session expires \
+             after broker.session.timeout.ms; if it is running, two brokers have the same node.id"
+        }
+        ErrorCode::UnsupportedVersion => {
+            "this release does not support a feature level that the cluster has finalized; run the same release \
+             as the other nodes (see `ottla cluster upgrade status`)"
+        }
+        ErrorCode::ClusterAuthorizationFailed => {
+            "this node's principal lacks the ClusterAction permission; add it to super.users on the controllers \
+             (their audit log shows the principal)"
+        }
+        other => other.message(),
+    }
+}
+
+/// Error codes by replica and directory.
+fn assignment_error_codes(response: &AssignReplicasToDirsResponse) -> BTreeMap<Assignment, i16> {
+    let mut codes = BTreeMap::new();
+    for directory in &response.directories {
+        for topic in &directory.topics {
+            for partition in &topic.partitions {
+                let Some(index) = PartitionIndex::from_wire(partition.partition_index) else {
+                    continue;
+                };
+                let assignment = Assignment {
+                    directory: DirectoryId(directory.id),
+                    topic: TopicId(topic.topic_id),
+                    partition: index,
+                };
+                codes.insert(assignment, partition.error_code);
+            }
+        }
+    }
+    codes
+}
+
+fn is_retriable(code: i16) -> bool {
+    let permanent = [
+        ErrorCode::UnknownTopicId,
+        ErrorCode::UnknownTopicOrPartition,
+        ErrorCode::NotLeaderOrFollower,
+    ];
+    !permanent.iter().any(|permanent| permanent.code() == code)
+}
+
+fn group_by_directory(assignments: &[Assignment]) -> Vec<DirectoryData> {
+    let mut directories: Vec<DirectoryData> = Vec::new();
+    for assignment in assignments {
+        let id = assignment.directory.0;
+        let index = directories.iter().position(|directory| directory.id == id);
+        let index = index.unwrap_or_else(|| {
+            directories.push(DirectoryData { id, topics: Vec::new() });
+            directories.len() - 1
+        });
+        let Some(directory) = directories.get_mut(index) else { continue };
+        let partition = PartitionData { partition_index: assignment.partition.to_wire() };
+        let topic_id = assignment.topic.0;
+        match directory.topics.iter_mut().find(|topic| topic.topic_id == topic_id) {
+            Some(topic) => topic.partitions.push(partition),
+            None => {
+                directory.topics.push(TopicData { topic_id, partitions: vec![partition] });
+            }
+        }
+    }
+    directories
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreported_time_starts_at_first_unreported_failure() {
+        let at = |seconds: u64| MonoTime::from_millis(seconds * 1000);
+        let mut failures = DirectoryFailures::default();
+        assert_eq!(failures.unreported_for(0, at(1)), None);
+        assert_eq!(failures.unreported_for(1, at(2)), Some(Duration::ZERO));
+        assert_eq!(failures.unreported_for(2, at(5)), Some(Duration::from_secs(3)));
+        failures.mark_reported(2);
+        assert_eq!(failures.unreported_for(2, at(9)), None);
+        assert_eq!(failures.unreported_for(3, at(10)), Some(Duration::ZERO));
+    }
+}

@@ -1,0 +1,234 @@
+//! Sends messages to other controllers over one lazily opened connection per peer.
+//!
+//! Sending never blocks and the queues are bounded, so messages may be dropped; Raft retransmits as needed. These
+//! connections carry no responses: a peer sends its messages over its own connection.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_client::{ClientError, Connection, ConnectionOptions, HostPort};
+use ottla_codec::{EncodeError, Message as _, Part, Parts, Str, Writer};
+use ottla_net::{CallError, ConnectError, Outbound};
+use ottla_node_context::{ControllerView, NodeContext};
+use ottla_protocol::RequestHeader;
+use ottla_types::NodeId;
+use tokio::sync::mpsc;
+
+use crate::quorum::{Command, QuorumMetrics};
+
+/// Key of Ottla's private controller-to-controller API. It is never advertised and is available only to controllers.
+pub const PEER_API: i16 = 20_000;
+/// Request header version of this API: correlation id and client id, no tagged fields.
+pub const PEER_HEADER_VERSION: i16 = 1;
+/// API version that carries Raft messages.
+pub const RAFT_MESSAGE_VERSION: i16 = 0;
+/// API version that carries the hello message of a controller that has no contact with a leader.
+pub const HELLO_VERSION: i16 = 1;
+/// Capacity of each peer's send queue, in messages.
+const QUEUE_CAPACITY: usize = 256;
+/// Initial and maximum backoff after a failed connection attempt.
+const BACKOFF: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// Number of times a peer is probed after its connection closes.
+const PROBE_ATTEMPTS: u32 = 5;
+/// How long a peer may take to accept a connection or acknowledge sent bytes before this node reconnects. A shorter
+/// timeout would make elections fail; a longer one would delay them.
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Sends messages to the other controllers.
+pub(crate) struct Peers {
+    context: PeerContext,
+    runtime: tokio::runtime::Handle,
+    queues: HashMap<NodeId, mpsc::Sender<Bytes>>,
+}
+
+/// Shared context of the per-peer tasks.
+#[derive(Clone)]
+struct PeerContext {
+    node: Arc<NodeContext>,
+    controllers: Arc<ControllerView>,
+    metrics: Arc<QuorumMetrics>,
+    commands: Sender<Command>,
+}
+
+impl Peers {
+    /// Must be called inside a tokio runtime.
+    pub(crate) fn new(
+        node: &Arc<NodeContext>,
+        controllers: &Arc<ControllerView>,
+        metrics: Arc<QuorumMetrics>,
+        commands: Sender<Command>,
+    ) -> Self {
+        let (node, controllers) = (node.clone(), controllers.clone());
+        Self {
+            context: PeerContext { node, controllers, metrics, commands },
+            runtime: tokio::runtime::Handle::current(),
+            queues: HashMap::new(),
+        }
+    }
+
+    /// Queues a message, or drops it if the peer's queue is full.
+    pub(crate) fn send(&mut self, to: NodeId, message: Bytes) {
+        let queue = self.queues.entry(to).or_insert_with(|| {
+            let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
+            self.runtime.spawn(self.context.clone().send_loop(to, receiver));
+            queue
+        });
+        // A full queue drops the message.
+        let _ = queue.try_send(message);
+    }
+
+    /// Spawns a task on the tokio runtime, off the caller's thread.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+}
+
+impl PeerContext {
+    async fn send_loop(self, to: NodeId, mut receiver: mpsc::Receiver<Bytes>) {
+        let mut connection: Option<Outbound> = None;
+        let mut backoff = BACKOFF;
+        loop {
+            let message = match &connection {
+                None => receiver.recv().await,
+                Some(open) => tokio::select! {
+                    // Poll this branch first, so that a queued message does not mask a closed connection.
+                    biased;
+                    () = open.closed() => {
+                        connection = self.probe(to).await;
+                        if connection.is_some() {
+                            // Back off further in case the new connection also closes unused.
+                            tokio::time::sleep(backoff).await;
+                            backoff = (backoff * 2).min(BACKOFF_MAX);
+                        }
+                        continue;
+                    }
+                    message = receiver.recv() => message,
+                },
+            };
+            let Some(message) = message else { return };
+            let open = match connection.take() {
+                Some(open) => open,
+                None => {
+                    let Some(address) = self.controllers.remote_address(&self.node, to) else {
+                        continue;
+                    };
+                    match connect(&self.node, &address).await {
+                        Ok(open) => {
+                            tracing::debug!(%to, %address, "connected to peer controller");
+                            open
+                        }
+                        Err(error) => {
+                            tracing::debug!(%to, %error, "failed to connect to peer controller");
+                            self.controllers.forget_address(to);
+                            tokio::time::sleep(backoff).await;
+                            backoff = (backoff * 2).min(BACKOFF_MAX);
+                            // Messages queued during the backoff are stale.
+                            while receiver.try_recv().is_ok() {}
+                            continue;
+                        }
+                    }
+                }
+            };
+            let bytes = message.len();
+            match open
+                .send_only(|correlation| frame(correlation, RAFT_MESSAGE_VERSION, message))
+                .await
+            {
+                Ok(()) => {
+                    connection = Some(open);
+                    backoff = BACKOFF;
+                    self.metrics.channel.record_sent(bytes);
+                }
+                Err(error) => {
+                    tracing::debug!(%to, %error, "lost the connection to peer controller");
+                    connection = self.probe(to).await;
+                }
+            }
+        }
+    }
+
+    /// Probes a peer whose connection has closed. If connections are refused, the peer process has exited and the
+    /// quorum need not wait for a timeout to detect that.
+    ///
+    /// A process that is being killed may accept connections a moment longer, and a proxy in front of it keeps
+    /// accepting them. So a peer that accepts connections and immediately closes them is also considered down. On a
+    /// busy machine that moment can be long, so a connection that stays open is returned and watched like the previous
+    /// one.
+    async fn probe(&self, peer: NodeId) -> Option<Outbound> {
+        for _ in 0..PROBE_ATTEMPTS {
+            let address = self.controllers.remote_address(&self.node, peer);
+            match connect(&self.node, &address?).await {
+                Ok(open) if tokio::time::timeout(BACKOFF, open.closed()).await.is_err() => {
+                    return Some(open);
+                }
+                Ok(_) => {}
+                Err(ClientError::Connect(ConnectError::Refused { source, .. })) => {
+                    match source.kind() {
+                        io::ErrorKind::ConnectionRefused => break,
+                        // The peer exited while the connection was being established.
+                        io::ErrorKind::ConnectionReset => {}
+                        _ => return None,
+                    }
+                }
+                Err(_) => return None,
+            }
+            tokio::time::sleep(BACKOFF).await;
+        }
+        // Fails only if this node is stopping.
+        let _ = self.commands.send(Command::PeerExited(peer));
+        None
+    }
+}
+
+async fn connect(node: &NodeContext, address: &HostPort) -> Result<Outbound, ClientError> {
+    let mut options = ConnectionOptions::default();
+    node.outgoing.load().controllers.apply(&mut options);
+    options.outbound.connect_timeout = PEER_TIMEOUT;
+    options.outbound.unacknowledged_max = Some(PEER_TIMEOUT);
+    if options.login.is_none() {
+        return Ok(Outbound::connect(&address.host, address.port, &options.outbound).await?);
+    }
+    options.request_timeout = PEER_TIMEOUT;
+    Ok(Connection::open(address.clone(), &options).await?.outbound().clone())
+}
+
+/// Why a hello message could not be sent.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SendHelloError {
+    #[error(transparent)]
+    Connect(#[from] ClientError),
+    #[error(transparent)]
+    Send(#[from] CallError),
+}
+
+/// Sends a hello message to a controller that was reported as the leader. The leader does not respond on this
+/// connection; it starts sending messages over its own. Keep the returned connection open until the message has been
+/// sent.
+pub(crate) async fn send_hello(
+    node: &NodeContext,
+    address: &HostPort,
+    message: Bytes,
+) -> Result<Outbound, SendHelloError> {
+    let open = connect(node, address).await?;
+    open.send_only(|correlation| frame(correlation, HELLO_VERSION, message)).await?;
+    Ok(open)
+}
+
+fn frame(correlation_id: i32, version: i16, message: Bytes) -> Result<Parts, EncodeError> {
+    let header = RequestHeader {
+        request_api_key: PEER_API,
+        request_api_version: version,
+        correlation_id,
+        client_id: Some(Str::from_static("controller")),
+    };
+    let mut writer = Writer::default();
+    header.encode(PEER_HEADER_VERSION, &mut writer)?;
+    let mut parts = writer.into_parts();
+    parts.push(Part::Bytes(message));
+    Ok(parts)
+}

@@ -1,0 +1,600 @@
+//! Drives the metadata quorum and, on controller nodes, the controller on top of it.
+//!
+//! A single thread collects events, updates the two state machines synchronously, and executes their outputs in order.
+//! Requests that arrive together share one batch, one write and one fsync. Committed batches are appended to
+//! `__cluster_metadata-0` and passed to the [publisher](super::publisher).
+//!
+//! A broken invariant or a failed write terminates the process: memory and disk may then disagree, and a restart
+//! reloads from disk. A full disk is not fatal; see [`MetadataSpace`].
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use ottla_client::HostPort;
+use ottla_metadata::Bootstrap;
+use ottla_metadata::controller::{
+    Activation, Controller, Output as Decision, Proposal, Response, Token,
+};
+use ottla_node_context::{Clock, ControllerView, NodeContext};
+use ottla_quorum::{Committed, ControlState, Input, Now, Output, Quorum, ReplicaKey, SnapshotId};
+use ottla_record::{BatchBuilder, Compression};
+use ottla_types::{Blame, ErrorCode, LeaderEpoch, MonoTime, Timestamp};
+use tokio::sync::oneshot;
+
+use crate::peers::Peers;
+use crate::publisher::Publisher;
+
+mod disk;
+mod fetch_snapshot;
+mod handle;
+mod latencies;
+mod log_fetcher;
+mod membership;
+mod observer;
+mod voters;
+
+pub use disk::{
+    MetadataDisk, MetadataDiskError, MetadataSpace, QUORUM_STATE_FILE, Retention, WAL_FILE,
+    read_snapshot_part,
+};
+pub(crate) use handle::Command;
+use handle::ControllerRequest;
+pub use handle::{ControllerHandle, MutationQuota, QuorumHandle, QuorumStatus};
+use latencies::MetricsRecorder;
+pub use latencies::{ChannelMetrics, QuorumMetrics, RequestTimes};
+pub use membership::{MembershipArgs, spawn_membership_task};
+pub use observer::{ObserverArgs, start_observer};
+use voters::VoterChanges;
+pub use voters::VoterRequest;
+
+/// Arguments for starting the quorum thread.
+pub struct QuorumArgs {
+    /// The quorum, opened from `disk`.
+    pub quorum: Quorum,
+    /// The controller, on nodes with that role.
+    pub controller: Option<Controller>,
+    /// The quorum's files.
+    pub disk: MetadataDisk,
+    /// Bootstrap metadata for a new cluster.
+    pub bootstrap: Option<Bootstrap>,
+    /// This node. Any other incarnation registered under its id is dead.
+    pub node: Arc<NodeContext>,
+    /// Receives updates of the quorum state.
+    pub controllers: Arc<ControllerView>,
+    /// Receives committed metadata.
+    pub publisher: Publisher,
+}
+
+/// Handle to the quorum thread.
+pub struct QuorumThread(std::thread::JoinHandle<bool>);
+
+impl QuorumThread {
+    /// Waits for the thread to exit; returns whether it closed the metadata log cleanly.
+    pub fn join(self) -> bool {
+        self.0
+            .join()
+            .inspect_err(|_| tracing::error!("the quorum thread panicked"))
+            .unwrap_or(false)
+    }
+}
+
+/// Starts the thread.
+///
+/// # Errors
+/// Fails if the thread cannot be spawned.
+pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHandle, QuorumThread)> {
+    let (commands, inbox) = channel();
+    let status =
+        Arc::new(ArcSwap::from_pointee(build_status(&start.quorum, None, &start.disk, false)));
+    let QuorumArgs { node, controllers, .. } = &start;
+    let (clock, metrics) = (node.clock, Arc::<QuorumMetrics>::default());
+    controllers.set_leader_and_voters(None, &status.load().voters);
+    controllers.set_committed(start.disk.image.end());
+    let peers = Peers::new(node, controllers, metrics.clone(), commands.clone());
+    let handle = QuorumHandle {
+        commands: commands.clone(),
+        status: status.clone(),
+        log: start.disk.shared_log(),
+        space: start.disk.space.clone(),
+        directory: start.disk.directory.clone().into(),
+        metrics: metrics.clone(),
+        local_voter: Arc::new(start.quorum.own_voter()),
+    };
+    let driver = QuorumDriver {
+        quorum: start.quorum,
+        controller: start.controller,
+        disk: start.disk,
+        bootstrap: start.bootstrap,
+        node: start.node,
+        controllers: start.controllers,
+        peers,
+        command_sender: commands.clone(),
+        voter_changes: VoterChanges::default(),
+        publisher: start.publisher,
+        clock,
+        pending_responses: HashMap::new(),
+        status,
+        reactivation_epoch: None,
+        recorder: MetricsRecorder::start(metrics, clock.now()),
+        handover_waiter: None,
+        stopping: false,
+    };
+    let thread =
+        std::thread::Builder::new().name("quorum".to_owned()).spawn(move || driver.run(&inbox))?;
+    Ok((handle, ControllerHandle { commands, clock }, QuorumThread(thread)))
+}
+
+struct QuorumDriver {
+    quorum: Quorum,
+    controller: Option<Controller>,
+    disk: MetadataDisk,
+    bootstrap: Option<Bootstrap>,
+    node: Arc<NodeContext>,
+    controllers: Arc<ControllerView>,
+    peers: Peers,
+    /// Lets spawned tasks send their results back to this thread.
+    command_sender: Sender<Command>,
+    voter_changes: VoterChanges,
+    publisher: Publisher,
+    clock: Clock,
+    pending_responses: HashMap<Token, oneshot::Sender<Response>>,
+    status: Arc<ArcSwap<QuorumStatus>>,
+    /// Epoch in which the controller must be reactivated after a rejected proposal.
+    reactivation_epoch: Option<LeaderEpoch>,
+    recorder: MetricsRecorder,
+    /// Dropped once another node is the leader, which wakes the caller.
+    handover_waiter: Option<oneshot::Sender<()>>,
+    stopping: bool,
+}
+
+enum Event {
+    Command(Command),
+    Timeout,
+    Closed,
+}
+
+impl QuorumDriver {
+    fn run(mut self, inbox: &Receiver<Command>) -> bool {
+        self.publisher.publish(Arc::new(self.disk.image.stable().clone()));
+        self.drain_outputs();
+        while !self.stopping {
+            let event = self.next_event(inbox);
+            let woken = self.clock.now();
+            match event {
+                Event::Closed => break,
+                Event::Timeout => self.handle_timeouts(),
+                Event::Command(command) => {
+                    self.apply(command);
+                    // Commands that arrived in the meantime share one batch, write and fsync.
+                    for command in inbox.try_iter().take(MAX_COMMANDS_PER_BATCH) {
+                        self.apply(command);
+                    }
+                }
+            }
+            self.drain_outputs();
+            self.recorder.record_busy_time(woken, self.clock.now());
+        }
+        if let Some(controller) = &mut self.controller {
+            controller.resign();
+        }
+        self.drain_outputs();
+        self.disk.close(self.clock.wall())
+    }
+
+    /// Waits for the next event.
+    fn next_event(&self, inbox: &Receiver<Command>) -> Event {
+        let controller = self.controller.as_ref().and_then(Controller::poll_timeout);
+        let deadline = [self.quorum.poll_timeout(), controller].into_iter().flatten().min();
+        let received = match deadline {
+            None => inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
+            Some(deadline) => inbox.recv_timeout(self.clock.until(deadline)),
+        };
+        match received {
+            Ok(command) => Event::Command(command),
+            Err(RecvTimeoutError::Timeout) => Event::Timeout,
+            Err(RecvTimeoutError::Disconnected) => Event::Closed,
+        }
+    }
+
+    fn now(&self) -> Now {
+        self.clock.both()
+    }
+
+    fn handle_timeouts(&mut self) {
+        let now = self.now();
+        let is_due =
+            |deadline: Option<MonoTime>| deadline.is_some_and(|deadline| deadline <= now.mono);
+        if is_due(self.quorum.poll_timeout()) {
+            self.quorum.handle_timeout(now);
+        }
+        if let Some(controller) = &mut self.controller
+            && is_due(controller.poll_timeout())
+        {
+            controller.set_wall_time(now.wall);
+            // On a full disk, no-op records would use up the reserved space within days.
+            controller.pause_idle_records(self.disk.space.reserve().is_full());
+            controller.handle_timeout(now.mono);
+        }
+    }
+
+    /// Passes a request to the controller.
+    fn handle_request(&mut self, queued: ControllerRequest, Now { mono: now, wall }: Now) {
+        let ControllerRequest { request, responder, enqueued_at: at, mutation_quota: mutations } =
+            queued;
+        let Some(controller) = &mut self.controller else {
+            let _ = responder.send(Response::Refused(ErrorCode::NotController.into()));
+            return;
+        };
+        controller.set_wall_time(wall);
+        let mut allowance = mutations.as_ref().map(|it| it.allowance(now)).unwrap_or_default();
+        let token = controller.handle_within(now, request, &mut allowance);
+        if let Some(quota) = mutations {
+            quota.charge(&allowance, now);
+        }
+        self.pending_responses.insert(token, responder);
+        self.recorder.record_request(at, now, self.clock.now());
+    }
+
+    /// Applies a command to the quorum and controller state machines.
+    fn apply(&mut self, command: Command) {
+        let now = self.now();
+        match command {
+            Command::Request(queued) => self.handle_request(*queued, now),
+            Command::ReportLogs(broker, logs) => {
+                if let Some(controller) = &mut self.controller {
+                    controller.report_logs(now.mono, broker, logs);
+                }
+            }
+            Command::Describe(responder) => {
+                let _ = responder.send(self.quorum.describe(now));
+            }
+            Command::SetConfigRules(rules) => {
+                if let Some(controller) = &mut self.controller {
+                    controller.set_rules(rules);
+                }
+            }
+            Command::ObserverFetched(key, end) => self.quorum.observer_fetched(now, key, end),
+            Command::PeerMessage(message) => {
+                if self.voter_changes.is_in_progress() {
+                    // A new voter that catches up adds control records to the log, so propose earlier decisions first.
+                    self.propose_decisions();
+                }
+                match self.quorum.handle(now, Input::Message(message)) {
+                    Ok(()) => {}
+                    Err(error) => match error.blame() {
+                        Blame::Client => tracing::debug!(%error, "rejected a quorum message"),
+                        Blame::Operator | Blame::Disk | Blame::Bug => {
+                            tracing::warn!(%error, "rejected a quorum message from a controller");
+                        }
+                    },
+                }
+                self.skip_control_records();
+            }
+            Command::PeerExited(node) => {
+                tracing::info!(%node, "peer controller is down");
+                self.quorum.peer_ended(now, node);
+            }
+            Command::SnapshotFetched(id, Some(control)) => {
+                self.acknowledge(Input::SnapshotFetched { id, control });
+            }
+            Command::SnapshotFetched(id, None) => self.acknowledge(Input::SnapshotFailed(id)),
+            Command::ChangeVoters(request, responder) => {
+                self.propose_decisions();
+                self.handle_voter_request(request, responder);
+                self.skip_control_records();
+            }
+            Command::Hello(hello) => self.handle_hello(hello),
+            Command::Fetched(_) => unreachable!("only observers fetch"),
+            Command::HandOver(waiter) => {
+                self.handover_waiter = Some(waiter).filter(|_| self.quorum.resign(now));
+            }
+            Command::Stop => self.stopping = true,
+        }
+    }
+
+    /// Handles the hello message of a controller that has no contact with a leader. If this node is the leader, it
+    /// starts replicating the log to that controller.
+    fn handle_hello(&mut self, hello: Bytes) {
+        let now = self.now();
+        let guest = match self.quorum.greeted(now, hello) {
+            Ok(guest) => guest,
+            Err(error) => {
+                return tracing::warn!(%error, "rejected a hello message from a controller");
+            }
+        };
+        let Some(guest) = guest else { return };
+        tracing::info!(guest = %guest.key, "a controller without a leader is now following this node");
+        if let Some(endpoint) = guest.endpoints.first() {
+            let address = HostPort::new(endpoint.host.clone(), endpoint.port);
+            self.controllers.learn_address(guest.key.node, address);
+        }
+    }
+
+    /// Executes the outputs of both state machines until none remain.
+    fn drain_outputs(&mut self) {
+        loop {
+            let mut idle = !self.propose_decisions();
+            while let Some(output) = self.quorum.poll_output() {
+                idle = false;
+                self.execute(output);
+            }
+            if idle {
+                break;
+            }
+        }
+        let changing = self.voter_changes.is_in_progress();
+        let status = build_status(&self.quorum, self.controller.as_ref(), &self.disk, changing);
+        let leader = status.leader;
+        let status = Arc::new(status);
+        self.status.store(status.clone());
+        if leader.is_some_and(|leader| leader != self.node.id()) {
+            self.handover_waiter = None;
+        }
+        self.controllers.set_leader_and_voters(leader, &status.voters);
+    }
+
+    /// Executes the controller's pending decisions; returns whether there were any.
+    fn propose_decisions(&mut self) -> bool {
+        let mut any = false;
+        while let Some(decision) = self.controller.as_mut().and_then(Controller::poll_output) {
+            any = true;
+            self.execute_decision(decision);
+        }
+        any
+    }
+
+    /// Advances the controller's next offset past the quorum's control records. The controller's earlier decisions have
+    /// already been proposed.
+    fn skip_control_records(&mut self) {
+        let Some(controller) = &mut self.controller else { return };
+        if let (Some(next), Some(controller_next)) =
+            (self.quorum.next_offset(), controller.next_offset())
+            && controller_next < next
+        {
+            controller.skip_to(next);
+        }
+    }
+
+    fn execute_decision(&mut self, decision: Decision) {
+        match decision {
+            Decision::Propose(proposal) => self.propose(&proposal),
+            Decision::Respond { token, response } => {
+                if let Some(responder) = self.pending_responses.remove(&token) {
+                    // The client may have disconnected.
+                    let _ = responder.send(response);
+                }
+            }
+        }
+    }
+
+    fn propose(&mut self, proposal: &Proposal) {
+        let now = self.now();
+        let mut batch = BatchBuilder::new(Compression::None)
+            .base_offset(proposal.base_offset)
+            .leader_epoch(proposal.epoch);
+        for value in &proposal.values {
+            batch.push_pair(Timestamp(now.wall.as_millis()), None, Some(value));
+        }
+        let proposed =
+            batch.build().map_err(|error| (Blame::Bug, error.to_string())).and_then(|batch| {
+                let proposed = self.quorum.propose(now, proposal.epoch, &batch);
+                proposed.map_err(|error| (error.blame(), error.to_string()))
+            });
+        match proposed {
+            Ok(_) => {
+                let count = u64::try_from(proposal.values.len()).unwrap_or(u64::MAX);
+                self.recorder.record_proposal(count, proposal.base_offset.plus(count), now.mono);
+            }
+            Err((blame, error)) => {
+                if blame == Blame::Bug {
+                    tracing::error!(error, "invalid proposal; restarting the controller");
+                } else {
+                    tracing::warn!(error, "proposal rejected; restarting the controller");
+                }
+                self.restart_controller();
+            }
+        }
+    }
+
+    /// Discards the controller's uncommitted decisions. If this node is still the leader, the controller is reactivated
+    /// once the entire log is committed.
+    fn restart_controller(&mut self) {
+        if let Some(controller) = &mut self.controller {
+            controller.resign();
+            self.reactivation_epoch = self.quorum.next_offset().map(|_| self.quorum.epoch());
+        }
+        self.maybe_reactivate();
+    }
+
+    fn maybe_reactivate(&mut self) {
+        let epoch = self.reactivation_epoch.filter(|epoch| *epoch == self.quorum.epoch());
+        if let Some(epoch) = epoch
+            && self.quorum.next_offset() == Some(self.disk.image.end())
+        {
+            self.activate(epoch);
+        }
+    }
+
+    fn activate(&mut self, epoch: LeaderEpoch) {
+        self.reactivation_epoch = None;
+        let Some(next_offset) = self.quorum.next_offset() else { return };
+        let Some(controller) = &mut self.controller else { return };
+        let Some(bootstrap) = self.bootstrap.clone() else { return };
+        let kraft_version = self.quorum.control().kraft_version.level();
+        let (node, incarnation) = (self.node.id(), self.node.identity.incarnation);
+        let registered = self.disk.image.broker(node);
+        let dead = registered.filter(|it| it.incarnation != incarnation).map(|it| it.id);
+        tracing::info!(%epoch, "becoming the active controller");
+        controller.activate(
+            self.clock.now(),
+            Activation {
+                epoch,
+                image: self.disk.image.clone(),
+                next_offset,
+                bootstrap,
+                kraft_version,
+                dead: dead.into_iter().collect(),
+            },
+        );
+    }
+
+    /// Executes one output of the quorum.
+    fn execute(&mut self, output: Output) {
+        match output {
+            Output::Persist(persist) => {
+                exit_on_error("persisting the quorum state", self.disk.persist(&persist));
+                self.acknowledge(Input::Persisted(persist.number));
+            }
+            Output::Append(committed) => self.append(&committed),
+            Output::Send { to, message } => self.peers.send(to.node, message),
+            Output::LeaderChanged { epoch, leader } => {
+                self.recorder.record_leader_change(leader.is_some(), self.clock.now());
+                match leader {
+                    Some(leader) => {
+                        tracing::info!(%epoch, %leader, "the metadata quorum has a leader")
+                    }
+                    None => tracing::info!(%epoch, "the metadata quorum has no leader"),
+                }
+            }
+            Output::BecameLeader { epoch } => self.activate(epoch),
+            Output::LostLeadership { epoch } => {
+                tracing::info!(%epoch, "this node is no longer the metadata quorum leader");
+                self.reactivation_epoch = None;
+                self.voter_changes.clear_descriptions();
+                if let Some(controller) = &mut self.controller {
+                    controller.resign();
+                }
+            }
+            Output::VotersChanged { kraft_version, .. } => {
+                if let Some(controller) = &mut self.controller {
+                    controller.set_kraft_version(kraft_version.level());
+                }
+            }
+            Output::VoterChangeAppended => self.voter_changes.appended(),
+            Output::VoterChangeDone(outcome) => self.voter_changes.done(outcome),
+            Output::SyncLog(up_to) => {
+                exit_on_error("syncing the metadata log", self.disk.sync_log(self.clock.wall()));
+                self.acknowledge(Input::LogSynced(up_to));
+            }
+            Output::SnapshotNeeded => self.snapshot(),
+            Output::FetchSnapshot { from, id } => self.fetch_snapshot(from, id),
+            Output::InstallSnapshot(id) => {
+                exit_on_error("installing a metadata snapshot", self.disk.install(id));
+                self.publisher.publish(Arc::new(self.disk.image.stable().clone()));
+            }
+        }
+    }
+
+    fn fetch_snapshot(&self, from: ReplicaKey, id: SnapshotId) {
+        let (node, controllers) = (self.node.clone(), self.controllers.clone());
+        let (commands, epoch) = (self.command_sender.clone(), self.quorum.epoch());
+        let directory = self.disk.directory.clone();
+        self.peers.spawn(async move {
+            let fetched =
+                fetch_snapshot::fetch(&node, &controllers, from.node, id, epoch, &directory).await;
+            let control = fetched.inspect_err(|error| {
+                tracing::warn!(%id, %from, %error, "failed to fetch a metadata snapshot");
+            });
+            // Fails only if the quorum thread has exited.
+            let _ = commands.send(Command::SnapshotFetched(id, control.ok()));
+        });
+    }
+
+    fn acknowledge(&mut self, input: Input) {
+        let now = self.now();
+        if let Err(error) = self.quorum.handle(now, input) {
+            tracing::error!(%error, "the quorum rejected a local acknowledgement");
+        }
+    }
+
+    fn append(&mut self, committed: &Committed) {
+        self.recorder.record_commit(committed.end, self.clock.now());
+        if self.quorum.next_offset().is_none() {
+            self.recorder.record_fetched(committed.end.since(committed.base));
+        }
+        exit_on_error(
+            "appending to the metadata log",
+            self.disk.append(committed, self.clock.wall()),
+        );
+        let image = self.disk.image.stable();
+        if self.disk.image.in_transaction() {
+            tracing::debug!(end = %committed.end, "inside a metadata transaction");
+        }
+        self.publisher.publish(Arc::new(image.clone()));
+        self.controllers.set_committed(committed.end);
+        if let Some(controller) = &mut self.controller {
+            // The quorum's control batches are committed too, and may end beyond the controller's next offset.
+            let next = controller.next_offset().unwrap_or(committed.end);
+            controller.committed(committed.end.min(next));
+        }
+        self.maybe_reactivate();
+        if self.disk.snapshot_due(self.clock.now()) {
+            self.snapshot();
+        }
+    }
+
+    fn snapshot(&mut self) {
+        let now = self.now();
+        if let Some(id) = write_snapshot(&mut self.disk, now, self.quorum.control()) {
+            self.acknowledge(Input::SnapshotWritten(id));
+        }
+    }
+}
+
+/// Writes a snapshot of the committed metadata and deletes metadata past retention. A failure only slows down the next
+/// startup.
+fn write_snapshot(disk: &mut MetadataDisk, now: Now, control: &ControlState) -> Option<SnapshotId> {
+    let written = disk.write_snapshot(now, control);
+    match &written {
+        Ok(None) => return None,
+        Ok(Some(id)) => tracing::info!(%id, "wrote metadata snapshot"),
+        Err(error) => {
+            let error: &(dyn std::error::Error + 'static) = error;
+            tracing::error!(error, "failed to write a metadata snapshot");
+        }
+    }
+    if let Err(error) = disk.enforce_retention(now.wall) {
+        tracing::error!(%error, "failed to delete old metadata");
+    }
+    written.ok().flatten()
+}
+
+fn exit_on_error(operation: &str, result: Result<(), MetadataDiskError>) {
+    if let Err(error) = result {
+        // Log the whole error chain: only the root cause shows, for example, that the disk is full.
+        let error: &(dyn std::error::Error + 'static) = &error;
+        tracing::error!(error, "{operation} failed; terminating the process");
+        // The on-disk state is unknown, so no destructor may act on the in-memory state.
+        std::process::exit(DISK_FAILURE_EXIT_CODE);
+    }
+}
+
+/// Exit code after a metadata directory failure; see `docs/exit-codes.md`.
+const DISK_FAILURE_EXIT_CODE: i32 = 1;
+// Maximum number of commands that share one batch.
+const MAX_COMMANDS_PER_BATCH: usize = 1_000;
+
+fn build_status(
+    quorum: &Quorum,
+    controller: Option<&Controller>,
+    disk: &MetadataDisk,
+    changing_voters: bool,
+) -> QuorumStatus {
+    QuorumStatus {
+        epoch: quorum.epoch(),
+        leader: quorum.leader().map(|key| key.node),
+        active: controller.is_some_and(Controller::is_active),
+        high_watermark: quorum.high_watermark(),
+        kraft_version: quorum.control().kraft_version,
+        voters: quorum.voters().clone(),
+        changing_voters,
+        quorum: quorum.stats(),
+        controller: controller.map(Controller::stats).unwrap_or_default(),
+        last_timestamp: disk.last_timestamp(),
+        snapshot: disk.newest_snapshot(),
+        oldest_snapshot: disk.oldest_snapshot(),
+    }
+}

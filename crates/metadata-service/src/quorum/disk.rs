@@ -1,0 +1,496 @@
+//! The quorum's files: the metadata log, its snapshots, the write-ahead log and the state files.
+//!
+//! Also maintains the image of the committed metadata, because every batch passes through here on its way to disk.
+//! `ottla_quorum` decides what is written and when.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_log::storage::if_exists;
+use ottla_log::{
+    AppendError, FsStorage, LogConfig, LogDirectory, LogError, OpenError, ReadError, Storage,
+    StorageFile,
+};
+use ottla_metadata::controller::SnapshotTrigger;
+use ottla_metadata::features::{UnsupportedLevel, check_supported};
+use ottla_metadata::{ApplyError, ClusterImage, Record};
+use ottla_partitions::{FsLog, METADATA_TOPIC};
+use ottla_quorum::{
+    Committed, ControlError, ControlState, Disk, FileWrite, LogEnds, LogPlace, Now, Persist,
+    SnapshotBuilder, SnapshotError, SnapshotId,
+};
+use ottla_record::{Batch, BatchError, Batches, DecompressLimits};
+use ottla_types::{MonoTime, Offset, Timestamp, WallTime};
+use parking_lot::Mutex;
+
+mod log;
+mod retention;
+mod snapshot;
+mod space;
+
+use log::{LogOpenOptions, MetadataLog};
+pub use retention::Retention;
+pub(crate) use snapshot::PartialSnapshot;
+pub use space::MetadataSpace;
+
+/// Name of the write-ahead log in the metadata directory.
+pub const WAL_FILE: &str = "ottla-quorum.wal";
+const STATE_FILE: &str = "ottla-quorum.state";
+/// File that stores the latest epoch and its leader, in Kafka's format.
+pub const QUORUM_STATE_FILE: &str = "quorum-state";
+/// Number of log bytes replayed at a time.
+const REPLAY_BYTES: usize = 4 << 20;
+/// Backoff after a failed snapshot write.
+const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(60);
+
+/// A failure to read or write the metadata directory.
+#[expect(missing_docs, reason = "the error messages document the variants")]
+#[derive(Debug, thiserror::Error)]
+pub enum MetadataDiskError {
+    #[error("{}", path.display())]
+    Io {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("failed to open the metadata log")]
+    Open(#[from] OpenError),
+    #[error("failed to read the metadata log")]
+    Read(#[from] ReadError),
+    #[error("failed to append to the metadata log")]
+    Append(#[from] AppendError),
+    #[error("failed to modify the metadata log")]
+    Log(#[from] LogError),
+    #[error("corrupt batch at offset {at} of the metadata log")]
+    Batch {
+        at: Offset,
+        #[source]
+        source: BatchError,
+    },
+    #[error("invalid control batch in the metadata log")]
+    Control(#[from] ControlError),
+    #[error("snapshot {id} is corrupt")]
+    Snapshot {
+        id: SnapshotId,
+        #[source]
+        source: SnapshotError,
+    },
+    #[error("failed to decode the metadata record at offset {at}")]
+    Record {
+        at: Offset,
+        #[source]
+        source: ottla_codec::DecodeError,
+    },
+    #[error("a metadata record is inconsistent with earlier records")]
+    Apply(#[source] ApplyError),
+    #[error(transparent)]
+    Level(#[from] UnsupportedLevel),
+    #[error("failed to build a snapshot batch")]
+    Build(#[from] ottla_record::BuildError),
+    #[error("failed to encode a metadata record")]
+    Encode(#[from] ottla_codec::EncodeError),
+    #[error(
+        "the controllers have lost metadata: their log contains epoch {} only up to offset {}, which is before \
+         this node's snapshot {snapshot}", agreed.epoch, agreed.end
+    )]
+    Lost { snapshot: SnapshotId, agreed: LogPlace },
+    #[error(
+        "the metadata log ends at offset {end}, but the committed batch starts at offset {base}"
+    )]
+    Gap { end: Offset, base: Offset },
+}
+
+impl From<ApplyError> for MetadataDiskError {
+    fn from(error: ApplyError) -> Self {
+        match error {
+            ApplyError::Level(level) => Self::Level(level),
+            other => Self::Apply(other),
+        }
+    }
+}
+
+/// The quorum's files and the metadata image built from them.
+pub struct MetadataDisk {
+    storage: Arc<FsStorage>,
+    /// The metadata log directory, which contains the write-ahead log.
+    root: PathBuf,
+    /// The metadata partition's directory.
+    pub(crate) directory: PathBuf,
+    log: MetadataLog,
+    pub(crate) space: Arc<MetadataSpace>,
+    /// The committed metadata.
+    pub(crate) image: ClusterImage,
+    snapshot: Option<SnapshotId>,
+    oldest_snapshot: Option<SnapshotId>,
+    trigger: SnapshotTrigger,
+    /// Earliest time for the next snapshot after a failed one.
+    next_snapshot_time: MonoTime,
+    retention: Retention,
+    wal: Option<(<FsStorage as Storage>::File, u64)>,
+    last_timestamp: Timestamp,
+}
+
+impl MetadataDisk {
+    /// Reads all files. The second return value is the quorum's initial state.
+    ///
+    /// # Errors
+    /// Fails on a corrupt file or an I/O error.
+    pub fn open(
+        root: &LogDirectory<FsStorage>,
+        clean: bool,
+        config: LogConfig,
+        now: Now,
+        trigger: SnapshotTrigger,
+        retention: Retention,
+    ) -> Result<(Self, Disk), MetadataDiskError> {
+        let space = Arc::new(MetadataSpace::new(root.path(), root.reserve().clone()));
+        let (storage, root) = (root.storage().clone(), root.path());
+        let directory = root.join(format!("{METADATA_TOPIC}-0"));
+        let mut disk = Disk {
+            state: read_small_file(&storage, &root.join(STATE_FILE))?,
+            wal: read_small_file(&storage, &root.join(WAL_FILE))?,
+            quorum_state: read_small_file(&storage, &directory.join(QUORUM_STATE_FILE))?,
+            ..Default::default()
+        };
+        snapshot::delete_partial(&storage, &directory)?;
+        let snapshots = snapshot::list(&storage, &directory)?;
+        let newest = snapshots.last().map(|(id, _)| *id);
+        let mut image = ClusterImage::new();
+        let mut last_timestamp = Timestamp::NONE;
+        if let Some(id) = newest {
+            let loaded = snapshot::load(&storage, &directory, id)?;
+            disk.control = loaded.control;
+            last_timestamp = loaded.last_timestamp;
+            image = loaded.image;
+        }
+        // Segments below the oldest snapshot may be left over from a deletion interrupted by a power loss.
+        let oldest = snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end);
+        let start = LogOpenOptions {
+            clean,
+            log_start_offset: oldest,
+            config: Arc::new(config),
+            now: now.wall,
+        };
+        let log = space.attempt(|| MetadataLog::open(&storage, root, &start))?;
+        let start = newest.map_or(Offset::ZERO, |id| id.end);
+        if log.shared.lock().end_offset() < start {
+            // The process crashed after fetching a snapshot but before truncating the log to its end offset.
+            space
+                .attempt(|| log.change(now.wall, |log| Ok(log.truncate_fully(start, now.wall)?)))?;
+        }
+        disk.log =
+            replay(&mut log.shared.lock(), &mut image, &mut disk.control, &mut last_timestamp)?;
+        // Check only after replay, because a later record may have downgraded a feature.
+        image.features().iter().try_for_each(|(name, level)| check_supported(name, *level))?;
+        disk.snapshot = newest;
+        let wal = match disk.wal {
+            None => None,
+            Some(_) => Some(open_wal(&storage, &root.join(WAL_FILE))?),
+        };
+        let files = Self {
+            storage,
+            root: root.to_owned(),
+            directory,
+            log,
+            space,
+            image,
+            snapshot: newest,
+            oldest_snapshot: snapshots.first().map(|(id, _)| *id),
+            trigger,
+            next_snapshot_time: MonoTime::ZERO,
+            retention,
+            wal,
+            last_timestamp,
+        };
+        Ok((files, disk))
+    }
+
+    /// The metadata log, for other threads to read.
+    pub(crate) fn shared_log(&self) -> Arc<Mutex<FsLog>> {
+        self.log.shared.clone()
+    }
+
+    /// Append time of the last applied record.
+    pub(super) fn last_timestamp(&self) -> Timestamp {
+        self.last_timestamp
+    }
+
+    /// The newest complete snapshot.
+    pub(crate) fn newest_snapshot(&self) -> Option<SnapshotId> {
+        self.snapshot
+    }
+
+    /// The oldest retained complete snapshot.
+    pub(crate) fn oldest_snapshot(&self) -> Option<SnapshotId> {
+        self.oldest_snapshot
+    }
+
+    /// Writes and fsyncs the state that the quorum needs to be durable.
+    pub(super) fn persist(&mut self, persist: &Persist) -> Result<(), MetadataDiskError> {
+        for write in &persist.writes {
+            match write {
+                FileWrite::State(bytes) => self.replace(&self.root.join(STATE_FILE), bytes)?,
+                FileWrite::QuorumState(bytes) => {
+                    self.replace(&self.directory.join(QUORUM_STATE_FILE), bytes)?;
+                }
+                FileWrite::NewWal(bytes) => {
+                    let path = self.root.join(WAL_FILE);
+                    self.wal = None;
+                    self.replace(&path, bytes)?;
+                }
+                FileWrite::Wal(bytes) => self.append_wal(bytes)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn replace(&self, path: &Path, bytes: &Bytes) -> Result<(), MetadataDiskError> {
+        let replace = || self.storage.replace_small(path, bytes);
+        self.space.retry(|| replace().map_err(|source| io_error(path, source)))
+    }
+
+    fn append_wal(&mut self, bytes: &Bytes) -> Result<(), MetadataDiskError> {
+        let path = self.root.join(WAL_FILE);
+        if self.wal.is_none() {
+            self.wal = Some(self.space.retry(|| open_wal(&self.storage, &path))?);
+        }
+        let Some((file, end)) = &mut self.wal else { return Ok(()) };
+        let failed = |source| io_error(&path, source);
+        self.space.retry(|| file.write_at(&[bytes], *end).map_err(failed))?;
+        // Never retry a failed fsync: the kernel may have dropped the dirty pages.
+        file.sync().map_err(failed)?;
+        *end += u64::try_from(bytes.len()).unwrap_or_default();
+        Ok(())
+    }
+
+    /// Modifies the metadata log, retrying for as long as a resource shortage prevents it.
+    fn modify_log<T>(
+        &self,
+        now: WallTime,
+        mut change: impl FnMut(&mut FsLog) -> Result<T, MetadataDiskError>,
+    ) -> Result<T, MetadataDiskError> {
+        self.space.retry(|| self.log.change(now, &mut change))
+    }
+
+    fn load_snapshot(&self, id: SnapshotId) -> Result<snapshot::LoadedSnapshot, MetadataDiskError> {
+        self.space.retry(|| snapshot::load(&self.storage, &self.directory, id))
+    }
+
+    /// Appends a committed batch and applies it to the image.
+    pub(super) fn append(
+        &mut self,
+        committed: &Committed,
+        now: WallTime,
+    ) -> Result<(), MetadataDiskError> {
+        self.modify_log(now, |log| match log.end_offset() {
+            end if end == committed.base => Ok(log.append_given(committed.batch.clone(), now)?),
+            end => Err(MetadataDiskError::Gap { end, base: committed.base }),
+        })?;
+        let batch = parse(committed.batch.clone(), committed.base)?;
+        apply_batch(&mut self.image, &batch)?;
+        self.last_timestamp = batch.header().max_timestamp;
+        let bytes = u64::try_from(committed.batch.len()).unwrap_or_default();
+        self.trigger.applied(bytes);
+        Ok(())
+    }
+
+    /// Applies the control records of a batch to `control`.
+    pub fn observe(
+        &self,
+        committed: &Committed,
+        control: &mut ControlState,
+    ) -> Result<(), MetadataDiskError> {
+        control.observe(&parse(committed.batch.clone(), committed.base)?)?;
+        Ok(())
+    }
+
+    /// Replaces `quorum-state`, Kafka's record of the last election.
+    pub(super) fn write_quorum_state(&self, text: &Bytes) -> Result<(), MetadataDiskError> {
+        self.replace(&self.directory.join(QUORUM_STATE_FILE), text)
+    }
+
+    /// Truncates the log where it diverges from a log that contains `agreed`; returns the control state at that offset.
+    pub(super) fn truncate(
+        &mut self,
+        agreed: LogPlace,
+        now: WallTime,
+    ) -> Result<ControlState, MetadataDiskError> {
+        let truncation_offset = self.modify_log(now, |log| {
+            Ok(match log.end_offset_for_epoch(agreed.epoch) {
+                Some(local) if local.epoch == agreed.epoch => local.end_offset.min(agreed.end),
+                Some(local) => local.end_offset,
+                None => log.log_start_offset(),
+            })
+        })?;
+        let start = match self.snapshot {
+            Some(snapshot) if truncation_offset < snapshot.end => {
+                return Err(MetadataDiskError::Lost { snapshot, agreed });
+            }
+            Some(snapshot) => self.load_snapshot(snapshot)?,
+            None => snapshot::LoadedSnapshot {
+                image: ClusterImage::new(),
+                control: ControlState::default(),
+                last_timestamp: Timestamp::NONE,
+            },
+        };
+        let replayed = self.modify_log(now, |log| {
+            if truncation_offset == Offset::ZERO {
+                log.truncate_fully(truncation_offset, now)?;
+            } else {
+                log.truncate_to(truncation_offset)?;
+            }
+            let mut state = start.clone();
+            replay(log, &mut state.image, &mut state.control, &mut state.last_timestamp)?;
+            Ok(state)
+        })?;
+        (self.image, self.last_timestamp) = (replayed.image, replayed.last_timestamp);
+        Ok(replayed.control)
+    }
+
+    /// Syncs the metadata log.
+    pub(super) fn sync_log(&mut self, now: WallTime) -> Result<(), MetadataDiskError> {
+        self.modify_log(now, |log| Ok(log.flush()?)).map(drop)
+    }
+
+    /// Whether it is time for a snapshot.
+    pub(super) fn snapshot_due(&self, now: MonoTime) -> bool {
+        self.next_snapshot_time <= now && self.trigger.is_due(now) && !self.image.in_transaction()
+    }
+
+    /// Writes a snapshot of the committed metadata. Returns `None` if nothing has changed or a metadata transaction is
+    /// open.
+    pub(super) fn write_snapshot(
+        &mut self,
+        now: Now,
+        control: &ControlState,
+    ) -> Result<Option<SnapshotId>, MetadataDiskError> {
+        let id = SnapshotId { end: self.image.end(), epoch: self.image.epoch() };
+        if self.image.in_transaction() || self.snapshot.is_some_and(|newest| id <= newest) {
+            return Ok(None);
+        }
+        let builder = SnapshotBuilder::new(id, now.wall, self.last_timestamp, control);
+        // Flush first, so that the snapshot is not ahead of the log after a crash.
+        self.log
+            .change(now.wall, |log| Ok(log.flush()?))
+            .and_then(|_| snapshot::write(&self.storage, &self.directory, id, builder, &self.image))
+            .inspect_err(|_| self.next_snapshot_time = now.mono.after(SNAPSHOT_BACKOFF))?;
+        self.snapshot = Some(id);
+        self.oldest_snapshot.get_or_insert(id);
+        self.trigger.written(now.mono);
+        Ok(Some(id))
+    }
+
+    /// Fully truncates the metadata log and restarts it at the snapshot's end offset.
+    pub(super) fn install(&mut self, id: SnapshotId) -> Result<(), MetadataDiskError> {
+        let (loaded, now) = (self.load_snapshot(id)?, WallTime::default());
+        self.modify_log(now, |log| Ok(log.truncate_fully(id.end, now)?))?;
+        self.image = loaded.image;
+        self.snapshot = Some(id);
+        self.oldest_snapshot.get_or_insert(id);
+        self.last_timestamp = loaded.last_timestamp;
+        Ok(())
+    }
+
+    /// Syncs everything before a clean shutdown; returns whether that succeeded.
+    pub(super) fn close(&mut self, now: WallTime) -> bool {
+        let closed = self.space.attempt(|| self.log.change(now, |log| Ok(log.close()?)));
+        let source = closed.as_ref().err().and_then(std::error::Error::source);
+        if let Err(error) = &closed {
+            tracing::error!(%error, source, "failed to close the metadata log");
+        }
+        closed.is_ok()
+    }
+}
+
+fn io_error(path: &Path, source: io::Error) -> MetadataDiskError {
+    MetadataDiskError::Io { path: path.to_owned(), source }
+}
+
+fn read_small_file(storage: &FsStorage, path: &Path) -> Result<Option<Bytes>, MetadataDiskError> {
+    let content = storage.read_small(path).map_err(|source| io_error(path, source))?;
+    Ok(content.map(Bytes::from))
+}
+
+fn open_wal(
+    storage: &FsStorage,
+    path: &Path,
+) -> Result<(<FsStorage as Storage>::File, u64), MetadataDiskError> {
+    let file = storage.open(path).map_err(|source| io_error(path, source))?;
+    // A killed process may have left unsynced entries, and this process will acknowledge everything it has read.
+    StorageFile::sync(&file).map_err(|source| io_error(path, source))?;
+    let len = StorageFile::len(&file).map_err(|source| io_error(path, source))?;
+    Ok((file, len))
+}
+
+/// Applies the batches that the image does not contain yet; returns the log's end offset and last epoch.
+fn replay(
+    log: &mut FsLog,
+    image: &mut ClusterImage,
+    control: &mut ControlState,
+    last_timestamp: &mut Timestamp,
+) -> Result<LogEnds, MetadataDiskError> {
+    let end = log.end_offset();
+    let mut from = image.end().max(log.log_start_offset());
+    while from < end {
+        let bytes = log.read_bytes(from, REPLAY_BYTES, end)?;
+        for batch in Batches::new(bytes) {
+            // Verify the checksum so that corrupt data is never applied as metadata.
+            let batch = batch.and_then(|batch| Batch::parse_checked(batch.into_bytes()));
+            let batch = batch.map_err(|source| MetadataDiskError::Batch { at: from, source })?;
+            from = batch.header().next_offset();
+            control.observe(&batch)?;
+            if batch.header().base_offset >= image.end() {
+                apply_batch(image, &batch)?;
+            }
+            *last_timestamp = batch.header().max_timestamp;
+        }
+    }
+    Ok(LogEnds { end, last_epoch: log.latest_epoch() })
+}
+
+fn parse(bytes: Bytes, at: Offset) -> Result<Batch, MetadataDiskError> {
+    Batch::parse(bytes).map_err(|source| MetadataDiskError::Batch { at, source })
+}
+
+fn apply_batch(image: &mut ClusterImage, batch: &Batch) -> Result<(), MetadataDiskError> {
+    let header = batch.header();
+    let epoch = header.leader_epoch.unwrap_or_default();
+    if header.attributes.is_control() {
+        image.advance(header.next_offset(), epoch);
+        return Ok(());
+    }
+    let records = batch_records(batch)?;
+    Ok(image.apply_batch(header.base_offset, epoch, &records)?)
+}
+
+fn batch_records(batch: &Batch) -> Result<Vec<Record>, MetadataDiskError> {
+    let at = batch.header().base_offset;
+    let records = batch
+        .records(&DecompressLimits::default())
+        .map_err(|source| MetadataDiskError::Batch { at, source })?;
+    records
+        .map(|record| {
+            let record = record.map_err(|source| MetadataDiskError::Batch { at, source })?;
+            Record::decode(record.value.unwrap_or_default())
+                .map_err(|source| MetadataDiskError::Record { at: record.offset, source })
+        })
+        .collect()
+}
+
+/// Reads a chunk of a snapshot file. Returns the file size and the chunk, or `None` if the file does not exist.
+pub fn read_snapshot_part(
+    directory: &Path,
+    id: SnapshotId,
+    position: u64,
+    max_bytes: usize,
+) -> io::Result<Option<(u64, Bytes)>> {
+    let file = FsStorage::default().open(&directory.join(id.file_name()));
+    let Some(file) = if_exists(file)? else { return Ok(None) };
+    let size = StorageFile::len(&file)?;
+    let remaining = usize::try_from(size.saturating_sub(position)).unwrap_or(usize::MAX);
+    let part = snapshot::read_exact(&file, position, remaining.min(max_bytes))?;
+    Ok(Some((size, Bytes::from(part))))
+}

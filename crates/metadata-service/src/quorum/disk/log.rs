@@ -1,0 +1,91 @@
+//! Opens the metadata log and modifies it in such a way that a resource shortage never leaves it unusable.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_log::{
+    FsStorage, LogConfig, OpenError, OpenInfo, PartitionLog, Shortage, UnrecoveredLog,
+};
+use ottla_partitions::{FsLog, METADATA_TOPIC};
+use ottla_types::{Offset, PartitionIndex, TopicId, TopicName, TopicPartition, WallTime};
+use parking_lot::Mutex;
+
+use super::MetadataDiskError;
+
+/// The log of committed metadata. Other threads read it to serve observers.
+pub(super) struct MetadataLog {
+    pub(super) shared: Arc<Mutex<FsLog>>,
+    /// Whether a resource shortage interrupted a modification. After any other failure, the files cannot be trusted
+    /// until a restart.
+    needs_recovery: Cell<bool>,
+}
+
+/// Options for opening the log.
+pub(super) struct LogOpenOptions {
+    /// Whether the previous run closed the log cleanly.
+    pub(super) clean: bool,
+    /// End offset of the oldest snapshot.
+    pub(super) log_start_offset: Offset,
+    pub(super) config: Arc<LogConfig>,
+    pub(super) now: WallTime,
+}
+
+impl MetadataLog {
+    /// Recovers the log in the metadata log directory `root`, or creates it.
+    pub(super) fn open(
+        storage: &Arc<FsStorage>,
+        root: &Path,
+        options: &LogOpenOptions,
+    ) -> Result<Self, MetadataDiskError> {
+        let topic = TopicName::parse(METADATA_TOPIC)
+            .unwrap_or_else(|_| unreachable!("the metadata topic name is valid"));
+        let info = OpenInfo {
+            partition: TopicPartition::new(topic, PartitionIndex::ZERO),
+            topic_id: Some(TopicId::METADATA),
+            clean: options.clean,
+            recovery_point: Offset::ZERO,
+            log_start: options.log_start_offset,
+            config: options.config.clone(),
+            accept_damage: false,
+            now: options.now,
+        };
+        let directory = root.join(info.partition.to_string());
+        let entries = super::snapshot::entries(storage, &directory)?;
+        let created = (!entries.iter().any(|entry| entry.name.ends_with(".log"))).then(|| {
+            let OpenInfo { partition, topic_id, log_start, config, now, .. } = info.clone();
+            PartitionLog::create(storage.clone(), root, partition, topic_id, log_start, config, now)
+        });
+        let log = match created {
+            // A crash during snapshot installation may leave leader epochs but no segment.
+            None | Some(Err(OpenError::Exists { .. })) => {
+                let (log, report) =
+                    UnrecoveredLog::open(storage.clone(), directory, info)?.recover()?;
+                if report.truncated_bytes > 0 {
+                    let bytes = report.truncated_bytes;
+                    tracing::warn!(bytes, "truncated a torn write at the end of the metadata log");
+                }
+                log
+            }
+            Some(created) => created?,
+        };
+        Ok(Self { shared: Arc::new(Mutex::new(log)), needs_recovery: Cell::new(false) })
+    }
+
+    /// Applies a modification. The call can be retried if it fails because of a resource shortage.
+    pub(super) fn change<T>(
+        &self,
+        now: WallTime,
+        change: impl FnOnce(&mut FsLog) -> Result<T, MetadataDiskError>,
+    ) -> Result<T, MetadataDiskError> {
+        let mut log = self.shared.lock();
+        if self.needs_recovery.get() {
+            let (recovered, _) = log.prepare_recovery(now)?.recover()?;
+            log.replace_with(recovered);
+        }
+        let result = change(&mut log);
+        let shortage = result.as_ref().err().and_then(|error| Shortage::of(error));
+        self.needs_recovery.set(shortage.is_some() && log.is_failed());
+        result
+    }
+}

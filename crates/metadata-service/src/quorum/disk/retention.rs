@@ -1,0 +1,161 @@
+//! Metadata retention: `metadata.max.retention.bytes` and `metadata.max.retention.ms`.
+//!
+//! Regular log retention is not used, because snapshots determine what may be deleted (KIP-630): while a limit is
+//! exceeded and another snapshot remains, the oldest snapshot is deleted together with the log below the next one. A
+//! follower that needs deleted records starts from the newest snapshot.
+
+use std::time::Duration;
+
+use ottla_log::Storage as _;
+use ottla_partitions::FsLog;
+use ottla_quorum::SnapshotId;
+use ottla_types::{Timestamp, WallTime};
+
+use super::{MetadataDisk, MetadataDiskError, io_error, snapshot};
+
+/// Retention limits; `None` means unlimited.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Retention {
+    /// Maximum combined size of the log and its snapshots.
+    pub bytes: Option<u64>,
+    /// Maximum age of the newest record in a snapshot.
+    pub age: Option<Duration>,
+}
+
+impl MetadataDisk {
+    /// Deletes old snapshots and the log below the oldest retained snapshot.
+    pub(in crate::quorum) fn enforce_retention(
+        &mut self,
+        now: WallTime,
+    ) -> Result<(), MetadataDiskError> {
+        let snapshots = snapshot::list(&self.storage, &self.directory)?;
+        let mut total: u64 = snapshots.iter().map(|(_, bytes)| bytes).sum();
+        for pair in snapshots.windows(2) {
+            let [(oldest, bytes), (next, _)] = pair else { continue };
+            if !self.exceeds_size_limit(total) && !self.exceeds_age_limit(*oldest, now)? {
+                break;
+            }
+            self.advance_log_start(*next, now)?;
+            let path = self.directory.join(oldest.file_name());
+            self.storage.remove_file(&path).map_err(|source| io_error(&path, source))?;
+            tracing::info!(snapshot = %oldest, "deleted old metadata snapshot and log segments");
+            self.oldest_snapshot = Some(*next);
+            total -= bytes;
+        }
+        Ok(())
+    }
+
+    fn exceeds_size_limit(&self, snapshot_bytes: u64) -> bool {
+        let log = u64::try_from(self.log.shared.lock().size_bytes()).unwrap_or(u64::MAX);
+        self.retention.bytes.is_some_and(|limit| limit < log.saturating_add(snapshot_bytes))
+    }
+
+    fn exceeds_age_limit(&self, id: SnapshotId, now: WallTime) -> Result<bool, MetadataDiskError> {
+        let Some(age) = self.retention.age else { return Ok(false) };
+        let Timestamp(newest) = snapshot::last_timestamp(&self.storage, &self.directory, id)?;
+        Ok(newest < now.minus(age).as_millis())
+    }
+
+    /// Advances the log start offset to the end of a snapshot and deletes the segments entirely below it.
+    fn advance_log_start(
+        &mut self,
+        id: SnapshotId,
+        now: WallTime,
+    ) -> Result<(), MetadataDiskError> {
+        let delete = |log: &mut FsLog| {
+            let end = log.end_offset();
+            log.delete_records(id.end, end)?;
+            let Some(expiry) = log.expire(now, end)? else { return Ok(None) };
+            // A power loss may bring the files back. That is harmless: on startup the log begins at the oldest
+            // snapshot.
+            Ok(log.delete_expired(expiry)?)
+        };
+        let Some(files) = self.space.attempt(|| self.log.change(now, delete))? else {
+            return Ok(());
+        };
+        // Active readers already have these files open.
+        files.remove().map_err(|source| io_error(&self.directory, source))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use ottla_log::{FsStorage, LogConfig, LogDirectory};
+    use ottla_metadata::controller::SnapshotTrigger;
+    use ottla_metadata::{MetadataRecord, Record};
+    use ottla_quorum::{Committed, ControlState, Now};
+    use ottla_record::{BatchBuilder, Compression};
+    use ottla_testkit::TempDir;
+    use ottla_types::{LeaderEpoch, MonoTime, Offset};
+
+    use super::*;
+
+    fn open(root: &std::path::Path, retention: Retention) -> MetadataDisk {
+        let config = LogConfig { segment_bytes: 1, ..LogConfig::default() };
+        let trigger = SnapshotTrigger::new(u64::MAX, None, MonoTime::default());
+        let now = Now { mono: MonoTime::default(), wall: WallTime::from_millis(0) };
+        let root = LogDirectory::open(Arc::new(FsStorage::default()), root).unwrap();
+        MetadataDisk::open(&root, true, config, now, trigger, retention).unwrap().0
+    }
+
+    /// Appends a single-record batch at each of `times`, and writes a snapshot after each.
+    fn fill(disk: &mut MetadataDisk, times: &[i64]) {
+        for &time in times {
+            let wall = WallTime::from_millis(time);
+            let base = disk.image.end();
+            let record = Record::new(MetadataRecord::NoOp(Default::default()));
+            let mut batch = BatchBuilder::new(Compression::None).base_offset(base);
+            batch = batch.leader_epoch(LeaderEpoch(1));
+            batch.push_pair(Timestamp(time), None, Some(&record.encode().unwrap()));
+            let batch: Bytes = batch.build().unwrap();
+            let end = base.next();
+            disk.append(
+                &Committed { base, end, epoch: LeaderEpoch(1), control: false, batch },
+                wall,
+            )
+            .unwrap();
+            let now = Now { mono: MonoTime::default(), wall };
+            disk.write_snapshot(now, &ControlState::default()).unwrap().unwrap();
+        }
+    }
+
+    fn retained(disk: &MetadataDisk) -> (Vec<u64>, u64) {
+        let snapshots = snapshot::list(&disk.storage, &disk.directory).unwrap();
+        let start = disk.log.shared.lock().log_start_offset();
+        (snapshots.iter().map(|(id, _)| id.end.0).collect(), start.0)
+    }
+
+    #[test]
+    fn log_starts_at_oldest_unexpired_snapshot() {
+        let dir = TempDir::new("metadata-retention").unwrap();
+        let retention = Retention { bytes: None, age: Some(Duration::from_millis(100)) };
+        let mut disk = open(dir.path(), retention);
+        fill(&mut disk, &[1_000, 2_000, 3_000, 3_050]);
+        disk.enforce_retention(WallTime::from_millis(1_050)).unwrap();
+        assert_eq!(retained(&disk), (vec![1, 2, 3, 4], 0));
+        disk.enforce_retention(WallTime::from_millis(3_100)).unwrap();
+        assert_eq!(retained(&disk), (vec![3, 4], 3));
+        // The last snapshot is retained regardless of age.
+        disk.enforce_retention(WallTime::from_millis(9_000)).unwrap();
+        assert_eq!(retained(&disk), (vec![4], 4));
+        drop(disk);
+        let disk = open(dir.path(), retention);
+        assert_eq!(disk.image.end(), Offset(4));
+    }
+
+    #[test]
+    fn size_limit_includes_snapshots() {
+        let dir = TempDir::new("metadata-retention").unwrap();
+        let mut disk = open(dir.path(), Retention { bytes: Some(1), age: None });
+        fill(&mut disk, &[1_000, 2_000, 3_000]);
+        disk.enforce_retention(WallTime::from_millis(3_000)).unwrap();
+        assert_eq!(retained(&disk), (vec![3], 3));
+        fill(&mut disk, &[4_000]);
+        disk.retention = Retention::default();
+        disk.enforce_retention(WallTime::from_millis(9_000)).unwrap();
+        assert_eq!(retained(&disk), (vec![3, 4], 3));
+    }
+}

@@ -1,0 +1,129 @@
+//! Fetches the snapshot that the leader pointed to (FetchSnapshot, API key 59).
+//!
+//! The snapshot is written under a temporary name, validated by reading it back in full, and only then renamed.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_client::ClientError;
+use ottla_codec::{RecordData, Str};
+use ottla_log::FsStorage;
+use ottla_node_context::{ControllerView, Link, LinkTimeouts, NodeContext};
+use ottla_partitions::METADATA_TOPIC;
+use ottla_protocol::fetch_snapshot_request::{
+    FetchSnapshotRequest, PartitionSnapshot, SnapshotId as WireSnapshotId, TopicSnapshot,
+};
+use ottla_quorum::{ControlState, SnapshotId};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
+
+use super::MetadataDiskError;
+use super::disk::PartialSnapshot;
+
+/// Why a fetch failed. For a snapshot, the leader will point to one again.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    #[error("no controller is known")]
+    NoController,
+    #[error("the address of node {0} is unknown")]
+    NoAddress(NodeId),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("the controller returned {0}")]
+    Rejected(ErrorCode),
+    #[error("the controller's response is malformed")]
+    Malformed,
+    #[error(transparent)]
+    Disk(#[from] MetadataDiskError),
+    #[error("the task was interrupted before it completed")]
+    Interrupted,
+}
+
+/// Fetches a snapshot into the metadata log directory; returns its control state.
+pub(super) async fn fetch(
+    node: &NodeContext,
+    controllers: &ControllerView,
+    from: NodeId,
+    id: SnapshotId,
+    epoch: LeaderEpoch,
+    directory: &Path,
+) -> Result<ControlState, FetchError> {
+    let address = controllers.remote_address(node, from).ok_or(FetchError::NoAddress(from))?;
+    let network = node.config.load().network.clone();
+    let timeouts =
+        LinkTimeouts { connect: network.setup_timeout, request: network.controller_timeout };
+    let mut link = Link::new(format!("controller-{}-snapshots", node.id()));
+    let connection =
+        link.connect(&address, timeouts, &node.outgoing.load_full().controllers).await?;
+    let storage = Arc::new(FsStorage::default());
+    let mut incoming = PartialSnapshot::create(&storage, directory, id)?;
+    loop {
+        let request = request(node, id, epoch, incoming.position());
+        let (size, bytes) = parse_response(connection.send(&request).await?)?;
+        if bytes.is_empty() || size < incoming.position() {
+            return Err(FetchError::Malformed);
+        }
+        let written = tokio::task::spawn_blocking(move || {
+            incoming.write(&bytes)?;
+            Ok::<_, MetadataDiskError>(incoming)
+        });
+        incoming = written.await.map_err(|_| FetchError::Interrupted)??;
+        if incoming.position() >= size {
+            break;
+        }
+    }
+    let directory = directory.to_owned();
+    let accepted = tokio::task::spawn_blocking(move || incoming.accept(&storage, &directory));
+    Ok(accepted.await.map_err(|_| FetchError::Interrupted)??)
+}
+
+fn request(
+    node: &NodeContext,
+    id: SnapshotId,
+    epoch: LeaderEpoch,
+    position: u64,
+) -> FetchSnapshotRequest {
+    let config = node.config.load();
+    let max_bytes = config.quorum.fetch_snapshot_bytes_max;
+    FetchSnapshotRequest {
+        cluster_id: Some(Str::from(node.cluster_id())),
+        replica_id: node.id().to_wire(),
+        max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
+        topics: vec![TopicSnapshot {
+            name: Str::from_static(METADATA_TOPIC),
+            partitions: vec![PartitionSnapshot {
+                partition: 0,
+                current_leader_epoch: epoch.to_wire(),
+                snapshot_id: WireSnapshotId {
+                    end_offset: id.end.to_wire(),
+                    epoch: id.epoch.to_wire(),
+                },
+                position: i64::try_from(position).unwrap_or(i64::MAX),
+                ..Default::default()
+            }],
+        }],
+    }
+}
+
+/// Returns the total snapshot size and the chunk in this response.
+fn parse_response(
+    response: ottla_protocol::FetchSnapshotResponse,
+) -> Result<(u64, Bytes), FetchError> {
+    check_error_code(response.error_code)?;
+    let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
+    let partition = partition.ok_or(FetchError::Malformed)?;
+    check_error_code(partition.error_code)?;
+    let size = u64::try_from(partition.size).map_err(|_| FetchError::Malformed)?;
+    let bytes = match partition.unaligned_records {
+        RecordData::Bytes(bytes) => bytes,
+        RecordData::Parts(_) => return Err(FetchError::Malformed),
+    };
+    Ok((size, bytes))
+}
+
+pub(super) fn check_error_code(code: i16) -> Result<(), FetchError> {
+    match ErrorCode::from_code(code) {
+        Some(ErrorCode::None) => Ok(()),
+        other => Err(FetchError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
+    }
+}

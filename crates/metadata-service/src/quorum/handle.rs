@@ -1,0 +1,241 @@
+//! Handles through which the rest of the node sends commands to the quorum thread and reads its status.
+
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use ottla_metadata::controller::{
+    Allowance, ApiError, ConfigRules, ReplicaLog, Request, Response, Stats,
+};
+use ottla_node_context::Clock;
+use ottla_partitions::FsLog;
+use ottla_quorum::{
+    ControlState, KRaftVersion, QuorumView, ReplicaKey, SnapshotId, Stats as QuorumStats, Voter,
+    VoterChangeError, VoterSet,
+};
+use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, Timestamp};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::MetadataSpace;
+use super::QuorumMetrics;
+use super::fetch_snapshot::FetchError;
+use super::log_fetcher::FetchResult;
+use super::voters::{VoterChangeResponder, VoterRequest};
+
+/// A snapshot of the quorum state for other threads; replaced atomically.
+#[derive(Clone, Debug)]
+pub struct QuorumStatus {
+    /// Current epoch.
+    pub epoch: LeaderEpoch,
+    /// Leader of the current epoch.
+    pub leader: Option<NodeId>,
+    /// Whether this node is the active controller.
+    pub active: bool,
+    /// Offset after the last committed record.
+    pub high_watermark: Offset,
+    /// Finalized `kraft.version`.
+    pub(crate) kraft_version: KRaftVersion,
+    /// The voters.
+    pub voters: VoterSet,
+    /// Whether a voter change is in progress; known only on the leader.
+    pub changing_voters: bool,
+    /// Quorum metrics.
+    pub quorum: QuorumStats,
+    /// Controller metrics.
+    pub controller: Stats,
+    /// When the last committed record was written.
+    pub last_timestamp: Timestamp,
+    /// Newest snapshot.
+    pub snapshot: Option<SnapshotId>,
+    /// Oldest retained snapshot.
+    pub oldest_snapshot: Option<SnapshotId>,
+}
+
+/// A command for the quorum thread.
+pub(crate) enum Command {
+    /// A controller request, with its enqueue time.
+    Request(Box<ControllerRequest>),
+    /// A broker's replica logs for leaderless partitions.
+    ReportLogs((NodeId, BrokerEpoch), Vec<ReplicaLog>),
+    /// Describe the quorum (leader only).
+    Describe(oneshot::Sender<Option<QuorumView>>),
+    /// This node's dynamic configs have changed.
+    SetConfigRules(Box<dyn ConfigRules>),
+    /// An observer has fetched from this offset.
+    ObserverFetched(ReplicaKey, Offset),
+    /// A message from another controller.
+    PeerMessage(Bytes),
+    /// Another controller's process has exited.
+    PeerExited(NodeId),
+    /// The result of a snapshot fetch; `None` if it failed.
+    SnapshotFetched(SnapshotId, Option<ControlState>),
+    /// Change the voter set.
+    ChangeVoters(VoterRequest, VoterChangeResponder),
+    /// A hello message from a controller that has no contact with a leader.
+    Hello(Bytes),
+    /// A controller's response to this observer's Fetch.
+    Fetched(Box<Result<FetchResult, FetchError>>),
+    /// Hand over leadership. The sender is dropped once another controller is the leader, or if none can take over.
+    HandOver(oneshot::Sender<()>),
+    /// Stop the thread.
+    Stop,
+}
+
+/// Handle to the quorum thread. Cheap to clone.
+#[derive(Clone)]
+pub struct QuorumHandle {
+    pub(super) commands: Sender<Command>,
+    pub(super) status: Arc<ArcSwap<QuorumStatus>>,
+    pub(super) log: Arc<Mutex<FsLog>>,
+    pub(super) space: Arc<MetadataSpace>,
+    pub(super) directory: Arc<std::path::Path>,
+    pub(super) metrics: Arc<QuorumMetrics>,
+    /// This node as a voter: its directory id and controller endpoints.
+    pub(super) local_voter: Arc<Voter>,
+}
+
+/// Handle to the controller, which runs on the quorum thread.
+#[derive(Clone)]
+pub struct ControllerHandle {
+    pub(super) commands: Sender<Command>,
+    pub(super) clock: Clock,
+}
+
+/// A client's quota for creating and deleting partitions (KIP-599).
+pub trait MutationQuota: Send + Sync {
+    /// The current allowance.
+    fn allowance(&self, now: MonoTime) -> Allowance;
+    /// Charges the part of the allowance that a request used.
+    fn charge(&self, allowance: &Allowance, now: MonoTime);
+}
+
+/// A request to the controller.
+pub(crate) struct ControllerRequest {
+    pub(super) request: Request,
+    pub(super) responder: oneshot::Sender<Response>,
+    pub(super) enqueued_at: MonoTime,
+    /// The client's controller mutation quota, if any.
+    pub(super) mutation_quota: Option<Arc<dyn MutationQuota>>,
+}
+
+impl ControllerHandle {
+    /// Sends a request to the controller, subject to the client's mutation quota if any. A node that is not the active
+    /// controller responds with NOT_CONTROLLER.
+    pub async fn request(
+        &self,
+        request: Request,
+        mutation_quota: Option<Arc<dyn MutationQuota>>,
+    ) -> Response {
+        let (responder, receiver) = oneshot::channel();
+        let not_controller = || Response::Refused(ApiError::from(ErrorCode::NotController));
+        let queued =
+            ControllerRequest { request, responder, enqueued_at: self.clock.now(), mutation_quota };
+        match self.commands.send(Command::Request(Box::new(queued))) {
+            Ok(()) => receiver.await.unwrap_or_else(|_| not_controller()),
+            Err(_) => not_controller(),
+        }
+    }
+
+    /// Forwards a broker's replica logs for leaderless partitions. Call this before submitting the heartbeat that
+    /// carried them.
+    pub fn report_logs(&self, broker: (NodeId, BrokerEpoch), logs: Vec<ReplicaLog>) {
+        // Fails only if the quorum thread has exited.
+        let _ = self.commands.send(Command::ReportLogs(broker, logs));
+    }
+
+    /// Replaces the controller's config validation rules.
+    pub fn set_rules(&self, rules: Box<dyn ConfigRules>) {
+        // Fails only if the quorum thread has exited.
+        let _ = self.commands.send(Command::SetConfigRules(rules));
+    }
+}
+
+impl QuorumHandle {
+    /// The current state of the quorum.
+    pub fn status(&self) -> Arc<QuorumStatus> {
+        self.status.load_full()
+    }
+
+    /// The leader, if it is known.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.status.load().leader
+    }
+
+    /// Finalized level of `kraft.version`.
+    pub fn kraft_version(&self) -> i16 {
+        self.status.load().kraft_version.level()
+    }
+
+    /// The leader's view of all replicas; `None` on other nodes.
+    pub async fn describe(&self) -> Option<QuorumView> {
+        let (responder, receiver) = oneshot::channel();
+        self.commands.send(Command::Describe(responder)).ok()?;
+        receiver.await.ok().flatten()
+    }
+
+    /// Records an observer's fetch offset.
+    pub fn observer_fetched(&self, observer: ReplicaKey, end: Offset) {
+        // Fails only if the quorum thread has exited.
+        let _ = self.commands.send(Command::ObserverFetched(observer, end));
+    }
+
+    /// Passes a message from another controller to the quorum.
+    pub fn peer_message(&self, message: Bytes) {
+        self.metrics().channel.record_received(message.len());
+        // Fails only if the quorum thread has exited.
+        let _ = self.commands.send(Command::PeerMessage(message));
+    }
+
+    /// Passes on a hello message from a controller that has no contact with a leader.
+    pub fn peer_hello(&self, message: Bytes) {
+        let _ = self.commands.send(Command::Hello(message));
+    }
+
+    /// Requests a voter change on the leader and waits until it is committed.
+    pub async fn change_voters(&self, request: VoterRequest) -> Result<(), VoterChangeError> {
+        let (responder, receiver) = oneshot::channel();
+        let sent = self.commands.send(Command::ChangeVoters(request, responder));
+        sent.map_err(|_| VoterChangeError::NotLeader)?;
+        receiver.await.unwrap_or(Err(VoterChangeError::NotLeader))
+    }
+
+    /// Recent commit and election latencies.
+    pub fn metrics(&self) -> &QuorumMetrics {
+        &self.metrics
+    }
+
+    /// The metadata log: committed batches only.
+    pub fn log(&self) -> &Mutex<FsLog> {
+        &self.log
+    }
+
+    /// Disk space state of the metadata log directory.
+    pub fn space(&self) -> &Arc<MetadataSpace> {
+        &self.space
+    }
+
+    /// The metadata log's directory, which also contains the snapshots.
+    pub fn directory(&self) -> &std::path::Path {
+        &self.directory
+    }
+
+    /// If this controller is the leader, hands over leadership and waits for a new leader. Waits at most `timeout`,
+    /// because there may be no other controller.
+    pub async fn hand_over(&self, timeout: Duration) {
+        let (waiter, handed_over) = oneshot::channel();
+        if self.commands.send(Command::HandOver(waiter)).is_ok()
+            && tokio::time::timeout(timeout, handed_over).await.is_err()
+        {
+            tracing::warn!("timed out waiting for another controller to take over leadership");
+        }
+    }
+
+    /// Signals the thread to stop; [`QuorumThread::add_self_as_voter`] waits for it.
+    pub fn stop(&self) {
+        self.space.stop();
+        let _ = self.commands.send(Command::Stop);
+    }
+}

@@ -1,0 +1,234 @@
+//! Maintains a controller's quorum membership, in a task separate from the quorum thread.
+//!
+//! The leader sends no messages to a non-voting controller and cannot reach one whose address has changed. While such a
+//! controller has no contact with a leader, it discovers the leader by sending Fetch requests to the other controllers,
+//! and sends that leader a hello message. Once it is following, it keeps its voter entry up to date (UpdateRaftVoter)
+//! and adds itself as a voter if `controller.quorum.auto.join.enable` is set (KIP-1186).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_codec::Str;
+use ottla_net::Outbound;
+use ottla_node_context::{ControllerView, Downgrade, Forwarder, NodeContext};
+use ottla_protocol::{
+    AddRaftVoterRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest, add_raft_voter_request,
+    update_raft_voter_request,
+};
+use ottla_quorum::{FetchPlace, KRaftVersion, PeerGreeting, ReplicaKey, Voter};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
+use tokio::task::JoinHandle;
+
+use super::fetch_snapshot::FetchError;
+use super::log_fetcher::LogFetcher;
+use super::{QuorumHandle, QuorumStatus};
+use crate::peers::send_hello;
+
+/// Number of membership checks per fetch timeout.
+const CHECKS_PER_FETCH_TIMEOUT: u32 = 8;
+/// Number of leaderless checks during which a voter waits for an election to finish before it queries other
+/// controllers.
+const ELECTION_WAIT_CHECKS: usize = 16;
+
+/// Arguments for starting the membership task.
+pub struct MembershipArgs {
+    /// This node.
+    pub node: Arc<NodeContext>,
+    /// Known controller addresses and the current leader.
+    pub controllers: Arc<ControllerView>,
+    /// Sends requests to the active controller.
+    pub forwarder: Forwarder,
+    /// Handle to the quorum thread.
+    pub quorum: QuorumHandle,
+}
+
+/// Spawns the membership task. Abort the handle to stop it.
+pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
+    let local_voter = args.quorum.local_voter.clone();
+    let fetcher = LogFetcher::new(args.node.clone(), args.quorum.metrics.clone());
+    let task = MembershipTask {
+        args,
+        local_voter,
+        fetcher,
+        hello_connection: None,
+        discovery_attempts: 0,
+        leaderless_checks: 0,
+        described_in_epoch: None,
+    };
+    tokio::spawn(task.run())
+}
+
+struct MembershipTask {
+    args: MembershipArgs,
+    local_voter: Arc<Voter>,
+    fetcher: LogFetcher,
+    /// The connection of the last hello message, kept open until the message is sent.
+    hello_connection: Option<Outbound>,
+    /// Number of leader discovery attempts.
+    discovery_attempts: usize,
+    /// Consecutive checks without a known leader and leader address.
+    leaderless_checks: usize,
+    /// In a static quorum, the epoch whose leader has received this voter's description.
+    described_in_epoch: Option<LeaderEpoch>,
+}
+
+impl MembershipTask {
+    async fn run(mut self) {
+        let fetch_timeout = self.args.node.config.load().quorum.fetch_timeout;
+        loop {
+            tokio::time::sleep(fetch_timeout / CHECKS_PER_FETCH_TIMEOUT).await;
+            let status = self.args.quorum.status();
+            // A leader may send messages before this node knows its address.
+            let has_address = |leader: &NodeId| {
+                *leader == self.local_voter.key.node
+                    || self.args.controllers.remote_address(&self.args.node, *leader).is_some()
+            };
+            let Some(leader) = status.leader.filter(has_address) else {
+                self.leaderless_checks += 1;
+                let is_voter = status.voters.is_voter(self.local_voter.key);
+                if !is_voter || ELECTION_WAIT_CHECKS < self.leaderless_checks {
+                    self.discover_leader().await;
+                }
+                continue;
+            };
+            self.leaderless_checks = 0;
+            if leader != self.local_voter.key.node && !self.reconcile_voter_entry(&status).await {
+                tokio::time::sleep(fetch_timeout).await;
+            }
+        }
+    }
+
+    /// Queries one controller for the leader and sends that leader a hello message.
+    async fn discover_leader(&mut self) {
+        let MembershipArgs { node, controllers, .. } = &self.args;
+        let addresses = controllers.all_addresses(node);
+        self.discovery_attempts = self.discovery_attempts.wrapping_add(1);
+        let Some(address) =
+            self.discovery_attempts.checked_rem(addresses.len()).and_then(|at| addresses.get(at))
+        else {
+            return;
+        };
+        // Only the leader is needed, and the response to a request without an epoch identifies it.
+        let position = FetchPlace::default();
+        let fetched = match self
+            .fetcher
+            .fetch(address.clone(), self.local_voter.key, position)
+            .await
+        {
+            Ok(fetched) => fetched,
+            Err(FetchError::Rejected(ErrorCode::InconsistentClusterId)) => {
+                tracing::error!(%address, "a controller's cluster id does not match this node's");
+                return;
+            }
+            Err(error) => {
+                tracing::debug!(%address, %error, "failed to discover the leader from a controller");
+                return;
+            }
+        };
+        let leader = fetched.response.leader.filter(|leader| *leader != self.local_voter.key.node);
+        let found = fetched.endpoints.into_iter().find(|(node, _)| Some(*node) == leader);
+        let Some((leader, address)) = found else { return };
+        let message = PeerGreeting::new(node.cluster_id(), &self.local_voter).encode();
+        controllers.learn_address(leader, address.clone());
+        match send_hello(&self.args.node, &address, message).await {
+            Ok(open) => {
+                tracing::debug!(%leader, %address, "sent a hello message to the leader");
+                self.hello_connection = Some(open);
+            }
+            Err(error) => {
+                tracing::debug!(%leader, %address, %error, "failed to send a hello message to the leader")
+            }
+        }
+    }
+
+    /// Brings this node's voter entry up to date; returns false if the leader did not accept the change.
+    async fn reconcile_voter_entry(&mut self, status: &QuorumStatus) -> bool {
+        let dynamic = status.kraft_version == KRaftVersion::Dynamic;
+        let entry = status.voters.get(self.local_voter.key.node);
+        match entry.filter(|entry| entry.key.matches(self.local_voter.key)) {
+            Some(entry) if dynamic && *entry == *self.local_voter => true,
+            Some(_) if !dynamic && self.described_in_epoch == Some(status.epoch) => true,
+            Some(_) => {
+                let request = self.update_request(status.epoch);
+                let accepted = self.send_to_leader(&request, |response| response.error_code).await;
+                self.described_in_epoch = accepted.then_some(status.epoch);
+                accepted
+            }
+            None if !dynamic || !self.args.node.config.load().quorum.auto_join => true,
+            None => self.add_self_as_voter(entry.map(|entry| entry.key)).await,
+        }
+    }
+
+    /// Adds this node as a voter. A voter with the same node id but a different directory id is removed first.
+    async fn add_self_as_voter(&self, predecessor: Option<ReplicaKey>) -> bool {
+        let cluster_id = Some(Str::from(self.args.node.cluster_id()));
+        if let Some(old) = predecessor {
+            tracing::info!(%old, "removing the voter with this node's id and a previous directory id");
+            let request = RemoveRaftVoterRequest {
+                cluster_id,
+                voter_id: old.node.to_wire(),
+                voter_directory_id: old.directory.unwrap_or_default().0,
+            };
+            return self.send_to_leader(&request, |response| response.error_code).await;
+        }
+        tracing::info!("requesting to add this controller as a voter");
+        let endpoints = self.local_voter.endpoints.iter();
+        let request = AddRaftVoterRequest {
+            cluster_id,
+            timeout_ms: i32::try_from(ADD_VOTER_TIMEOUT.as_millis()).unwrap_or(i32::MAX),
+            voter_id: self.local_voter.key.node.to_wire(),
+            voter_directory_id: self.local_voter.key.directory.unwrap_or_default().0,
+            listeners: endpoints
+                .map(|endpoint| add_raft_voter_request::Listener {
+                    name: Str::from(endpoint.name.as_str()),
+                    host: Str::from(endpoint.host.as_str()),
+                    port: endpoint.port,
+                })
+                .collect(),
+            ack_when_committed: false,
+        };
+        self.send_to_leader(&request, |response| response.error_code).await
+    }
+
+    fn update_request(&self, epoch: LeaderEpoch) -> UpdateRaftVoterRequest {
+        let (low, high) = self.local_voter.kraft_versions;
+        let endpoints = self.local_voter.endpoints.iter();
+        UpdateRaftVoterRequest {
+            cluster_id: Some(Str::from(self.args.node.cluster_id())),
+            current_leader_epoch: epoch.to_wire(),
+            voter_id: NodeId::to_wire(self.local_voter.key.node),
+            voter_directory_id: self.local_voter.key.directory.unwrap_or_default().0,
+            listeners: endpoints
+                .map(|endpoint| update_raft_voter_request::Listener {
+                    name: Str::from(endpoint.name.as_str()),
+                    host: Str::from(endpoint.host.as_str()),
+                    port: endpoint.port,
+                })
+                .collect(),
+            kraft_version_feature: update_raft_voter_request::KRaftVersionFeature {
+                min_supported_version: low,
+                max_supported_version: high,
+            },
+        }
+    }
+
+    async fn send_to_leader<Q: Downgrade>(
+        &self,
+        request: &Q,
+        code: impl Fn(&Q::Response) -> i16,
+    ) -> bool {
+        let result = self.args.forwarder.send(request).await;
+        let error = match &result {
+            Ok(response) => match ErrorCode::from_code(code(response)) {
+                Some(ErrorCode::None) => return true,
+                code => code.unwrap_or(ErrorCode::UnknownServerError).to_string(),
+            },
+            Err(error) => error.to_string(),
+        };
+        tracing::info!(error, "the leader has not accepted this node's voter change yet");
+        false
+    }
+}
+
+/// How long the leader may wait for this node to catch up.
+const ADD_VOTER_TIMEOUT: Duration = Duration::from_secs(25);

@@ -1,0 +1,339 @@
+//! Drives the metadata observer on a broker-only node, which replicates the controllers' metadata log.
+//!
+//! As on a controller, this is a single thread with the same handle type. It appends committed batches to the local
+//! `__cluster_metadata-0` and passes the image to the [publisher](crate::publisher). Requests are sent one at a time
+//! from separate tasks. [`Observer`] interprets the responses.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use ottla_client::HostPort;
+use ottla_metadata::controller::{ApiError, Response, Stats as ControllerStats};
+use ottla_node_context::{ControllerView, NodeContext};
+use ottla_quorum::{
+    Committed, ControlState, FetchTarget, LogPlace, Next, Observer, QuorumState, ReplicaKey,
+    SnapshotId, Voter, VoterChangeError, VoterSet,
+};
+use ottla_types::{Blame, ErrorCode, LeaderEpoch, NodeId};
+use tokio::runtime::Handle;
+
+use super::fetch_snapshot::{self, FetchError};
+use super::handle::Command;
+use super::log_fetcher::{FetchResult, LogFetcher};
+use super::{
+    MetadataDisk, QuorumHandle, QuorumMetrics, QuorumStatus, QuorumThread, exit_on_error,
+    write_snapshot,
+};
+use crate::publisher::Publisher;
+
+/// Arguments for starting the observer thread.
+pub struct ObserverArgs {
+    /// This node's id and metadata directory id.
+    pub replica_key: ReplicaKey,
+    /// The metadata log's files.
+    pub disk: MetadataDisk,
+    /// The metadata log's control state.
+    pub control: ControlState,
+    /// The latest epoch known to the previous run.
+    pub epoch: LeaderEpoch,
+    /// `controller.quorum.voters`.
+    pub static_voters: VoterSet,
+    /// This node.
+    pub node: Arc<NodeContext>,
+    /// Receives updates of the quorum state.
+    pub controllers: Arc<ControllerView>,
+    /// Receives committed metadata.
+    pub publisher: Publisher,
+}
+
+/// Backoff before the next request if the previous one failed or returned nothing new.
+const BACKOFF: Duration = Duration::from_millis(50);
+
+/// Starts the thread.
+///
+/// # Errors
+/// Fails if the thread cannot be spawned.
+pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, QuorumThread)> {
+    let (commands, inbox) = channel();
+    let committed = LogPlace { end: args.disk.image.end(), epoch: args.disk.image.epoch() };
+    let observer = Observer::new(committed, args.epoch);
+    args.controllers.set_leader_and_voters(None, args.voters());
+    args.controllers.set_committed(committed.end);
+    let metrics = Arc::<QuorumMetrics>::default();
+    let driver = ObserverDriver {
+        status: Arc::new(ArcSwap::from_pointee(build_status(&observer, &args))),
+        observer,
+        command_sender: commands.clone(),
+        fetcher: LogFetcher::new(args.node.clone(), metrics.clone()),
+        runtime: Handle::current(),
+        last_leader: (args.epoch, None),
+        warned: false,
+        cluster_id_confirmed: false,
+        args,
+    };
+    let handle = QuorumHandle {
+        commands,
+        status: driver.status.clone(),
+        log: driver.args.disk.shared_log(),
+        space: driver.args.disk.space.clone(),
+        directory: driver.args.disk.directory.clone().into(),
+        metrics,
+        local_voter: Arc::new(Voter::new(driver.args.replica_key, Vec::new())),
+    };
+    let thread = std::thread::Builder::new()
+        .name("observer".to_owned())
+        .spawn(move || driver.run(&inbox))?;
+    Ok((handle, QuorumThread(thread)))
+}
+
+struct ObserverDriver {
+    args: ObserverArgs,
+    observer: Observer,
+    /// Lets spawned tasks send responses back to this thread.
+    command_sender: Sender<Command>,
+    status: Arc<ArcSwap<QuorumStatus>>,
+    fetcher: LogFetcher,
+    /// The runtime on which requests are sent.
+    runtime: Handle,
+    /// Epoch and leader that were last logged and written to `quorum-state`.
+    last_leader: (LeaderEpoch, Option<NodeId>),
+    /// Whether a warning about unresponsive controllers has been logged.
+    warned: bool,
+    /// Whether any controller of this cluster has responded.
+    cluster_id_confirmed: bool,
+}
+
+impl ObserverDriver {
+    fn run(mut self, inbox: &Receiver<Command>) -> bool {
+        self.publish_image();
+        self.send_fetch(Duration::ZERO);
+        while let Ok(command) = inbox.recv() {
+            match command {
+                Command::Fetched(outcome) => self.handle_fetch_result(*outcome),
+                Command::SnapshotFetched(id, control) => self.install(id, control),
+                Command::Request(queued) => {
+                    let rejected = ApiError::from(ErrorCode::NotController);
+                    // The client may have disconnected.
+                    let _ = queued.responder.send(Response::Refused(rejected));
+                }
+                Command::Describe(responder) => {
+                    let _ = responder.send(None);
+                }
+                // Commands for controllers only.
+                Command::SetConfigRules(_)
+                | Command::ReportLogs(..)
+                | Command::ObserverFetched(..)
+                | Command::PeerMessage(_)
+                | Command::PeerExited(_)
+                | Command::Hello(_)
+                | Command::HandOver(_) => {}
+                Command::ChangeVoters(_, responder) => {
+                    let _ = responder.send(Err(VoterChangeError::NotLeader));
+                }
+                Command::Stop => break,
+            }
+            self.publish_status();
+        }
+        self.args.disk.close(self.args.node.clock.wall())
+    }
+
+    /// Sends the next Fetch after a delay; the response arrives as a command.
+    fn send_fetch(&self, delay: Duration) {
+        let address = self.address();
+        let (position, replica_key) = (self.observer.fetch(), self.args.replica_key);
+        let (fetcher, commands) = (self.fetcher.clone(), self.command_sender.clone());
+        self.runtime.spawn(async move {
+            tokio::time::sleep(delay).await;
+            let outcome = match address {
+                Some(address) => fetcher.fetch(address, replica_key, position).await,
+                None => Err(FetchError::NoController),
+            };
+            // Fails only if the observer thread has exited.
+            let _ = commands.send(Command::Fetched(Box::new(outcome)));
+        });
+    }
+
+    fn address(&self) -> Option<HostPort> {
+        let ObserverArgs { node, controllers, .. } = &self.args;
+        match self.observer.target() {
+            FetchTarget::Leader(leader) => controllers.remote_address(node, leader),
+            FetchTarget::Anybody(number) => {
+                let addresses = controllers.all_addresses(node);
+                addresses.get(number.checked_rem(addresses.len())?).cloned()
+            }
+        }
+    }
+
+    fn handle_fetch_result(&mut self, outcome: Result<FetchResult, FetchError>) {
+        let fetched = match outcome {
+            Ok(fetched) => fetched,
+            Err(FetchError::Rejected(ErrorCode::InconsistentClusterId))
+                if !self.cluster_id_confirmed =>
+            {
+                return self.fail_fatally(
+                    "inconsistent cluster id: this node's directories are formatted with a different cluster id \
+                     than the controllers'",
+                );
+            }
+            Err(error) => return self.try_another_controller(&error),
+        };
+        (self.warned, self.cluster_id_confirmed) = (false, true);
+        for (node, address) in fetched.endpoints {
+            self.args.controllers.learn_address(node, address);
+        }
+        match self.observer.answered(fetched.response) {
+            Ok(Next::Append(batches)) => {
+                self.append(&batches);
+                self.send_fetch(Duration::ZERO);
+            }
+            Ok(Next::Pause) => self.send_fetch(BACKOFF),
+            Ok(Next::Snapshot { from, id }) => self.fetch_snapshot(from, id),
+            Ok(Next::Truncate(agreed)) => self.truncate(agreed),
+            Err(error) => match error.blame() {
+                Blame::Client => self.try_another_controller(&error),
+                Blame::Operator | Blame::Disk | Blame::Bug => self.fail_fatally(&error.to_string()),
+            },
+        }
+    }
+
+    fn try_another_controller(&mut self, error: &dyn std::error::Error) {
+        if std::mem::replace(&mut self.warned, true) {
+            tracing::debug!(%error, "metadata fetch failed again");
+        } else {
+            tracing::warn!(%error, "metadata fetch failed; trying other controllers");
+        }
+        self.observer.failed();
+        self.send_fetch(BACKOFF);
+    }
+
+    /// Terminates the process; no further requests are sent.
+    fn fail_fatally(&self, reason: &str) {
+        self.args.node.report_fatal(reason.to_owned());
+    }
+
+    fn append(&mut self, batches: &[Committed]) {
+        let Some(last) = batches.last() else { return };
+        let args = &mut self.args;
+        for batch in batches {
+            let appended = args.disk.append(batch, args.node.clock.wall());
+            exit_on_error("appending to the metadata log", appended);
+            if batch.control {
+                exit_on_error(
+                    "applying a control batch",
+                    args.disk.observe(batch, &mut args.control),
+                );
+            }
+        }
+        self.publish_image();
+        self.args.controllers.set_committed(last.end);
+        let args = &mut self.args;
+        if args.disk.snapshot_due(args.node.clock.now()) {
+            let _ = write_snapshot(&mut args.disk, args.node.clock.both(), &args.control);
+        }
+    }
+
+    fn publish_image(&self) {
+        self.args.publisher.publish(Arc::new(self.args.disk.image.stable().clone()));
+    }
+
+    fn fetch_snapshot(&mut self, from: NodeId, id: SnapshotId) {
+        let (node, controllers) = (self.args.node.clone(), self.args.controllers.clone());
+        let (commands, epoch) = (self.command_sender.clone(), self.observer.epoch());
+        let directory = self.args.disk.directory.clone();
+        self.runtime.spawn(async move {
+            let fetched =
+                fetch_snapshot::fetch(&node, &controllers, from, id, epoch, &directory).await;
+            let control = fetched.inspect_err(|error| {
+                tracing::warn!(%id, %from, %error, "failed to fetch a metadata snapshot");
+            });
+            let _ = commands.send(Command::SnapshotFetched(id, control.ok()));
+        });
+    }
+
+    fn install(&mut self, id: SnapshotId, control: Option<ControlState>) {
+        let Some(control) = control else {
+            self.observer.failed();
+            return self.send_fetch(BACKOFF);
+        };
+        exit_on_error("installing a metadata snapshot", self.args.disk.install(id));
+        tracing::info!(%id, "installed a metadata snapshot from the controllers");
+        self.args.control = control;
+        self.resume_fetching();
+    }
+
+    fn truncate(&mut self, agreed: LogPlace) {
+        let now = self.args.node.clock.wall();
+        match self.args.disk.truncate(agreed, now) {
+            Ok(control) => self.args.control = control,
+            Err(error) => return self.fail_fatally(&error.to_string()),
+        }
+        let end = self.args.disk.image.end();
+        tracing::warn!(%end, "truncated uncommitted batches from the metadata log");
+        self.resume_fetching();
+    }
+
+    /// Resumes fetching from the new log end offset.
+    fn resume_fetching(&mut self) {
+        let image = &self.args.disk.image;
+        self.observer.continue_at(LogPlace { end: image.end(), epoch: image.epoch() });
+        self.args.controllers.set_committed(image.end());
+        self.publish_image();
+        self.send_fetch(Duration::ZERO);
+    }
+
+    /// Publishes this node's status; logs and persists a leader change.
+    fn publish_status(&mut self) {
+        let status = build_status(&self.observer, &self.args);
+        let current = (status.epoch, status.leader);
+        self.args.controllers.set_leader_and_voters(status.leader, &status.voters);
+        self.status.store(Arc::new(status));
+        if self.last_leader != current {
+            self.last_leader = current;
+            match current {
+                (epoch, Some(leader)) => {
+                    tracing::info!(%epoch, %leader, "the metadata quorum has a leader");
+                    self.persist_epoch();
+                }
+                (epoch, None) => {
+                    tracing::info!(%epoch, "the metadata quorum leader is unknown")
+                }
+            }
+        }
+    }
+
+    /// Writes `quorum-state`, which preserves the latest epoch across restarts.
+    fn persist_epoch(&self) {
+        let (epoch, leader) = self.last_leader;
+        let voters = self.args.voters().keys().map(|key| key.node).collect();
+        let state = QuorumState { epoch, leader, voted: None, voters };
+        let text = state.render(self.args.control.kraft_version);
+        exit_on_error("writing quorum-state", self.args.disk.write_quorum_state(&text.into()));
+    }
+}
+
+impl ObserverArgs {
+    /// The voters recorded in the log, falling back to the configured ones.
+    fn voters(&self) -> &VoterSet {
+        self.control.voters.as_ref().unwrap_or(&self.static_voters)
+    }
+}
+
+fn build_status(observer: &Observer, args: &ObserverArgs) -> QuorumStatus {
+    let leader = observer.leader();
+    QuorumStatus {
+        epoch: observer.epoch(),
+        leader,
+        active: false,
+        high_watermark: args.disk.image.end(),
+        kraft_version: args.control.kraft_version,
+        voters: args.voters().clone(),
+        changing_voters: false,
+        quorum: observer.stats(args.voters().len()),
+        controller: ControllerStats::default(),
+        last_timestamp: args.disk.last_timestamp(),
+        snapshot: args.disk.newest_snapshot(),
+        oldest_snapshot: args.disk.oldest_snapshot(),
+    }
+}

@@ -1,0 +1,59 @@
+//! Repairs corruption in served partitions: if another replica is in sync, the corrupt part is re-replicated from it.
+//!
+//! First this replica is reported to the controller as lost (KIP-858), which removes it from leadership and from the
+//! ISR. Once another broker is leader, this one truncates its log to just before the corruption and fetches the rest
+//! again. If no other replica is in sync, the partition is served as is, because its intact records can still be read.
+
+use std::sync::Arc;
+
+use ottla_log::Storage;
+use ottla_metadata::PartitionState;
+use ottla_types::{DirectoryId, Offset};
+
+use super::offline::is_replaceable;
+use super::{Assignment, LogDirectories};
+use crate::partition::Partition;
+
+impl<S: Storage> LogDirectories<S> {
+    /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync.
+    pub(crate) fn start_repair(&self, partition: &Partition<S>, from: Offset) {
+        let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
+        let image = self.node.image.load();
+        let found = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
+        let Some(state) = found else { return };
+        let node = self.node.id();
+        if !state.isr.iter().any(|member| *member != node) {
+            return;
+        }
+        self.corrupt.lock().insert((topic, index), from);
+        self.assign(Assignment { directory: DirectoryId::LOST, topic, partition: index });
+    }
+
+    /// Continues the repair after the controller has changed the partition's state.
+    pub(crate) fn continue_repair(&self, partition: &Arc<Partition<S>>, state: &PartitionState) {
+        let key = (partition.topic_id(), partition.topic_partition().partition);
+        let node = self.node.id();
+        if state.directory(node) != Some(DirectoryId::LOST) {
+            return;
+        }
+        let Some(from) = self.corrupt.lock().get(&key).copied() else { return };
+        match state.leader {
+            Some(_) if !is_replaceable(state, node) => return,
+            Some(_) => {
+                // The last batch before the corrupt segment is removed too.
+                let to = Offset(from.0.saturating_sub(1));
+                let limits =
+                    partition.announce_truncation(to, Some(to) <= partition.log_start_offset());
+                if !self.prepare_truncation(partition, limits)
+                    || !partition.truncate_corrupt_tail(from, self.node.clock.wall())
+                {
+                    self.retry.lock().insert(key);
+                    return;
+                }
+            }
+            // There is no new leader, so the corrupt replica keeps serving.
+            None => {}
+        }
+        self.corrupt.lock().remove(&key);
+    }
+}

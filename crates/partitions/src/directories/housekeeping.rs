@@ -1,0 +1,88 @@
+//! Periodic log directory tasks: retention, closing idle files, and removing deleted files.
+
+use std::sync::atomic::Ordering;
+
+use ottla_log::{Checkpoint, Storage};
+use ottla_types::{MonoTime, WallTime};
+
+use super::LogDirectories;
+use crate::partition::Partition;
+
+impl<S: Storage> LogDirectories<S> {
+    /// Syncs records that have been unsynced for `flush.ms`.
+    pub(crate) fn sync_old_records(&self, now: MonoTime) {
+        for dir in &self.dirs {
+            dir.handle.open_files().sync_old(now);
+        }
+    }
+
+    /// Closes the files of partitions that have had no append since the last call.
+    pub(crate) fn close_idle_files(&self) {
+        self.dirs.iter().for_each(|dir| dir.handle.open_files().close_idle());
+    }
+
+    /// Writes pending checkpoints, removes deleted files that are due, and returns free memory to the operating system
+    /// after a large metadata change.
+    pub(crate) fn run_housekeeping(&self, now: MonoTime) {
+        if self.metadata_loaded.swap(false, Ordering::AcqRel) {
+            ottla_sys::release_free_memory();
+        }
+        if self.checkpoints_due.load(Ordering::Acquire) {
+            self.write_checkpoints();
+        }
+        self.empty_trash(Some(now));
+        let is_recovered =
+            self.strays_renamed.load(Ordering::Acquire) && self.count_awaiting_resources() == 0;
+        if is_recovered && !self.has_incomplete_replicas() {
+            // A log that failed to open must still get power-loss recovery at a later startup.
+            let all_logs_open = |dir_index| {
+                self.offline.lock().values().all(|it| it.dir_index() != Some(dir_index))
+            };
+            for (dir_index, dir) in self.dirs.iter().enumerate() {
+                if dir.has_unstored_boot_id() && dir.is_checked() && all_logs_open(dir_index) {
+                    dir.store_boot_id();
+                }
+            }
+        }
+    }
+
+    /// Applies retention to all partitions.
+    pub(crate) fn delete_expired(&self) {
+        let now = self.node.clock.wall();
+        let expired = self.partitions.all().into_iter().filter_map(|partition| {
+            let expiry = partition.expire(now)?;
+            Some((partition.checkpoint(Checkpoint::LogStarts), partition, expiry))
+        });
+        let expired: Vec<_> = expired.collect();
+        if expired.is_empty() {
+            return;
+        }
+        // A power loss may bring back any of the deleted segments; the log start offset hides them.
+        self.write_checkpoint(Checkpoint::LogStarts);
+        for (start, partition, expiry) in expired {
+            let name = partition.topic_partition();
+            if !start
+                .is_some_and(|start| self.has_checkpoint(Checkpoint::LogStarts, &partition, start))
+            {
+                self.purge_expired(&partition, now);
+                continue;
+            }
+            let Some(deleted) = partition.delete_expired(expiry) else { continue };
+            if !deleted.segments.is_empty() {
+                let count = deleted.segments.len();
+                tracing::info!(partition = %name, count, "deleted segments due to retention");
+            }
+            let due = self.node.clock.now().after(partition.file_delete_delay());
+            self.schedule_file_removal(due, deleted);
+        }
+    }
+
+    /// Applies retention to a partition by a slower method that needs neither free space nor a checkpoint.
+    pub(super) fn purge_expired(&self, partition: &Partition<S>, now: WallTime) {
+        let (count, bytes) = partition.purge_expired(now);
+        if 0 < count {
+            tracing::info!(partition = %partition.topic_partition(), count, bytes, "deleted segments due to retention and removed their files immediately");
+            self.write_checkpoints_soon();
+        }
+    }
+}

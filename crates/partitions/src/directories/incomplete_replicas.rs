@@ -1,0 +1,202 @@
+//! Handles replicas that may be missing committed records: keeps them from becoming leader, reports their logs to the
+//! controller, and warns if one is elected anyway.
+//!
+//! Killing the process loses no records: they are on disk or, with `ottla.durability=os`, in the page cache. So records
+//! can be missing only if the operating system went down too, or if files or a disk were removed.
+
+use ottla_log::{Checkpoint, PartitionLog, Storage};
+use ottla_metadata::controller::{LogCondition, ReplicaLog};
+use ottla_metadata::{ClusterImage, ImageDelta, LeaderRecovery, PartitionState};
+use ottla_types::{DirectoryId, NodeId, Offset, TopicPartition};
+
+use super::LogDirectories;
+use super::assignments::unstarved;
+use super::offline::{OfflineReason, is_replaceable};
+use super::open::OpenRequest;
+use crate::partition::{Durability, describe_log};
+use crate::partitions::PartitionId;
+
+impl<S: Storage> LogDirectories<S> {
+    /// Assesses a partition's log, or its absence. Returns true if the replica has lost records that another replica
+    /// may still have: as leader, it would make that replica truncate them.
+    pub(super) fn must_wait_for_others(
+        &self,
+        request: &OpenRequest<'_>,
+        log: Option<(usize, &PartitionLog<S>)>,
+    ) -> bool {
+        if !request.log_expected {
+            return false;
+        }
+        let (state, node) = (request.state, self.node.id());
+        let end = log.map_or(Offset::ZERO, |(_, log)| log.end_offset());
+        let checkpointed = self.checkpointed_end(request, log.map(|(dir_index, _)| dir_index));
+        let is_short = end < checkpointed;
+        let was_trusted = state.counts_on(node) || state.last_known_elr.contains(&node);
+        // If a log was created after the last checkpoint, only the metadata can reveal that it is missing.
+        let incomplete = match log {
+            Some(_) => is_short && (was_trusted || state.leader.is_none()),
+            None => was_trusted || is_short && state.leader.is_none(),
+        };
+        // Kafka's controller leaves a lost replica in the ELR, and no further metadata change would end the wait.
+        let is_lost = state.directory(node) == Some(DirectoryId::LOST);
+        let is_replaced = is_lost && is_replaceable(state, node);
+        if incomplete && 1 < state.replicas.len() && !request.accepts_loss && !is_replaced {
+            tracing::error!(
+                partition = %request.name, missing = log.is_none(), %end, %checkpointed,
+                "the replica has lost records; it stays offline until another replica becomes leader or, with \
+                 Ottla's controller, the logs of all replicas have been compared. Otherwise see the runbook for \
+                 OttlaPartitionsOffline"
+            );
+            return true;
+        }
+        if is_lost && log.is_some() && !is_short && !request.is_retry {
+            self.mark_restored(request.id);
+        }
+        let is_local_dir =
+            |id| self.dir_index_of(id).or_else(|| self.dir_index_of(unstarved(id))).is_some();
+        let replaced = state.directory(node).is_some_and(|id| id.is_real() && !is_local_dir(id));
+        let dir =
+            log.and_then(|(dir_index, _)| self.dirs.get(dir_index)).filter(|dir| dir.lost_power);
+        let has_gap = dir.is_some_and(|dir| dir.truncated_at_gap.lock().remove(&request.name));
+        if log.is_none() && Offset::ZERO < checkpointed && !request.accepts_loss {
+            tracing::error!(partition = %request.name, %checkpointed, "the replica's log is missing; creating an empty log");
+        }
+        if is_short || request.accepts_loss || log.is_none() && replaced {
+            self.incomplete.lock().insert(request.id, LogCondition::Incomplete);
+        } else if has_gap || dir.is_some() && request.config.durability == Durability::Os {
+            self.incomplete.lock().insert(request.id, LogCondition::Uncertain);
+        }
+        false
+    }
+
+    /// The offset that a partition's log had reached, according to the previous run's checkpoints.
+    fn checkpointed_end(&self, request: &OpenRequest<'_>, found_in: Option<usize>) -> Offset {
+        // Another directory may have entries from a deleted topic or an unfinished move.
+        let dirs = self
+            .dirs
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| found_in.is_none_or(|found| found == *at));
+        let ends = dirs.flat_map(|(_, dir)| {
+            let (checkpoints, name) = (dir.checkpoints.lock(), &request.name);
+            let entry =
+                |which| checkpoints.get(which, name).filter(|_| checkpoints.is_preserved(name));
+            // Without fsync the high watermark is ahead of the disk, so a power loss is expected to lose some records
+            // below it.
+            let is_uncertain = dir.lost_power && request.config.durability == Durability::Os;
+            [
+                entry(Checkpoint::RecoveryPoints),
+                entry(Checkpoint::HighWatermarks).filter(|_| !is_uncertain),
+            ]
+        });
+        ends.flatten().max().unwrap_or_default()
+    }
+
+    /// Whether any replica that may be missing committed records is still waiting for a leader.
+    pub fn has_incomplete_replicas(&self) -> bool {
+        !self.incomplete.lock().is_empty()
+    }
+
+    /// Updates the set of this broker's leaderless partitions.
+    pub(crate) fn update_leaderless(&self, id: PartitionId, state: Option<&PartitionState>) {
+        let mut leaderless = self.leaderless.lock();
+        if state.is_some_and(|state| state.leader.is_none() && 1 < state.replicas.len()) {
+            leaderless.insert(id);
+        } else {
+            leaderless.remove(&id);
+        }
+    }
+
+    /// The logs that the controller must compare before it can elect a leader.
+    pub fn leaderless_logs(&self, image: &ClusterImage) -> Vec<ReplicaLog> {
+        let leaderless: Vec<_> = self.leaderless.lock().iter().copied().collect();
+        let report = |id: PartitionId| {
+            let state = image.topic_by_id(id.0)?.partitions.get(&id.1)?;
+            let mut report =
+                ReplicaLog::new(id.0, id.1, state.leader_epoch, DirectoryId::UNASSIGNED);
+            let dir_index = match self.partitions.by_id(id) {
+                // Without the last leader's report, it would be elected as soon as no other replica is eligible.
+                Some(_)
+                    if state.has_eligible_replica() && state.last_known_elr != [self.node.id()] =>
+                {
+                    return None;
+                }
+                Some(partition) => {
+                    let condition = self.incomplete.lock().get(&id).copied();
+                    report.condition = condition.unwrap_or(LogCondition::Intact);
+                    partition.describe(&mut report).then(|| partition.directory())?
+                }
+                None => self.describe_incomplete(id, &mut report)?,
+            };
+            report.directory = self.dirs.get(dir_index).filter(|dir| !dir.is_offline())?.id?;
+            state.leader.is_none().then_some(report)
+        };
+        leaderless.into_iter().filter_map(report).collect()
+    }
+
+    /// Fills in the report for a replica that is offline because it is incomplete. Returns the index of its log
+    /// directory.
+    fn describe_incomplete(&self, id: PartitionId, report: &mut ReplicaLog) -> Option<usize> {
+        let offline = self.offline.lock();
+        let OfflineReason::Incomplete { log, confirmed: true } = &offline.get(&id)?.reason else {
+            return None;
+        };
+        report.condition = LogCondition::Incomplete;
+        let Some((dir_index, log)) = log else {
+            return self.dirs.iter().position(|dir| !dir.is_offline());
+        };
+        describe_log(log, report);
+        Some(*dir_index)
+    }
+
+    /// Logs and counts the partitions for which this broker has just become leader although committed records may be
+    /// missing.
+    pub(crate) fn report_possible_data_loss(&self, delta: &ImageDelta) {
+        let node = self.node.id();
+        let mut count: u64 = 0;
+        for changed in &delta.partitions {
+            let key = (changed.topic.id, changed.partition);
+            let (old, new) = (changed.state.old.as_deref(), changed.state.new.as_deref());
+            let leader = new.map(|new| new.leader);
+            if leader == Some(None) || self.is_offline(key) {
+                continue;
+            }
+            // If another broker is leader, this replica fetches the missing records.
+            let was_incomplete = self.incomplete.lock().remove(&key).is_some();
+            let Some(new) = new.filter(|new| new.leader == Some(node)) else { continue };
+            // If the controller elects a replica from an empty ISR without setting `Recovering`, it has proof that the
+            // replica is complete.
+            let proven = new.recovery == LeaderRecovery::Recovered
+                && old.is_some_and(|old| old.leader.is_none() && !old.has_eligible_replica());
+            if proven || !was_incomplete && !others_may_have_more(old, new, node) {
+                continue;
+            }
+            count += 1;
+            let partition = TopicPartition::new(changed.topic.name.clone(), changed.partition);
+            let found = self.partitions.get(&partition);
+            let end = found.map(|found| found.stats().log_end).unwrap_or_default();
+            tracing::info!(%partition, epoch = %new.leader_epoch, %end, "unclean leader election: committed records may be missing");
+        }
+        if count > 0 {
+            tracing::warn!(
+                partitions = count,
+                "this broker became leader of partitions that may have lost committed records; see the \
+                 preceding log lines for their names"
+            );
+            self.stats.record_possible_data_loss(count);
+        }
+    }
+}
+
+/// Whether this broker was elected although another replica may have more committed records. The last leader has all of
+/// them, regardless of how it shut down.
+fn others_may_have_more(old: Option<&PartitionState>, new: &PartitionState, node: NodeId) -> bool {
+    let elected = old.is_none_or(|old| old.leader_epoch != new.leader_epoch);
+    let had_all_records = |old: &PartitionState| {
+        old.counts_on(node) || old.leader.is_none() && old.last_known_elr == [node]
+    };
+    elected
+        && 1 < new.replicas.len()
+        && new.recovery == LeaderRecovery::Recovering
+        && !old.is_some_and(had_all_records)
+}

@@ -1,0 +1,87 @@
+//! Fetcher metrics: per-fetcher request and byte rates, the minimum fetch rate, and the number of dead fetchers.
+
+use std::sync::Arc;
+
+use ottla_client::HostPort;
+use ottla_log::Storage;
+use ottla_metrics::{Meter, Registry, label, table};
+use ottla_types::MonoTime;
+use parking_lot::Mutex;
+
+use super::{FetcherId, Key, ReplicaFetcherManager};
+
+/// Metrics of one fetcher. As in Kafka, they are registered only while it has partitions to fetch.
+#[derive(Default)]
+pub(super) struct FetcherMetrics(Mutex<Option<FetcherMeters>>);
+
+struct FetcherMeters {
+    leader: HostPort,
+    requests: Arc<Meter>,
+    bytes: Arc<Meter>,
+}
+
+impl FetcherMetrics {
+    /// Records a request to the leader at this address.
+    pub(super) fn record_request(&self, registry: &Registry, source: FetcherId, leader: &HostPort) {
+        let mut meters = self.0.lock();
+        if meters.as_ref().is_none_or(|meters| meters.leader != *leader) {
+            let name = thread_name(source);
+            registry.remove("clientId", &name);
+            let port = leader.port.to_string();
+            let labels =
+                label::FetcherLeader { client: &*name, host: &*leader.host, port: &*port }.pairs();
+            *meters = Some(FetcherMeters {
+                leader: leader.clone(),
+                requests: registry.meter(&table::FETCHER_REQUESTS, &labels),
+                bytes: registry.meter(&table::FETCHER_BYTES, &labels),
+            });
+        }
+        if let Some(meters) = &*meters {
+            meters.requests.mark(1);
+        }
+    }
+
+    /// Records the number of bytes appended.
+    pub(super) fn record_bytes(&self, bytes: usize) {
+        if let Some(meters) = &*self.0.lock() {
+            meters.bytes.mark(u64::try_from(bytes).unwrap_or_default());
+        }
+    }
+
+    /// Unregisters the metrics, because there is nothing left to fetch.
+    pub(super) fn unregister(&self, registry: &Registry, source: FetcherId) {
+        if self.0.lock().take().is_some() {
+            registry.remove("clientId", &thread_name(source));
+        }
+    }
+
+    /// Requests per second, over about the last minute.
+    fn rate(&self, now: MonoTime) -> Option<f64> {
+        let meters = self.0.lock();
+        Some(meters.as_ref()?.requests.rates(now.since(MonoTime::ZERO)).one_minute)
+    }
+}
+
+/// The name of the equivalent fetcher thread in Kafka, used as a metric label.
+fn thread_name((leader, number): FetcherId) -> String {
+    format!("ReplicaFetcherThread-{number}-{leader}")
+}
+
+impl<S: Storage> ReplicaFetcherManager<S> {
+    /// The lowest request rate of any fetcher, per second; 0 if there are no fetchers.
+    pub fn min_fetch_rate(&self, now: MonoTime) -> f64 {
+        let state = self.state.lock();
+        let rates = state.tasks.values().filter_map(|fetcher| fetcher.metrics.rate(now));
+        rates.reduce(f64::min).unwrap_or_default()
+    }
+
+    /// Number of fetchers that exited unexpectedly.
+    pub fn dead_fetcher_count(&self) -> usize {
+        self.state.lock().tasks.values().filter(|fetcher| fetcher.task.is_finished()).count()
+    }
+
+    /// The name of a partition's fetcher, as used in metrics.
+    pub fn fetcher_name(&self, key: Key) -> Option<String> {
+        self.state.lock().sources.get(&key).copied().map(thread_name)
+    }
+}

@@ -1,0 +1,84 @@
+//! Truncates corrupt records that the leader still has, and rebuilds corrupt indexes.
+
+use std::sync::atomic::Ordering;
+
+use ottla_log::{LogError, ReadError, Storage, Verified};
+use ottla_record::{Batch, Batches};
+use ottla_replica::Truncated;
+use ottla_types::{MonoTime, Offset, WallTime};
+
+use super::{Partition, usable_replica};
+
+/// A follower fetches this many bytes at a time (`replica.fetch.max.bytes`), and rejects them all if any part is
+/// corrupt.
+const CHECK_BYTES: usize = 1 << 20;
+
+impl<S: Storage> Partition<S> {
+    /// The offset at which a follower is stuck, if this leader's log is corrupt there.
+    pub(crate) fn corruption_blocking_follower(&self, now: MonoTime) -> Option<Offset> {
+        let mut state = self.state.lock();
+        let replica = usable_replica(&mut state.replica).ok()?;
+        let at = replica.stuck_at(now)?;
+        let log = replica.log_mut();
+        let end = log.end_offset();
+        let is_corrupt = match log.read_bytes(at, CHECK_BYTES, end) {
+            Ok(bytes) => Batches::new(bytes).any(|batch| {
+                batch.and_then(|batch| Batch::parse_checked(batch.into_bytes())).is_err()
+            }),
+            Err(error) => matches!(error, ReadError::Corrupt { .. }),
+        };
+        is_corrupt.then_some(at)
+    }
+
+    /// Rebuilds the indexes and leader epochs that a scrub found to be inconsistent with the batches.
+    pub(crate) fn repair_indexes_and_epochs(&self, verified: &Verified) {
+        let partition = &self.topic_partition;
+        match self.with_log(|log| log.mend_indexes(verified)) {
+            None | Some(Ok(0) | Err(LogError::Failed)) => {}
+            Some(Ok(segments)) => tracing::info!(%partition, segments, "rebuilt indexes"),
+            Some(Err(error)) => self.handle_log_error(&mut self.state.lock(), &error),
+        }
+        if verified.has_wrong_epochs() {
+            self.rebuild_epochs();
+        }
+    }
+
+    /// Rebuilds the leader epoch cache from the batches.
+    pub(crate) fn rebuild_epochs(&self) {
+        let mut state = self.state.lock();
+        let Ok(replica) = usable_replica(&mut state.replica) else { return };
+        let rebuilt = replica.recount_epochs();
+        drop(state);
+        let partition = &self.topic_partition;
+        match rebuilt {
+            Ok(()) => {
+                tracing::warn!(%partition, "the leader epoch cache was wrong; rebuilt it from the log")
+            }
+            Err(error) => {
+                tracing::error!(%partition, %error, "failed to rebuild the leader epoch cache");
+                self.handle_log_error(&mut self.state.lock(), &error);
+            }
+        }
+    }
+
+    /// Truncates a follower's log before the segment that starts at `from`, so that the rest is re-replicated. Returns
+    /// whether it succeeded. The truncation must have been announced.
+    pub(crate) fn truncate_corrupt_tail(&self, from: Offset, now: WallTime) -> bool {
+        let mut state = self.state.lock();
+        (state.truncating_to, state.truncations) = (None, state.truncations + 1);
+        let Some(replica) = &mut state.replica else { return true };
+        let Truncated { end, before, .. } = match replica.give_up_from(from, now) {
+            Ok(truncated) => truncated,
+            Err(error) => {
+                self.handle_log_error(&mut state, &error);
+                return false;
+            }
+        };
+        self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
+        self.lower_cleaned_to(end);
+        state.waiting.on_truncated(end);
+        let partition = &self.topic_partition;
+        tracing::warn!(%partition, %end, %before, "truncated corrupt records; re-replicating from the leader");
+        true
+    }
+}

@@ -1,0 +1,121 @@
+//! Reads for a share-partition, which requests a range of offsets rather than a number of bytes.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_codec::{Few, FileRange, Part, RecordData};
+use ottla_log::{PartitionLog, ReadBuffers, ReadError, Storage};
+use ottla_record::Batches;
+use ottla_types::{ErrorCode, Offset};
+
+use super::{ANY_EPOCH, FetchIsolation, Partition, leader_replica};
+
+/// Complete batches that cover an offset range, or a prefix of it.
+#[derive(Clone, Debug, Default)]
+pub struct RangeRead {
+    /// The log start offset. Nothing is read if the range starts below it.
+    pub log_start: Offset,
+    /// Every offset of the range below this one is either in `records` or in `absent`.
+    pub end: Offset,
+    /// The batches.
+    pub records: RecordData,
+    /// Offsets that must not be delivered, because they were compacted away or belong to an aborted transaction.
+    pub absent: Vec<Range<Offset>>,
+}
+
+impl<S: Storage> Partition<S> {
+    /// The file range that must be loaded before a read at this offset can be served from the page cache.
+    pub fn uncached_range(&self, offset: Offset, max_bytes: usize) -> Option<FileRange> {
+        let mut state = self.state.lock();
+        let log = leader_replica(&mut state.replica, ANY_EPOCH).ok()?.log_mut();
+        // On an error, the read itself will hit the same error and report it.
+        let range = log.far_range(offset, max_bytes).ok()??;
+        (!ottla_sys::is_resident(&range.file, range.position, range.len)).then_some(range)
+    }
+
+    /// Reads committed batches from this offset into memory, up to `max_bytes` but at least one batch.
+    pub fn read_committed_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
+        let mut state = self.state.lock();
+        let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
+        let (upper, log) = (FetchIsolation::HighWatermark.end(replica), replica.log_mut());
+        if !(log.log_start_offset()..upper).contains(&from) {
+            return Ok(Bytes::new());
+        }
+        log.read_bytes(from, max_bytes, upper).map_err(|error| self.handle_read_error(&error))
+    }
+
+    /// Reads the batches that contain these offsets and are visible to the reader, up to `max_bytes` but at least one
+    /// batch.
+    pub fn read_offset_range(
+        &self,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+        isolation: FetchIsolation,
+        buffers: &Arc<ReadBuffers>,
+    ) -> Result<RangeRead, ErrorCode> {
+        let mut state = self.state.lock();
+        let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
+        let (upper, log) = (isolation.end(replica), replica.log_mut());
+        let mut result = RangeRead {
+            log_start: log.log_start_offset(),
+            end: offsets.start,
+            ..RangeRead::default()
+        };
+        if (result.log_start..upper).contains(&offsets.start) {
+            let limits = (max_bytes, upper, isolation);
+            read(log, offsets, limits, buffers, &mut result)
+                .map_err(|error| self.handle_read_error(&error))?;
+        }
+        Ok(result)
+    }
+}
+
+fn read<S: Storage>(
+    log: &mut PartitionLog<S>,
+    offsets: Range<Offset>,
+    (max_bytes, upper, isolation): (usize, Offset, FetchIsolation),
+    buffers: &Arc<ReadBuffers>,
+    result: &mut RangeRead,
+) -> Result<(), ReadError> {
+    let (from, mut bound, mut gap_end) = (offsets.start, upper, None);
+    if offsets.end < upper {
+        let last = log.read(Offset(offsets.end.0.saturating_sub(1)), 0, upper, true)?;
+        if last.records.is_some() {
+            gap_end = Some(last.first_offset).filter(|first| offsets.end <= *first);
+            bound = if gap_end.is_some() { offsets.end } else { last.next_offset };
+        }
+    }
+    let slice = log.read_into(buffers.take(), from, max_bytes, bound, true)?;
+    let Some(part) = slice.records else {
+        result.absent.extend(gap_end.map(|end| from..end));
+        return Ok(());
+    };
+    result.end = slice.next_offset.min(bound);
+    result.absent.extend((from < slice.first_offset).then_some(from..slice.first_offset));
+    result.records = match part {
+        Part::Bytes(bytes) => RecordData::Bytes(bytes),
+        file => RecordData::Parts(Few::from_buf([file])),
+    };
+    let aborted = if isolation == FetchIsolation::LastStable {
+        log.aborted_between(from, result.end)?
+    } else {
+        Vec::new()
+    };
+    if aborted.is_empty() {
+        return Ok(());
+    }
+    // Share consumers are unaware of transactions, so the batch headers must be inspected here.
+    let bytes = log.read_bytes(from, slice.len, bound)?;
+    for batch in Batches::new(bytes.clone()).flatten() {
+        let header = batch.header();
+        let mut producer_txns =
+            aborted.iter().filter(|it| Some(it.producer_id) == header.producer_id);
+        if producer_txns.any(|it| (it.first_offset..=it.last_offset).contains(&header.base_offset))
+        {
+            result.absent.push(header.base_offset..header.next_offset());
+        }
+    }
+    result.records = RecordData::Bytes(bytes);
+    Ok(())
+}

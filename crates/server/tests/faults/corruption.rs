@@ -1,0 +1,155 @@
+//! On-disk file corruption on one of three nodes.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{Cluster, wait_until};
+use serde_json::Value;
+
+use crate::workload::{Load, Workload};
+use crate::{TOPIC, ensure_no_anomalies, ensure_replicas_equal, first_partition_leader};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Kinds of corruption.
+#[derive(Clone, Copy, Debug)]
+enum CorruptionKind {
+    /// One bit in the middle is flipped.
+    FlipBit,
+    /// The file is truncated to half its length.
+    Halve,
+    /// Two chunks are swapped.
+    SwapChunks,
+}
+
+/// The corruption for each partition: the file name suffix, whether to pick the first matching file or the last, and
+/// the kind.
+const CORRUPTIONS: [(&str, bool, CorruptionKind); 8] = [
+    (".log", true, CorruptionKind::FlipBit),
+    (".log", true, CorruptionKind::Halve),
+    (".log", true, CorruptionKind::SwapChunks),
+    (".log", false, CorruptionKind::FlipBit),
+    (".index", true, CorruptionKind::FlipBit),
+    (".timeindex", true, CorruptionKind::Halve),
+    (".snapshot", false, CorruptionKind::FlipBit),
+    ("leader-epoch-checkpoint", true, CorruptionKind::FlipBit),
+];
+
+fn change(path: &Path, change: CorruptionKind) -> Result<()> {
+    let mut content = std::fs::read(path).with_context(|| path.display().to_string())?;
+    // Ignore preallocated zeros at the end.
+    let written = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let half = written / 2;
+    ensure!(0 < half, "{} is empty", path.display());
+    match change {
+        CorruptionKind::FlipBit => content[half] ^= 1,
+        CorruptionKind::Halve => content.truncate(half),
+        CorruptionKind::SwapChunks => {
+            let chunk_len = half.min(64);
+            let (first, second) = content.split_at_mut(half);
+            first[..chunk_len].swap_with_slice(&mut second[..chunk_len]);
+        }
+    }
+    Ok(std::fs::write(path, content)?)
+}
+
+/// The data directory of a node.
+pub(crate) fn data_dir(cluster: &Cluster, node: u64) -> PathBuf {
+    Path::new(cluster.node_info(node)["folder"].as_str().unwrap_or_default()).join("data")
+}
+
+/// The files in a directory whose names end with `suffix`, sorted.
+pub(crate) fn matching_files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(dir).with_context(|| dir.display().to_string())?;
+    let mut matching_files = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    matching_files.retain(|path| path.display().to_string().ends_with(suffix));
+    matching_files.sort();
+    Ok(matching_files)
+}
+
+/// Corrupts one file in each partition of a stopped node.
+fn corrupt_partitions(cluster: &Cluster, node: u64) -> Result<()> {
+    for (partition, (suffix, pick_first, kind)) in CORRUPTIONS.into_iter().enumerate() {
+        let mut found =
+            matching_files(&data_dir(cluster, node).join(format!("{TOPIC}-{partition}")), suffix)?;
+        let file = if pick_first { found.drain(..).next() } else { found.pop() };
+        let file = file.with_context(|| format!("no {suffix} file in partition {partition}"))?;
+        change(&file, kind)?;
+    }
+    Ok(())
+}
+
+/// Whether a node has scrubbed all its closed segments and found no corruption.
+fn is_scrubbed_clean(cluster: &Cluster, node: u64) -> bool {
+    let Ok(text) = cluster.http_get(node, "/scrub") else { return false };
+    let Ok(report) = serde_json::from_str::<Value>(&text) else { return false };
+    let partitions = report["partitions"].as_array().into_iter().flatten();
+    let test_partitions = partitions.filter(|entry| {
+        entry["partition"].as_str().is_some_and(|name| name.starts_with(&format!("{TOPIC}-")))
+    });
+    let intact: Vec<bool> = test_partitions.map(|entry| entry["whole"] == true).collect();
+    intact.len() == CORRUPTIONS.len() && intact.into_iter().all(|intact| intact)
+}
+
+/// J26: flipped bits, truncated files and swapped chunks in all kinds of files, on one node after a crash and on
+/// another after a clean shutdown. No record is lost, and the replicas end up identical.
+#[test]
+fn corrupt_replica_is_repaired_from_other_replicas() -> Result<()> {
+    let cluster =
+        crate::start_cluster(3, &["ottla.scrub.interval.ms=1000", "log.initial.task.delay.ms=0"])?;
+    let partitions = CORRUPTIONS.len().to_string();
+    let create =
+        ["topic", "create", TOPIC, "--partitions", &partitions, "--replication-factor", "3"];
+    let small_segments =
+        ["--config", "internal.segment.bytes=4000", "--config", "index.interval.bytes=400"];
+    cluster.ottla(&[&create[..], &small_segments].concat(), "")?;
+    cluster.wait_in_sync(TOPIC)?;
+    let partitions = u32::try_from(CORRUPTIONS.len())?;
+    let load = Load { producers: 2, acks_one_producers: 0, consumers: 1, partitions };
+    let workload = Workload::start(&cluster, TOPIC, load)?;
+    let first = first_partition_leader(&cluster)?;
+    for (node, is_clean_shutdown) in [(first, false), (first % 3 + 1, true)] {
+        workload.wait_progress(2000)?;
+        if is_clean_shutdown {
+            cluster.stop_node(node)?
+        } else {
+            cluster.kill9(node)?
+        }
+        corrupt_partitions(&cluster, node)?;
+        workload.wait_progress(60)?;
+        cluster.start_node(node)?;
+        cluster.wait_ready()?;
+        wait_until("a scrub without findings", TIMEOUT, || is_scrubbed_clean(&cluster, node))
+            .with_context(|| cluster.http_get(node, "/scrub").unwrap_or_default())?;
+        cluster.wait_in_sync(TOPIC)?;
+    }
+    ensure_no_anomalies(&workload.finish()?, &[])?;
+    ensure_replicas_equal(cluster)
+}
+
+/// J26: the leader's log is corrupt, and a new replica cannot fetch past that point. Another broker becomes leader, and
+/// both replicas are repaired from it.
+#[test]
+fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
+    let cluster = crate::start_cluster(3, &["ottla.scrub.bytes.per.second=0"])?;
+    let create = ["topic", "create", TOPIC, "--partitions", "1", "--replication-factor", "2"];
+    let small_segments = ["--config", "internal.segment.bytes=4000"];
+    cluster.ottla(&[&create[..], &small_segments].concat(), "")?;
+    cluster.wait_in_sync(TOPIC)?;
+    for _ in 0..8 {
+        let lines: String = (0..200).map(|at| format!("{at}\n")).collect();
+        cluster.ottla(&["produce", TOPIC], &lines)?;
+    }
+    let leader_id = first_partition_leader(&cluster)?;
+    let logs = matching_files(&data_dir(&cluster, leader_id).join(format!("{TOPIC}-0")), ".log")?;
+    ensure!(logs.len() > 2, "{logs:?}");
+    change(&logs[1], CorruptionKind::FlipBit)?;
+    cluster.ottla(&["partition", "move", TOPIC, "--replication-factor", "3", "--no-wait"], "")?;
+    wait_until("three replicas in sync", TIMEOUT, || {
+        cluster.partitions(TOPIC).is_ok_and(|partitions| partitions[0].isr.len() == 3)
+    })?;
+    let read = crate::count_records(&cluster)?;
+    ensure!(read == 1600, "{read} records");
+    ensure_replicas_equal(cluster)
+}

@@ -1,0 +1,181 @@
+//! The follower side of a broker: one fetch in flight per leader. The next fetch is sent only when the fetched records
+//! are as durable as configured.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_quorum::Now;
+use ottla_replica::{Fetcher, Position};
+use ottla_types::{NodeId, Offset};
+
+use super::broker::{Broker, Process};
+use super::leader::FetchRequest;
+use super::replica::{FetchOutcome, PartitionResponse, Truncation};
+use super::{Message, Step, StepOutput};
+use crate::event::Partition;
+
+/// A fetch that gets no response within this time is considered lost.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(4_000);
+const BACKOFF: Duration = Duration::from_millis(500);
+
+/// The fetch state for one leader.
+#[derive(Default)]
+pub(crate) struct LeaderFetcher {
+    pub(super) core: Fetcher<Partition>,
+    in_flight: Option<u64>,
+    last_fetch_id: u64,
+    /// Replicas that must be synced up to an offset before the next fetch.
+    awaiting_sync: BTreeSet<(Partition, Offset)>,
+}
+
+impl Process {
+    /// Starts fetching a partition from `leader`, or stops fetching it if there is none; returns `leader`.
+    pub(super) fn follow(&mut self, id: Partition, leader: Option<NodeId>) -> Option<NodeId> {
+        for (node, fetcher) in &mut self.fetchers {
+            if Some(*node) != leader {
+                fetcher.core.leave(id);
+            }
+        }
+        let fetcher = self.fetchers.entry(leader?).or_default();
+        fetcher.core.follow(id);
+        if let Some(replica) = self.replicas.get(&id) {
+            // Records from an earlier leader, or from before a crash, may not be durable yet, but the first fetch
+            // offset implies that they are.
+            fetcher.awaiting_sync.insert((id, replica.log().end_offset()));
+        }
+        leader
+    }
+}
+
+impl Broker {
+    /// Sends the next fetch to a leader, unless one is in flight.
+    pub(super) fn send_fetch(&mut self, leader: NodeId, now: Now, out: &mut StepOutput) {
+        let (node_index, generation) = (self.node_index, self.generation);
+        let Some(process) = &mut self.process else { return };
+        let Process { fetchers, replicas, epoch, .. } = process;
+        let Some(fetcher) = fetchers.get_mut(&leader) else { return };
+        let is_durable = |(id, end): &(Partition, Offset)| {
+            // There is nothing to wait for if the log was truncated or deleted.
+            replicas.get(id).is_none_or(|replica| {
+                *end <= replica.durable_to() || replica.log().end_offset() < *end
+            })
+        };
+        fetcher.awaiting_sync.retain(|entry| !is_durable(entry));
+        if fetcher.in_flight.is_some() || !fetcher.awaiting_sync.is_empty() {
+            return;
+        }
+        let position = |id: Partition| replicas.get(&id)?.position(leader);
+        let Some(plan) = fetcher.core.plan(now.mono, position) else {
+            if let Some(due) = fetcher.core.poll_timeout() {
+                out.schedule(due.since(now.mono), Step::Fetch { node_index, generation, leader });
+            }
+            return;
+        };
+        fetcher.last_fetch_id += 1;
+        let fetch_id = fetcher.last_fetch_id;
+        fetcher.in_flight = Some(fetch_id);
+        let positions = plan.fetch.iter().filter_map(|id| Some((*id, fetcher.core.sent(*id)?)));
+        let positions = positions.collect();
+        let (node, epoch) = (self.node, *epoch);
+        let request =
+            FetchRequest { from: node_index, generation, node, epoch, fetch_id, positions };
+        out.send(node_index, super::broker_index(leader), Message::Fetch(request));
+        out.schedule(
+            FETCH_TIMEOUT,
+            Step::FetchTimeout { node_index, generation, leader, fetch_id },
+        );
+    }
+
+    /// Handles a fetch timeout by resetting the connection and fetching again.
+    pub(super) fn handle_fetch_timeout(
+        &mut self,
+        leader: NodeId,
+        fetch_id: u64,
+        now: Now,
+        out: &mut StepOutput,
+    ) {
+        let Some(process) = &mut self.process else { return };
+        let Some(fetcher) = process.fetchers.get_mut(&leader) else { return };
+        if fetcher.in_flight == Some(fetch_id) {
+            fetcher.in_flight = None;
+            fetcher.core.restart();
+            self.send_fetch(leader, now, out);
+        }
+    }
+
+    /// Handles a leader's fetch response.
+    pub(super) fn handle_fetch_response(
+        &mut self,
+        leader: NodeId,
+        fetch_id: u64,
+        responses: Vec<(Partition, Position, PartitionResponse)>,
+        now: Now,
+        out: &mut StepOutput,
+    ) {
+        let Some(process) = &mut self.process else { return };
+        let Process { fetchers, replicas, .. } = process;
+        let Some(fetcher) = fetchers.get_mut(&leader) else { return };
+        if fetcher.in_flight != Some(fetch_id) {
+            return;
+        }
+        fetcher.in_flight = None;
+        fetcher.core.answered(0);
+        let mut truncations: Vec<(Partition, Position, Truncation, Option<PartitionResponse>)> =
+            Vec::new();
+        for (id, sent, response) in responses {
+            let Some(replica) = replicas.get_mut(&id) else { continue };
+            match replica.apply_fetch_response(&sent, response.clone(), now.wall) {
+                FetchOutcome::Unchanged | FetchOutcome::Stale => fetcher.core.succeeded(id),
+                FetchOutcome::Appended => {
+                    fetcher.core.succeeded(id);
+                    fetcher.awaiting_sync.insert((id, replica.log().end_offset()));
+                }
+                FetchOutcome::Failed => fetcher.core.failed(id, now.mono, BACKOFF),
+                FetchOutcome::Truncate(truncation) => {
+                    replica.distrust_recovery_point();
+                    truncations.push((id, sent, truncation, None));
+                }
+                FetchOutcome::RestartAt(first) => {
+                    replica.distrust_recovery_point();
+                    truncations.push((
+                        id,
+                        sent,
+                        Truncation::FullyAndStartAt(first),
+                        Some(response),
+                    ));
+                }
+            }
+        }
+        if !truncations.is_empty() {
+            // After a power loss, no recovery point may be beyond its log end offset.
+            process.write_recovery_points();
+        }
+        let Process { fetchers, replicas, .. } = process;
+        for (id, sent, truncation, response) in truncations {
+            let replica = replicas.get_mut(&id).expect("the replica was found above");
+            replica.truncate(&sent, truncation, now.wall);
+            let new_position = Position { offset: replica.log().end_offset(), ..sent };
+            let outcome = response
+                .map(|response| replica.apply_fetch_response(&new_position, response, now.wall));
+            if let (Some(FetchOutcome::Appended), Some(fetcher)) =
+                (outcome, fetchers.get_mut(&leader))
+            {
+                fetcher.awaiting_sync.insert((id, replica.log().end_offset()));
+            }
+        }
+        self.process_outputs(now, out);
+        self.send_fetch(leader, now, out);
+    }
+
+    /// Completes the sync of a replica's log and resumes fetching.
+    pub(super) fn handle_sync_complete(&mut self, id: Partition, now: Now, out: &mut StepOutput) {
+        let Some(process) = &mut self.process else { return };
+        let Some(replica) = process.replicas.get_mut(&id) else { return };
+        replica.complete_sync();
+        let leaders: Vec<NodeId> = process.fetchers.keys().copied().collect();
+        self.process_outputs(now, out);
+        for leader in leaders {
+            self.send_fetch(leader, now, out);
+        }
+    }
+}

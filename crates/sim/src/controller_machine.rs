@@ -1,0 +1,281 @@
+//! The real controller as the state machine on top of the simulated quorum.
+//!
+//! Clients are simulated here too: the leader receives random requests, with recurring names, from brokers that may be
+//! stale. The driver around the controller behaves like the real one: after a rejected proposal it reactivates the
+//! controller once the entire log is committed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_metadata::controller::{
+    Activation, Controller, ControllerConfig, Output, Proposal, Request, Response, Token,
+};
+use ottla_metadata::{Bootstrap, ClusterImage, ConfigResource, ImageDelta, Record};
+use ottla_quorum::{Committed, Now, Snapshot, SnapshotId};
+use ottla_record::{Batch, BatchBuilder, Compression, DecompressLimits};
+use ottla_testkit::Random;
+use ottla_types::{LeaderEpoch, NodeId, Offset, Timestamp};
+
+use crate::event::{AcknowledgedResult, ControllerView, MachineEvent};
+use crate::machine::StateMachine;
+use crate::random_requests::{self, SimConfigRules, TRACKED_CONFIG};
+
+/// The id of the simulated cluster.
+pub(crate) const CLUSTER_ID: &str = "sim";
+/// The broker session timeout: a broker that sends no heartbeat for this long is fenced.
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A controller, and the image of the metadata committed on its node.
+pub struct ControllerMachine {
+    controller: Controller,
+    image: ClusterImage,
+    /// The epoch in which this node is the active controller.
+    leader_epoch: Option<LeaderEpoch>,
+    proposals: VecDeque<Proposal>,
+    /// Whether requests come from simulated brokers rather than from random clients.
+    has_brokers: bool,
+    /// The responses to the simulated brokers.
+    responses: Vec<(Token, Response)>,
+    /// The check to apply to each pending request's response.
+    pending: BTreeMap<Token, random_requests::ResponseCheck>,
+    events: Vec<MachineEvent>,
+}
+
+impl ControllerMachine {
+    /// A [`crate::StateMachineFactory`] for a controller that receives random requests.
+    pub fn create(node: NodeId, seed: u64) -> Box<dyn StateMachine> {
+        let mut config = config(node, seed);
+        // Short enough to trigger within a short run.
+        config.unclean_interval = Duration::from_secs(5);
+        config.balance_interval = Some(Duration::from_secs(7));
+        Box::new(Self::new(config, false))
+    }
+
+    /// A [`crate::StateMachineFactory`] for a controller that receives requests from simulated brokers.
+    pub fn create_for_brokers(node: NodeId, seed: u64) -> Box<dyn StateMachine> {
+        let mut config = config(node, seed);
+        config.session_timeout = SESSION_TIMEOUT;
+        config.idle_interval = None;
+        config.balance_interval = Some(Duration::from_secs(20));
+        Box::new(Self::new(config, true))
+    }
+
+    fn new(config: ControllerConfig, has_brokers: bool) -> Self {
+        Self {
+            controller: Controller::new(config, Box::new(SimConfigRules)),
+            image: ClusterImage::new(),
+            leader_epoch: None,
+            proposals: VecDeque::new(),
+            has_brokers,
+            responses: Vec::new(),
+            pending: BTreeMap::new(),
+            events: Vec::new(),
+        }
+    }
+
+    /// Activates the controller if the entire log is committed.
+    fn activate(&mut self, now: Now, next: Offset) {
+        let Some(epoch) = self.leader_epoch.filter(|_| self.image.end() == next) else { return };
+        let bootstrap = Bootstrap::new(None, &BTreeMap::new(), false)
+            .expect("the default feature levels are valid");
+        let activation = Activation {
+            epoch,
+            image: self.image.clone(),
+            next_offset: next,
+            bootstrap,
+            kraft_version: 0,
+            dead: Vec::new(),
+        };
+        self.controller.activate(now.mono, activation);
+    }
+
+    fn drain(&mut self) {
+        while let Some(output) = self.controller.poll_output() {
+            match output {
+                Output::Propose(proposal) => self.proposals.push_back(proposal),
+                Output::Respond { token, response } if self.has_brokers => {
+                    self.responses.push((token, response));
+                }
+                Output::Respond { token, response } => self.record_response(token, &response),
+            }
+        }
+    }
+
+    fn record_response(&mut self, token: Token, response: &Response) {
+        let Some(pending) = self.pending.remove(&token) else { return };
+        self.events.extend(
+            pending.acknowledged_results(response).into_iter().map(MachineEvent::Acknowledged),
+        );
+    }
+
+    fn stop(&mut self) {
+        self.controller.resign();
+        self.proposals.clear();
+        self.drain();
+        self.pending.clear();
+    }
+
+    fn view(&self) -> ControllerView {
+        let value = |name: &str| {
+            let configs = self.image.config(&ConfigResource::topic(name))?;
+            configs.get(TRACKED_CONFIG)?.parse().ok()
+        };
+        let image = &self.image;
+        ControllerView {
+            topics: image.topics().values().map(|t| (t.id.0, value(t.name.as_str()))).collect(),
+            brokers: image.brokers().values().map(|b| (b.id.0, b.epoch.0)).collect(),
+            next_producer_id: image.next_producer_id().map_or(0, |id| id.0),
+        }
+    }
+}
+
+impl StateMachine for ControllerMachine {
+    fn propose(&mut self, now: Now, random: &mut Random, next: Offset) -> Option<Bytes> {
+        if !self.controller.is_active() {
+            self.activate(now, next);
+        }
+        if self.controller.poll_timeout().is_some_and(|due| due <= now.mono) {
+            self.controller.handle_timeout(now.mono);
+        }
+        for _ in 0..if self.has_brokers { 0 } else { random.below(4) } {
+            let Some(image) = self.controller.image() else { break };
+            let Some(generated) = random_requests::random_request(random, now, image) else {
+                continue;
+            };
+            self.events
+                .extend(generated.destructive_requests.into_iter().map(MachineEvent::Requested));
+            let token = self.controller.handle(now.mono, generated.request);
+            self.pending.insert(token, generated.check);
+        }
+        self.drain();
+        let proposal = self.proposals.pop_front()?;
+        let mut batch = BatchBuilder::new(Compression::None)
+            .base_offset(proposal.base_offset)
+            .leader_epoch(proposal.epoch);
+        for value in &proposal.values {
+            batch.push_pair(Timestamp(now.wall.as_millis()), None, Some(value));
+        }
+        Some(batch.build().expect("the controller's records fit in a batch"))
+    }
+
+    fn handle_rejected_proposal(&mut self) {
+        self.stop();
+    }
+
+    fn apply(&mut self, committed: &Committed) {
+        let before = self.image.clone();
+        let batch = Batch::parse(committed.batch.clone()).expect("committed batches are valid");
+        if batch.header().attributes.is_control() {
+            self.image.advance(committed.end, committed.epoch);
+        } else {
+            let applied = self.image.apply_batch(committed.base, committed.epoch, &records(&batch));
+            applied.expect("a controller's records apply to its own image");
+        }
+        for changed in ImageDelta::between(&before, &self.image).partitions {
+            let Some(state) = changed.state.new else { continue };
+            self.events.push(MachineEvent::PartitionChanged {
+                topic: changed.topic.id.0,
+                partition: changed.partition.0,
+                epochs: [state.leader_epoch.0, state.partition_epoch.0],
+            });
+        }
+        if let Some(next) = self.controller.next_offset() {
+            // The quorum's control batches are committed too, and may end beyond the controller's next offset.
+            self.controller.committed(committed.end.min(next));
+            self.drain();
+        }
+    }
+
+    fn set_leadership(&mut self, epoch: Option<LeaderEpoch>) {
+        self.stop();
+        self.leader_epoch = epoch;
+        if epoch.is_some() {
+            self.events.push(MachineEvent::BecameActive(Arc::new(self.view())));
+        }
+    }
+
+    fn take_events(&mut self) -> Vec<MachineEvent> {
+        std::mem::take(&mut self.events)
+    }
+
+    fn handle_request(&mut self, now: Now, request: Request) -> Option<Token> {
+        let token = self.controller.handle(now.mono, request);
+        self.drain();
+        Some(token)
+    }
+
+    fn take_responses(&mut self) -> Vec<(Token, Response)> {
+        std::mem::take(&mut self.responses)
+    }
+
+    fn image(&self) -> Option<&ClusterImage> {
+        Some(&self.image)
+    }
+
+    fn snapshot(&self) -> Vec<Vec<u8>> {
+        assert!(!self.image.in_transaction(), "a metadata transaction never spans batches");
+        let bytes = |record: &Record| {
+            record.encode().expect("a decoded record can be encoded again").to_vec()
+        };
+        self.image.snapshot().iter().map(bytes).collect()
+    }
+
+    fn install(&mut self, id: SnapshotId, snapshot: &Snapshot) {
+        let records: Vec<Record> = snapshot.batches.iter().flat_map(records).collect();
+        let image = ClusterImage::from_snapshot(&records, id.end, id.epoch);
+        self.image = image.expect("a snapshot that the simulation wrote can be read");
+    }
+
+    fn digest(&self) -> u64 {
+        self.image.hash().0
+    }
+}
+
+fn config(node: NodeId, seed: u64) -> ControllerConfig {
+    ControllerConfig::new(node, CLUSTER_ID, [seed, seed ^ 0x0f0f, u64::from(node.0), 0x6f74_746c])
+}
+
+fn records(batch: &Batch) -> Vec<Record> {
+    let records =
+        batch.records(&DecompressLimits::default()).expect("the records are not compressed");
+    let record = |record: Result<ottla_record::Record, _>| {
+        let value = record.expect("a valid batch holds valid records").value;
+        Record::decode(value.unwrap_or_default()).expect("the value is a metadata record")
+    };
+    records.map(record).collect()
+}
+
+/// Extracts the results that a response acknowledges to its client.
+impl random_requests::ResponseCheck {
+    fn acknowledged_results(self, response: &Response) -> Vec<AcknowledgedResult> {
+        match (self, response) {
+            (Self::Register(node), Response::BrokerRegistered(epoch)) => {
+                vec![AcknowledgedResult::Registered { node: node.0, epoch: epoch.0 }]
+            }
+            (Self::Topics, Response::TopicsCreated(topics)) => {
+                let created = topics.iter().filter_map(|topic| topic.result.as_ref().ok());
+                created.map(|topic| AcknowledgedResult::TopicCreated(topic.id.0)).collect()
+            }
+            (Self::Topics, Response::TopicsDeleted(topics)) => {
+                let deleted = topics.iter().filter(|topic| topic.result.is_ok());
+                deleted.map(|topic| AcknowledgedResult::TopicDeleted(topic.id.0)).collect()
+            }
+            (Self::Config { topic, value }, Response::ConfigsAltered(altered)) => {
+                let is_ok = altered.iter().all(|(_, outcome)| outcome.is_ok());
+                is_ok
+                    .then_some(AcknowledgedResult::Configured { topic: topic.0, value })
+                    .into_iter()
+                    .collect()
+            }
+            (Self::ProducerIds, Response::ProducerIds { first, len }) => {
+                vec![AcknowledgedResult::ProducerIds {
+                    first: first.0,
+                    end: first.0 + u64::from(*len),
+                }]
+            }
+            _ => Vec::new(),
+        }
+    }
+}

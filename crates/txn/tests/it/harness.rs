@@ -1,0 +1,178 @@
+//! A test harness that drives a shard, and handles all its outputs immediately unless a test holds some back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_txn::{
+    AppendFailure, Credentials, EndTxn, InitProducerId, Markers, Now, Outcome, Output, Partitions,
+    Record, Request, Response, Token, TransactionVersion, TxnConfig, TxnShard,
+};
+use ottla_types::{MonoTime, Offset, ProducerEpoch, ProducerId, TopicPartition, WallTime};
+
+/// The transactional id of all requests.
+pub(crate) const ID: &str = "t";
+
+pub(crate) struct Harness {
+    pub(crate) shard: TxnShard,
+    pub(crate) now: Now,
+    pub(crate) records: Vec<Record>,
+    pub(crate) markers: Vec<Markers>,
+    pub(crate) responses: BTreeMap<Token, Response>,
+    /// Whether markers are written immediately.
+    pub(crate) writes_markers: bool,
+    /// Whether appends are committed immediately.
+    pub(crate) commits_appends: bool,
+    /// If set, appends fail with this error.
+    pub(crate) append_failure: Option<AppendFailure>,
+    /// The next producer id.
+    pub(crate) next_id: u64,
+    token: u64,
+}
+
+impl Harness {
+    pub(crate) fn new(config: TxnConfig) -> Self {
+        let shard = TxnShard::new(config);
+        let now = Now { mono: MonoTime::ZERO, wall: WallTime::from_millis(1_000_000) };
+        let mut harness = Self {
+            shard,
+            now,
+            records: Vec::new(),
+            markers: Vec::new(),
+            responses: BTreeMap::new(),
+            writes_markers: true,
+            commits_appends: true,
+            append_failure: None,
+            next_id: 1000,
+            token: 0,
+        };
+        harness.shard.loaded(now, Offset(0));
+        harness
+    }
+
+    /// Replaces the shard with a new shard that loads the same log.
+    pub(crate) fn failover(&mut self, config: TxnConfig) {
+        self.shard.close();
+        self.drain_outputs();
+        self.shard = TxnShard::new(config);
+        for record in &self.records {
+            self.shard.replay(Some(&record.key), record.value.as_ref());
+        }
+        self.shard.loaded(self.now, self.log_end());
+        self.drain_outputs();
+    }
+
+    pub(crate) fn log_end(&self) -> Offset {
+        Offset(self.records.len() as u64)
+    }
+
+    /// Advances the clock.
+    pub(crate) fn advance_ms(&mut self, millis: u64) {
+        let wait = std::time::Duration::from_millis(millis);
+        self.now = Now { mono: self.now.mono.after(wait), wall: self.now.wall.plus(wait) };
+        self.shard.handle_timeout(self.now);
+        self.drain_outputs();
+    }
+
+    /// Handles all outputs of the shard.
+    pub(crate) fn drain_outputs(&mut self) {
+        while let Some(output) = self.shard.poll_output() {
+            match output {
+                Output::Reply { token, response } => {
+                    assert!(
+                        self.responses.insert(token, response).is_none(),
+                        "duplicate response for a token"
+                    );
+                }
+                Output::Append { id, records } => match self.append_failure {
+                    Some(failure) => self.shard.append_failed(self.now, id, failure),
+                    None => {
+                        self.records.extend(records);
+                        let end = self.log_end();
+                        self.shard.appended(self.now, id, end);
+                        if self.commits_appends {
+                            self.shard.high_watermark(self.now, end);
+                        }
+                    }
+                },
+                Output::Mark(markers) => {
+                    if self.writes_markers {
+                        let (id, producer) = (&markers.id, markers.producer);
+                        self.shard.marked(self.now, id, producer, &markers.partitions);
+                    }
+                    self.markers.push(markers);
+                }
+                Output::WantProducerId => {
+                    self.next_id += 1;
+                    self.shard.producer_id(self.now, ProducerId(self.next_id - 1));
+                }
+            }
+        }
+    }
+
+    /// Sends a request; the token identifies its response.
+    pub(crate) fn send(&mut self, request: Request) -> Token {
+        self.token += 1;
+        self.shard.handle(self.now, request, Token(self.token));
+        self.drain_outputs();
+        Token(self.token)
+    }
+
+    /// Sends a request and returns its response, which must arrive immediately or after a short wait.
+    pub(crate) fn call(&mut self, request: Request) -> Response {
+        let token = self.send(request);
+        if !self.responses.contains_key(&token) {
+            // Requests from partition leaders may wait for a while.
+            self.advance_ms(100);
+        }
+        self.responses.remove(&token).expect("a prompt response")
+    }
+
+    pub(crate) fn init(&mut self, expected: Option<Credentials>) -> Response {
+        self.call(init(expected))
+    }
+
+    /// Initialises a producer without an earlier epoch.
+    pub(crate) fn init_producer(&mut self) -> Credentials {
+        match self.init(None) {
+            Response::InitProducerId(Ok(producer)) => producer,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+pub(crate) fn init(expected: Option<Credentials>) -> Request {
+    Request::InitProducerId(InitProducerId {
+        id: ID.into(),
+        timeout_ms: 60_000,
+        expected,
+        two_phase_commit: false,
+        keep_prepared: false,
+    })
+}
+
+pub(crate) fn add(
+    producer: Credentials,
+    partitions: &[&str],
+    version: TransactionVersion,
+) -> Request {
+    let partitions = self::partitions(partitions);
+    Request::AddPartitions(Partitions { id: ID.into(), producer, partitions, version })
+}
+
+pub(crate) fn verify(producer: Credentials, partitions: &[&str]) -> Request {
+    let (partitions, version) = (self::partitions(partitions), TransactionVersion::V0);
+    Request::VerifyPartitions(Partitions { id: ID.into(), producer, partitions, version })
+}
+
+pub(crate) fn end(producer: Credentials, outcome: Outcome, version: TransactionVersion) -> Request {
+    Request::EndTxn(EndTxn { id: ID.into(), producer, outcome, version })
+}
+
+pub(crate) fn partitions(names: &[&str]) -> BTreeSet<TopicPartition> {
+    names.iter().map(|name| TopicPartition::parse(name).expect("a valid partition name")).collect()
+}
+
+/// The same producer id, with the epoch shifted by `epochs`, which may be negative.
+pub(crate) fn shift_epoch((id, epoch): Credentials, epochs: i32) -> Credentials {
+    let epoch = u16::try_from(i32::from(epoch.0) + epochs).expect("a valid epoch");
+    (id, ProducerEpoch(epoch))
+}
