@@ -118,7 +118,7 @@ fn without_fsync_only_a_power_cut_explains_a_short_log() -> Result<()> {
         cluster.start_node(node)?;
         wait_until("the node to be ready", TIMEOUT, || cluster.is_ready(node))?;
         let log = std::fs::read_to_string(data_dir(&cluster, node).with_file_name("log"))?;
-        ensure!(log.contains("the replica has less than it had") == is_lost, "node {node}");
+        ensure!(log.contains("the replica has lost records") == is_lost, "node {node}");
     }
     cluster.wait_in_sync(TOPIC)?;
     ensure!(crate::count_records(&cluster)? == 2);

@@ -153,7 +153,7 @@ fn ensure_elections_are_reported(cluster: &Cluster) -> Result<()> {
     }
     for partition in TOPICS.iter().flat_map(|topic| (0..3).map(move |at| format!("{topic}-{at}"))) {
         let is_logged =
-            logs.lines().any(|line| line.contains("uncleanly") && line.contains(&partition));
+            logs.lines().any(|line| line.contains("unclean leader election") && line.contains(&partition));
         ensure!(is_logged, "no log line mentions {partition}:\n{logs}");
     }
     Ok(())

@@ -30,7 +30,7 @@ fn valid_input_is_processed_and_errors_name_the_line() -> Result<()> {
         "a bad line",
         &result,
         2,
-        &["line 3001: ", "\"no key\"", "3000 records arrived"],
+        &["line 3001: ", "\"no key\"", "3000 records delivered"],
     )?;
     ensure!(values("keyed")? == good.replace("k:", "").replace('\r', ""));
 

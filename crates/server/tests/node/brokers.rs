@@ -198,6 +198,6 @@ fn broker_with_different_cluster_id_is_rejected() -> Result<()> {
     run_ok(&other, "")?;
     let rejected = node.start_as(NodeKind::Ottla).err().context("the broker was accepted")?;
     let message = format!("{rejected:#}");
-    ensure!(message.contains("the controllers belong to another cluster"), "{message}");
+    ensure!(message.contains("inconsistent cluster id: this node's directories"), "{message}");
     Ok(())
 }

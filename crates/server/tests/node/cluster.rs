@@ -121,7 +121,7 @@ fn nodes_exit_with_their_parent_process() -> Result<()> {
 #[test]
 fn per_node_configs_cannot_be_overridden() -> Result<()> {
     let result = ottla(&["dev", "--nodes", "3", "--override", "node.id=7"])?;
-    check_failure("dev", &result, 2, &["node.id", "each node of a cluster has its own"])
+    check_failure("dev", &result, 2, &["node.id", "it is set separately for each node"])
 }
 
 #[test]

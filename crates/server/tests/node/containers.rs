@@ -59,7 +59,7 @@ fn format_arguments_are_read_from_storage_format_args() {
         ("--standalone --add-scram SCRAM-SHA-256=[password=hidden]", "You must supply 'name'"),
         (
             "--standalone --feature group.version",
-            "STORAGE_FORMAT_ARGS: \"group.version\" is not NAME=LEVEL",
+            "STORAGE_FORMAT_ARGS: invalid feature \"group.version\": expected NAME=LEVEL",
         ),
         (
             "--release-version=0.8 --standalone",

@@ -37,7 +37,7 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
         process.output().contains("new connections wait")
     })?;
     let (status, text) = http_get(&http, "/healthz")?;
-    ensure!(status == 503 && text.contains("new connections wait"), "{status} {text}");
+    ensure!(status == 503 && text.contains("new connections are delayed"), "{status} {text}");
     ensure!(http_get(&http, "/readyz")?.0 == 200);
     drop(flood);
     wait_until("health", TIMEOUT, || http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200))?;

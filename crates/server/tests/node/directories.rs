@@ -40,13 +40,13 @@ fn node_starts_with_an_offline_directory_unless_it_holds_the_metadata() {
     // topics.
     let order = format!("log.dirs={},{}", second.display(), first.display());
     let reversed = ottla(&["server", &properties_path(&node), "--override", &order]).unwrap();
-    let expected = format!("the metadata log of this node is in {}", first.display());
+    let expected = format!("this node's metadata log is in {}", first.display());
     check_failure("reversed log.dirs", &reversed, 7, &[&expected, "metadata.log.dir="]).unwrap();
     assert!(first.join("t-0").exists() || second.join("t-0").exists());
     std::fs::rename(&first, &moved_dir).unwrap();
     std::fs::write(&first, "no directory").unwrap();
     let result = ottla(&["server", &properties_path(&node)]).unwrap();
-    check_failure("no metadata directory", &result, 1, &["cannot be used"]).unwrap();
+    check_failure("no metadata directory", &result, 1, &["failed to access"]).unwrap();
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn check_doctor(situation: &str, arguments: &[&str], code: i32, expected: &[&str
 fn healthy_node_passes_by_address_and_by_config_file() {
     let node = running_node(NodeOptions::default()).unwrap();
     let expected =
-        ["clock                 this machine's and that of node 1 agree", "can be reached"];
+        ["clock                 this machine is in sync with node 1", "is reachable at"];
     check_doctor("by address", &["-b", node.bootstrap()], 0, &expected);
     let file = properties_path(&node);
     let result = ottla(&["doctor", "--config", &file, "-o", "json"]).unwrap();
@@ -90,14 +90,14 @@ fn identifies_non_kafka_services() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     for (situation, address, expected) in [
         ("HTTP", start_fake_service(http), "is an HTTP server, not a Kafka broker"),
-        ("TLS", start_fake_service(tls), "speaks TLS"),
-        ("SSH", start_fake_service(|_| Some(b"SSH-2.0-test\r\n")), "it says \"SSH-2.0-test\""),
+        ("TLS", start_fake_service(tls), "uses TLS"),
+        ("SSH", start_fake_service(|_| Some(b"SSH-2.0-test\r\n")), "it responded with \"SSH-2.0-test\""),
         (
             "closes immediately",
             start_fake_service(|_| Some(b"")),
             "accepts connections and closes them",
         ),
-        ("silence", silent.local_addr().unwrap().to_string(), "and says nothing"),
+        ("silence", silent.local_addr().unwrap().to_string(), "but does not respond"),
     ] {
         check_doctor(
             situation,
@@ -111,7 +111,7 @@ fn identifies_non_kafka_services() {
         "nothing",
         &["-b", &free],
         10,
-        &["nothing listens on port", "`ottla server FILE`"],
+        &["nothing is listening on port", "`ottla server FILE`"],
     );
 }
 
@@ -124,7 +124,7 @@ fn detects_advertised_address_of_another_cluster() {
     let other = dev(&[]);
     let advertised = format!("advertised.listeners=PLAINTEXT://{}", other.bootstrap());
     let node = dev(&["--override", &advertised]);
-    let expected = ["where from here a broker of cluster", "Set advertised.listeners"];
+    let expected = ["that address reaches a broker of cluster", "Set advertised.listeners"];
     check_doctor("another cluster's address", &["-b", node.bootstrap()], 10, &expected);
 }
 
@@ -165,11 +165,11 @@ fn detects_problems_that_prevent_startup() {
         check_doctor(situation, &[&["--config", file.as_str()], extra_args].concat(), 10, expected);
     };
     let not_running =
-        ["nothing listens on port", "listener PLAINTEXT is free", "`ottla server FILE`"];
+        ["nothing is listening on port", "listener PLAINTEXT is free", "`ottla server FILE`"];
     doctor("not running", &[], &not_running);
     let expected = ["num.partitions", "Not a number", "`ottla config explain KEY`"];
     doctor("a bad value", &["--override", "num.partitions=many"], &expected);
-    let expected = ["belongs to node 1, not 4", "Correct node.id or log.dirs"];
+    let expected = ["belongs to node 1, not 4", "Fix node.id or log.dirs"];
     let voters = "controller.quorum.voters=4@127.0.0.1:9093";
     doctor(
         "another node's directory",
@@ -191,7 +191,7 @@ fn detects_problems_that_prevent_startup() {
     doctor(
         "port in use",
         &["--override", &http],
-        &["for ottla.http.listener is taken", &this_process],
+        &["for ottla.http.listener is in use", &this_process],
     );
 
     let in_one_hour = SystemTime::now() + Duration::from_secs(3600);
@@ -209,6 +209,6 @@ fn detects_another_cluster_on_the_configured_port() {
     std::fs::write(data.join("meta.properties"), meta).unwrap();
     let dirs = format!("log.dirs={}", data.display());
     let file = properties_path(&node);
-    let expected = ["the directories are of AAAAAAAAQACAAAAAAAAAAw", "(ottla) listens on port"];
+    let expected = ["the log directories belong to cluster AAAAAAAAQACAAAAAAAAAAw", "(ottla) is listening on port"];
     check_doctor("another cluster", &["--config", &file, "--override", &dirs], 10, &expected);
 }

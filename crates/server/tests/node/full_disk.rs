@@ -189,7 +189,7 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
     })?;
     fixture.ottla("produce linked", "last\n")?;
     let output = fixture.node.process()?.output();
-    ensure!(!output.contains("the disk or its quota is full"), "{output}");
+    ensure!(!output.contains("or its quota is"), "{output}");
     fixture.node.stop().map(drop)
 }
 

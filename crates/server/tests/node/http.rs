@@ -224,7 +224,7 @@ fn reports_client_connections_and_group_history() {
         "an unknown group",
         &ottla(&["group", "history", "none", "--http", &address]).unwrap(),
         6,
-        &["no history of none", "ottla group describe"],
+        &["no history for none", "ottla group describe"],
     )
     .unwrap();
 }
@@ -266,5 +266,5 @@ fn http_port_in_use_stops_a_server_but_not_a_dev_node() {
     let dev = DevNode::start(&["--override", &taken]).unwrap();
     assert!(dev.ready["http"].is_null(), "{}", dev.ready);
     let output = dev.process.output();
-    assert!(output.contains("WARN") && output.contains("the port cannot be had"), "{output}");
+    assert!(output.contains("WARN") && output.contains("failed to bind the HTTP port"), "{output}");
 }

@@ -260,7 +260,7 @@ fn broker_exits_when_registration_times_out() {
         "registration timeout",
         &result,
         1,
-        &["registration within 1 ms", "initial.broker."],
+        &["register with the controller quorum within 1 ms", "initial.broker."],
     )
     .unwrap();
 }
@@ -272,7 +272,7 @@ fn controlled_shutdown_runs_only_if_enabled() {
         let mut node = running_node(options).unwrap();
         node.stop().unwrap();
         let log = std::fs::read_to_string(node.dir().join("log")).unwrap();
-        assert_eq!(log.contains("the broker may stop"), expects_request, "{log}");
+        assert_eq!(log.contains("the broker is ready to shut down"), expects_request, "{log}");
         assert!(node.data_dir().join(".kafka_cleanshutdown").exists());
     }
 }

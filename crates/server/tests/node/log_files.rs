@@ -53,10 +53,10 @@ fn files_can_be_verified_but_not_modified_while_the_node_runs() -> Result<()> {
     let mut node = node_with_records(NodeOptions::default())?;
     let (_, text) = partition_dir(&node);
     let result = ottla(&["log", "verify", &text])?;
-    ensure!(result.stdout.contains("t-0: ") && result.stderr.contains("A node uses"), "{result:?}");
+    ensure!(result.stdout.contains("t-0: ") && result.stderr.contains("A running node is using"), "{result:?}");
     for command in [&["repair"][..], &["compact"], &["index", "rebuild"]] {
         let result = ottla(&[&["log"], command, &[text.as_str()]].concat())?;
-        check_failure("in use", &result, 7, &["a node uses", "Stop it first"])?;
+        check_failure("in use", &result, 7, &["is locked by a running node", "Stop the node first"])?;
     }
     node.stop()?;
     let report = run_json(&["log", "verify", &node.data_dir().display().to_string()])?;
@@ -67,7 +67,7 @@ fn files_can_be_verified_but_not_modified_while_the_node_runs() -> Result<()> {
     let result = ottla(&["log", "verify", &node.dir().join("nothing").display().to_string()])?;
     check_failure("missing path", &result, 6, &["No such file"])?;
     let result = ottla(&["log", "repair", &node.data_dir().display().to_string()])?;
-    check_failure("not a partition directory", &result, 2, &["is not the directory of a partition"])
+    check_failure("not a partition directory", &result, 2, &["is not a partition directory"])
 }
 
 #[test]
@@ -80,10 +80,10 @@ fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
     let len = active.metadata()?.len();
     OpenOptions::new().append(true).open(&active)?.write_all(&[0x5a; 100])?;
     let result = ottla(&["log", "verify", &text])?;
-    check_failure("torn", &result, 10, &["1 of 1 partitions are not whole"])?;
+    check_failure("torn", &result, 10, &["1 of 1 partitions are corrupt"])?;
     ensure!(result.stdout.contains("a torn tail of 100 bytes"), "{result:?}");
     let result = ottla(&["log", "repair", "--dry-run", &text])?;
-    ensure!(result.code == Some(0) && result.stdout.contains("cuts it off"), "{result:?}");
+    ensure!(result.code == Some(0) && result.stdout.contains("truncates it"), "{result:?}");
     ensure!(active.metadata()?.len() == len + 100, "a dry run changed the file");
     let repaired = run_json(&["log", "repair", &text])?;
     ensure!(repaired["cut_off_bytes"] == 100 && repaired["end_offset"] == 40_000, "{repaired}");
@@ -166,7 +166,7 @@ fn scrubber_detects_corruption_and_intact_records_are_still_served() -> Result<(
         metric("ottla_scrub_damaged_partitions") == Some(1.0)
     })?;
     wait_until("the corruption to be logged", TIMEOUT, || {
-        node.tail().contains("a log is damaged")
+        node.tail().contains("scrub found corruption in a log")
     })?;
     ensure!(node.tail().contains("00000000000000000000.log"), "{}", node.tail());
     wait_until("the scrub result", TIMEOUT, || {

@@ -76,7 +76,7 @@ fn a_log_that_was_missing_and_is_restored_without_a_segment_is_replicated_again(
     broker.restart()?;
     let process = broker.process()?;
     wait_until("the data loss to be logged", TIMEOUT, || {
-        process.output().contains("has less than it had")
+        process.output().contains("has lost records")
     })?;
     broker.stop()?;
     std::fs::remove_file(backup.join("00000000000000000002.log"))?;

@@ -32,13 +32,13 @@ fn one_broker_is_described_and_cannot_be_drained() -> Result<()> {
     run_ok(&with_bootstrap(&["partition", "move", "t", "--cancel"]), "")?;
     run_ok(&with_bootstrap(&["partition", "elect"]), "")?;
     for (args, code, expected) in [
-        (vec!["broker", "drain", "1"], 7, "on every live broker"),
-        (vec!["broker", "drain", "9"], 6, "no broker 9"),
+        (vec!["broker", "drain", "1"], 7, "every live broker already has a replica"),
+        (vec!["broker", "drain", "9"], 6, "broker 9 is not registered"),
         (vec!["broker", "unregister", "1", "--yes"], 7, "is live"),
         (vec!["partition", "move", "t", "--to", "1,9"], 1, "no such broker is registered"),
-        (vec!["partition", "move", "t", "-r", "3"], 7, "there are 1"),
+        (vec!["partition", "move", "t", "-r", "3"], 7, "number of live brokers (1)"),
         (vec!["partition", "move", "t", "-p", "7", "--to", "1"], 6, "no partition 7"),
-        (vec!["partition", "list", "tt"], 6, "there is no topic tt"),
+        (vec!["partition", "list", "tt"], 6, "topic tt does not exist"),
     ] {
         check_failure(&args.join(" "), &ottla(&with_bootstrap(&args))?, code, &[expected])?;
     }
@@ -107,7 +107,7 @@ fn reassignment_under_load_loses_no_records() -> Result<()> {
     let is_fenced = || run(&["broker", "list"]).is_ok_and(|text| text.contains("fenced"));
     wait_until("the broker to be fenced", TIMEOUT, is_fenced)?;
     let health = ottla(&["-b", cluster.bootstrap(), "cluster", "health"])?;
-    ensure!(health.code == Some(10) && health.stdout.contains("not alive: 2"), "{}", health.stdout);
+    ensure!(health.code == Some(10) && health.stdout.contains("but fenced: 2"), "{}", health.stdout);
     run(&["broker", "unregister", "2", "--yes"])?;
     let brokers = run(&["broker", "list"])?;
     ensure!(brokers.lines().count() == 3, "{brokers}");

@@ -121,7 +121,7 @@ fn plain_authentication_requires_a_valid_password() -> Result<()> {
     ensure!(result.code != Some(0), "an unauthenticated client was served: {}", result.stdout);
     let log = node.process.output();
     ensure!(
-        log.contains("authentication failed: the user is unknown or the password is wrong"),
+        log.contains("failed authentication: invalid username or password"),
         "{log}"
     );
     ensure!(!log.contains("hush") && !log.contains("hash"), "a password is in the log: {log}");
@@ -202,7 +202,7 @@ fn mutual_tls_listener_requires_trusted_certificates() -> Result<()> {
     check_failure("a missing key store", &change("/there/is/none.jks")?, 1, &["none.jks"])?;
     let result = change(&store_path("../stores/server.jks"))?;
     ensure!(result.code == Some(0), "{}{}", result.stdout, result.stderr);
-    let expected = "new certificates are in use";
+    let expected = "reloaded TLS certificates";
     wait_until(expected, TIMEOUT, || node.process.output().contains(expected))?;
 
     let unknown = node.write_client_config(

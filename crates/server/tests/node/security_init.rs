@@ -104,9 +104,9 @@ fn secrets_are_owner_only_and_nothing_is_overwritten() -> Result<()> {
         let is_secret = ["PRIVATE KEY", "password"].iter().any(|word| text.contains(word));
         ensure!(*mode == if is_secret { 0o600 } else { 0o644 }, "{} {mode:o}", path.display());
     }
-    check_failure("a second run", &ottla(&init)?, 7, &["is not empty", "name a new directory"])?;
+    check_failure("a second run", &ottla(&init)?, 7, &["is not empty", "specify a new directory"])?;
     let three = ["security", "init", "new", "--nodes", "3", "--hosts", "a,b"];
-    check_failure("too few hosts", &ottla(&three)?, 2, &["3 nodes and 2 hosts"])?;
+    check_failure("too few hosts", &ottla(&three)?, 2, &["3 nodes but 2 hosts"])?;
 
     // The node is not running, but its certificate can still be checked.
     let file = format!("{directory}/node-1/server.properties");
@@ -121,7 +121,7 @@ fn secrets_are_owner_only_and_nothing_is_overwritten() -> Result<()> {
     let [own, other] = [1, 2].map(|node| format!("{directory}/node-{node}/node.pem"));
     let (own_pem, other) = (fs::read_to_string(&own)?, fs::read_to_string(other)?);
     fs::write(&own, &other)?;
-    doctor("CLIENTS: the certificate of CN=node-2 is not for a.example")?;
+    doctor("CLIENTS: the certificate of CN=node-2 is not valid for the advertised host a.example")?;
     let certificate = |text: &str| text.find("-----BEGIN CERTIFICATE").context("no certificate");
     let (key, chain) = (&own_pem[..certificate(&own_pem)?], &other[certificate(&other)?..]);
     fs::write(&own, format!("{key}{chain}"))?;
@@ -137,7 +137,7 @@ fn a_node_starts_from_its_files_and_users_log_in() -> Result<()> {
     // The output includes the command to run, and nothing else is needed.
     let explain = ["acl", "explain", "ada", "read", "--topic", "orders"];
     let denied = node.succeeds("admin", &explain, "")?;
-    ensure!(denied.starts_with("Refused: User:ada, read on topic orders.\n"), "{denied}");
+    ensure!(denied.starts_with("Denied: User:ada, read on topic orders.\n"), "{denied}");
     let grant = denied.lines().find_map(|line| line.trim().strip_prefix("ottla "));
     let grant: Vec<&str> = grant.context("no command")?.split(' ').collect();
     node.succeeds("admin", &grant, "")?;
@@ -149,7 +149,7 @@ fn a_node_starts_from_its_files_and_users_log_in() -> Result<()> {
         "ada must be able to read after the grant"
     );
     let admin = node.succeeds("admin", &["acl", "explain", "admin", "all", "--cluster"], "")?;
-    ensure!(admin.contains("The user is in super.users"), "{admin}");
+    ensure!(admin.contains("The user is listed in the brokers' super.users"), "{admin}");
     let doctor = node.succeeds("admin", &["doctor"], "")?;
     ensure!(doctor.ends_with("\nhealthy\n"), "{doctor}");
     // The documented way to fix a broker's dynamic config through a controller.
@@ -202,7 +202,7 @@ fn metrics_require_tls_and_authentication() -> Result<()> {
         "no credentials",
         &ottla(&trusting)?,
         5,
-        &["wants a login", "OTTLA_HTTP_TOKEN_FILE"],
+        &["authentication required", "OTTLA_HTTP_TOKEN_FILE"],
     )?;
     let other = format!("{}/../tls/tests/stores/ca.pem", env!("CARGO_MANIFEST_DIR"));
     let distrusting = [&get[..], &["--http-ca", &other]].concat();

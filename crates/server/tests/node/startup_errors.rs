@@ -13,11 +13,11 @@ const INVALID_CONFIGS: &[(&str, &str)] = &[
     ("node.id=2", "must be included in the set of voters"),
     ("node.id=-3", "node.id"),
     ("authorizer.class.name=org.example.Authorizer", "Java class"),
-    ("principal.builder.class=org.example.Builder", "needs a loader for Java classes"),
-    ("remote.log.storage.system.enable=true", "tiered storage, which Ottla does not have"),
+    ("principal.builder.class=org.example.Builder", "requires loading Java classes"),
+    ("remote.log.storage.system.enable=true", "tiered storage, which Ottla does not support"),
     ("create.topic.policy.class.name=org.example.Policy", "create.topic.policy.class.name"),
     ("listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT", "ssl.keystore.location"),
-    ("listener.security.protocol.map=PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT", "offers GSSAPI"),
+    ("listener.security.protocol.map=PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT", "enables GSSAPI"),
     ("listener.security.protocol.map=CONTROLLER:PLAINTEXT", "No security protocol defined"),
     ("nonsense", "expected KEY=VALUE"),
 ];
@@ -76,7 +76,7 @@ fn ignored_key_is_logged_once() {
 #[test]
 fn missing_config_file_fails_startup() {
     let result = ottla(&["server", "/nowhere/server.properties"]).unwrap();
-    check_failure("no file", &result, 6, &["/nowhere/server.properties cannot be read"]).unwrap();
+    check_failure("no file", &result, 6, &["failed to read /nowhere/server.properties"]).unwrap();
 }
 
 #[test]
@@ -130,6 +130,6 @@ fn broker_without_a_reachable_controller_exits() {
     let mut arguments = vec!["server", &file];
     arguments.extend(overrides.iter().flatten().map(String::as_str));
     let result = ottla(&arguments).unwrap();
-    let expected = ["no controller took this broker's registration within 500 ms"];
+    let expected = ["unable to register with the controller quorum within 500 ms"];
     check_failure("broker without a controller", &result, 1, &expected).unwrap();
 }

@@ -93,7 +93,7 @@ fn listener_accepts_only_valid_tokens_from_the_provider() -> Result<()> {
     let mut fixture = Fixture { node, client_count: 0 };
     let early = fixture.list_topics_with_token(&provider.token("ada", &json!({}))?)?;
     check_failure("a token before the JWKS is loaded", &early, 5, &["invalid_token"])?;
-    let expected = "keys of the identity provider cannot be fetched; no client can log in";
+    let expected = "failed to fetch the JWKS; no client can authenticate";
     ensure!(fixture.log().contains(expected), "{}", fixture.log());
     provider.set_down(false);
     let ada = fixture.client(&oauth_client_config(&provider, "ada", "hush"))?;
@@ -109,14 +109,14 @@ fn listener_accepts_only_valid_tokens_from_the_provider() -> Result<()> {
         "a wrong password",
         &result,
         1,
-        &["no token from http://", "401 (invalid_client)"],
+        &["failed to get a token from http://", "401 (invalid_client)"],
     )?;
 
     for (token, cause) in [
-        (other_provider.token("ada", &json!({}))?, "its signature is wrong"),
+        (other_provider.token("ada", &json!({}))?, "signature verification failed"),
         (provider.token("ada", &json!({"iat": 1, "exp": 1_000_000}))?, "it has expired"),
-        (provider.token("ada", &json!({"aud": "mail"}))?, "it is for [\"mail\"]"),
-        (provider.token("ada", &json!({"iss": "other"}))?, "its issuer is another"),
+        (provider.token("ada", &json!({"aud": "mail"}))?, "the audience is [\"mail\"]"),
+        (provider.token("ada", &json!({"iss": "other"}))?, "the issuer does not match"),
     ] {
         let result = fixture.list_topics_with_token(&token)?;
         check_failure(cause, &result, 5, &["invalid_token"])?;
