@@ -211,7 +211,7 @@ fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
         std::fs::File::options().write(true).open(segment(log_dir))?.set_len(original_len)?;
     }
     cluster.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
-    (0..2).try_for_each(|broker| cluster.await_log(broker, "the replica has less than it had"))?;
+    (0..2).try_for_each(|broker| cluster.await_log(broker, "the replica has lost records"))?;
     cluster.await_partitions("only the intact replicas to lead", only_second_has_leader)?;
     cluster.brokers[0].stop()?;
     for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {

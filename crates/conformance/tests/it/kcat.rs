@@ -56,7 +56,7 @@ impl Fixture {
 
 #[test]
 fn lists_metadata_as_json() -> Result<()> {
-    let Some(fixture) = Fixture::start("kcat::metadata_as_json")? else { return Ok(()) };
+    let Some(fixture) = Fixture::start("kcat::lists_metadata_as_json")? else { return Ok(()) };
     fixture.run("-P -t made", "x\n")?;
     let listed: Json = serde_json::from_str(&fixture.run("-L -J", "")?)?;
     let broker = |(id, name)| json!({"id": id, "name": name});
@@ -73,7 +73,7 @@ fn lists_metadata_as_json() -> Result<()> {
 /// appears not to support the codec.
 #[test]
 fn records_round_trip_with_each_codec() -> Result<()> {
-    let Some(fixture) = Fixture::start("kcat::records_with_each_codec")? else { return Ok(()) };
+    let Some(fixture) = Fixture::start("kcat::records_round_trip_with_each_codec")? else { return Ok(()) };
     for (number, codec) in ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().enumerate() {
         let lines: String = (0..200).map(|n| format!("k{n}:{}\n", "value ".repeat(20))).collect();
         let input = format!("key:value\n:no key\nno value:\n{lines}");
@@ -104,7 +104,7 @@ fn records_round_trip_with_each_codec() -> Result<()> {
 
 #[test]
 fn produces_a_file_as_one_record_and_queries_offsets() -> Result<()> {
-    let test = "kcat::a_file_as_one_record_and_offsets_by_time";
+    let test = "kcat::produces_a_file_as_one_record_and_queries_offsets";
     let Some(fixture) = Fixture::start(test)? else { return Ok(()) };
     let file = fixture.node.dir().join("large");
     std::fs::write(&file, "x".repeat(900_000))?;
@@ -122,7 +122,7 @@ fn produces_a_file_as_one_record_and_queries_offsets() -> Result<()> {
 /// A member and a producer survive a kill of the node; every acknowledged record is read.
 #[test]
 fn group_resumes_after_a_broker_kill() -> Result<()> {
-    let Some(mut fixture) = Fixture::start("kcat::a_group_reads_on_after_a_kill")? else {
+    let Some(mut fixture) = Fixture::start("kcat::group_resumes_after_a_broker_kill")? else {
         return Ok(());
     };
     let numbers = |from: u32| (from..from + 500).map(|n| format!("n{n}\n")).collect::<String>();

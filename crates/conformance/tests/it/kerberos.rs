@@ -208,7 +208,7 @@ fn one_program_has_several_users() -> Result<()> {
 fn gssapi_authenticates_every_client_and_server_pair() -> Result<()> {
     ensure_java!();
     let dir = ottla_testkit::TempDir::new("realm")?;
-    let test = "kerberos::tickets_open_the_door_in_all_combinations";
+    let test = "kerberos::gssapi_authenticates_every_client_and_server_pair";
     let Some(realm) = Realm::start(test, dir.path())? else { return Ok(()) };
     for server in [NodeKind::Ottla, NodeKind::Kafka] {
         let (node, address) = start(server, &realm)?;

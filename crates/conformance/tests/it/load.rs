@@ -91,12 +91,12 @@ fn injected_broker_bugs_are_detected() -> Result<()> {
         (
             Bug::Doubles,
             "nothing twice",
-            "the record at offset 6 of Doubles-0 is in the log a second time",
+            "the record at offset 6 of Doubles-0 is duplicated in the log",
         ),
         (
             Bug::Swaps,
             "order by key, offsets only grow",
-            "the record at offset 5 of Swaps-0 stands before one that its producer sent earlier",
+            "the record at offset 5 of Swaps-0 precedes a record that its producer sent earlier",
         ),
     ] {
         let proxy = Proxy::start(node.bootstrap())?;

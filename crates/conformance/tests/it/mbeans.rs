@@ -72,7 +72,7 @@ impl JolokiaNode {
 fn python() -> Option<PathBuf> {
     let python = peers_dir().join("python/bin/python");
     if !python.is_file() {
-        let test = "mbeans::names_and_counts_are_those_of_a_real_kafka";
+        let test = "mbeans::mbean_names_and_counts_match_kafka";
         report_skip(test, "python", &format!("{} does not exist", python.display()));
         return None;
     }

@@ -165,7 +165,7 @@ fn tokens_from_oidc_provider_are_accepted() -> Result<()> {
     if !fetched.join("fetched.lock").exists() {
         let reason =
             format!("{} does not exist; download it with cargo xtask peers", fetched.display());
-        report_skip("tokens_of_oidc_provider_are_taken", "identity", &reason);
+        report_skip("tokens_from_oidc_provider_are_accepted", "identity", &reason);
         return Ok(());
     }
     let dir = TempDir::new("identity")?;

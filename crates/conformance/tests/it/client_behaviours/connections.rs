@@ -158,7 +158,7 @@ fn wildcard_is_served_over_ipv4_and_ipv6() -> Result<()> {
 
 fn check_ipv4_and_ipv6(host: &str) -> Result<()> {
     if TcpListener::bind("[::1]:0").is_err() {
-        report_skip("both_families", "IPv6", "this machine has no ::1");
+        report_skip("check_ipv4_and_ipv6", "IPv6", "this machine has no ::1");
         return Ok(());
     }
     let mut node = Node::prepare(NodeOptions::default())?;

@@ -21,14 +21,14 @@ fn invalid_plans_are_explained_before_the_run() -> Result<()> {
         ("value: {template: '{{uid}}'}", "", "did you mean `uuid`?"),
         ("value: {lines: none.txt}", "", "scenarios.a.value.lines: none.txt: No such file"),
         ("", "client: {lingr.ms: 1}", "did you mean `linger.ms`?"),
-        ("", "client: {acks: 2}", "takes 0, 1 or all"),
+        ("", "client: {acks: 2}", "expected 0, 1 or all"),
         ("", "tags:\n\ta: b", "spaces, not tabs"),
         ("", "thresholds: {kafka_e2e_latancy: [avg<1]}", "did you mean `kafka_e2e_latency`?"),
         ("", "thresholds: {kafka_e2e_latency: [avg<1]}", "no scenario measures this"),
         (
             "",
             "thresholds: {iterations: [p(99)<1]}",
-            "unknown figure of a counter `p(99)`; here there are: count, rate",
+            "unknown counter statistic `p(99)`; expected one of: count, rate",
         ),
         ("", "thresholds: {'iterations{scenario:b}': [count<1]}", "unknown scenario `b`"),
         (
@@ -36,7 +36,7 @@ fn invalid_plans_are_explained_before_the_run() -> Result<()> {
             "thresholds: {'checks{check:nothing_lost}': [rate==1]}",
             "did you mean `nothing lost`?",
         ),
-        ("", "thresholds: {iterations: [count=1]}", "is no comparison"),
+        ("", "thresholds: {iterations: [count=1]}", "is not a comparison"),
     ] {
         let plan = format!(
             "scenarios: {{a: {{topic: t, rate: 1, duration: 1s, {scenario_part}}}}}\n{top_level_part}"

@@ -145,7 +145,7 @@ fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listen
             .is_none()
     );
     wait_until("the error to be logged", TIMEOUT, || {
-        node.tail().contains("the old certificates stay in use")
+        node.tail().contains("failed to reload TLS certificates")
     })?;
     ensure!(is_served(node.listener("TLS")?, None, &store_path("ca.pem"))?);
     ensure!(alter_broker_configs(&mut admin(&node)?, 2, &[key_store])?.is_none());
@@ -197,6 +197,6 @@ fn ottla_validates_a_controllers_own_stores() -> Result<()> {
         1,
         &[("listener.name.tls.ssl.keystore.location", "/missing")],
     )?;
-    ensure!(error.as_ref().is_some_and(|it| it.contains("/missing cannot be read")), "{error:?}");
+    ensure!(error.as_ref().is_some_and(|it| it.contains("failed to read key store /missing")), "{error:?}");
     Ok(())
 }

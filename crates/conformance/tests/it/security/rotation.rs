@@ -139,7 +139,7 @@ fn ottla_gives_outgoing_connections_the_stores_that_the_listener_takes() -> Resu
         )?
         .is_none()
     );
-    wait_until("the rejection", TIMEOUT, || is_logged("other nodes keep their old settings"))
+    wait_until("the rejection", TIMEOUT, || is_logged("security settings to outgoing connections"))
 }
 
 fn are_all_in_sync(node: &Node) -> Result<bool> {

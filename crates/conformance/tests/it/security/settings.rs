@@ -46,7 +46,7 @@ fn ottla_applies_dynamic_sasl_configs_immediately() -> Result<()> {
     let mechanisms = "listener.name.users.sasl.enabled.mechanisms";
     for (config, expected) in [
         ((USERS_JAAS, "a.PlainLoginModule"), "sasl.jaas.config"),
-        ((USERS_JAAS, "a.PlainLoginModule required user_ada=\"${env:HOME}\";"), "does not declare"),
+        ((USERS_JAAS, "a.PlainLoginModule required user_ada=\"${env:HOME}\";"), "is not declared"),
         ((mechanisms, "NONE"), "NONE"),
         (
             ("listener.name.USERS.plain.sasl.jaas.config", "a.PlainLoginModule required;"),

@@ -60,14 +60,14 @@ fn roll_stops_when_unsafe_and_resumes_later() -> Result<()> {
         expect_failure(&nodes, "cluster roll --command false", 7, "lonely").is_ok()
     })?;
     let roll = "cluster roll --allow-downtime";
-    expect_failure(&nodes, &format!("{roll} --command false"), 1, "ended with exit status: 1")?;
+    expect_failure(&nodes, &format!("{roll} --command false"), 1, "failed with exit status: 1")?;
     expect_failure(&nodes, &format!("{roll} --wait 4 --command true"), 10, "has not stopped")?;
     nodes.all[2].stop()?;
     expect_failure(
         &nodes,
         &format!("{roll} --wait 1 --command >ran"),
         10,
-        "No further node was restarted",
+        "No further nodes were restarted",
     )?;
     ensure!(!nodes.dir.path().join("ran").exists());
     nodes.all[2].restart()?;

@@ -151,6 +151,6 @@ fn messages_of_a_newer_controller_are_rejected() -> Result<()> {
     // Length, API 20000, version 2, correlation id, an empty client id.
     RawClient::connect(node.controller())?
         .send_bytes(&[0, 0, 0, 10, 0x4e, 0x20, 0, 2, 0, 0, 0, 1, 0, 0], TIMEOUT);
-    let message = "a controller sends messages of version 2, and this release reads up to 1";
+    let message = "a controller sent a Raft message of version 2, but this release supports only versions up to 1";
     wait_until(message, TIMEOUT, || node.tail().contains(message)).with_context(|| node.tail())
 }
