@@ -82,7 +82,7 @@ pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
     }
     if 0 < arguments.cases {
         // Only the tests with corrupt input, because the others interpret `OTTLA_CASES` differently.
-        setup.run(&mut summary, &environment, "damaged", |p| p.name.ends_with(" generated"));
+        setup.run(&mut summary, &environment, "corrupt", |p| p.name.ends_with(" generated"));
     }
     setup.report(&summary)
 }

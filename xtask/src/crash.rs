@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
 /// Runs random workloads with a power failure at every step. A failure prints how to reproduce it.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
-    let test = "crash::power_may_go_at_every_step_of_random_workloads";
+    let test = "crash::random_workloads_survive_power_loss_at_every_step";
     let cargo = ["test", "--release", "--package", "ottla-log", "--test", "it"];
     let mut command = process::cargo(&workspace.root, &cargo);
     command.args(["--", "--exact", test, "--nocapture"]);

@@ -36,28 +36,28 @@ struct Suite {
 
 const SUITES: [Suite; 6] = [
     Suite {
-        title: "The segment log",
+        title: "Segment log",
         mutants: &MUTANTS,
         sources: "crates/log/src",
         package: "ottla-log",
         filters: &[],
     },
     Suite {
-        title: "A cluster",
+        title: "Clusters",
         mutants: &cluster::MUTANTS,
         sources: "crates",
         package: "ottla-sim",
         filters: &["cluster::", "traps::"],
     },
     Suite {
-        title: "Rare cases of a cluster",
+        title: "Rare cluster bugs",
         mutants: &cluster::RARE,
         sources: "crates",
         package: "ottla-replica",
         filters: &[],
     },
     Suite {
-        title: "Rare cases of transactions",
+        title: "Rare transaction bugs",
         mutants: &transactions::RARE,
         sources: "crates",
         package: "ottla-group",
@@ -131,9 +131,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             tests_pass(&source_copy, &dir, suite, mutant.test).map(|baselines| !baselines)
         });
         std::fs::write(&path, original)?;
-        let verdict = if detected? { "noticed" } else { "NOT NOTICED" };
+        let verdict = if detected? { "detected" } else { "NOT DETECTED" };
         println!("{:>2} of {}  {:<62}{verdict}", number + 1, selected.len(), mutant.name);
-        if verdict != "noticed" {
+        if verdict != "detected" {
             survivors.push(mutant.name);
         }
     }
@@ -236,9 +236,9 @@ mod tests {
         for suite in &SUITES {
             let Suite { title, mutants, sources, package, .. } = suite;
             text.push_str(&format!(
-                "\n### {title}: tests of {package}\n\nFiles are below `{sources}`.\n\n"
+                "\n### {title}: tests of {package}\n\nPaths are relative to `{sources}`.\n\n"
             ));
-            text.push_str("| bug | in | noticed by |\n|---|---|---|\n");
+            text.push_str("| bug | file | detected by |\n|---|---|---|\n");
             for Mutant { name, file, test, .. } in *mutants {
                 let test_dir = if *test == "lib" { "src" } else { "tests" };
                 let test = match *test {

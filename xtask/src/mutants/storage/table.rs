@@ -22,12 +22,12 @@ pub(crate) struct StorageMutant {
 const REPLAY_WITHOUT_VERIFYING: Switch = Switch {
     file: "log/src/journal/restore.rs",
     find: "        let (len, end) = (file.len()?, position.saturating_add(bytes.len() as u64));",
-    replace: "if $on { file.write_at(&[bytes], position)?; return Ok(Outcome::Restored(bytes.len() as u64)); } $found",
+    replace: "if $on { file.write_at(&[bytes], position)?; return Ok(RestoreOutcome::Restored(bytes.len() as u64)); } $found",
 };
 
 const CREATE_WITHOUT_CHECKING: Switch = Switch {
     file: "log/src/partition/create.rs",
-    find: "check_vacant(&home, topic_id, start)?;",
+    find: "check_vacant(&location, topic_id, start)?;",
     replace: "if !$on { $found }",
 };
 
@@ -60,36 +60,36 @@ pub(crate) const MUTANTS: [StorageMutant; 16] = [
         name: "a moved log uses the journal of its old log directory",
         switches: &[
             Switch {
-                file: "log/src/partition/share.rs",
-                find: "journal.covers(&self.home.dir)",
+                file: "log/src/partition/group_commit.rs",
+                find: "journal.covers(&self.location.dir)",
                 replace: "($on || $found)",
             },
             Switch {
                 file: "partitions/src/partition.rs",
-                find: "    state: Mutex<State<S>>,",
-                replace: "$found first: Arc<Directory<S>>,",
+                find: "    state: Mutex<PartitionInner<S>>,",
+                replace: "$found first: Arc<DirectoryHandle<S>>,",
             },
             Switch {
                 file: "partitions/src/partition.rs",
-                find: "            directory: ArcSwap::new(directory),",
-                replace: "first: directory.clone(), $found",
+                find: "            directory: ArcSwap::new(dir_handle),",
+                replace: "first: dir_handle.clone(), $found",
             },
             Switch {
                 file: "partitions/src/partition.rs",
-                find: "self.directory.load().request_flush(self.clone(), hurry);",
-                replace: "if $on { self.first.request_flush(self.clone(), hurry) } else { $found }",
+                find: "self.directory.load().request_flush(self.clone(), urgent);",
+                replace: "if $on { self.first.request_flush(self.clone(), urgent) } else { $found }",
             },
         ],
         is_simulated: true,
     },
     StorageMutant {
-        name: "a frame whose padding met ENOSPC is replayed after compaction",
+        name: "a frame whose padding hit ENOSPC is replayed after compaction",
         switches: &[
             REPLAY_WITHOUT_VERIFYING,
             Switch {
                 file: "log/src/journal/mod.rs",
-                find: "let len = if tight {",
-                replace: "let len = if tight && !$on {",
+                find: "let len = if low_on_space {",
+                replace: "let len = if low_on_space && !$on {",
             },
             Switch {
                 file: "log/src/journal/mod.rs",
@@ -147,8 +147,8 @@ pub(crate) const MUTANTS: [StorageMutant; 16] = [
             CREATE_WITHOUT_CHECKING,
             Switch {
                 file: "partitions/src/directories/find.rs",
-                find: "            Ok(None) => set_aside(),",
-                replace: "Ok(None) | Err(OpenError::WrongTopic { .. }) if $on => Ok(OnDisk::Nothing), $found",
+                find: "            Ok(None) => rename_to_stray(),",
+                replace: "Ok(None) | Err(OpenError::WrongTopic { .. }) if $on => Ok(OnDisk::Missing), $found",
             },
         ],
         is_simulated: true,
@@ -156,8 +156,8 @@ pub(crate) const MUTANTS: [StorageMutant; 16] = [
     StorageMutant {
         name: "a replica whose directory was removed leads with an empty log",
         switches: &[Switch {
-            file: "partitions/src/directories/lacking.rs",
-            find: "        if !wanted.expected {",
+            file: "partitions/src/directories/incomplete_replicas.rs",
+            find: "        if !request.log_expected {",
             replace: "if $on { return false; } $found",
         }],
         is_simulated: true,
@@ -193,7 +193,7 @@ pub(crate) const MUTANTS: [StorageMutant; 16] = [
         name: "deleting a topic frees no space on a full disk",
         switches: &[Switch {
             file: "partitions/src/directories/delete.rs",
-            find: "        let deleted = match log.set_deleted(name, path, *unique) {",
+            find: "        let deleted = match log.set_deleted(name, path, *unique_id) {",
             replace: "if $on && dir.handle.is_low_on_space() { return Ok(()); } $found",
         }],
         is_simulated: true,
@@ -231,7 +231,7 @@ pub(crate) const MUTANTS: [StorageMutant; 16] = [
         name: "the metadata log has no reserved space",
         switches: &[
             Switch {
-                file: "controller/src/quorum/disk/space.rs",
+                file: "metadata-service/src/quorum/disk/space.rs",
                 find: "self.reserve.retry(Priority::Metadata, write)",
                 replace: "let mut write = write; if $on { write() } else { $found }",
             },
