@@ -75,7 +75,16 @@ pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
     if let Some(seed) = arguments.seed {
         environment.push(("OTTLA_SEED", seed.to_string()));
     }
-    let setup = TestSetup::new(&["conformance", "protocol", "record", "log", "metadata", "group"])?;
+    let setup = TestSetup::new(&[
+        "conformance",
+        "protocol",
+        "record",
+        "log",
+        "metadata",
+        "group",
+        "txn",
+        "share",
+    ])?;
     let mut summary = Summary::default();
     if 0 < arguments.frames {
         setup.run(&mut summary, &environment, "", |p| p.name.ends_with(" hostile"));
