@@ -1,17 +1,17 @@
 image:
-  # Where you have pushed the image, such as registry.example/ottla.
+  # Required: the repository that you pushed the image to, such as registry.example/ottla.
   repository: ""
-  # The chart's version if empty.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullSecrets: []
 
-# Made from namespace and name if empty. Volumes keep the id of their first start.
+# Derived from the namespace and release name if empty. It cannot change once the volumes are formatted.
 clusterId: ""
 clusterDomain: cluster.local
 
 # The quorum is static: `apart` and `replicas` cannot change after the first start.
 controllers:
-  # false: the first brokers are the controllers too, and the rest of this section but `replicas` has no effect.
+  # true: dedicated controller pods. false: the first brokers are also controllers, and only `replicas` applies here.
   apart: false
   replicas: 3
   storage: {size: 2Gi, className: ""}
@@ -21,7 +21,7 @@ controllers:
   tolerations: []
 
 brokers:
-  # Before lowering it, move the partitions away with `ottla broker drain`.
+  # Before scaling down, reassign the partitions with `ottla broker drain`.
   replicas: 3
   storage: {size: 20Gi, className: ""}
   resources:
@@ -29,20 +29,22 @@ brokers:
   nodeSelector: {}
   tolerations: []
 
-# required: never two pods of one kind on a machine. preferred: only if there is no other.
+# required: at most one broker and one dedicated controller per host. preferred: pods may share a host if necessary.
 antiAffinity: required
-# Label of the pod that becomes broker.rack. Kubernetes 1.35 and later copy this one from the machine.
+# The pod label that sets broker.rack. Kubernetes 1.35 and later copy the zone label from the node to the pod.
 rackLabel: topology.kubernetes.io/zone
 
-# Keys of server.properties, over those of the chart. The listeners are CLIENT (9092), CONTROLLER (9093) and BROKER (9094).
+# server.properties entries, which override the chart's. The listeners are CLIENT (9092), CONTROLLER (9093) and
+# BROKER (9094).
 config: {}
-# A Secret whose files are in /etc/kafka/secrets, such as key stores.
+# A Secret to mount at /etc/kafka/secrets, for example with key stores.
 filesSecret: ""
-# A Secret with variables, such as KAFKA_SSL_KEYSTORE_PASSWORD.
+# A Secret with environment variables, such as KAFKA_SSL_KEYSTORE_PASSWORD.
 environmentSecret: ""
 
 metrics:
-  # A Secret whose key `token` opens /metrics. If empty the chart makes one; tools that only render it must name their own.
+  # A Secret with the bearer token for /metrics under the key `token`. If empty, the chart generates one. Set it if
+  # you deploy with `helm template`, which would generate a new token each time.
   tokenSecret: ""
-  # For the Prometheus operator.
+  # Creates a PodMonitor for the Prometheus Operator.
   podMonitor: false

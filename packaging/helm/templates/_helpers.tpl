@@ -7,12 +7,12 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ .Values.metrics.tokenSecret | default (printf "%s-metrics" .Release.Name) | quote }}
 {{- end }}
 
-{{/* Brokers are numbered from 0, and controllers that are apart from here. */}}
+{{/* The first controller's node id. Broker ids start at 0, dedicated controller ids at 1000. */}}
 {{- define "ottla.firstController" -}}
 {{ ternary 1000 0 .Values.controllers.apart }}
 {{- end }}
 
-{{/* What all nodes have in common. It does not depend on more than three brokers, so that adding one restarts none. */}}
+{{/* The config shared by all nodes. It is the same for three or more brokers, so scaling up restarts no pod. */}}
 {{- define "ottla.properties" -}}
 {{- $set := printf "%s-%s" .Release.Name (ternary "controller" "broker" .Values.controllers.apart) }}
 {{- $voters := list }}
@@ -41,7 +41,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $_ := set $all $key $value }}
 {{- end }}
 {{- range $key, $value := $all }}
-{{- /* JSON's escapes are those of properties too, and it writes large numbers without an exponent. */}}
+{{- /* JSON escapes are valid in properties files, and toRawJson writes large numbers without an exponent. */}}
 {{ $key }}={{ toRawJson $value | trimPrefix "\"" | trimSuffix "\"" }}
 {{- end }}
 {{- end }}

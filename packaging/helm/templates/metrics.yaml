@@ -1,6 +1,6 @@
 {{- if not .Values.metrics.tokenSecret }}
 {{- $name := printf "%s-metrics" .Release.Name }}
-# Probes need the HTTP port on the pod's address, and /metrics there shows the names of topics and clients.
+# Probes need the HTTP listener on the pod's IP. /metrics exposes topic names and client ids, so it requires a token.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -16,7 +16,7 @@ metadata:
   labels: {{ $labels }}
 spec:
   clusterIP: None
-  # Nodes need each other to become ready, and a broker that catches up serves clients already.
+  # Nodes must resolve each other to become ready, and a broker already serves clients while it catches up.
   publishNotReadyAddresses: true
   selector: {{ $labels }}
   ports:
@@ -40,7 +40,7 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ $pool.replicas }}
-  # No pod is ready without a majority of controllers. Updates still go one pod at a time.
+  # Readiness requires a controller majority, so pods start in parallel. Updates still roll one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   minReadySeconds: 5
@@ -124,10 +124,10 @@ spec:
           ports:
             - {name: {{ $kind }}, containerPort: {{ $port }}}
             - {name: http, containerPort: 9404}
-          # Up to a day: a recovery that is cut short only begins again.
+          # Allows a day for log recovery, which starts over if interrupted.
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 2, failureThreshold: 43200}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          # An update and a drain take the next pod only when the replicas of this one are in sync again.
+          # Rolling updates and drains wait until this pod's replicas are back in sync.
           readinessProbe: {httpGet: {path: /readyz/in-sync, port: http}, periodSeconds: 3, timeoutSeconds: 3}
           resources: {{ toJson $pool.resources }}
           securityContext:
