@@ -128,7 +128,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         let original = std::fs::read_to_string(&path)?;
         std::fs::write(&path, apply_mutant(&original, mutant)?)?;
         let detected = build_tests(&source_copy, &dir, suite, mutant.test).and_then(|()| {
-            tests_pass(&source_copy, &dir, suite, mutant.test).map(|baselines| !baselines)
+            tests_pass(&source_copy, &dir, suite, mutant.test).map(|passed| !passed)
         });
         std::fs::write(&path, original)?;
         let verdict = if detected? { "detected" } else { "NOT DETECTED" };

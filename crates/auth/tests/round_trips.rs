@@ -20,7 +20,7 @@ fn with_random(test: &str, default_cases: u64, check: impl Fn(&mut Random)) {
     shared::with_random("round_trips", test, default_cases, check);
 }
 
-/// Returns `random_text`, possibly with one character inserted or removed.
+/// Returns `text`, possibly with one character inserted or removed.
 fn maybe_mutate(text: &str, random: &mut Random) -> String {
     let mut chars: Vec<char> = text.chars().collect();
     let at = random.index(chars.len() + 1);

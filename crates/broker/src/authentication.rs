@@ -455,7 +455,7 @@ mod tests {
         assert!(matches!(state, Ok(AuthState::AwaitingHandshake)), "{state:?}");
         // Without a mechanism the node refuses to start; even if it started, it would admit no client.
         let error = initial_state("broker", &format!("{map}sasl.enabled.mechanisms=")).unwrap_err();
-        assert!(error.contains("listener IN offers no SASL mechanism"), "{error}");
+        assert!(error.contains("listener IN has no SASL mechanism enabled"), "{error}");
     }
 
     #[test]

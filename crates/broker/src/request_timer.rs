@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::ErrorTally;
-use ottla_metrics::{OneRequest, Phases};
+use ottla_metrics::{Phases, RequestTypeMetrics};
 use ottla_telemetry::{RequestSender, RequestSpan, TracedRequest};
 use ottla_types::{ErrorCode, MonoTime};
 
@@ -14,7 +14,7 @@ use crate::request::RequestContext;
 /// Measures one request from the arrival of its frame to its response.
 pub(crate) struct RequestTimer {
     parts: Arc<NodeParts>,
-    request: Arc<OneRequest>,
+    request: Arc<RequestTypeMetrics>,
     version: i16,
     bytes: u64,
     received: MonoTime,

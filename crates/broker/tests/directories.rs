@@ -253,7 +253,7 @@ impl TestBroker {
         assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]);
     }
 
-    /// The error codes of validate-only requests to create a topic and to add a partition to `other_dir`, each with
+    /// The error codes of validate-only requests to create a topic and to add a partition to `other`, each with
     /// automatic and manual assignment.
     async fn placement_errors(&self, other: &str) -> [ErrorCode; 4] {
         let mut codes = [ErrorCode::None; 4];

@@ -31,13 +31,13 @@ macro_rules! requests {
     };
 }
 
-macro_rules! told {
+macro_rules! with_throttle_time {
     ($response:ident) => {
         $response.throttle_time_ms
     };
 }
 
-macro_rules! untold {
+macro_rules! without_throttle_time {
     ($response:ident) => {{
         let _ = $response;
         0
@@ -45,7 +45,7 @@ macro_rules! untold {
 }
 
 requests! {
-    told;
+    with_throttle_time;
     Produce: ProduceRequest => ProduceResponse;
     Fetch: FetchRequest => FetchResponse;
     ListOffsets: ListOffsetsRequest => ListOffsetsResponse;
@@ -121,7 +121,7 @@ requests! {
 }
 
 requests! {
-    untold;
+    without_throttle_time;
     WriteTxnMarkers: WriteTxnMarkersRequest => WriteTxnMarkersResponse;
     InitializeShareGroupState: InitializeShareGroupStateRequest => InitializeShareGroupStateResponse;
     ReadShareGroupState: ReadShareGroupStateRequest => ReadShareGroupStateResponse;

@@ -242,7 +242,7 @@ impl ClientError {
             }
             Self::Connect(ConnectError::Insecure { reason: text, .. })
             | Self::Call(CallError::Io { message: text, .. })
-                if text.contains("fatal alert") || text.contains("received fatal alert") =>
+                if text.contains("fatal alert") =>
             {
                 Some(
                     "The broker rejected this client's certificate or TLS settings; see the broker log for the \

@@ -54,9 +54,9 @@ pub(crate) enum TokenError {
     Fetch { from: String, source: FetchError },
     #[error(
         "failed to get a token from {from}: the server responded with status {status}{}",
-        .said.as_ref().map(|said| format!(" ({said})")).unwrap_or_default()
+        .reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default()
     )]
-    Rejected { from: String, status: u16, said: Option<String> },
+    Rejected { from: String, status: u16, reason: Option<String> },
     #[error("failed to get a token from {from}: {source}")]
     Unusable { from: String, source: OAuthError },
     #[error("failed to create an assertion for {from}: {reason}")]
@@ -232,8 +232,8 @@ impl TokenSource {
         if response.status == 200 || response.status == 201 {
             return granted_token(&response.body).map_err(|error| self.unusable(error));
         }
-        let (from, said) = (self.endpoint.to_string(), grant_refusal(&response.body));
-        Err(TokenError::Rejected { from, status: response.status, said })
+        let (from, reason) = (self.endpoint.to_string(), grant_refusal(&response.body));
+        Err(TokenError::Rejected { from, status: response.status, reason })
     }
 
     fn unusable(&self, source: OAuthError) -> TokenError {

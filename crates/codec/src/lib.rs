@@ -22,7 +22,7 @@ pub mod wire;
 use smallvec::SmallVec;
 
 pub use error::{DecodeError, DecodeErrorKind, EncodeError};
-pub use message::{Message, decode_exact, encode_led, encode_to_bytes, encode_to_parts};
+pub use message::{Message, decode_exact, encode_to_bytes, encode_to_parts, encode_with_prefix};
 pub use reader::{MAX_ARRAY_LEN, MAX_TAGS, Reader};
 pub use records::{FileRange, Part, RecordData};
 pub use sink::{Counter, ErrorTally, Sink, Writer, uvarint_len, varint_len, varlong_len};
@@ -33,3 +33,13 @@ pub type Few<T> = SmallVec<[T; 1]>;
 
 /// The parts of an encoded message. Three parts, enough for a file range between two blocks, are stored inline.
 pub type Parts = SmallVec<[Part; 3]>;
+
+/// Deprecated alias of [`encode_with_prefix`].
+#[deprecated(since = "0.1.2", note = "renamed to `encode_with_prefix`")]
+pub fn encode_led<M: Message>(
+    prefix: i16,
+    message: &M,
+    version: i16,
+) -> Result<bytes::Bytes, EncodeError> {
+    encode_with_prefix(prefix, message, version)
+}

@@ -51,7 +51,7 @@ pub fn encode_to_bytes<M: Message>(message: &M, version: i16) -> Result<Bytes, E
 ///
 /// # Panics
 /// See [`encode_to_bytes`].
-pub fn encode_led<M: Message>(
+pub fn encode_with_prefix<M: Message>(
     prefix: i16,
     message: &M,
     version: i16,

@@ -43,7 +43,7 @@ impl Source {
 
 /// A config entry in a DescribeConfigs response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described {
+pub struct ConfigEntry {
     /// The config name.
     pub name: String,
     /// The value; `None` if it is unset or sensitive.
@@ -59,12 +59,12 @@ pub struct Described {
     /// The documentation, if the key is known.
     pub doc: Option<&'static str>,
     /// All settings that could supply the value, in order of precedence.
-    pub synonyms: Vec<Provided>,
+    pub synonyms: Vec<ConfigSynonym>,
 }
 
 /// A config synonym and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Provided {
+pub struct ConfigSynonym {
     /// The config name.
     pub name: String,
     /// The value; `None` if it is sensitive.
@@ -75,7 +75,7 @@ pub struct Provided {
 
 impl Layers {
     /// Describes the configs of a topic with these overrides.
-    pub fn describe_topic(&self, overrides: &Texts) -> Vec<Described> {
+    pub fn describe_topic(&self, overrides: &Texts) -> Vec<ConfigEntry> {
         let effective = effective_topic_texts(self.texts(), overrides);
         let is_visible = |key: &&Key| !key.internal || overrides.contains_key(key.name);
         let describe = |key: &'static Key| {
@@ -83,7 +83,7 @@ impl Layers {
             let mut synonyms = Vec::new();
             if overrides.contains_key(key.name) {
                 let (name, value) = (key.name.to_owned(), value.clone());
-                synonyms.push(Provided { name, value, source: Source::Topic });
+                synonyms.push(ConfigSynonym { name, value, source: Source::Topic });
             }
             if let Some(first) = key.synonyms.first() {
                 synonyms.extend(self.synonym_values(first.name));
@@ -94,7 +94,7 @@ impl Layers {
     }
 
     /// Describes the configs of a group with these overrides.
-    pub fn describe_group(&self, configs: &Texts) -> Vec<Described> {
+    pub fn describe_group(&self, configs: &Texts) -> Vec<ConfigEntry> {
         let describe = |key: &'static Key| {
             let group_value = configs.get(key.name).cloned();
             let text = group_value.clone().or_else(|| inherited_value(key, self.texts()));
@@ -104,13 +104,13 @@ impl Layers {
             let mut synonyms = Vec::new();
             if group_value.is_some() {
                 let (name, value) = (name.clone(), value.clone());
-                synonyms.push(Provided { name, value, source: Source::Group });
+                synonyms.push(ConfigSynonym { name, value, source: Source::Group });
             }
             match (key.synonyms.first(), key.default_text()) {
                 (Some(first), _) => synonyms.extend(self.synonym_values(first.name)),
                 (None, Some(text)) => {
                     let value = Some(text.to_owned());
-                    synonyms.push(Provided { name, value, source: Source::Default });
+                    synonyms.push(ConfigSynonym { name, value, source: Source::Default });
                 }
                 (None, None) => {}
             }
@@ -120,14 +120,14 @@ impl Layers {
     }
 
     /// Describes this broker's configs: all known keys, plus any unknown keys that are set.
-    pub fn describe_broker(&self) -> Vec<Described> {
+    pub fn describe_broker(&self) -> Vec<ConfigEntry> {
         let known_keys = table::broker_keys().chain(table::BROKER_DYNAMIC_ONLY);
         let is_set = |name: &str| self.texts().contains_key(name);
         let dynamic_only =
             |key: &Key| table::BROKER_DYNAMIC_ONLY.iter().any(|k| k.name == key.name);
         let is_visible =
             |key: &&'static Key| is_set(key.name) || !(key.internal || dynamic_only(key));
-        let mut all: Vec<Described> = known_keys
+        let mut all: Vec<ConfigEntry> = known_keys
             .filter(is_visible)
             .map(|key| {
                 let text = self.effective_text(key);
@@ -144,7 +144,7 @@ impl Layers {
     }
 
     /// Describes the dynamic cluster-wide defaults.
-    pub fn describe_cluster_default(&self) -> Vec<Described> {
+    pub fn describe_cluster_default(&self) -> Vec<ConfigEntry> {
         let describe = |(name, text): (&String, &String)| {
             let mut described = match table::broker_key(name) {
                 Some(key) => {
@@ -166,11 +166,11 @@ impl Layers {
         configured.cloned().or_else(|| key.default_text().map(str::to_owned))
     }
 
-    fn describe_unlisted_key(&self, name: &str, text: &str) -> Described {
+    fn describe_unlisted_key(&self, name: &str, text: &str) -> ConfigEntry {
         let base = table::listener_base(name).and_then(table::broker_key);
         let sensitive = is_sensitive(name);
         let synonyms = self.synonym_values(name);
-        Described {
+        ConfigEntry {
             name: name.to_owned(),
             value: (!sensitive).then(|| text.to_owned()),
             source: source(&synonyms),
@@ -183,7 +183,7 @@ impl Layers {
     }
 
     /// The values of a broker key and its synonyms in every layer, starting with the key's own name.
-    fn synonym_values(&self, name: &str) -> Vec<Provided> {
+    fn synonym_values(&self, name: &str) -> Vec<ConfigSynonym> {
         let names = table::broker_synonyms(name);
         let layers = [
             (&self.broker, Source::DynamicBroker),
@@ -193,7 +193,7 @@ impl Layers {
         let mut all = Vec::new();
         let mut push = |name: &str, text: &str, source| {
             let value = (!is_sensitive(name)).then(|| text.to_owned());
-            all.push(Provided { name: name.to_owned(), value, source });
+            all.push(ConfigSynonym { name: name.to_owned(), value, source });
         };
         for (texts, source) in layers {
             for name in &names {
@@ -214,12 +214,12 @@ impl Layers {
 }
 
 /// Describes a client metrics subscription with these configs (KIP-714).
-pub fn describe_client_metrics(configs: &Texts) -> Vec<Described> {
+pub fn describe_client_metrics(configs: &Texts) -> Vec<ConfigEntry> {
     let describe = |key: &'static Key| {
         let configured = configs.get(key.name);
         let text = configured.map(String::as_str).or_else(|| key.default_text());
         let value = text.map(|text| canonical(key, text));
-        let synonym = |_| Provided {
+        let synonym = |_| ConfigSynonym {
             name: key.name.to_owned(),
             value: value.clone(),
             source: Source::ClientMetrics,
@@ -234,10 +234,10 @@ fn entry(
     key: &'static Key,
     value: Option<String>,
     read_only: bool,
-    synonyms: Vec<Provided>,
-) -> Described {
+    synonyms: Vec<ConfigSynonym>,
+) -> ConfigEntry {
     let sensitive = key.is_sensitive();
-    Described {
+    ConfigEntry {
         name: key.name.to_owned(),
         value: value.filter(|_| !sensitive),
         source: source(&synonyms),
@@ -249,7 +249,7 @@ fn entry(
     }
 }
 
-fn source(synonyms: &[Provided]) -> Source {
+fn source(synonyms: &[ConfigSynonym]) -> Source {
     synonyms.first().map_or(Source::Default, |first| first.source)
 }
 
@@ -283,7 +283,7 @@ mod tests {
         layers
     }
 
-    fn check(all: &[Described], name: &str) -> String {
+    fn check(all: &[ConfigEntry], name: &str) -> String {
         let Some(item) = all.iter().find(|item| item.name == name) else {
             return "absent".to_owned();
         };

@@ -44,7 +44,7 @@ impl std::fmt::Debug for Layers {
     /// Shows only names, since values may be secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Layers")
-            .field("fixed", &self.static_config.keys())
+            .field("static_config", &self.static_config.keys())
             .field("cluster", &self.cluster.keys())
             .field("broker", &self.broker.keys())
             .finish()

@@ -131,7 +131,7 @@ pub fn page() -> String {
 }
 
 fn write_section(out: &mut String, title: &str, keys: &[Key], is_broker: bool) {
-    let fifth_column = if is_broker { "Changed" } else { "Inherits" };
+    let fifth_column = if is_broker { "Update mode" } else { "Inherits" };
     // Writing to a String cannot fail.
     let _ = write!(
         out,
@@ -251,11 +251,14 @@ in a variable name, write `_` for a dot, `__` for an underscore and `___` for a 
 reports a file's errors and warnings without starting a node.
 
 The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Values may contain `${env:NAME}` and
-`${file:/path:key}` references. Keys that have no effect in Ottla, including keys removed from Kafka,
-are accepted and logged once at startup. A node refuses to start if a key requires an unsupported
-security feature, or if a key that controls its listeners or data directories is misspelled. Without a
-file, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with replication factor 1 for
-internal topics. If the file does not set `listeners`, it listens on loopback only.
+`${file:/path:key}` references, and `${directory:/path:name}` if that config provider is declared.
+
+Unknown keys and keys that have no effect in Ottla are accepted and logged once at startup. A node
+refuses to start if a key requires an unsupported security feature, or if a key for its listeners or
+data directories is misspelled and the correct key is not set. `remote.storage.enable=true` is rejected.
+
+Without a file, Ottla runs as a combined broker and controller on 127.0.0.1:9092, with replication
+factor 1 for internal topics. If the file does not set `listeners`, it listens on loopback only.
 
 ## Containers
 

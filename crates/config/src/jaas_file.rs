@@ -306,7 +306,7 @@ mod tests {
         let text = FILE.replace("a;}//b", "hunter2;}hunter2{//b").replace("\"x\"", "\"hunter2\"");
         let listeners = ("listeners".to_owned(), "OUT://:1, INNER://:2".to_owned());
         let texts = [listeners].into_iter().collect();
-        with_random("damage_shows", |random| {
+        with_random("corrupt_file", |random| {
             let mut bytes = text.clone().into_bytes();
             for _ in 0..=random.below(4) {
                 let at = random.index(bytes.len());

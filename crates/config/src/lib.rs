@@ -53,7 +53,7 @@ pub use broker::{
     TransactionConfig, effective_topic_texts,
 };
 pub use client::complete_client_settings;
-pub use describe::{Described, Provided, Source, describe_client_metrics};
+pub use describe::{ConfigEntry, ConfigSynonym, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};
 pub use dynamic_listeners::is_listener_config;
 pub use env::key_of as key_of_variable;
@@ -75,3 +75,11 @@ pub use topic::{
     validate_topic_configs,
 };
 pub use value::{HIDDEN, Secret, Value, split_list};
+
+/// Deprecated alias of [`ConfigSynonym`].
+#[deprecated(since = "0.1.2", note = "renamed to `ConfigSynonym`")]
+pub type Provided = ConfigSynonym;
+
+/// Deprecated alias of [`ConfigEntry`].
+#[deprecated(since = "0.1.2", note = "renamed to `ConfigEntry`")]
+pub type Described = ConfigEntry;

@@ -20,7 +20,7 @@ use ottla_group::{GroupId, PartitionSet, ShareRequest, ShareResponse, StateWork}
 use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_node_context::{Forwarder, SharedImage};
 use ottla_partitions::{Rejection, ReplicaManager};
-use ottla_share::{Ask, ShareError, StateEpoch};
+use ottla_share::{ShareError, StateEpoch, StateRequest};
 use ottla_types::{Offset, PartitionIndex, TopicId};
 
 use crate::error_code::share_rejection;
@@ -79,8 +79,9 @@ impl ShareHandle {
         work: StateWork,
         start: impl Fn(TopicId, PartitionIndex) -> Option<Offset>,
     ) -> Result<Vec<(TopicId, PartitionIndex, Rejection)>, Rejection> {
-        let make_request =
-            |topic, index| Ask::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index));
+        let make_request = |topic, index| {
+            StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index))
+        };
         let (mut done, mut failed) = (PartitionSet::new(), Vec::new());
         for (key, result) in self.store.call_all(group, &work.partitions, make_request).await {
             match result {
@@ -115,7 +116,8 @@ impl ShareHandle {
         else {
             unreachable!("the response to a deletion lists the state to delete")
         };
-        let outcomes = self.store.call_all(group, &work.partitions, |_, _| Ask::Delete).await;
+        let outcomes =
+            self.store.call_all(group, &work.partitions, |_, _| StateRequest::Delete).await;
         let failures: Vec<_> = outcomes
             .into_iter()
             .filter_map(|(key, result)| Some((key.topic, result.err()?)))

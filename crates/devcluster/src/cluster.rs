@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ottla_cli::{DevArgs, DevFormat, Exit, Failure, Table};
-use ottla_sys::Notice;
+use ottla_sys::ProcessSignal;
 use ottla_types::NodeId;
 use serde_json::{Value, json};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -159,9 +159,9 @@ impl Cluster {
         match action {
             NodeAction::Start => self.start(at),
             NodeAction::Kill => node.kill(),
-            NodeAction::Stop => node.send_signal(Notice::Terminate),
-            NodeAction::Pause => node.send_signal(Notice::Pause),
-            NodeAction::Continue => node.send_signal(Notice::Continue),
+            NodeAction::Stop => node.send_signal(ProcessSignal::Terminate),
+            NodeAction::Pause => node.send_signal(ProcessSignal::Pause),
+            NodeAction::Continue => node.send_signal(ProcessSignal::Continue),
             NodeAction::Slow(delay) => node.set_sync_delay(delay),
         }
     }
@@ -174,8 +174,8 @@ impl Cluster {
         for node in &mut self.nodes {
             // Fails for nodes that are not running, which need no signal.
             let _ = node
-                .send_signal(Notice::Continue)
-                .and_then(|()| node.send_signal(Notice::Terminate));
+                .send_signal(ProcessSignal::Continue)
+                .and_then(|()| node.send_signal(ProcessSignal::Terminate));
         }
         let all_exited = async {
             while self

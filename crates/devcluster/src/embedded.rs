@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use ottla_sys::{Notice, notify};
+use ottla_sys::{ProcessSignal, send_signal};
 use ottla_types::NodeId;
 use tokio::runtime::Runtime;
 
@@ -119,8 +119,8 @@ impl EmbeddedCluster {
     ///
     /// # Errors
     /// Fails if the node is not running.
-    pub fn signal(&self, node: NodeId, notice: Notice) -> io::Result<()> {
-        notify(self.pid(node).ok_or_else(|| io::Error::other("not running"))?, notice)
+    pub fn signal(&self, node: NodeId, notice: ProcessSignal) -> io::Result<()> {
+        send_signal(self.pid(node).ok_or_else(|| io::Error::other("not running"))?, notice)
     }
 
     /// Reaps a node that has exited and returns its exit status, only once.

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use ottla_sys::{Notice, notify};
+use ottla_sys::{ProcessSignal, send_signal};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -86,12 +86,12 @@ impl NodeProcess {
     }
 
     /// Sends a signal.
-    pub(crate) fn send_signal(&mut self, notice: Notice) -> io::Result<()> {
+    pub(crate) fn send_signal(&mut self, notice: ProcessSignal) -> io::Result<()> {
         let pid = self.pid().ok_or_else(|| io::Error::other("not running"))?;
-        notify(pid, notice)?;
+        send_signal(pid, notice)?;
         match notice {
-            Notice::Pause => self.paused = true,
-            Notice::Continue => self.paused = false,
+            ProcessSignal::Pause => self.paused = true,
+            ProcessSignal::Continue => self.paused = false,
             _ => {}
         }
         Ok(())

@@ -12,7 +12,7 @@ use crate::names::{Epoch, GroupId, InstanceId, MemberId, Topic};
 
 /// The purpose of a heartbeat. On the wire it is encoded in the member epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Beat {
+pub enum HeartbeatKind {
     /// Join or rejoin the group (epoch 0).
     Join,
     /// Stay in the group; carries the current member epoch.
@@ -31,7 +31,7 @@ pub struct ConsumerGroupHeartbeat {
     /// The member id. Never empty: the caller generates the id of a new member.
     pub member: MemberId,
     /// Purpose of the heartbeat.
-    pub beat: Beat,
+    pub beat: HeartbeatKind,
     /// The instance id; set only for a static member.
     pub instance: Option<InstanceId>,
     /// The client's rack.

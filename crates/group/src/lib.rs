@@ -67,3 +67,8 @@ pub use topics::{NoTopics, TopicInfo, Topics};
 
 /// The schema of the messages in [`generated`], for tools that display them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/group-coordinator.schema");
+
+/// Deprecated alias of [`HeartbeatKind`]; a re-export, so that its variants can still be imported.
+#[deprecated(since = "0.1.2", note = "renamed to `HeartbeatKind`")]
+#[doc(hidden)]
+pub use HeartbeatKind as Beat;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_codec::{DecodeError, Message, Reader, Str, encode_led};
+use ottla_codec::{DecodeError, Message, Reader, Str, encode_with_prefix};
 use ottla_types::{Generation, LeaderEpoch, PartitionIndex, Timestamp, TopicId, WallTime};
 
 use crate::api::{CommittedOffset, OffsetValue, Record};
@@ -122,7 +122,7 @@ fn offset_key(group: &GroupId, topic: &Topic, partition: PartitionIndex) -> Byte
 /// value, the prefix is the version.
 pub(crate) fn versioned<M: Message>(prefix: i16, message: &M) -> Bytes {
     let version = if M::NAME.ends_with("Key") { 0 } else { prefix };
-    encode_led(prefix, message, version).expect("strings must fit their length fields")
+    encode_with_prefix(prefix, message, version).expect("strings must fit their length fields")
 }
 
 /// Encodes the key of a share or streams group record. All such keys have one of two layouts.

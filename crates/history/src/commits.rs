@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use ottla_types::{MonoTime, Offset, PartitionIndex};
 
-use crate::operation::{Deed, Operation, Outcome};
+use crate::operation::{Operation, OperationKind, Outcome};
 use crate::report::{Anomaly, Finding, Report};
 
 /// An acknowledged commit.
@@ -24,7 +24,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
     // The latest time at which a commit of exactly this offset may have taken effect.
     let mut effective_until: HashMap<(PartitionIndex, Offset), MonoTime> = HashMap::new();
     for Operation { begun, ended, deed, .. } in operations {
-        let Deed::Commit(offsets, outcome) = deed else { continue };
+        let OperationKind::Commit(offsets, outcome) = deed else { continue };
         let until = match outcome {
             Outcome::Acked => *ended,
             Outcome::Failed => continue,
@@ -51,7 +51,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
         }
     }
     for Operation { client, begun, deed, .. } in operations {
-        let Deed::Committed(offsets) = deed else { continue };
+        let OperationKind::Committed(offsets) = deed else { continue };
         for (partition, offset) in offsets {
             let commits = acked.get(partition).map_or(&[][..], |commits| &commits[..]);
             let before = commits.partition_point(|commit| commit.ended < *begun);

@@ -17,7 +17,7 @@ mod report;
 mod values;
 
 pub use line::LineError;
-pub use operation::{ClientId, Deed, Operation, Outcome, Read, Sent, Value};
+pub use operation::{ClientId, Operation, OperationKind, Outcome, Read, Sent, Value};
 pub use report::{Anomaly, Finding, Report};
 
 /// Checks a history for all anomalies.
@@ -28,3 +28,8 @@ pub fn check(operations: &[Operation]) -> Report {
     commits::check(operations, &mut report);
     report
 }
+
+/// Deprecated alias of [`OperationKind`]; a re-export, so that its variants can still be imported.
+#[deprecated(since = "0.1.2", note = "renamed to `OperationKind`")]
+#[doc(hidden)]
+pub use OperationKind as Deed;

@@ -6,7 +6,7 @@ use std::fmt::{self, Write as _};
 
 use ottla_types::{MonoTime, Offset, PartitionIndex};
 
-use crate::operation::{ClientId, Deed, Operation, Outcome, Read, Sent, Value};
+use crate::operation::{ClientId, Operation, OperationKind, Outcome, Read, Sent, Value};
 
 /// A line that could not be parsed as an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,26 +44,26 @@ impl Operation {
             format!("[{},{}]", partition_offset.0, partition_offset.1)
         };
         let outcome = match deed {
-            Deed::Send(sent, outcome) => {
+            OperationKind::Send(sent, outcome) => {
                 let row =
                     |s: &Sent| format!("[{},{},{}]", s.partition, s.value.0, offset(s.offset));
                 rows(&mut line, "send", sent.iter().map(row));
                 Some(*outcome)
             }
-            Deed::Poll(read) => {
+            OperationKind::Poll(read) => {
                 let row = |r: &Read| format!("[{},{},{}]", r.partition, r.offset, r.value.0);
                 rows(&mut line, "poll", read.iter().map(row));
                 None
             }
-            Deed::Assign => {
+            OperationKind::Assign => {
                 rows(&mut line, "assign", std::iter::empty());
                 None
             }
-            Deed::Commit(offsets, outcome) => {
+            OperationKind::Commit(offsets, outcome) => {
                 rows(&mut line, "commit", offsets.iter().map(partition_offset));
                 Some(*outcome)
             }
-            Deed::Committed(offsets) => {
+            OperationKind::Committed(offsets) => {
                 rows(&mut line, "committed", offsets.iter().map(partition_offset));
                 None
             }
@@ -149,7 +149,7 @@ fn parse(line: &str) -> Result<Operation, &'static str> {
     })
 }
 
-fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<Deed, &'static str> {
+fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<OperationKind, &'static str> {
     let outcome = match outcome {
         Some("acked") => Some(Outcome::Acked),
         Some("failed") => Some(Outcome::Failed),
@@ -171,7 +171,10 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<Deed, &'sta
                 }),
                 _ => None,
             };
-            rows.iter().map(sent).collect::<Option<_>>().map(|sent| Deed::Send(sent, outcome))
+            rows.iter()
+                .map(sent)
+                .collect::<Option<_>>()
+                .map(|sent| OperationKind::Send(sent, outcome))
         }
         ("poll", None) => {
             let read = |row: &Row| match row {
@@ -182,16 +185,16 @@ fn to_deed(key: &str, rows: &[Row], outcome: Option<&str>) -> Result<Deed, &'sta
                 }),
                 _ => None,
             };
-            rows.iter().map(read).collect::<Option<_>>().map(Deed::Poll)
+            rows.iter().map(read).collect::<Option<_>>().map(OperationKind::Poll)
         }
-        ("assign", None) => rows.is_empty().then_some(Deed::Assign),
+        ("assign", None) => rows.is_empty().then_some(OperationKind::Assign),
         ("commit", Some(outcome)) => rows
             .iter()
             .map(partition_offset)
             .collect::<Option<_>>()
-            .map(|offsets| Deed::Commit(offsets, outcome)),
+            .map(|offsets| OperationKind::Commit(offsets, outcome)),
         ("committed", None) => {
-            rows.iter().map(partition_offset).collect::<Option<_>>().map(Deed::Committed)
+            rows.iter().map(partition_offset).collect::<Option<_>>().map(OperationKind::Committed)
         }
         _ => return Err("unknown operation, or unexpected or missing outcome"),
     };

@@ -20,13 +20,13 @@ pub struct Operation {
     /// When the outcome became known.
     pub ended: MonoTime,
     /// The kind of operation, with its data.
-    pub deed: Deed,
+    pub deed: OperationKind,
 }
 
 /// Kinds of operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Deed {
+pub enum OperationKind {
     /// The client sent records.
     Send(Vec<Sent>, Outcome),
     /// The client read records, in this order.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use ottla_types::{Offset, PartitionIndex};
 
-use crate::operation::{ClientId, Deed, Operation, Outcome, Value};
+use crate::operation::{ClientId, Operation, OperationKind, Outcome, Value};
 use crate::report::{Anomaly, Finding, Report};
 use crate::values::ObservedOffsets;
 
@@ -21,7 +21,7 @@ pub(crate) fn check(
     for (at, Operation { client, deed, .. }) in operations.iter().enumerate() {
         let client = *client;
         match deed {
-            Deed::Send(sent, Outcome::Acked) => {
+            OperationKind::Send(sent, Outcome::Acked) => {
                 for sent in sent {
                     let Some(offset) = sent.offset else { continue };
                     let previous = last_sent.insert((client, sent.partition), (offset, at));
@@ -39,7 +39,7 @@ pub(crate) fn check(
                     }
                 }
             }
-            Deed::Poll(read) => {
+            OperationKind::Poll(read) => {
                 for read in read {
                     let previous = last_read.insert((client, read.partition), (read.offset, at));
                     let Some((last, last_operation)) = previous else { continue };
@@ -64,7 +64,7 @@ pub(crate) fn check(
                     report.add_finding(finding(anomaly, client, record));
                 }
             }
-            Deed::Assign => last_read.retain(|(id, _), _| *id != client),
+            OperationKind::Assign => last_read.retain(|(id, _), _| *id != client),
             _ => {}
         }
     }

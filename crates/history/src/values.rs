@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use ottla_types::{Offset, PartitionIndex};
 
-use crate::operation::{ClientId, Deed, Operation, Outcome, Read, Sent, Value};
+use crate::operation::{ClientId, Operation, OperationKind, Outcome, Read, Sent, Value};
 use crate::report::{Anomaly, Finding, Report};
 
 /// Offsets of the records that clients have observed, sorted and deduplicated.
@@ -83,7 +83,7 @@ const INITIAL_STATE: ValueState =
 fn sends(operations: &[Operation]) -> impl Iterator<Item = (ClientId, &Sent, Outcome)> {
     operations.iter().flat_map(|operation| {
         let (sent, outcome) = match &operation.deed {
-            Deed::Send(sent, outcome) => (&sent[..], *outcome),
+            OperationKind::Send(sent, outcome) => (&sent[..], *outcome),
             _ => (&[][..], Outcome::Unknown),
         };
         sent.iter().map(move |sent| (operation.client, sent, outcome))
@@ -92,7 +92,8 @@ fn sends(operations: &[Operation]) -> impl Iterator<Item = (ClientId, &Sent, Out
 
 fn reads(operations: &[Operation]) -> impl Iterator<Item = (ClientId, &Read)> {
     operations.iter().flat_map(|operation| {
-        let read = if let Deed::Poll(read) = &operation.deed { &read[..] } else { &[][..] };
+        let read =
+            if let OperationKind::Poll(read) = &operation.deed { &read[..] } else { &[][..] };
         read.iter().map(|read| (operation.client, read))
     })
 }

@@ -110,7 +110,7 @@ fn a_report_counts_and_shows_examples() {
 /// A quadratic algorithm would not finish.
 #[test]
 fn check_scales_to_millions_of_records() {
-    use ottla_history::{ClientId, Deed, Outcome, Read, Sent, Value};
+    use ottla_history::{ClientId, OperationKind, Outcome, Read, Sent, Value};
     use ottla_types::{MonoTime, Offset, PartitionIndex};
     let operation = |client, deed| Operation {
         client: ClientId(client),
@@ -122,11 +122,11 @@ fn check_scales_to_millions_of_records() {
     let sends = (0..1_000_000).map(|at| {
         let (partition, offset) = location(at);
         let sent = Sent { partition, value: Value(at), offset: Some(offset) };
-        operation(1, Deed::Send(vec![sent], Outcome::Acked))
+        operation(1, OperationKind::Send(vec![sent], Outcome::Acked))
     });
     let polls = (0..1_000_000).map(|at| {
         let (partition, offset) = location(at);
-        operation(2, Deed::Poll(vec![Read { partition, offset, value: Value(at) }]))
+        operation(2, OperationKind::Poll(vec![Read { partition, offset, value: Value(at) }]))
     });
     let report = check(&sends.chain(polls).collect::<Vec<_>>());
     assert!(report.is_clean_but_for(&[]), "{report}");

@@ -53,24 +53,24 @@ pub(crate) fn version_mapping(release_version: Option<&str>) -> Result<String, S
 
 /// Errors of `feature-dependencies`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DependencyError {
+pub(crate) enum UnknownDependency {
     /// There is no such feature.
-    UnknownFeature,
+    Feature,
     /// There is no such metadata version.
-    UnknownVersion,
+    Version,
     /// The feature has no such level.
-    UnknownLevel,
+    Level,
 }
 
 /// The output of `feature-dependencies` for one level.
-pub(crate) fn describe_dependencies(name: &str, level: i16) -> Result<String, DependencyError> {
+pub(crate) fn describe_dependencies(name: &str, level: i16) -> Result<String, UnknownDependency> {
     if name == METADATA_VERSION {
-        let version = metadata_version_at(level).ok_or(DependencyError::UnknownVersion)?;
+        let version = metadata_version_at(level).ok_or(UnknownDependency::Version)?;
         return Ok(format!("{name}={level} ({}) has no dependencies.", version.name()));
     }
-    let feature = Feature::from_name(name).ok_or(DependencyError::UnknownFeature)?;
+    let feature = Feature::from_name(name).ok_or(UnknownDependency::Feature)?;
     let found = feature.levels().iter().find(|known| known.level == level);
-    let found = found.ok_or(DependencyError::UnknownLevel)?;
+    let found = found.ok_or(UnknownDependency::Level)?;
     if found.needs.is_empty() {
         return Ok(format!("{name}={level} has no dependencies."));
     }
@@ -113,11 +113,8 @@ mod tests {
     fn describes_feature_dependencies() {
         let needed = describe_dependencies("eligible.leader.replicas.version", 1).unwrap();
         assert!(needed.ends_with("requires:\n    metadata.version=23 (4.0-IV1)"), "{needed}");
-        assert_eq!(describe_dependencies("group.version", 9), Err(DependencyError::UnknownLevel));
-        assert_eq!(
-            describe_dependencies("metadata.version", 32),
-            Err(DependencyError::UnknownVersion)
-        );
-        assert_eq!(describe_dependencies("none", 1), Err(DependencyError::UnknownFeature));
+        assert_eq!(describe_dependencies("group.version", 9), Err(UnknownDependency::Level));
+        assert_eq!(describe_dependencies("metadata.version", 32), Err(UnknownDependency::Version));
+        assert_eq!(describe_dependencies("none", 1), Err(UnknownDependency::Feature));
     }
 }

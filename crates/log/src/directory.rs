@@ -15,7 +15,9 @@ use crate::format::{
     HIGH_WATERMARKS_FILE, LOCK_FILE, LOG_STARTS_FILE, META_PROPERTIES_FILE, RECOVERY_POINTS_FILE,
     STRAY_DIR_SUFFIX,
 };
-use crate::journal::{DowngradeGuard, Folded, Journal, ReplayResult, replay, to_kafka_format};
+use crate::journal::{
+    DowngradeGuard, Journal, ReplayResult, ReplaySummary, replay, to_kafka_format,
+};
 use crate::partition::capped_dir_name;
 use crate::reserve::{Priority, Reserve};
 use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries};
@@ -169,8 +171,14 @@ impl<S: Storage> LogDirectory<S> {
     }
 
     /// The result of replaying the journal at startup; `None` if there was no journal.
-    pub fn folded(&self) -> Option<Folded> {
+    pub fn replay_summary(&self) -> Option<ReplaySummary> {
         self.replayed.as_ref().map(|replayed| replayed.summary)
+    }
+
+    /// Deprecated alias of [`Self::replay_summary`].
+    #[deprecated(since = "0.1.2", note = "renamed to `replay_summary`")]
+    pub fn folded(&self) -> Option<ReplaySummary> {
+        self.replay_summary()
     }
 
     /// Files with journal batches that were not replayed, because they were not contiguous with their segments' intact

@@ -50,7 +50,7 @@ pub use directory::{
 };
 pub use epochs::EpochEnd;
 pub use error::{AppendError, CorruptDetail, LogError, OpenError, ReadError};
-pub use journal::{Commit, Folded, Journal, JournalFile, Share};
+pub use journal::{Commit, Journal, JournalAppend, JournalFile, ReplaySummary};
 pub use partition::{
     AppendInfo, CopyJob, DeletedFiles, Expired, Expiry, ExpiryReason, FetchSlice, FlushJob,
     PartitionLog, Pending, RelocateError, Relocation, ScrubJob, TimestampedOffset, future_dir_name,
@@ -66,3 +66,11 @@ pub use window::{ReadBuffer, ReadBuffers};
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/storage.schema");
+
+/// Deprecated alias of [`JournalAppend`].
+#[deprecated(since = "0.1.2", note = "renamed to `JournalAppend`")]
+pub type Share<F> = JournalAppend<F>;
+
+/// Deprecated alias of [`ReplaySummary`].
+#[deprecated(since = "0.1.2", note = "renamed to `ReplaySummary`")]
+pub type Folded = ReplaySummary;

@@ -1,10 +1,10 @@
 //! Opens and recovers an existing log.
 //!
-//! After a clean shutdown, only the headers after the last index entry are read. Otherwise every batch from the
+//! After a clean shutdown, at most the headers after the last index entry are read. Otherwise every batch from the
 //! recovery point on is checked, and the state derived from the batches (indexes, leader epochs, producer state) is
 //! rebuilt.
 //!
-//! Recovery has two phases: the first only reads, and returns all changes as a [`RecoveryPlan`]; the second applies the plan.
+//! Recovery has two phases: the first only reads, and returns a [`RecoveryPlan`]; the second applies it.
 //!
 //! Corruption is treated as a torn write only if it is after the recovery point and no intact batch follows, in its
 //! file or a later one. The torn tail is truncated, and its bytes are saved in a `.quarantine` file. Any other

@@ -271,7 +271,7 @@ fn checked_header(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     BatchHeader::parse(batch)
 }
 
-/// Searches byte by byte for an intact batch after `starting_at` with an offset of at least `at_least`. If there is one, the
+/// Searches byte by byte for an intact batch after `from` with an offset of at least `at_least`. If there is one, the
 /// corruption before it is not a torn write.
 pub(crate) fn find_batch_after<F: StorageFile>(
     file: &F,

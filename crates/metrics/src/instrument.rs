@@ -69,9 +69,9 @@ const SHARDS: usize = 8;
 fn shard() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
-        static MINE: Cell<usize> = Cell::new(NEXT.fetch_add(1, Relaxed) % SHARDS);
+        static THREAD_SHARD: Cell<usize> = Cell::new(NEXT.fetch_add(1, Relaxed) % SHARDS);
     }
-    MINE.with(Cell::get)
+    THREAD_SHARD.with(Cell::get)
 }
 
 /// Counts events and tracks their rate per second over the last 1, 5 and 15 minutes.

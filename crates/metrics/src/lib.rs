@@ -38,13 +38,23 @@ pub use docs::page;
 pub use instrument::{Counter, Distribution, Gauge, Histogram, Meter, QUANTILES, Rates, Recent};
 pub use jolokia::{Jolokia, JolokiaReply};
 pub use otlp::{
-    OtlpError, Point, Span, collector_said, read_otlp, render_points, write_otlp, write_otlp_parts,
-    write_points, write_spans,
+    OtlpError, Point, Span, collector_error, read_otlp, render_points, write_otlp,
+    write_otlp_parts, write_points, write_spans,
 };
 pub use prometheus::{CONTENT_TYPE, Pieces, render};
 pub use registry::Registry;
-pub use request::{OneRequest, Phases, RequestMetrics};
+pub use request::{Phases, RequestMetrics, RequestTypeMetrics};
 pub use rules::{MetricsRules, RulesError};
 pub use snapshot::{Columns, LabelTable, Labels, Reading, Row, Series};
 pub use text::Format;
 pub use topic::{TopicEvent, TopicMetrics};
+
+/// Deprecated alias of [`collector_error`].
+#[deprecated(since = "0.1.2", note = "renamed to `collector_error`")]
+pub fn collector_said(is_success: bool, body: &[u8]) -> Option<String> {
+    collector_error(is_success, body)
+}
+
+/// Deprecated alias of [`RequestTypeMetrics`].
+#[deprecated(since = "0.1.2", note = "renamed to `RequestTypeMetrics`")]
+pub type OneRequest = RequestTypeMetrics;

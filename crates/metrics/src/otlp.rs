@@ -17,7 +17,7 @@ use messages::{
     Data, Gauge, Histogram, HistogramPoint, KeyValue, MetricsData, Number, NumberPoint, Plain, Sum,
 };
 
-pub use response::collector_said;
+pub use response::collector_error;
 pub use spans::{Span, write_spans};
 pub use write::{write_otlp, write_otlp_parts, write_points};
 

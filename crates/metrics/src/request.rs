@@ -39,12 +39,12 @@ impl Phases {
 #[derive(Debug)]
 pub struct RequestMetrics {
     registry: Registry,
-    by_name: RwLock<BTreeMap<&'static str, Arc<OneRequest>>>,
+    by_name: RwLock<BTreeMap<&'static str, Arc<RequestTypeMetrics>>>,
 }
 
 /// Metrics for one request type.
 #[derive(Debug)]
-pub struct OneRequest {
+pub struct RequestTypeMetrics {
     registry: Registry,
     name: &'static str,
     versions: [OnceLock<Arc<Meter>>; VERSIONS],
@@ -73,16 +73,18 @@ impl RequestMetrics {
 
     /// The metrics for a request type, such as `Produce`, `FetchConsumer` or `FetchFollower`. Handlers should keep the
     /// returned handle.
-    pub fn of(&self, name: &'static str) -> Arc<OneRequest> {
+    pub fn of(&self, name: &'static str) -> Arc<RequestTypeMetrics> {
         if let Some(found) = self.by_name.read().get(name) {
             return found.clone();
         }
         let mut all = self.by_name.write();
-        all.entry(name).or_insert_with(|| Arc::new(OneRequest::new(&self.registry, name))).clone()
+        all.entry(name)
+            .or_insert_with(|| Arc::new(RequestTypeMetrics::new(&self.registry, name)))
+            .clone()
     }
 }
 
-impl OneRequest {
+impl RequestTypeMetrics {
     fn new(registry: &Registry, name: &'static str) -> Self {
         let histogram =
             |definition| registry.histogram(definition, &label::Request { request: name }.pairs());

@@ -98,14 +98,14 @@ const fn redirect(status: u16) -> &'static str {
 
 /// An HTTP response. The body may be secret, so `Debug` omits it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct HttpAnswer {
+pub struct HttpResponse {
     /// The status code, for example 200.
     pub status: u16,
     /// The response body.
     pub body: Bytes,
 }
 
-impl fmt::Debug for HttpAnswer {
+impl fmt::Debug for HttpResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} with {} bytes", self.status, self.body.len())
     }
@@ -197,7 +197,11 @@ impl Endpoint {
     ///
     /// # Errors
     /// See [`FetchError`]. Always fails for a file endpoint.
-    pub async fn post(&self, authorization: &str, form: String) -> Result<HttpAnswer, FetchError> {
+    pub async fn post(
+        &self,
+        authorization: &str,
+        form: String,
+    ) -> Result<HttpResponse, FetchError> {
         self.submit(Some(authorization), form).await
     }
 
@@ -209,7 +213,7 @@ impl Endpoint {
         &self,
         authorization: Option<&str>,
         form: String,
-    ) -> Result<HttpAnswer, FetchError> {
+    ) -> Result<HttpResponse, FetchError> {
         let mut request =
             Request::post(self.path()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         if let Some(authorization) = authorization {
@@ -230,7 +234,7 @@ impl Endpoint {
         &self,
         headers: &[(&str, &str)],
         body: Bytes,
-    ) -> Result<HttpAnswer, FetchError> {
+    ) -> Result<HttpResponse, FetchError> {
         let add = |request: http::request::Builder, (name, value): &(&str, &str)| {
             request.header(*name, *value)
         };
@@ -248,7 +252,7 @@ impl Endpoint {
         &self,
         request: http::request::Builder,
         body: Bytes,
-    ) -> Result<HttpAnswer, FetchError> {
+    ) -> Result<HttpResponse, FetchError> {
         let Location::Http { host, port, authority, is_encrypted, .. } = &self.location else {
             return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
         };
@@ -333,7 +337,7 @@ async fn send_request(
     stream: Stream,
     request: Request<Full<Bytes>>,
     max: usize,
-) -> Result<HttpAnswer, FetchError> {
+) -> Result<HttpResponse, FetchError> {
     let failed = |error: hyper::Error| FetchError::Http(error.to_string());
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
     let response = async {
@@ -343,7 +347,7 @@ async fn send_request(
             Ok(error) => failed(*error),
             Err(_) => FetchError::TooLong(max),
         })?;
-        Ok(HttpAnswer { status: head.status.as_u16(), body: body.to_bytes() })
+        Ok(HttpResponse { status: head.status.as_u16(), body: body.to_bytes() })
     };
     // Connection errors also surface through the response future.
     let drive_connection = async {
@@ -435,7 +439,7 @@ mod tests {
     }
 
     /// Serves one request with the given response; returns the request and the client's result.
-    async fn exchange(response: &str) -> (String, Result<HttpAnswer, FetchError>) {
+    async fn exchange(response: &str) -> (String, Result<HttpResponse, FetchError>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/token?a=b", listener.local_addr().unwrap());
         let mut endpoint = Endpoint::parse(&url).unwrap();

@@ -40,7 +40,7 @@ pub use budget::{MemoryBudget, MemoryPermit};
 pub use crl_cache::CRL_FETCHER;
 pub use frame::FrameError;
 pub use handshake::TlsPeer;
-pub use http::{Endpoint, FetchError, HttpAnswer, InvalidUrl};
+pub use http::{Endpoint, FetchError, HttpResponse, InvalidUrl};
 pub use listener::{
     BindError, BoundListener, ListenerOptions, canonical, is_near_open_files_max, java_text,
 };
@@ -50,3 +50,7 @@ pub use server::{DrainReport, LimitsHandle, Server, ServerOptions};
 pub use service::{Answer, AnswerFuture, ConnectionContext, Handled, Service};
 pub use stats::{NetStats, StatsSnapshot};
 pub use stream::TlsStream;
+
+/// Deprecated alias of [`HttpResponse`].
+#[deprecated(since = "0.1.2", note = "renamed to `HttpResponse`")]
+pub type HttpAnswer = HttpResponse;

@@ -178,7 +178,7 @@ impl<S: Storage> LogDirectories<S> {
             dir.handle.set_sync_histogram(flush_times.clone());
             dir.handle.open_files().set_hard_limit(host.open_partitions_hard_max / opened.len());
             let Some(log) = &dir.log else { continue };
-            if let Some(replayed) = log.folded() {
+            if let Some(replayed) = log.replay_summary() {
                 let (dir, segments, bytes) = (&dir.path, replayed.segments, replayed.bytes);
                 tracing::info!(dir, segments, bytes, "replayed the journal after a crash");
             }

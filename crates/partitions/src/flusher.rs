@@ -11,7 +11,7 @@ use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use ottla_log::{Commit, Journal, JournalFile, Pending, Share, Storage};
+use ottla_log::{Commit, Journal, JournalAppend, JournalFile, Pending, Storage};
 use ottla_metrics::Histogram;
 use ottla_sys::threads::{self, Condvar, Mutex, Thread};
 
@@ -28,7 +28,7 @@ pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
 
     /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
     /// the log's files have changed since, in which case the files must be synced.
-    fn complete_share(&self, share: &Share<S::File>) -> bool;
+    fn complete_share(&self, share: &JournalAppend<S::File>) -> bool;
 
     /// Syncs the log's files and advances the high watermark. Returns false if the log has failed or hit a resource
     /// shortage.
@@ -36,7 +36,7 @@ pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
 }
 
 /// A partition, and its records to write to the journal.
-type JournalEntry<S> = (Arc<dyn SyncTarget<S>>, Share<<S as Storage>::File>);
+type JournalEntry<S> = (Arc<dyn SyncTarget<S>>, JournalAppend<<S as Storage>::File>);
 
 #[derive(Debug)]
 struct Queue<S: Storage> {

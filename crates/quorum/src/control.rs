@@ -92,7 +92,7 @@ fn parse_control_record(record: &Record) -> Result<Control, ControlError> {
             let message: VotersRecord = decode_versioned(value)?;
             let voters = VoterSet::from_record(&message);
             let voters = voters.filter(|voters| !voters.is_empty());
-            Control::Voters(voters.ok_or(ControlError::Meaning("voters"))?)
+            Control::Voters(voters.ok_or(ControlError::Meaning("invalid voter set"))?)
         }
         ControlType::SnapshotHeader => {
             let message: SnapshotHeaderRecord = decode_versioned(value)?;

@@ -66,7 +66,8 @@ pub use io::{
 };
 pub use logger::{LogLevel, RaftLogger};
 pub use observer::{
-    FetchAnswer, FetchOutcome, FetchPlace, FetchTarget, LogPlace, Next, Observer, ObserverError,
+    FetchAnswer, FetchOutcome, FetchPlace, FetchTarget, Observer, ObserverAction, ObserverError,
+    OffsetAndEpoch,
 };
 #[expect(deprecated, reason = "the former names are kept for backward compatibility")]
 pub use observer::{News, Whom};
@@ -81,3 +82,12 @@ pub use snapshot::{Snapshot, SnapshotBuilder, SnapshotError, SnapshotId, Snapsho
 pub use state_file::{LogPoint, StateFile, StateFileError};
 pub use voters::{Endpoint, KRaftVersion, Voter, VoterSet};
 pub use wal::{WAL_HEADER_LEN, WalContents, WalError, read_wal, read_wal_append};
+
+/// Deprecated alias of [`ObserverAction`]; a re-export, so that its variants can still be imported.
+#[deprecated(since = "0.1.2", note = "renamed to `ObserverAction`")]
+#[doc(hidden)]
+pub use ObserverAction as Next;
+
+/// Deprecated alias of [`OffsetAndEpoch`].
+#[deprecated(since = "0.1.2", note = "renamed to `OffsetAndEpoch`")]
+pub type LogPlace = OffsetAndEpoch;

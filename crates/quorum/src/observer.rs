@@ -16,7 +16,7 @@ use crate::snapshot::SnapshotId;
 
 /// A log end offset and its epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogPlace {
+pub struct OffsetAndEpoch {
     /// Offset after the last record.
     pub end: Offset,
     /// Epoch of that record.
@@ -42,7 +42,7 @@ pub struct FetchPlace {
     /// The latest epoch known to this node.
     pub epoch: LeaderEpoch,
     /// End of this node's log.
-    pub at: LogPlace,
+    pub at: OffsetAndEpoch,
     /// The high watermark known to this node (KIP-1166).
     pub high_watermark: Option<Offset>,
 }
@@ -70,7 +70,7 @@ pub enum FetchOutcome {
     /// The requested records were deleted; read this snapshot instead.
     Snapshot(SnapshotId),
     /// This node's log diverges from the leader's, in which this epoch ends at this offset.
-    Diverging(LogPlace),
+    Diverging(OffsetAndEpoch),
 }
 
 /// The former name of [`FetchOutcome`].
@@ -79,7 +79,7 @@ pub type News = FetchOutcome;
 
 /// The action to take after a response, before the next request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum ObserverAction {
     /// Append these batches; there may be none.
     Append(Vec<Committed>),
     /// Fetch this snapshot from the leader, install it, then call [`Observer::continue_at`].
@@ -91,7 +91,7 @@ pub enum Next {
     },
     /// The log on disk has batches that were never committed: truncate it to where it diverges from this position, then
     /// call [`Observer::continue_at`] with its new end.
-    Truncate(LogPlace),
+    Truncate(OffsetAndEpoch),
     /// There is no leader, or none is known: pause before the next request.
     Pause,
 }
@@ -117,7 +117,7 @@ pub enum ObserverError {
         /// The committed offset known to this node.
         committed: Offset,
         /// Where the leader's log diverges.
-        leader: LogPlace,
+        leader: OffsetAndEpoch,
     },
 }
 
@@ -138,7 +138,7 @@ pub struct Observer {
     leader: Option<NodeId>,
     attempts: usize,
     /// End of the log on disk.
-    committed: LogPlace,
+    committed: OffsetAndEpoch,
     /// Later batches that are not yet known to be committed.
     pending: VecDeque<Batch>,
     /// `None` until a leader has confirmed the log on disk.
@@ -147,7 +147,7 @@ pub struct Observer {
 
 impl Observer {
     /// Creates an observer from its log end and its latest known epoch.
-    pub fn new(committed: LogPlace, epoch: LeaderEpoch) -> Self {
+    pub fn new(committed: OffsetAndEpoch, epoch: LeaderEpoch) -> Self {
         Self {
             epoch: epoch.max(committed.epoch),
             leader: None,
@@ -172,7 +172,7 @@ impl Observer {
     /// Position for the next Fetch.
     pub fn fetch(&self) -> FetchPlace {
         let last = self.pending.back().map(Batch::header);
-        let at = last.map_or(self.committed, |header| LogPlace {
+        let at = last.map_or(self.committed, |header| OffsetAndEpoch {
             end: header.next_offset(),
             epoch: header.leader_epoch.unwrap_or_default(),
         });
@@ -190,47 +190,50 @@ impl Observer {
     ///
     /// # Errors
     /// The response contradicts committed records; only the epoch and its leader were updated.
-    pub fn answered(&mut self, response: FetchAnswer) -> Result<Next, ObserverError> {
+    pub fn answered(&mut self, response: FetchAnswer) -> Result<ObserverAction, ObserverError> {
         if response.epoch < self.epoch {
             // This controller does not know the current epoch yet.
             self.failed();
-            return Ok(Next::Pause);
+            return Ok(ObserverAction::Pause);
         }
         let request_epoch = self.epoch;
         self.epoch = response.epoch;
         let Some(leader) = response.leader else {
             self.failed();
-            return Ok(Next::Pause);
+            return Ok(ObserverAction::Pause);
         };
         let leader_unchanged =
             self.leader.replace(leader) == Some(leader) && request_epoch == response.epoch;
         match response.news {
             // A newly elected leader that is not serving yet also responds this way.
-            FetchOutcome::NotLeader if leader_unchanged => Ok(Next::Pause),
-            FetchOutcome::NotLeader => Ok(Next::Append(Vec::new())),
+            FetchOutcome::NotLeader if leader_unchanged => Ok(ObserverAction::Pause),
+            FetchOutcome::NotLeader => Ok(ObserverAction::Append(Vec::new())),
             FetchOutcome::Snapshot(id) => {
                 self.pending.clear();
-                Ok(Next::Snapshot { from: leader, id })
+                Ok(ObserverAction::Snapshot { from: leader, id })
             }
             FetchOutcome::Diverging(position) => self.handle_divergence(position),
             FetchOutcome::Records(records) => {
                 self.buffer_records(records)?;
                 // The high watermark never decreases, although a new leader may briefly report a lower one.
                 self.high_watermark = self.high_watermark.max(response.high_watermark);
-                Ok(Next::Append(self.drain_committed()))
+                Ok(ObserverAction::Append(self.drain_committed()))
             }
         }
     }
 
-    fn handle_divergence(&mut self, leader: LogPlace) -> Result<Next, ObserverError> {
+    fn handle_divergence(
+        &mut self,
+        leader: OffsetAndEpoch,
+    ) -> Result<ObserverAction, ObserverError> {
         if !self.pending.is_empty() {
             self.pending.clear();
-            return Ok(Next::Append(Vec::new()));
+            return Ok(ObserverAction::Append(Vec::new()));
         }
         if self.high_watermark.is_some() {
             return Err(ObserverError::Lost { committed: self.committed.end, leader });
         }
-        Ok(Next::Truncate(leader))
+        Ok(ObserverAction::Truncate(leader))
     }
 
     fn buffer_records(&mut self, records: Bytes) -> Result<(), ObserverError> {
@@ -259,7 +262,7 @@ impl Observer {
             self.pending.pop_front_if(|batch| batch.header().next_offset() <= high_watermark)
         {
             let header = batch.header();
-            let position = LogPlace {
+            let position = OffsetAndEpoch {
                 end: header.next_offset(),
                 epoch: header.leader_epoch.unwrap_or_default(),
             };
@@ -277,7 +280,7 @@ impl Observer {
     }
 
     /// Resumes from a new on-disk log end, after a snapshot was installed or the log was truncated.
-    pub fn continue_at(&mut self, position: LogPlace) {
+    pub fn continue_at(&mut self, position: OffsetAndEpoch) {
         assert!(self.pending.is_empty(), "no batch may be pending");
         self.committed = position;
         self.epoch = self.epoch.max(position.epoch);
@@ -330,8 +333,8 @@ mod tests {
         bases.iter().map(batch).collect::<Vec<_>>().concat().into()
     }
 
-    fn position(end: u64, epoch: u32) -> LogPlace {
-        LogPlace { end: Offset(end), epoch: LeaderEpoch(epoch) }
+    fn position(end: u64, epoch: u32) -> OffsetAndEpoch {
+        OffsetAndEpoch { end: Offset(end), epoch: LeaderEpoch(epoch) }
     }
 
     fn response(
@@ -349,19 +352,19 @@ mod tests {
         let mut transcript = String::new();
         for response in responses {
             let next = match observer.answered(response) {
-                Ok(Next::Append(batches)) => {
+                Ok(ObserverAction::Append(batches)) => {
                     let ends: Vec<_> = batches.iter().map(|batch| batch.end.0).collect();
                     format!("append {ends:?}")
                 }
-                Ok(Next::Snapshot { from, id }) => {
-                    observer.continue_at(LogPlace { end: id.end, epoch: id.epoch });
+                Ok(ObserverAction::Snapshot { from, id }) => {
+                    observer.continue_at(OffsetAndEpoch { end: id.end, epoch: id.epoch });
                     format!("snapshot {id} from {from}")
                 }
-                Ok(Next::Truncate(at)) => {
+                Ok(ObserverAction::Truncate(at)) => {
                     observer.continue_at(at);
                     format!("truncate to {}", at.end)
                 }
-                Ok(Next::Pause) => "pause".to_owned(),
+                Ok(ObserverAction::Pause) => "pause".to_owned(),
                 Err(error) => error.to_string(),
             };
             let FetchPlace { epoch, at, .. } = observer.fetch();

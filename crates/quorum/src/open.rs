@@ -3,9 +3,9 @@
 //! * **Resume**: Ottla's state file is the newest; raft continues from the end of the metadata log.
 //! * **Begin**: there are no files yet.
 //! * **Adopt**: `quorum-state` or the metadata log is newer than Ottla's state file, so a Java controller has written
-//! to the directory in the meantime. Ottla's write-ahead log is then obsolete. An empty one starts at the end of the
-//! metadata log, in the highest term found in any file. Only a sole voter may adopt a directory, because other Ottla
-//! voters would have a different log.
+//!   to the directory in the meantime. Ottla's write-ahead log is then obsolete. An empty one starts at the end of the
+//!   metadata log, in the highest term found in any file. Only a sole voter may adopt a directory, because other Ottla
+//!   voters would have a different log.
 //!
 //! This module does no I/O.
 

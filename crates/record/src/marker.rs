@@ -1,7 +1,7 @@
 //! Transaction markers, which end a transaction in one partition (KIP-98).
 
 use bytes::Bytes;
-use ottla_codec::encode_led;
+use ottla_codec::encode_with_prefix;
 use ottla_types::{ProducerEpoch, ProducerId, Timestamp};
 
 use crate::builder::BatchBuilder;
@@ -34,7 +34,7 @@ impl TransactionMarker {
     pub fn batch(&self, now: Timestamp) -> Result<Bytes, BuildError> {
         let kind = if self.committed { ControlType::Commit } else { ControlType::Abort };
         let marker = EndTxnMarker { coordinator_epoch: self.coordinator_epoch };
-        let value = encode_led(VALUE_VERSION, &marker, VALUE_VERSION)
+        let value = encode_with_prefix(VALUE_VERSION, &marker, VALUE_VERSION)
             .expect("encoding a single integer cannot fail");
         let mut builder = BatchBuilder::new(Compression::None)
             .marker_of(self.producer, self.epoch)

@@ -4,7 +4,7 @@
 
 use ottla_types::{LeaderEpoch, Offset};
 
-use crate::role::LogPlace;
+use crate::role::LogBounds;
 
 /// An epoch and the offset after its last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub fn truncation(
 ///
 /// The leader no longer has the epochs below that offset, so it is unknown whether these records were ever committed.
 /// If they were kept, a crash that loses the follower's new log start offset would make them visible again.
-pub fn is_forgotten(log: &LogPlace, epoch: LeaderEpoch, leader_log_start: Offset) -> bool {
+pub fn is_forgotten(log: &LogBounds, epoch: LeaderEpoch, leader_log_start: Offset) -> bool {
     let has_older_epoch = log.last_epoch.is_some_and(|last| last < epoch);
     has_older_epoch && log.start < log.end && log.end == leader_log_start
 }
@@ -79,7 +79,7 @@ mod tests {
     fn detects_old_records_deleted_on_the_leader() {
         let check = |start, epoch, leader_log_start| {
             let last_epoch = Some(LeaderEpoch(3));
-            let log = LogPlace { start: Offset(start), end: Offset(9), last_epoch };
+            let log = LogBounds { start: Offset(start), end: Offset(9), last_epoch };
             is_forgotten(&log, LeaderEpoch(epoch), Offset(leader_log_start))
         };
         assert!(check(2, 4, 9));

@@ -31,4 +31,8 @@ pub use replica::{
     Changes, CutError, FollowError, FromLeader, Replica, Settings, Standing, TooFewInSync,
     Truncated,
 };
-pub use role::{Durability, LogPlace, Replication, Role, Turn, check_epoch, diverges};
+pub use role::{Durability, LogBounds, Replication, Role, Turn, check_epoch, diverges};
+
+/// Deprecated alias of [`LogBounds`].
+#[deprecated(since = "0.1.2", note = "renamed to `LogBounds`")]
+pub type LogPlace = LogBounds;

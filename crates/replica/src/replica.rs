@@ -10,10 +10,10 @@ mod leading;
 use std::io;
 use std::sync::Arc;
 
-use ottla_log::{FlushJob, LogConfig, LogError, PartitionLog, Share, Storage};
+use ottla_log::{FlushJob, JournalAppend, LogConfig, LogError, PartitionLog, Storage};
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
 
-use crate::role::{LogPlace, Replication, Role, Turn, diverges};
+use crate::role::{LogBounds, Replication, Role, Turn, diverges};
 use crate::{Durability, EpochEnd, Leader, Rules};
 
 pub use following::{CutError, FollowError, FromLeader, Truncated};
@@ -219,7 +219,7 @@ impl<S: Storage> Replica<S> {
     ///
     /// # Panics
     /// If the leader epoch is older than the current one.
-    pub fn follow(&mut self, new: &Replication, now: MonoTime) -> (Turn, Changes) {
+    pub fn apply_metadata(&mut self, new: &Replication, now: MonoTime) -> (Turn, Changes) {
         let epoch = new.assignment.leader_epoch;
         assert!(
             self.role.epoch() <= epoch,
@@ -227,7 +227,7 @@ impl<S: Storage> Replica<S> {
             self.role.epoch()
         );
         let end = self.log.end_offset();
-        let transition = self.role.follow(new, end, now);
+        let transition = self.role.apply_metadata(new, end, now);
         match transition {
             Turn::LeadsOn => {}
             Turn::Leads => self.log.start_epoch(epoch),
@@ -240,6 +240,12 @@ impl<S: Storage> Replica<S> {
             }
         }
         (transition, self.advance_and_expand_isr())
+    }
+
+    /// Deprecated alias of [`Self::apply_metadata`].
+    #[deprecated(since = "0.1.2", note = "renamed to `apply_metadata`")]
+    pub fn follow(&mut self, new: &Replication, now: MonoTime) -> (Turn, Changes) {
+        self.apply_metadata(new, now)
     }
 
     /// Advances the high watermark to the current committed offset. The other methods do this themselves; call it after
@@ -287,7 +293,7 @@ impl<S: Storage> Replica<S> {
 
     /// Records that the journal has made records durable. Returns `None` if the log's files have changed since and must
     /// be synced.
-    pub fn complete_share(&mut self, share: &Share<S::File>) -> Option<Changes> {
+    pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
         let durable = self.log.complete_share(share).is_ok_and(|to| share.end() <= to);
         durable.then(|| self.advance())
     }
@@ -339,17 +345,17 @@ impl<S: Storage> Replica<S> {
     /// # Errors
     /// Fails on a disk error or a corrupt batch header.
     pub fn recount_epochs(&mut self) -> Result<(), LogError> {
-        let rebuilt = self.log.recount_epochs();
+        let rebuilt = self.log.rebuild_leader_epochs();
         if let Role::Leader(leader) = &self.role {
             self.log.start_epoch(leader.epoch());
         }
         rebuilt
     }
 
-    fn log_bounds(&self) -> LogPlace {
+    fn log_bounds(&self) -> LogBounds {
         let log = &self.log;
         let (start, end) = (log.log_start_offset(), log.end_offset());
-        LogPlace { start, end, last_epoch: log.latest_epoch() }
+        LogBounds { start, end, last_epoch: log.latest_epoch() }
     }
 
     fn assert_invariants(&self) {

@@ -1,6 +1,6 @@
 //! A broker's role for one partition: leader or follower.
 //!
-//! [`Replica`](crate::Replica) owns the log and passes in its offsets as a [`LogPlace`].
+//! [`Replica`](crate::Replica) owns the log and passes in its offsets as a [`LogBounds`].
 
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset};
 
@@ -46,7 +46,7 @@ impl Durability {
 
 /// The offset range and last epoch of a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogPlace {
+pub struct LogBounds {
     /// The log start offset.
     pub start: Offset,
     /// The log end offset.
@@ -103,7 +103,7 @@ impl Role {
     }
 
     /// Applies newer metadata; the log ends at `end`.
-    pub fn follow(&mut self, new: &Replication, end: Offset, now: MonoTime) -> Turn {
+    pub fn apply_metadata(&mut self, new: &Replication, end: Offset, now: MonoTime) -> Turn {
         let epoch = new.assignment.leader_epoch;
         if let (Self::Leader(leader), true) = (&mut *self, new.leads())
             && leader.epoch() == epoch
@@ -114,6 +114,12 @@ impl Role {
         let led = matches!(self, Self::Leader(_));
         *self = Self::new(new, end, now);
         if new.leads() { Turn::Leads } else { Turn::Follows { led } }
+    }
+
+    /// Deprecated alias of [`Self::apply_metadata`].
+    #[deprecated(since = "0.1.2", note = "renamed to `apply_metadata`")]
+    pub fn follow(&mut self, new: &Replication, end: Offset, now: MonoTime) -> Turn {
+        self.apply_metadata(new, end, now)
     }
 
     /// The leader epoch.
@@ -168,7 +174,7 @@ impl Role {
     }
 
     /// The position for a fetch from `from`. Returns `None` if this broker is not following it.
-    pub fn position(&self, from: NodeId, log: &LogPlace) -> Option<Position> {
+    pub fn position(&self, from: NodeId, log: &LogBounds) -> Option<Position> {
         match self {
             Self::Follower { epoch, leader: Some(leader), .. } if *leader == from => {
                 Some(Position {

@@ -84,12 +84,12 @@ fn records_are_committed_once_all_replicas_have_them() {
 fn running_sync_commits_last_records_after_sole_replica_loses_leadership() {
     let mut sole_replica = replica(&led_by(Some(1), 1, &[1]));
     let _ = append(&mut sole_replica, 2);
-    let (turn, _) = sole_replica.follow(&led_by(None, 2, &[1]), MonoTime::ZERO);
+    let (turn, _) = sole_replica.apply_metadata(&led_by(None, 2, &[1]), MonoTime::ZERO);
     assert_eq!(turn, Turn::Follows { led: true });
     assert!(sole_replica.may_commit());
     assert_eq!(sync(&mut sole_replica).committed, Some(Offset(2)));
     // Nothing is left to commit, and no producer may wait.
-    let _ = sole_replica.follow(&led_by(None, 3, &[1]), MonoTime::ZERO);
+    let _ = sole_replica.apply_metadata(&led_by(None, 3, &[1]), MonoTime::ZERO);
     assert!(!sole_replica.may_commit());
 }
 
@@ -98,7 +98,7 @@ fn a_follower_truncates_only_after_its_recovery_point_was_withdrawn() {
     let mut follower = replica(&led_by(Some(1), 1, &[1, 2]));
     let _ = append(&mut follower, 4);
     let _ = sync(&mut follower);
-    let _ = follower.follow(&led_by(Some(2), 2, &[1, 2]), MonoTime::ZERO);
+    let _ = follower.apply_metadata(&led_by(Some(2), 2, &[1, 2]), MonoTime::ZERO);
     let sent = follower.position(NodeId(2)).unwrap();
     let leader_epoch_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(0) };
     let to = follower.truncation_point(leader_epoch_end);
@@ -135,7 +135,7 @@ fn follower_applies_records_high_watermark_and_log_start() {
 fn leader_reports_diverging_epoch() {
     let mut leader = replica(&led_by(Some(1), 1, &[1, 2]));
     let _ = append(&mut leader, 3);
-    let _ = leader.follow(&led_by(Some(1), 4, &[1, 2]), MonoTime::ZERO);
+    let _ = leader.apply_metadata(&led_by(Some(1), 4, &[1, 2]), MonoTime::ZERO);
     let _ = append(&mut leader, 1);
     let standing = |offset, epoch| leader.standing(Offset(offset), Some(LeaderEpoch(epoch)));
     let epoch_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(3) };

@@ -21,11 +21,15 @@ const LOGGERS: &[&str] = &[
     AUDIT_LOGGER,
     "ottla_broker",
     "ottla_client",
+    "ottla_coordinator_service",
     "ottla_group",
     "ottla_log",
     "ottla_metadata",
+    "ottla_metadata_service",
     "ottla_net",
+    "ottla_partitions",
     "ottla_quorum",
+    "ottla_telemetry",
     "raft",
 ];
 
@@ -33,7 +37,9 @@ const LOGGERS: &[&str] = &[
 pub(crate) fn init(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
     let initial = ["OTTLA_LOG", "RUST_LOG"].iter().find_map(|name| {
         let text = std::env::var(name).ok().filter(|text| !text.trim().is_empty())?;
-        Targets::from_str(&text).ok()
+        // The former names of two crates still select them.
+        let text = text.replace("ottla_controller", "ottla_metadata_service");
+        Targets::from_str(&text.replace("ottla_coordinators", "ottla_coordinator_service")).ok()
     });
     let initial = initial.or_else(|| Targets::from_str(default).ok()).unwrap_or_default();
     let (filter, handle) = reload::Layer::new(initial.clone());

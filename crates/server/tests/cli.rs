@@ -101,7 +101,9 @@ fn topic_commands() {
     node.stdout_with_input(&["produce", "orders", "-p", "0"], "a\nb\nc\n");
     let trim = ["topic", "trim", "orders", "--before", "2", "-p", "0"];
     assert!(node.expect_failure(2, &trim).contains("--yes"));
-    assert!(node.stderr(&[&trim[..], &["-y"]].concat()).contains("orders-0: log start offset is now 2"));
+    assert!(
+        node.stderr(&[&trim[..], &["-y"]].concat()).contains("orders-0: log start offset is now 2")
+    );
     assert_eq!(node.stdout(&["consume", "orders", "--from-beginning", "-e"]), "c\n");
     assert!(node.stderr(&["topic", "delete", "orders", "--dry-run"]).contains("orders"));
     assert!(node.expect_failure(2, &["topic", "delete", "orders"]).contains("--yes"));

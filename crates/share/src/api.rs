@@ -44,7 +44,7 @@ impl StateEpoch {
 
 /// A share coordinator request for one share-partition. An epoch of `None` is not validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum StateRequest {
     /// Resets the state, discarding all state batches. Without a start offset, the partition leader chooses one.
     Initialize(Option<StateEpoch>, Option<Offset>),
     /// Returns the state, and fences earlier leaders.

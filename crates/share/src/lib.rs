@@ -17,11 +17,20 @@ mod shard;
 mod spans;
 mod state;
 
-pub use api::{Ask, Group, Member, ShareError, ShareKey, StateEpoch};
-pub use partition::{Ack, Acquired, DeadLetters, Mode, Rules, SharePartition};
+pub use api::{Group, Member, ShareError, ShareKey, StateEpoch, StateRequest};
+pub use partition::{Ack, Acquired, DeadLetters, Mode, SharePartition, SharePartitionConfig};
 pub use shard::{Redundant, ShardConfig, ShareShard};
 pub use spans::Revision;
 pub use state::{DeliveryState, StateBatch, Stored, Update};
 
 /// The schema of the messages in [`generated`], for tools that display them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/share-coordinator.schema");
+
+/// Deprecated alias of [`StateRequest`]; a re-export, so that its variants can still be imported.
+#[deprecated(since = "0.1.2", note = "renamed to `StateRequest`")]
+#[doc(hidden)]
+pub use StateRequest as Ask;
+
+/// Deprecated alias of [`SharePartitionConfig`].
+#[deprecated(since = "0.1.2", note = "renamed to `SharePartitionConfig`")]
+pub type Rules = SharePartitionConfig;

@@ -27,7 +27,7 @@ use crate::state::{DeliveryState, StateBatch, Update, combine, push_merged};
 /// A share group's delivery settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Rules {
+pub struct SharePartitionConfig {
     /// The acquisition lock duration.
     pub lock: Duration,
     /// The delivery count limit. A record that is released after this many deliveries is archived.
@@ -41,7 +41,7 @@ pub struct Rules {
     pub dead_letters: bool,
 }
 
-impl Default for Rules {
+impl Default for SharePartitionConfig {
     fn default() -> Self {
         Self {
             lock: Duration::from_secs(30),
@@ -53,7 +53,7 @@ impl Default for Rules {
     }
 }
 
-impl Rules {
+impl SharePartitionConfig {
     fn undeliverable_state(&self) -> DeliveryState {
         if self.dead_letters { DeliveryState::Archiving } else { DeliveryState::Archived }
     }
@@ -154,7 +154,7 @@ impl SharePartition {
     }
 
     /// Whether the in-flight limit allows a new record to be delivered.
-    pub fn has_room(&self, rules: &Rules) -> bool {
+    pub fn has_room(&self, rules: &SharePartitionConfig) -> bool {
         self.spans.len() < rules.in_flight_max.into()
     }
 
@@ -167,7 +167,7 @@ impl SharePartition {
 
     /// The offset range to read to deliver the next `records` records; it may extend past the log end offset. Returns
     /// `None` while the in-flight limit is reached.
-    pub fn wanted(&self, rules: &Rules, records: u32) -> Option<Range<Offset>> {
+    pub fn wanted(&self, rules: &SharePartitionConfig, records: u32) -> Option<Range<Offset>> {
         let capacity = u64::from(rules.in_flight_max).saturating_sub(self.spans.len());
         let redeliverable = self.deliverable().map(|(first, span)| (first, span.end.since(first)));
         let (mut remaining, mut wanted) = (u64::from(records), None::<Range<Offset>>);
@@ -192,7 +192,7 @@ impl SharePartition {
     pub fn acquire(
         &mut self,
         now: MonoTime,
-        rules: &Rules,
+        rules: &SharePartitionConfig,
         member: &Member,
         mode: Mode,
         wanted: Range<Offset>,
@@ -215,7 +215,7 @@ impl SharePartition {
         selected
     }
 
-    fn select_records(&self, rules: &Rules, end: Offset) -> Vec<Acquired> {
+    fn select_records(&self, rules: &SharePartitionConfig, end: Offset) -> Vec<Acquired> {
         let (mut selected, mut remaining) = (Vec::<Acquired>::new(), None);
         for (first, span) in self.deliverable().take_while(|(first, _)| *first < end) {
             let (limit, deliveries) =
@@ -268,7 +268,7 @@ impl SharePartition {
     pub fn acknowledge(
         &mut self,
         now: MonoTime,
-        rules: &Rules,
+        rules: &SharePartitionConfig,
         member: &Member,
         acks: &[(Range<Offset>, Ack)],
     ) -> Result<Revision, ShareError> {
@@ -308,13 +308,13 @@ impl SharePartition {
     }
 
     /// Releases the records of a member whose session has ended. Returns the revision that includes the release.
-    pub fn release_all(&mut self, rules: &Rules, member: &Member) -> Revision {
+    pub fn release_all(&mut self, rules: &SharePartitionConfig, member: &Member) -> Revision {
         self.release(rules, |owner, _| owner == member);
         self.revision
     }
 
     /// Releases the records whose locks have expired, and returns how many there were.
-    pub fn handle_timeout(&mut self, now: MonoTime, rules: &Rules) -> u64 {
+    pub fn handle_timeout(&mut self, now: MonoTime, rules: &SharePartitionConfig) -> u64 {
         if self.next_expiry.is_none_or(|expiry| now < expiry) {
             return 0;
         }
@@ -331,7 +331,7 @@ impl SharePartition {
 
     fn release(
         &mut self,
-        rules: &Rules,
+        rules: &SharePartitionConfig,
         should_release: impl Fn(&Member, MonoTime) -> bool,
     ) -> u64 {
         let (changed, mut count) = (Revision(self.revision.0 + 1), 0);
@@ -371,7 +371,7 @@ impl SharePartition {
     /// Fails if one of the records is not in flight, or is already acknowledged, archiving or archived.
     pub fn overrule(
         &mut self,
-        rules: &Rules,
+        rules: &SharePartitionConfig,
         offsets: Range<Offset>,
         rejects: bool,
     ) -> Result<Revision, ShareError> {
@@ -394,7 +394,7 @@ impl SharePartition {
 
     /// The records that are ready for the dead-letter queue: their archiving state is persisted, so they are never
     /// redelivered.
-    pub fn dead_letters(&self, rules: &Rules) -> Vec<DeadLetters> {
+    pub fn dead_letters(&self, rules: &SharePartitionConfig) -> Vec<DeadLetters> {
         let is_due = |it: &Span| it.state == DeliveryState::Archiving && it.revision <= self.saved;
         let letters = |(first, it): (&Offset, &Span)| DeadLetters {
             records: Acquired { offsets: *first..it.end, deliveries: it.deliveries },
@@ -454,7 +454,7 @@ impl SharePartition {
     }
 }
 
-fn state_after_release(rules: &Rules, span: &Span) -> DeliveryState {
+fn state_after_release(rules: &SharePartitionConfig, span: &Span) -> DeliveryState {
     match span.deliveries < rules.deliveries_max {
         true => DeliveryState::Available,
         false => rules.undeliverable_state(),

@@ -1,7 +1,7 @@
 //! Kafka's `__share_group_state` records: snapshots, and the updates between them.
 
 use bytes::Bytes;
-use ottla_codec::{DecodeError, Message, Reader, Str, encode_led};
+use ottla_codec::{DecodeError, Message, Reader, Str, encode_with_prefix};
 use ottla_coordinator::Record;
 use ottla_types::{LeaderEpoch, PartitionIndex, TopicId, WallTime};
 
@@ -93,7 +93,7 @@ pub(crate) fn write(key: &ShareKey, change: &Change) -> Record {
 }
 
 fn encode_prefixed(prefix: i16, message: &impl Message) -> Bytes {
-    encode_led(prefix, message, 0).expect("a group id must fit its length field")
+    encode_with_prefix(prefix, message, 0).expect("a group id must fit its length field")
 }
 
 /// Decodes a record; returns `None` if this release does not know the record type.

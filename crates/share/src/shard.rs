@@ -11,7 +11,7 @@ use ottla_coordinator::{Committed, Journal, Machine, Phase, Step, Writer};
 use ottla_record::{Batch, BatchError, DecompressLimits};
 use ottla_types::{AppendFailure, AppendId, LeaderEpoch, MonoTime, Now, Offset, Token, TopicId};
 
-use crate::api::{Ask, ShareError, ShareKey, StateEpoch};
+use crate::api::{ShareError, ShareKey, StateEpoch, StateRequest};
 use crate::records::{self, Change, Snapshot};
 use crate::state::{Stored, Update};
 
@@ -112,7 +112,7 @@ impl ShareShard {
         &self,
         now: Now,
         key: &ShareKey,
-        request: Ask,
+        request: StateRequest,
     ) -> Result<(Stored, Option<Change>), ShareError> {
         let entry = self.entries.get(key);
         let current = entry.map(|entry| &entry.snapshot.stored);
@@ -121,7 +121,7 @@ impl ShareShard {
             _ => Ok(()),
         };
         Ok(match request {
-            Ask::Initialize(epoch, start) => {
+            StateRequest::Initialize(epoch, start) => {
                 check_state_epoch(epoch)?;
                 let state_epoch = epoch.or_else(|| Some(current?.state_epoch)).unwrap_or_default();
                 // A retried request may arrive after the first deliveries.
@@ -132,19 +132,19 @@ impl ShareShard {
                 let stored = Stored { state_epoch, leader_epoch, records };
                 (Stored::default(), (!is_retry).then(|| snapshot(now, entry, stored)))
             }
-            Ask::Read(leader) => {
+            StateRequest::Read(leader) => {
                 let entry = check_leader_epoch(entry, leader)?;
                 let stored = entry.snapshot.stored.clone();
                 let update = Update { batches: Vec::new(), ..stored.records };
                 let newer_leader = leader.filter(|leader| stored.leader_epoch < *leader);
                 (stored, newer_leader.map(|leader| self.update(now, entry, leader, update)))
             }
-            Ask::Summarize => {
+            StateRequest::Summarize => {
                 let mut stored = current.cloned().unwrap_or_default();
                 stored.records.batches.clear();
                 (stored, None)
             }
-            Ask::Write(epoch, leader, mut update) => {
+            StateRequest::Write(epoch, leader, mut update) => {
                 let entry = check_leader_epoch(entry, leader)?;
                 check_state_epoch(epoch)?;
                 let stored = &entry.snapshot.stored;
@@ -155,7 +155,7 @@ impl ShareShard {
                 }
                 (Stored::default(), Some(self.update(now, entry, stored.leader_epoch, update)))
             }
-            Ask::Delete => (Stored::default(), entry.map(|_| Change::Deleted)),
+            StateRequest::Delete => (Stored::default(), entry.map(|_| Change::Deleted)),
         })
     }
 
@@ -262,7 +262,7 @@ fn snapshot(now: Now, before: Option<&StateEntry>, stored: Stored) -> Change {
 }
 
 impl Machine for ShareShard {
-    type Request = (ShareKey, Ask);
+    type Request = (ShareKey, StateRequest);
     type Response = ShareResponse;
     type Effect = Redundant;
 

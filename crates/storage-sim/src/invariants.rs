@@ -153,7 +153,7 @@ pub(crate) fn check_opened_directory(world: &World, id: NodeId, directory: &LogD
     }
     world.count(
         "bytes restored from journals",
-        directory.folded().map_or(0, |it| usize::try_from(it.bytes).unwrap_or(usize::MAX)),
+        directory.replay_summary().map_or(0, |it| usize::try_from(it.bytes).unwrap_or(usize::MAX)),
     );
     let (starts, image) =
         (directory.read_checkpoint(Checkpoint::LogStarts).unwrap_or_default(), world.image());

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 /// A signal to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Notice {
+pub enum ProcessSignal {
     /// Terminate gracefully (SIGTERM).
     Terminate,
     /// Terminate immediately (SIGKILL).
@@ -24,15 +24,15 @@ pub enum Notice {
 ///
 /// # Errors
 /// There is no such process, or it belongs to another user.
-pub fn notify(pid: u32, notice: Notice) -> io::Result<()> {
+pub fn send_signal(pid: u32, notice: ProcessSignal) -> io::Result<()> {
     // Zero and negative pids address process groups, which is never intended here.
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
     let signal = match notice {
-        Notice::Terminate => Signal::TERM,
-        Notice::Kill => Signal::KILL,
-        Notice::Pause => Signal::STOP,
-        Notice::Continue => Signal::CONT,
+        ProcessSignal::Terminate => Signal::TERM,
+        ProcessSignal::Kill => Signal::KILL,
+        ProcessSignal::Pause => Signal::STOP,
+        ProcessSignal::Continue => Signal::CONT,
     };
     Ok(kill_process(pid, signal)?)
 }
@@ -61,16 +61,16 @@ mod tests {
     #[test]
     fn process_is_paused_continued_and_terminated() {
         let mut child = Command::new("tail").args(["-f", "/dev/null"]).spawn().unwrap();
-        for notice in [Notice::Pause, Notice::Continue, Notice::Terminate] {
-            notify(child.id(), notice).unwrap();
+        for notice in [ProcessSignal::Pause, ProcessSignal::Continue, ProcessSignal::Terminate] {
+            send_signal(child.id(), notice).unwrap();
         }
         assert!(!child.wait().unwrap().success());
     }
 
     #[test]
     fn invalid_pids_are_rejected() {
-        assert!(notify(0, Notice::Kill).is_err());
-        assert!(notify(u32::MAX, Notice::Kill).is_err());
+        assert!(send_signal(0, ProcessSignal::Kill).is_err());
+        assert!(send_signal(u32::MAX, ProcessSignal::Kill).is_err());
         assert!(end_with_parent(u32::MAX).is_err());
     }
 }

@@ -15,13 +15,13 @@ const MAX_SLICES: usize = 1024;
 
 /// `O_NOATIME` and, below, `O_DIRECT` exist only on Linux.
 #[cfg(target_os = "linux")]
-const NO_READ_TIMES: OFlags = OFlags::NOATIME;
+const NO_ATIME: OFlags = OFlags::NOATIME;
 #[cfg(target_os = "linux")]
-const PAST_CACHE: OFlags = OFlags::DIRECT;
+const DIRECT_IO: OFlags = OFlags::DIRECT;
 #[cfg(not(target_os = "linux"))]
-const NO_READ_TIMES: OFlags = OFlags::empty();
+const NO_ATIME: OFlags = OFlags::empty();
 #[cfg(not(target_os = "linux"))]
-const PAST_CACHE: OFlags = OFlags::empty();
+const DIRECT_IO: OFlags = OFlags::empty();
 
 /// Opens a file so that reads do not update its access time. Otherwise the first read after each write would needlessly
 /// update the file's metadata. Only the file's owner is allowed this; others get a regular open.
@@ -29,7 +29,7 @@ const PAST_CACHE: OFlags = OFlags::empty();
 /// # Errors
 /// Same as `open`.
 pub fn open_for_reads(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
-    open_if_allowed(options, NO_READ_TIMES, path)
+    open_if_allowed(options, NO_ATIME, path)
 }
 
 /// Opens a file for writing whole 4 KiB blocks from aligned memory. Uses direct I/O, which bypasses the page cache, if
@@ -38,7 +38,7 @@ pub fn open_for_reads(options: &mut OpenOptions, path: &Path) -> io::Result<File
 /// # Errors
 /// Same as `open`.
 pub fn open_for_blocks(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
-    open_if_allowed(options, PAST_CACHE, path)
+    open_if_allowed(options, DIRECT_IO, path)
 }
 
 fn open_if_allowed(options: &mut OpenOptions, flags: OFlags, path: &Path) -> io::Result<File> {
@@ -80,9 +80,9 @@ pub fn write_all_at(file: &File, parts: &[&[u8]], mut position: u64) -> io::Resu
 /// Turns off direct I/O for a file; returns false if it was already off.
 fn disable_direct_io(file: &File) -> io::Result<bool> {
     let flags = fcntl_getfl(file)?;
-    let is_direct = !PAST_CACHE.is_empty() && flags.contains(PAST_CACHE);
+    let is_direct = !DIRECT_IO.is_empty() && flags.contains(DIRECT_IO);
     if is_direct {
-        fcntl_setfl(file, flags - PAST_CACHE)?;
+        fcntl_setfl(file, flags - DIRECT_IO)?;
     }
     Ok(is_direct)
 }

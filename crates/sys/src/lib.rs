@@ -23,7 +23,7 @@ mod random;
 mod service;
 mod space;
 
-pub use child::{Notice, end_with_parent, notify};
+pub use child::{ProcessSignal, end_with_parent, send_signal};
 pub use file::{
     is_resident, is_writable, make_resident, open_for_blocks, open_for_reads, sendfile,
     write_all_at,
@@ -40,3 +40,14 @@ pub use process::{
 pub use random::random_bytes;
 pub use service::{RunningProgram, running_programs, tell_service_manager};
 pub use space::{DiskSpace, allocate, disk_space, writable_space};
+
+/// Deprecated alias of [`ProcessSignal`]; a re-export, so that its variants can still be imported.
+#[deprecated(since = "0.1.2", note = "renamed to `ProcessSignal`")]
+#[doc(hidden)]
+pub use ProcessSignal as Notice;
+
+/// Deprecated alias of [`send_signal`].
+#[deprecated(since = "0.1.2", note = "renamed to `send_signal`")]
+pub fn notify(pid: u32, notice: ProcessSignal) -> std::io::Result<()> {
+    send_signal(pid, notice)
+}

@@ -22,7 +22,7 @@ use rustix::io::Errno;
 /// # Errors
 /// Any failure other than the lock being held elsewhere; `ENOLCK` if the file system does not support locks.
 pub fn lock_exclusive(file: &File) -> io::Result<bool> {
-    let result = match lock_description(file) {
+    let result = match lock_ofd(file) {
         // Linux before 3.15, gVisor and other systems lack OFD locks. They need two locks: a record lock to exclude
         // Java, and `flock` to exclude this process, whose own record locks never conflict.
         Err(Errno::INVAL | Errno::NOSYS) => {
@@ -43,7 +43,7 @@ pub fn lock_exclusive(file: &File) -> io::Result<bool> {
 /// process.
 #[cfg(target_os = "linux")]
 #[allow(clippy::cast_possible_truncation, reason = "both constants are below 2")]
-fn lock_description(file: &File) -> Result<(), Errno> {
+fn lock_ofd(file: &File) -> Result<(), Errno> {
     use std::os::fd::AsRawFd as _;
 
     // SAFETY: all zeros is a valid value for this struct of integers. It selects the whole file and pid 0, as OFD locks
@@ -61,7 +61,7 @@ fn lock_description(file: &File) -> Result<(), Errno> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn lock_description(_: &File) -> Result<(), Errno> {
+fn lock_ofd(_: &File) -> Result<(), Errno> {
     Err(Errno::NOSYS)
 }
 

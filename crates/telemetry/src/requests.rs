@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use ottla_metrics::{Meter, OneRequest, Registry, RequestMetrics, label, table};
+use ottla_metrics::{Meter, Registry, RequestMetrics, RequestTypeMetrics, label, table};
 use ottla_net::{MemoryBudget, NetStats};
 use ottla_protocol::ApiKey;
 
@@ -16,8 +16,8 @@ const API_SLOTS: usize = 96;
 /// Counts and times requests.
 pub struct RequestStats {
     requests: RequestMetrics,
-    by_api: Vec<OnceLock<Arc<OneRequest>>>,
-    by_follower: OnceLock<Arc<OneRequest>>,
+    by_api: Vec<OnceLock<Arc<RequestTypeMetrics>>>,
+    by_follower: OnceLock<Arc<RequestTypeMetrics>>,
     /// Expired delayed requests: consumer fetches, follower fetches and produce requests.
     expired: [Arc<Meter>; 3],
     /// Sampled request traces for the OTLP collector.
@@ -64,7 +64,7 @@ impl RequestStats {
     }
 
     /// The request metrics for one API.
-    pub fn for_api(&self, api: ApiKey, sender: RequestSender) -> Arc<OneRequest> {
+    pub fn for_api(&self, api: ApiKey, sender: RequestSender) -> Arc<RequestTypeMetrics> {
         if sender == RequestSender::Follower {
             return self.by_follower.get_or_init(|| self.requests.of("FetchFollower")).clone();
         }

@@ -1,6 +1,6 @@
 //! Tests of generated code, covering every message of a schema table.
 //!
-//! A crate passes its table and one [`Codec`] per message; its `for_each_message!` macro builds the list.
+//! A crate's `tests/generated.rs` calls [`codec_tests!`](crate::codec_tests).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -9,6 +9,75 @@ use crate::memory::CountingAllocator;
 use crate::seed::{Random, ReplayHint, cases, seed};
 use crate::wire::MessageVersion;
 use ottla_schema::Message;
+
+/// Defines the tests of a crate's generated messages, and the counting allocator that they need.
+///
+/// `golden` is the bytes that Kafka wrote (recorded by crate `conformance`), and the messages that they lack.
+#[macro_export]
+macro_rules! codec_tests {
+    (
+        crate: $krate:ident,
+        tables: $tables:expr,
+        round_trips: $round_trips:expr,
+        corrupt_inputs: $corrupt_inputs:expr,
+        $(golden: ($golden:expr, $absent:expr),)?
+    ) => {
+        #[global_allocator]
+        static ALLOCATOR: $crate::CountingAllocator = $crate::CountingAllocator;
+
+        fn codec<M: ottla_codec::Message + std::fmt::Debug>() -> $crate::codec::Codec {
+            $crate::codec::Codec {
+                name: M::NAME,
+                versions: M::VERSIONS,
+                recode: |bytes, version| {
+                    let value: M =
+                        ottla_codec::decode_exact(bytes.into(), version).map_err(|e| e.to_string())?;
+                    let bytes =
+                        ottla_codec::encode_to_bytes(&value, version).map_err(|e| e.to_string())?;
+                    Ok($crate::codec::Recoded { debug: format!("{value:?}"), bytes: bytes.to_vec() })
+                },
+                decode: |bytes, version| M::decode(&mut ottla_codec::Reader::new(bytes), version).is_ok(),
+            }
+        }
+
+        fn table() -> $crate::codec::CodecTable {
+            use $krate::generated::*;
+            use $crate::codec_list;
+            $crate::codec::CodecTable::new($tables, &$krate::for_each_message!(codec_list))
+        }
+
+        #[test]
+        fn every_message_survives_a_round_trip() {
+            table().check_round_trips(env!("CARGO_PKG_NAME"), $round_trips);
+        }
+
+        $(
+            #[test]
+            fn encoding_matches_kafka() {
+                table().check_golden($golden, $absent);
+            }
+        )?
+
+        #[test]
+        fn unsupported_versions_are_rejected() {
+            table().check_unsupported_versions();
+        }
+
+        #[test]
+        fn corrupt_input_uses_bounded_memory_and_never_panics() {
+            table().check_corrupt_input(env!("CARGO_PKG_NAME"), $corrupt_inputs, 1 << 20);
+        }
+    };
+}
+
+/// The callback that [`codec_tests!`](crate::codec_tests) passes to `for_each_message!`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! codec_list {
+    ($($name:ident)*) => {
+        [$(codec::<$name>(),)*]
+    };
+}
 
 /// Decodes bytes in the given version, and returns the value's `Debug` output and its re-encoded bytes.
 pub type Recode = fn(Vec<u8>, i16) -> Result<Recoded, String>;

@@ -17,8 +17,12 @@ pub fn use_peers(dir: PathBuf) {
 
 /// The directory to which `cargo xtask peers` downloads the peers: `OTTLA_PEERS`, or `peers` in the target directory.
 pub fn peers_dir() -> PathBuf {
-    let configured = std::env::var_os("OTTLA_PEERS").filter(|p| !p.is_empty());
-    configured.map_or_else(|| crate::binary::target_dir().join("peers"), PathBuf::from)
+    let configured = std::env::var_os("OTTLA_PEERS").filter(|p| !p.is_empty()).map(PathBuf::from);
+    OVERRIDE
+        .get()
+        .cloned()
+        .or(configured)
+        .unwrap_or_else(|| crate::binary::target_dir().join("peers"))
 }
 
 /// Prints that `test` is skipped because `peer` is missing.

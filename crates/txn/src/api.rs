@@ -72,7 +72,7 @@ impl From<AppendFailure> for TxnError {
 }
 
 /// A producer id with its epoch.
-pub type Credentials = (ProducerId, ProducerEpoch);
+pub type ProducerIdAndEpoch = (ProducerId, ProducerEpoch);
 
 /// A request to a shard. The variants are named after Kafka's APIs.
 #[derive(Clone, Debug, PartialEq)]
@@ -97,13 +97,13 @@ pub enum Request {
 #[non_exhaustive]
 pub enum Response {
     /// The response to [`Request::InitProducerId`].
-    InitProducerId(Result<Credentials, TxnError>),
+    InitProducerId(Result<ProducerIdAndEpoch, TxnError>),
     /// The response to [`Request::AddPartitions`].
     AddPartitions(Result<(), TxnError>),
     /// The response to [`Request::VerifyPartitions`]: the requested partitions that are not in the transaction.
     VerifyPartitions(Result<BTreeSet<TopicPartition>, TxnError>),
     /// The response to [`Request::EndTxn`]: the producer id and epoch for the next transaction.
-    EndTxn(Result<Credentials, TxnError>),
+    EndTxn(Result<ProducerIdAndEpoch, TxnError>),
     /// The response to [`Request::Describe`].
     Describe(Result<Box<Described>, TxnError>),
     /// The response to [`Request::List`].
@@ -157,7 +157,7 @@ pub struct InitProducerId {
     /// Transaction timeout in milliseconds.
     pub timeout_ms: i32,
     /// The client's current producer id and epoch, if it is recovering from an error (KIP-360).
-    pub expected: Option<Credentials>,
+    pub expected: Option<ProducerIdAndEpoch>,
     /// Whether to use two-phase commit, in which transactions never time out and only the client ends them (KIP-939).
     pub two_phase_commit: bool,
     /// Whether to keep a prepared transaction (KIP-939).
@@ -170,7 +170,7 @@ pub struct Partitions {
     /// The transactional id.
     pub id: TransactionalId,
     /// The producer id and epoch.
-    pub producer: Credentials,
+    pub producer: ProducerIdAndEpoch,
     /// The partitions.
     pub partitions: BTreeSet<TopicPartition>,
     /// The `transaction.version` level that the client uses; ignored when verifying partitions.
@@ -183,7 +183,7 @@ pub struct EndTxn {
     /// The transactional id.
     pub id: TransactionalId,
     /// The producer id and epoch.
-    pub producer: Credentials,
+    pub producer: ProducerIdAndEpoch,
     /// Commit or abort.
     pub outcome: Outcome,
     /// The `transaction.version` level that the client uses.
@@ -216,7 +216,7 @@ pub struct Listed {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Described {
     /// The producer id and epoch.
-    pub producer: Credentials,
+    pub producer: ProducerIdAndEpoch,
     /// State of the transaction.
     pub status: Status,
     /// Transaction timeout.
@@ -266,7 +266,7 @@ pub struct Markers {
     /// The transactional id.
     pub id: TransactionalId,
     /// The producer id, and the epoch that the markers must carry.
-    pub producer: Credentials,
+    pub producer: ProducerIdAndEpoch,
     /// Commit or abort.
     pub outcome: Outcome,
     /// The `transaction.version` level that the client uses; leaders validate markers according to it (KIP-1228).

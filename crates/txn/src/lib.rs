@@ -46,3 +46,7 @@ pub use transaction::{Ending, Idle, NEVER, Open, Stage, Transaction};
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/transaction-coordinator.schema");
+
+/// Deprecated alias of [`ProducerIdAndEpoch`].
+#[deprecated(since = "0.1.2", note = "renamed to `ProducerIdAndEpoch`")]
+pub type Credentials = ProducerIdAndEpoch;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_codec::{Reader, Str, decode_exact, encode_led};
+use ottla_codec::{Reader, Str, decode_exact, encode_with_prefix};
 use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, TopicName, TopicPartition, WallTime};
 
 use crate::api::Record;
@@ -17,7 +17,7 @@ use crate::transaction::{Ending, Idle, Open, Stage, Transaction};
 /// The only record type that a key can have.
 const TRANSACTION_LOG: i16 = 0;
 
-/// Encodes the record for a transactional id; a tombstone if `stage_from_log_value` is `None`. `level` is the cluster's transaction
+/// Encodes the record for a transactional id; a tombstone if `stage` is `None`. `level` is the cluster's transaction
 /// version.
 pub(crate) fn encode(
     id: &TransactionalId,
@@ -29,8 +29,8 @@ pub(crate) fn encode(
     let value = stage.map(|stage| log_value(stage, version));
     let reason = "the transactional id and its partitions came from requests, which have the same length limits";
     Record {
-        key: encode_led(TRANSACTION_LOG, &key, 0).expect(reason),
-        value: value.map(|value| encode_led(version, &value, version).expect(reason)),
+        key: encode_with_prefix(TRANSACTION_LOG, &key, 0).expect(reason),
+        value: value.map(|value| encode_with_prefix(version, &value, version).expect(reason)),
     }
 }
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use ottla_coordinator::Phase;
 use ottla_types::{MonoTime, Offset, ProducerId};
 
-use crate::api::{Credentials, Markers, Output, Request, Response, TxnError};
+use crate::api::{Markers, Output, ProducerIdAndEpoch, Request, Response, TxnError};
 use crate::config::TxnConfig;
 use crate::journal::Journal;
 use crate::names::{Now, Token, TransactionalId};
@@ -327,7 +327,7 @@ impl TxnShard {
 }
 
 /// Checks that the id and epoch match the current producer.
-fn check_producer(stage: &Stage, (id, epoch): Credentials) -> Result<(), TxnError> {
+fn check_producer(stage: &Stage, (id, epoch): ProducerIdAndEpoch) -> Result<(), TxnError> {
     let producer = stage.producer();
     if producer.id != id {
         Err(TxnError::InvalidProducerIdMapping)

@@ -156,7 +156,7 @@ pub(super) fn doc(field: &Field, description: Option<&str>) -> String {
         let _ = write!(text, ", default `{default}`");
     }
     if field.ignorable {
-        text.push_str(", dropped elsewhere");
+        text.push_str(", ignorable in other versions");
     }
     let description =
         description.map(|description| format!("/// {description}\n///\n")).unwrap_or_default();

@@ -12,7 +12,7 @@ pub(super) struct Attributes<'a> {
 }
 
 impl<'a> Attributes<'a> {
-    /// Starts parsing `take_base64`. `message` names the message in errors.
+    /// Starts parsing `bytes`. `message` names the message in errors.
     pub(super) fn new(message: &'static str, bytes: &'a [u8]) -> Result<Self, ScramError> {
         let text = std::str::from_utf8(bytes)
             .map_err(|_| ScramError::Malformed { message, what: "not valid UTF-8" })?;
@@ -36,7 +36,7 @@ impl<'a> Attributes<'a> {
         Some(part)
     }
 
-    /// Consumes the next attribute, which must be named `take_name`, and returns its value.
+    /// Consumes the next attribute, which must be named `name`, and returns its value.
     pub(super) fn take(
         &mut self,
         name: &str,

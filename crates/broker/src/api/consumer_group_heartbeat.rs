@@ -7,7 +7,8 @@ use ottla_auth::{Operation, ResourceType};
 use ottla_codec::Str;
 use ottla_coordinator_service::{Coordinators, group_code};
 use ottla_group::{
-    Assignor, Beat, ConsumerGroupHeartbeat, Epoch, GroupId, Refused, Request, Response, TopicView,
+    Assignor, ConsumerGroupHeartbeat, Epoch, GroupId, HeartbeatKind, Refused, Request, Response,
+    TopicView,
 };
 use ottla_node_context::NodeContext;
 use ottla_partitions::Rejection;
@@ -139,10 +140,10 @@ fn to_heartbeat(
         group: group.clone(),
         member: member.into(),
         beat: match request.member_epoch {
-            0 => Beat::Join,
-            -1 => Beat::Leave,
-            -2 => Beat::LeaveForNow,
-            epoch => Beat::Stay(Epoch(epoch)),
+            0 => HeartbeatKind::Join,
+            -1 => HeartbeatKind::Leave,
+            -2 => HeartbeatKind::LeaveForNow,
+            epoch => HeartbeatKind::Stay(Epoch(epoch)),
         },
         instance: request.instance_id.map(|id| id.as_str().into()),
         rack: request.rack_id.map(|rack| rack.to_string()),

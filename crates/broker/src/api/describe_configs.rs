@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_config::{Described, describe_client_metrics};
+use ottla_config::{ConfigEntry, describe_client_metrics};
 use ottla_metadata::{ConfigKind, ConfigResource};
 use ottla_node_context::NodeContext;
 use ottla_partitions::Rejection;
@@ -164,7 +164,7 @@ fn describe(
     Ok(described.into_iter().map(|config| config_to_wire(config, options)).collect())
 }
 
-fn config_to_wire(config: Described, options: DescribeOptions) -> DescribeConfigsResourceResult {
+fn config_to_wire(config: ConfigEntry, options: DescribeOptions) -> DescribeConfigsResourceResult {
     let synonyms = if options.synonyms { config.synonyms } else { Vec::new() };
     DescribeConfigsResourceResult {
         name: Str::from(config.name),

@@ -9,7 +9,7 @@ use ottla_coordinator_service::{Coordinators, txn_error};
 use ottla_protocol::ApiKey;
 use ottla_protocol::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::init_producer_id_response::InitProducerIdResponse;
-use ottla_txn::{Credentials, InitProducerId, Request, Response};
+use ottla_txn::{InitProducerId, ProducerIdAndEpoch, Request, Response};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 use crate::coordinator_reply::IntoReply;
@@ -75,7 +75,9 @@ fn authorize(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<()
 }
 
 /// The client's current producer id and epoch, if it sent them.
-fn expected_producer(request: &InitProducerIdRequest) -> Result<Option<Credentials>, ErrorCode> {
+fn expected_producer(
+    request: &InitProducerIdRequest,
+) -> Result<Option<ProducerIdAndEpoch>, ErrorCode> {
     match (request.producer_id, request.producer_epoch) {
         (-1, -1) => Ok(None),
         (id, epoch) => ProducerId::from_wire(id)
@@ -85,7 +87,7 @@ fn expected_producer(request: &InitProducerIdRequest) -> Result<Option<Credentia
     }
 }
 
-fn to_response(outcome: Result<Credentials, ErrorCode>) -> InitProducerIdResponse {
+fn to_response(outcome: Result<ProducerIdAndEpoch, ErrorCode>) -> InitProducerIdResponse {
     match outcome {
         Ok((id, epoch)) => InitProducerIdResponse {
             producer_id: id.to_wire(),

@@ -216,3 +216,46 @@ fn max_version(api: ApiKey) -> i16 {
         _ => api.latest_stable_version(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    const PREFACE: &str = "\
+# Supported APIs
+
+The request versions that each kind of listener advertises. This page is generated from the broker's API table.
+
+A broker forwards some admin requests to the active controller, and advertises only the versions that both support.
+As in Kafka, Produce versions 0 to 2 are advertised for librdkafka but rejected. Ottla's controllers use
+[their own Raft messages](formats/quorum.md) instead of Vote, BeginQuorumEpoch and EndQuorumEpoch.
+
+| key | API | broker listener | controller listener |
+|---|---|---|---|
+";
+
+    #[test]
+    fn the_api_page_is_current() {
+        let mut rows: BTreeMap<_, [String; 2]> = BTreeMap::new();
+        for (column, kind) in
+            [ListenerKind::Broker, ListenerKind::Controller].into_iter().enumerate()
+        {
+            for (api, low, high) in advertised_versions(kind) {
+                let versions = if low == high { low.to_string() } else { format!("{low}-{high}") };
+                rows.entry((api.key(), api.to_string())).or_default()[column] = versions;
+            }
+        }
+        let mut page = PREFACE.to_owned();
+        for ((key, name), [broker, controller]) in rows {
+            page += &format!("| {key} | {name} | {broker} | {controller} |\n");
+        }
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/apis.md");
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            std::fs::write(path, &page).unwrap();
+        }
+        let committed = std::fs::read_to_string(path).unwrap_or_default();
+        assert!(committed == page, "docs/apis.md is stale; run with UPDATE_EXPECT=1");
+    }
+}

@@ -11,7 +11,7 @@ use crate::api;
 use crate::api::controller::{
     cluster, configs, fetch, partitions, quorum, reassign, registration, scram, topics, voters,
 };
-use crate::api::forward::forward as pass_on;
+use crate::api::forward::forward as forward_request;
 use crate::dispatch::{serve, serve_with_sender};
 use crate::parts::NodeParts;
 use crate::request::{ListenerKind, Reply, RequestContext};
@@ -87,61 +87,25 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         | ApiKey::DescribeDelegationToken => route_tokens(parts, ctx, body),
         ApiKey::DescribeClientQuotas => serve(parts, ctx, body, api::client_quotas::handle),
         ApiKey::ListConfigResources => serve(parts, ctx, body, api::list_config_resources::handle),
-        _ => route_share_and_streams(parts, ctx, body),
-    }
-}
-
-/// Routes share group and streams group requests; all others are forwarded.
-fn route_share_and_streams(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
-    use api::share::{acknowledge, fetch, members, offsets, state};
-    match ctx.api {
-        ApiKey::ShareGroupHeartbeat => serve(parts, ctx, body, members::heartbeat),
-        ApiKey::ShareGroupDescribe => serve(parts, ctx, body, members::describe),
-        ApiKey::ShareFetch => serve(parts, ctx, body, fetch::handle),
-        ApiKey::ShareAcknowledge => serve(parts, ctx, body, acknowledge::handle),
-        ApiKey::InitializeShareGroupState => serve(parts, ctx, body, state::initialize),
-        ApiKey::ReadShareGroupState => serve(parts, ctx, body, state::read),
-        ApiKey::WriteShareGroupState => serve(parts, ctx, body, state::write),
-        ApiKey::DeleteShareGroupState => serve(parts, ctx, body, state::delete),
-        ApiKey::ReadShareGroupStateSummary => serve(parts, ctx, body, state::summarize),
-        ApiKey::DescribeShareGroupOffsets => serve(parts, ctx, body, offsets::describe),
-        ApiKey::AlterShareGroupOffsets => serve(parts, ctx, body, offsets::alter),
-        ApiKey::DeleteShareGroupOffsets => serve(parts, ctx, body, offsets::delete),
+        ApiKey::ShareGroupHeartbeat => serve(parts, ctx, body, api::share::members::heartbeat),
+        ApiKey::ShareGroupDescribe => serve(parts, ctx, body, api::share::members::describe),
+        ApiKey::ShareFetch => serve(parts, ctx, body, api::share::fetch::handle),
+        ApiKey::ShareAcknowledge => serve(parts, ctx, body, api::share::acknowledge::handle),
+        ApiKey::InitializeShareGroupState => serve(parts, ctx, body, api::share::state::initialize),
+        ApiKey::ReadShareGroupState => serve(parts, ctx, body, api::share::state::read),
+        ApiKey::WriteShareGroupState => serve(parts, ctx, body, api::share::state::write),
+        ApiKey::DeleteShareGroupState => serve(parts, ctx, body, api::share::state::delete),
+        ApiKey::ReadShareGroupStateSummary => serve(parts, ctx, body, api::share::state::summarize),
+        ApiKey::DescribeShareGroupOffsets => serve(parts, ctx, body, api::share::offsets::describe),
+        ApiKey::AlterShareGroupOffsets => serve(parts, ctx, body, api::share::offsets::alter),
+        ApiKey::DeleteShareGroupOffsets => serve(parts, ctx, body, api::share::offsets::delete),
         ApiKey::StreamsGroupHeartbeat => {
             serve(parts, ctx, body, api::streams_group_heartbeat::handle)
         }
         ApiKey::StreamsGroupDescribe => {
             serve(parts, ctx, body, api::streams_group_describe::handle)
         }
-        _ => route_forwarded(parts, ctx, body),
-    }
-}
-
-/// Routes ACL requests, on both brokers and controllers.
-fn route_acls(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
-    match ctx.api {
-        ApiKey::DescribeAcls => serve(parts, ctx, body, api::acls::describe),
-        ApiKey::CreateAcls => serve(parts, ctx, body, api::acls::create),
-        ApiKey::DeleteAcls => serve(parts, ctx, body, api::acls::delete),
-        other => no_handler(other),
-    }
-}
-
-/// Routes delegation token requests, on both brokers and controllers.
-fn route_tokens(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
-    use api::delegation_tokens as tokens;
-    match ctx.api {
-        ApiKey::CreateDelegationToken => serve(parts, ctx, body, tokens::create),
-        ApiKey::RenewDelegationToken => serve(parts, ctx, body, tokens::renew),
-        ApiKey::ExpireDelegationToken => serve(parts, ctx, body, tokens::expire),
-        ApiKey::DescribeDelegationToken => serve(parts, ctx, body, tokens::describe),
-        other => no_handler(other),
-    }
-}
-
-/// Routes requests that are forwarded unchanged to the active controller.
-fn route_forwarded(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
-    match ctx.api {
+        // These are forwarded unchanged to the active controller.
         ApiKey::CreateTopics => {
             forward::<CreateTopicsRequest, CreateTopicsResponse>(parts, ctx, body)
         }
@@ -188,6 +152,28 @@ fn route_forwarded(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) ->
     }
 }
 
+/// Routes ACL requests, on both brokers and controllers.
+fn route_acls(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
+    match ctx.api {
+        ApiKey::DescribeAcls => serve(parts, ctx, body, api::acls::describe),
+        ApiKey::CreateAcls => serve(parts, ctx, body, api::acls::create),
+        ApiKey::DeleteAcls => serve(parts, ctx, body, api::acls::delete),
+        other => no_handler(other),
+    }
+}
+
+/// Routes delegation token requests, on both brokers and controllers.
+fn route_tokens(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
+    use api::delegation_tokens as tokens;
+    match ctx.api {
+        ApiKey::CreateDelegationToken => serve(parts, ctx, body, tokens::create),
+        ApiKey::RenewDelegationToken => serve(parts, ctx, body, tokens::renew),
+        ApiKey::ExpireDelegationToken => serve(parts, ctx, body, tokens::expire),
+        ApiKey::DescribeDelegationToken => serve(parts, ctx, body, tokens::describe),
+        other => no_handler(other),
+    }
+}
+
 /// Forwards a request to the active controller.
 fn forward<Q: Message, R: Message + Send + 'static>(
     parts: &Arc<NodeParts>,
@@ -195,7 +181,7 @@ fn forward<Q: Message, R: Message + Send + 'static>(
     body: Reader,
 ) -> Handled {
     serve(parts, ctx, body, |forwarder: &Forwarder, ctx, request: Q| -> Reply<R> {
-        pass_on(forwarder, ctx, &request)
+        forward_request(forwarder, ctx, &request)
     })
 }
 

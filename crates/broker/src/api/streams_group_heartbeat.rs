@@ -19,7 +19,8 @@ use ottla_partitions::is_internal;
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-    streams_group_heartbeat_request as asked, streams_group_heartbeat_response as answered,
+    streams_group_heartbeat_request as wire_request,
+    streams_group_heartbeat_response as wire_response,
 };
 use ottla_types::{ErrorCode, TopicName};
 
@@ -146,13 +147,15 @@ fn to_heartbeat(ctx: &RequestContext, it: &StreamsGroupHeartbeatRequest) -> Stre
     let owned = lists.flat_map(|(role, list)| {
         list.iter().flatten().flat_map(move |ids| role.of(&ids.subtopology_id, &ids.partitions))
     });
-    let task_offset = |it: &asked::TaskOffset| {
+    let task_offset = |it: &wire_request::TaskOffset| {
         (Task { subtopology: it.subtopology_id.clone(), partition: it.partition }, it.offset)
     };
     let [reached, ends] = [&it.task_offsets, &it.task_end_offsets]
         .map(|all| all.as_ref().map(|all| all.iter().map(task_offset).collect()));
-    let tag =
-        |tag: &asked::KeyValue| KeyValue { key: copy_str(&tag.key), value: copy_str(&tag.value) };
+    let tag = |tag: &wire_request::KeyValue| KeyValue {
+        key: copy_str(&tag.key),
+        value: copy_str(&tag.value),
+    };
     StreamsHeartbeat {
         member: it.member_id.as_str().into(),
         epoch: Epoch(it.member_epoch),
@@ -177,16 +180,18 @@ fn to_heartbeat(ctx: &RequestContext, it: &StreamsGroupHeartbeatRequest) -> Stre
     }
 }
 
-fn copy_subtopology(it: &asked::Subtopology) -> Subtopology {
-    let config =
-        |it: &asked::KeyValue| TopicConfig { key: copy_str(&it.key), value: copy_str(&it.value) };
-    let topic = |it: &asked::TopicInfo| TopicInfo {
+fn copy_subtopology(it: &wire_request::Subtopology) -> Subtopology {
+    let config = |it: &wire_request::KeyValue| TopicConfig {
+        key: copy_str(&it.key),
+        value: copy_str(&it.value),
+    };
+    let topic = |it: &wire_request::TopicInfo| TopicInfo {
         name: copy_str(&it.name),
         partitions: it.partitions,
         replication_factor: it.replication_factor,
         topic_configs: it.topic_configs.iter().map(config).collect(),
     };
-    let copartition_group = |it: &asked::CopartitionGroup| CopartitionGroup {
+    let copartition_group = |it: &wire_request::CopartitionGroup| CopartitionGroup {
         source_topics: it.source_topics.clone(),
         source_topic_regex: it.source_topic_regex.clone(),
         repartition_source_topics: it.repartition_source_topics.clone(),
@@ -245,13 +250,13 @@ fn to_response(
     it: StreamsAssignment,
     version: i16,
 ) -> StreamsGroupHeartbeatResponse {
-    let ids = |(subtopology_id, partitions)| answered::TaskIds { subtopology_id, partitions };
+    let ids = |(subtopology_id, partitions)| wire_response::TaskIds { subtopology_id, partitions };
     let list = |role: TaskRole| {
         it.tasks.as_ref().map(|tasks: &Tasks| role.among(tasks).into_iter().map(ids).collect())
     };
     let [active_tasks, standby_tasks, warmup_tasks] = TaskRole::ALL.map(list);
     // The detail may contain client-supplied strings, and must fit in a protocol string.
-    let status = |(code, detail)| answered::Status {
+    let status = |(code, detail)| wire_response::Status {
         status_code: code as i8,
         status_detail: Str::from(format!("{detail:.4000}")),
     };
@@ -279,10 +284,10 @@ fn to_response(
     }
 }
 
-fn endpoint_to_wire(it: &EndpointPartitions) -> answered::EndpointToPartitions {
-    let topic = |(topic, partitions)| answered::TopicPartition { topic, partitions };
-    answered::EndpointToPartitions {
-        user_endpoint: answered::Endpoint { host: it.host.clone(), port: it.port },
+fn endpoint_to_wire(it: &EndpointPartitions) -> wire_response::EndpointToPartitions {
+    let topic = |(topic, partitions)| wire_response::TopicPartition { topic, partitions };
+    wire_response::EndpointToPartitions {
+        user_endpoint: wire_response::Endpoint { host: it.host.clone(), port: it.port },
         active_partitions: it.active.iter().cloned().map(topic).collect(),
         standby_partitions: it.standby.iter().cloned().map(topic).collect(),
     }

@@ -30,15 +30,15 @@ impl KerberosAcceptor {
     }
 }
 
-/// The state of a GSSAPI exchange with a client.
+/// The message that a GSSAPI exchange expects next from the client.
 #[derive(Debug)]
 pub(crate) enum GssapiState {
     /// Waiting for the client's ticket.
-    AwaitingTicket(GssContext),
+    Ticket(GssContext),
     /// The ticket was accepted; waiting for the client's empty message before offering a security layer.
-    AwaitingAck(GssContext),
+    Ack(GssContext),
     /// Waiting for the client to choose a security layer.
-    AwaitingLayerChoice(GssContext),
+    LayerChoice(GssContext),
 }
 
 /// The result of processing one message.
@@ -54,7 +54,7 @@ const SECURITY_LAYER_OFFER: [u8; 4] = [1, 0, 0, 0];
 
 impl GssapiState {
     pub(crate) const fn new() -> Self {
-        Self::AwaitingTicket(GssContext::new())
+        Self::Ticket(GssContext::new())
     }
 
     /// Processes one client message. Errors are meant for the broker's log.
@@ -64,21 +64,21 @@ impl GssapiState {
         kerberos: &KerberosAcceptor,
     ) -> Result<GssapiStep, String> {
         match self {
-            Self::AwaitingTicket(mut context) => {
+            Self::Ticket(mut context) => {
                 let step = context.accept(&kerberos.credential, message);
                 let step = step.map_err(|error| error.to_string())?;
                 if !step.is_done {
-                    return Ok(GssapiStep::Next(Self::AwaitingTicket(context), step.message));
+                    return Ok(GssapiStep::Next(Self::Ticket(context), step.message));
                 }
                 // A client that does not request mutual authentication gets no token back.
                 if step.message.is_empty() {
                     return layer_offer(context);
                 }
-                Ok(GssapiStep::Next(Self::AwaitingAck(context), step.message))
+                Ok(GssapiStep::Next(Self::Ack(context), step.message))
             }
-            Self::AwaitingAck(context) if message.is_empty() => layer_offer(context),
-            Self::AwaitingAck(_) => Err("expected an empty message from the client".to_owned()),
-            Self::AwaitingLayerChoice(mut context) => {
+            Self::Ack(context) if message.is_empty() => layer_offer(context),
+            Self::Ack(_) => Err("expected an empty message from the client".to_owned()),
+            Self::LayerChoice(mut context) => {
                 let choice = context.unwrap(message).map_err(|error| error.to_string())?;
                 // The authorization id follows the first four bytes. As in Kafka, only the ticket determines the
                 // principal.
@@ -98,5 +98,5 @@ impl GssapiState {
 
 fn layer_offer(mut context: GssContext) -> Result<GssapiStep, String> {
     let layer_offer = context.wrap(&SECURITY_LAYER_OFFER).map_err(|error| error.to_string())?;
-    Ok(GssapiStep::Next(GssapiState::AwaitingLayerChoice(context), layer_offer))
+    Ok(GssapiStep::Next(GssapiState::LayerChoice(context), layer_offer))
 }

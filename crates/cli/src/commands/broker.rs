@@ -121,7 +121,7 @@ fn partitions(metadata: &ClusterMetadata) -> impl Iterator<Item = (&str, &Partit
 
 impl TableRow for Broker {
     const HEADER: &'static [&'static str] =
-        &["broker", "address", "rack", "state", "leads", "replicas", "lagging"];
+        &["broker", "address", "rack", "state", "leaders", "replicas", "lagging"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -175,7 +175,7 @@ impl Render for BrokerDescription {
         text.field("address", &broker.address);
         text.field("rack", or_dash(broker.rack.clone()));
         text.field("state", broker.state());
-        text.field("leads", broker.leaders.to_string());
+        text.field("leaders", broker.leaders.to_string());
         text.field("replicas", broker.replicas.to_string());
         text.field("lagging", broker.lagging.to_string());
         if self.directories.is_empty() {

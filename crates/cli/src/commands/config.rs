@@ -371,7 +371,7 @@ struct KeyRow {
 }
 
 impl TableRow for KeyRow {
-    const HEADER: &'static [&'static str] = &["key", "of", "type"];
+    const HEADER: &'static [&'static str] = &["key", "resource", "type"];
 
     fn cells(&self) -> Vec<String> {
         [self.key, self.resource, self.kind].map(str::to_owned).into()

@@ -152,7 +152,13 @@ async fn print_all(
             polled = poll_records(source, &mut outage, terminal) => polled?,
             _ = signals.next() => return Ok(Exit::Interrupted),
         };
-        for record in polled.iter().take(usize::try_from(remaining).unwrap_or(usize::MAX)) {
+        let count = polled.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
+        let (wanted, excess) = polled.split_at(count);
+        if let RecordSource::GroupMember(member) = source {
+            // Records beyond --count are not printed, so their offsets must not be committed.
+            excess.iter().rev().for_each(|it| member.rewind(&it.topic, it.partition, it.offset));
+        }
+        for record in wanted {
             write(record, format, terminal.format(), &mut out)?;
             remaining -= 1;
         }

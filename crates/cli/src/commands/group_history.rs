@@ -36,7 +36,7 @@ struct Event {
 impl Render for Vec<Event> {
     fn text(&self, text: &mut Text) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let mut table = Table::new(&["ago", "group", "what", "member", "why"]);
+        let mut table = Table::new(&["ago", "group", "event", "member", "reason"]);
         for Event { at_ms, group, change, member, why } in self {
             table.row([
                 format_age(now.saturating_sub(Duration::from_millis(*at_ms))),

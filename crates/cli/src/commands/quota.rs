@@ -95,7 +95,7 @@ struct QuotaRow {
 }
 
 impl TableRow for QuotaRow {
-    const HEADER: &'static [&'static str] = &["whose", "quota", "limit"];
+    const HEADER: &'static [&'static str] = &["entity", "quota", "limit"];
 
     fn cells(&self) -> Vec<String> {
         let Self { entity, quota, limit } = self;
@@ -117,7 +117,7 @@ struct QuotaUsage {
 
 impl TableRow for QuotaUsage {
     const HEADER: &'static [&'static str] =
-        &["user", "client", "quota", "used", "rate", "of", "throttled (ms)"];
+        &["user", "client", "quota", "used", "rate", "limit", "throttled (ms)"];
 
     fn cells(&self) -> Vec<String> {
         let or_any = |name: &String| if name.is_empty() { "any" } else { name }.to_owned();

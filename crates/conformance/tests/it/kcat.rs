@@ -73,7 +73,9 @@ fn lists_metadata_as_json() -> Result<()> {
 /// appears not to support the codec.
 #[test]
 fn records_round_trip_with_each_codec() -> Result<()> {
-    let Some(fixture) = Fixture::start("kcat::records_round_trip_with_each_codec")? else { return Ok(()) };
+    let Some(fixture) = Fixture::start("kcat::records_round_trip_with_each_codec")? else {
+        return Ok(());
+    };
     for (number, codec) in ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().enumerate() {
         let lines: String = (0..200).map(|n| format!("k{n}:{}\n", "value ".repeat(20))).collect();
         let input = format!("key:value\n:no key\nno value:\n{lines}");

@@ -86,7 +86,9 @@ fn check_group_commands(node: &Node) -> Result<()> {
         .context("archiving a record that is not in flight succeeded")?
         .to_string();
     ensure!(
-        ["is not in flight", "is not an Ottla broker"].iter().any(|reason| archive_error.contains(reason)),
+        ["is not in flight", "is not an Ottla broker"]
+            .iter()
+            .any(|reason| archive_error.contains(reason)),
         archive_error
     );
     ottla("group delete-offsets types types --yes")?;

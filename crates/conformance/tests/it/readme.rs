@@ -233,8 +233,11 @@ impl Terminal {
             line = line.replace("ottla doctor", "env -u OTTLA_BROKERS ottla doctor");
         }
         let result = self.shell.run(&line, COMMAND_TIMEOUT)?;
+        // `wait` returns the status of the killed process.
+        let is_killed = command.starts_with("kill -9 ");
         ensure!(
-            result.code == Some(0) || command == HEALTH && UNHEALTHY_CODES.contains(&result.code),
+            result.code == Some(if is_killed { 137 } else { 0 })
+                || command == HEALTH && UNHEALTHY_CODES.contains(&result.code),
             "{command}\nexited with {:?}\n{}{}\n{}",
             result.code,
             result.stdout,
@@ -242,8 +245,8 @@ impl Terminal {
             self.node.as_ref().map(Node::tail).unwrap_or_default()
         );
         self.wait_for_node(command)?;
-        // Kafka's tools log to stderr.
-        let stderr = if is_kafka_tool(command) { "" } else { &result.stderr };
+        // Kafka's tools log to stderr, and each shell reports a killed job differently.
+        let stderr = if is_kafka_tool(command) || is_killed { "" } else { &result.stderr };
         // Progress notes while waiting appear only on a slow machine.
         let stderr = stderr.split_inclusive('\n').filter(|line| !line.starts_with("still "));
         let output =
@@ -256,26 +259,13 @@ impl Terminal {
         Ok(lines.iter().map(|line| format!("{}\n", line.trim_end())).collect())
     }
 
-    /// Waits until a started node responds or a killed node has exited, which takes less time than a user needs to
-    /// type.
+    /// Waits until a started node responds, which takes less time than a user needs to type.
     fn wait_for_node(&mut self, command: &str) -> Result<()> {
         if command.ends_with('&') {
             let port = self.ports.first().context("port")?.1;
             let responds =
                 || responds_to_api_versions(&format!("127.0.0.1:{port}"), COMMAND_TIMEOUT);
             wait_until("the node to respond", COMMAND_TIMEOUT, responds)?;
-        }
-        if let Some(kill_args) = command.strip_prefix("kill ") {
-            let (process, expected) = match kill_args.strip_prefix("-9 ") {
-                Some(process) => (process, 137),
-                None => (kill_args, 0),
-            };
-            let exit = self.shell.run(&format!("wait {process}"), COMMAND_TIMEOUT)?;
-            ensure!(
-                exit.code == Some(expected),
-                "{command}: the process exited with {:?}",
-                exit.code
-            );
         }
         Ok(())
     }
@@ -318,7 +308,7 @@ fn mask_disk_warning(lines: impl Iterator<Item = String>) -> Vec<String> {
         if !std::mem::replace(&mut advice_follows, line.starts_with(LOW_SPACE_WARNING)) {
             masked.push(line.replacen(LOW_SPACE_WARNING, "ok      log directories ", 1));
         } else {
-            assert!(line.trim_start().starts_with("A full disk refuses records"), "{line}");
+            assert!(line.trim_start().starts_with("Writes fail when the disk is full"), "{line}");
         }
     }
     masked
@@ -329,7 +319,7 @@ fn low_disk_space_warning_is_masked() {
     let lines = |text: &str| mask_disk_warning(text.lines().map(str::to_owned));
     let enough_space = "ok      clock a\nok      log directories       d: NUMBER GiB free\nhealthy";
     let low_space = "ok      clock a\nwarning log directories       d: NUMBER GiB free\n  \
-                  A full disk refuses records: free space\nhealthy";
+                  Writes fail when the disk is full: free space\nhealthy";
     assert_eq!(lines(low_space), lines(enough_space));
     assert_eq!(lines(enough_space).join("\n"), enough_space);
 }

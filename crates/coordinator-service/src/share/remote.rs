@@ -10,14 +10,14 @@ use ottla_protocol::{
     read_share_group_state_request as read, read_share_group_state_summary_request as summary,
     write_share_group_state_request as write,
 };
-use ottla_share::{Ask, ShareKey, StateBatch, StateEpoch, Stored, Update};
+use ottla_share::{ShareKey, StateBatch, StateEpoch, StateRequest, Stored, Update};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 pub(super) async fn call(
     links: &BrokerLinks,
     to: NodeId,
     key: &ShareKey,
-    operation: Ask,
+    operation: StateRequest,
 ) -> Result<Stored, Rejection> {
     /// Evaluates to the partition's result.
     macro_rules! exchange {
@@ -38,12 +38,12 @@ pub(super) async fn call(
     let (partition, mut stored) = (key.partition.to_wire(), Stored::default());
     let epoch = |epoch: Option<StateEpoch>| epoch.map_or(-1, |epoch| epoch.0);
     match operation {
-        Ask::Initialize(state_epoch, start) => {
+        StateRequest::Initialize(state_epoch, start) => {
             let (state_epoch, start_offset) = (epoch(state_epoch), Offset::option_to_wire(start));
             let data = initialize::PartitionData { partition, state_epoch, start_offset };
             exchange!(InitializeShareGroupStateRequest, initialize::InitializeStateData, data);
         }
-        Ask::Read(leader) => {
+        StateRequest::Read(leader) => {
             let data = read::PartitionData {
                 partition,
                 leader_epoch: LeaderEpoch::option_to_wire(leader),
@@ -57,7 +57,7 @@ pub(super) async fn call(
                 Update::from_wire(result.start_offset, -1, batches),
             );
         }
-        Ask::Summarize => {
+        StateRequest::Summarize => {
             let data = summary::PartitionData { partition, leader_epoch: -1 };
             let result =
                 exchange!(ReadShareGroupStateSummaryRequest, summary::ReadStateSummaryData, data);
@@ -71,11 +71,11 @@ pub(super) async fn call(
                 ),
             };
         }
-        Ask::Write(state_epoch, leader, update) => {
+        StateRequest::Write(state_epoch, leader, update) => {
             let data = write_request_data(partition, epoch(state_epoch), leader, &update);
             exchange!(WriteShareGroupStateRequest, write::WriteStateData, data);
         }
-        Ask::Delete => {
+        StateRequest::Delete => {
             exchange!(
                 DeleteShareGroupStateRequest,
                 delete::DeleteStateData,

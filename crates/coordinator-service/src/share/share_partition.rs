@@ -8,7 +8,8 @@ use ottla_config::ShareGroupConfig;
 use ottla_log::ReadBuffers;
 use ottla_partitions::{FetchIsolation, Partition, Rejection, RequestWaiter};
 use ottla_share::{
-    Ack, Acquired, Member, Mode, Revision, Rules, ShareError, ShareKey, SharePartition,
+    Ack, Acquired, Member, Mode, Revision, ShareError, ShareKey, SharePartition,
+    SharePartitionConfig,
 };
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
 use parking_lot::Mutex;
@@ -288,8 +289,8 @@ impl SharePartitionHandle {
     }
 }
 
-pub(super) fn rules(config: &ShareGroupConfig) -> Rules {
-    let mut rules = Rules::default();
+pub(super) fn rules(config: &ShareGroupConfig) -> SharePartitionConfig {
+    let mut rules = SharePartitionConfig::default();
     (rules.lock, rules.renews) = (config.lock, config.renews);
     (rules.deliveries_max, rules.in_flight_max) = (config.deliveries_max, config.in_flight_max);
     rules.dead_letters = config.has_dead_letters;

@@ -10,7 +10,7 @@ use ottla_metadata::ImageDelta;
 use ottla_node_context::BrokerLinks;
 use ottla_partitions::{Rejection, ReplicaManager};
 use ottla_record::Compression;
-use ottla_share::{Ask, Redundant, ShardConfig, ShareError, ShareKey, ShareShard, Stored};
+use ottla_share::{Redundant, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest, Stored};
 use ottla_types::{ErrorCode, PartitionIndex, TopicId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -52,7 +52,7 @@ impl CoordinatorKind for ShareContext {
         Compression::from_id(self.0.compression_codec.into()).unwrap_or(Compression::None)
     }
 
-    fn not_coordinator_response(_: (ShareKey, Ask)) -> Result<Stored, ShareError> {
+    fn not_coordinator_response(_: (ShareKey, StateRequest)) -> Result<Stored, ShareError> {
         Err(ShareError::NotCoordinator)
     }
 
@@ -118,7 +118,7 @@ impl ShareStore {
     pub fn call_local(
         &self,
         key: ShareKey,
-        operation: Ask,
+        operation: StateRequest,
     ) -> impl Future<Output = Result<Stored, Rejection>> + use<> {
         let image = self.replicas.node.image.load();
         let exists = image
@@ -133,7 +133,11 @@ impl ShareStore {
     }
 
     /// Sends a request to the local or remote coordinator, without retrying.
-    pub(super) async fn call(&self, key: &ShareKey, operation: Ask) -> Result<Stored, Rejection> {
+    pub(super) async fn call(
+        &self,
+        key: &ShareKey,
+        operation: StateRequest,
+    ) -> Result<Stored, Rejection> {
         let leader =
             self.replicas.node.image.load().topic(SHARE_TOPIC).and_then(|topic| {
                 topic.partitions.get(&self.partition_for(&key.to_string()))?.leader
@@ -155,7 +159,7 @@ impl ShareStore {
         self: &Arc<Self>,
         group: &str,
         partitions: &PartitionSet,
-        make_operation: impl Fn(TopicId, PartitionIndex) -> Ask,
+        make_operation: impl Fn(TopicId, PartitionIndex) -> StateRequest,
     ) -> Vec<(ShareKey, Result<Stored, Rejection>)> {
         // Shorter than the interval after which the group coordinator reissues the same work.
         let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
@@ -181,7 +185,7 @@ impl ShareStore {
     async fn call_with_retry(
         &self,
         key: &ShareKey,
-        operation: &Ask,
+        operation: &StateRequest,
         deadline: Instant,
     ) -> Result<Stored, Rejection> {
         let (mut backoff, mut last_error) =

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use ottla_config::ShareStart;
 use ottla_metrics::{label, table};
 use ottla_partitions::{OffsetSpec, PendingCommits, Rejection};
-use ottla_share::{Ask, DeliveryState, Rules, SharePartition, StateEpoch, Stored, Update};
+use ottla_share::{
+    DeliveryState, SharePartition, SharePartitionConfig, StateEpoch, StateRequest, Stored, Update,
+};
 use ottla_types::{ErrorCode, Offset};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -68,7 +70,7 @@ impl SharePartitionTask {
             if let Some((revision, update)) = unsaved {
                 let has_dead_letters =
                     update.batches.iter().any(|it| it.state == DeliveryState::Archiving);
-                self.call(Ask::Write(Some(epoch), Some(handle.epoch), update)).await?;
+                self.call(StateRequest::Write(Some(epoch), Some(handle.epoch), update)).await?;
                 handle.with_core(|core| core.saved(revision));
                 if has_dead_letters {
                     self.dead_letters_ready.notify_one();
@@ -108,7 +110,7 @@ impl SharePartitionTask {
         }
     }
 
-    fn wake_if_deliverable(&self, rules: &Rules) {
+    fn wake_if_deliverable(&self, rules: &SharePartitionConfig) {
         let mut state = self.handle.state.lock();
         let next = state.active().ok().flatten().and_then(|core| core.wanted(rules, 1));
         if next.is_some_and(|next| next.start < self.handle.partition.high_watermark()) {
@@ -118,7 +120,8 @@ impl SharePartitionTask {
 
     async fn load(&self) -> Result<StateEpoch, Rejection> {
         let (handle, started) = (&self.handle, Instant::now());
-        let Stored { state_epoch, records, .. } = self.call(Ask::Read(Some(handle.epoch))).await?;
+        let Stored { state_epoch, records, .. } =
+            self.call(StateRequest::Read(Some(handle.epoch))).await?;
         let start = match records.start {
             Some(start) => start,
             None => {
@@ -126,7 +129,8 @@ impl SharePartitionTask {
                 // end offset.
                 let start = self.initial_start_offset().await?;
                 let update = Update { start: Some(start), complete: Some(0), batches: Vec::new() };
-                self.call(Ask::Write(Some(state_epoch), Some(handle.epoch), update)).await?;
+                self.call(StateRequest::Write(Some(state_epoch), Some(handle.epoch), update))
+                    .await?;
                 start
             }
         };
@@ -177,7 +181,7 @@ impl SharePartitionTask {
     }
 
     /// Calls the share coordinator, retrying until it succeeds or returns a non-retriable error.
-    async fn call(&self, operation: Ask) -> Result<Stored, Rejection> {
+    async fn call(&self, operation: StateRequest) -> Result<Stored, Rejection> {
         let (key, mut backoff) = (&self.handle.key, MIN_BACKOFF);
         loop {
             match self.manager.store.call(key, operation.clone()).await {

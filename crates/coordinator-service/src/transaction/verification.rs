@@ -15,7 +15,9 @@ use ottla_protocol::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use ottla_protocol::add_partitions_to_txn_response::AddPartitionsToTxnResponse;
-use ottla_txn::{Credentials, Partitions, Request, Response, TransactionVersion, TransactionalId};
+use ottla_txn::{
+    Partitions, ProducerIdAndEpoch, Request, Response, TransactionVersion, TransactionalId,
+};
 use ottla_types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicName, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -29,7 +31,7 @@ pub struct PartitionVerification {
     /// The transactional id.
     pub id: TransactionalId,
     /// The producer id and epoch.
-    pub producer: Credentials,
+    pub producer: ProducerIdAndEpoch,
     /// Never empty.
     pub partitions: BTreeSet<TopicPartition>,
     /// Whether the coordinator adds the partitions or only verifies that the client did.

@@ -13,7 +13,8 @@ use super::member::{AssignedPartitions, CurrentAssignment, Member, MemberState, 
 use super::reconcile::Reconciliation;
 use super::{Change, ConsumerGroup, records, regex};
 use crate::api::{
-    Beat, ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, GroupError, Record, TopicView,
+    ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, GroupError, HeartbeatKind, Record,
+    TopicView,
 };
 use crate::config::GroupConfig;
 use crate::effects::Effects;
@@ -53,8 +54,8 @@ pub(crate) fn check_heartbeat(
     heartbeat: &ConsumerGroupHeartbeat,
 ) -> Result<(), Refused> {
     match heartbeat.beat {
-        Beat::Leave | Beat::LeaveForNow => return check_leave(group, heartbeat),
-        Beat::Join | Beat::Stay(_) => {}
+        HeartbeatKind::Leave | HeartbeatKind::LeaveForNow => return check_leave(group, heartbeat),
+        HeartbeatKind::Join | HeartbeatKind::Stay(_) => {}
     }
     check_group_size(group, config, &heartbeat.member, heartbeat.instance.as_ref())?;
     let member = check_member(group, heartbeat)?;
@@ -105,13 +106,13 @@ fn check_member<'a>(
 ) -> Result<Option<&'a Member>, Refused> {
     let id = &heartbeat.member;
     match (&heartbeat.instance, heartbeat.beat) {
-        (None, Beat::Join) => Ok(group.member(id)),
-        (None, Beat::Stay(epoch)) => {
+        (None, HeartbeatKind::Join) => Ok(group.member(id)),
+        (None, HeartbeatKind::Stay(epoch)) => {
             let member = group.member(id).ok_or_else(|| unknown_member_error(group, id))?;
             check_epoch(&member.current, epoch, heartbeat)?;
             Ok(Some(member))
         }
-        (Some(instance), Beat::Join) => match group.static_member(instance) {
+        (Some(instance), HeartbeatKind::Join) => match group.static_member(instance) {
             None => Ok(group.member(id)),
             Some((holder, member)) => {
                 let classic = member.subscription.classic.is_some();
@@ -125,12 +126,12 @@ fn check_member<'a>(
                 Ok(Some(member))
             }
         },
-        (Some(instance), Beat::Stay(epoch)) => {
+        (Some(instance), HeartbeatKind::Stay(epoch)) => {
             let member = check_instance(group, instance, id)?;
             check_epoch(&member.current, epoch, heartbeat)?;
             Ok(Some(member))
         }
-        (_, Beat::Leave | Beat::LeaveForNow) => Ok(group.member(id)),
+        (_, HeartbeatKind::Leave | HeartbeatKind::LeaveForNow) => Ok(group.member(id)),
     }
 }
 
@@ -246,15 +247,17 @@ impl<'a> GroupEditor<'a> {
         };
         match heartbeat.beat {
             // The shard removes the member, because that may downgrade the group to a classic group.
-            Beat::Leave => leave_response(Epoch::LEFT),
-            Beat::LeaveForNow => {
+            HeartbeatKind::Leave => leave_response(Epoch::LEFT),
+            HeartbeatKind::LeaveForNow => {
                 if let Some(member) = self.group.member(&heartbeat.member) {
                     let away = member.current.temporarily_left();
                     self.apply(Change::Current(heartbeat.member.clone(), Some(away)));
                 }
                 leave_response(Epoch::AWAY)
             }
-            Beat::Join | Beat::Stay(_) => self.join_or_stay(fx, topics, now, heartbeat),
+            HeartbeatKind::Join | HeartbeatKind::Stay(_) => {
+                self.join_or_stay(fx, topics, now, heartbeat)
+            }
         }
     }
 
@@ -266,7 +269,7 @@ impl<'a> GroupEditor<'a> {
         heartbeat: &ConsumerGroupHeartbeat,
     ) -> ConsumerGroupHeartbeatResponse {
         let id = &heartbeat.member;
-        let joining = heartbeat.beat == Beat::Join;
+        let joining = heartbeat.beat == HeartbeatKind::Join;
         if joining && let Some(instance) = &heartbeat.instance {
             self.replace_static(fx, instance, id);
         }
@@ -395,7 +398,7 @@ impl<'a> GroupEditor<'a> {
         }
     }
 
-    /// Bumps the group epoch if `bump_epoch` is set or the topic metadata hash differs from the stored hash.
+    /// Bumps the group epoch if `bump` is set or the topic metadata hash differs from the stored hash.
     pub(super) fn refresh_topic_metadata(
         &mut self,
         fx: &mut Effects,

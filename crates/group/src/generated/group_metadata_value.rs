@@ -24,7 +24,7 @@ pub struct GroupMetadataValue {
     pub leader: Option<Str>,
     /// When the group got its state, in milliseconds since 1970; offsets of an empty group expire from then on.
     ///
-    /// Versions 2+, default `-1`, dropped elsewhere.
+    /// Versions 2+, default `-1`, ignorable in other versions.
     pub current_state_timestamp: i64,
     /// Members with their assignments.
     ///
@@ -95,7 +95,7 @@ pub struct MemberMetadata {
     pub member_id: Str,
     /// Name of a static member (`group.instance.id`); null for others.
     ///
-    /// Versions 3+, may be null in 3+, default `null`, dropped elsewhere.
+    /// Versions 3+, may be null in 3+, default `null`, ignorable in other versions.
     pub group_instance_id: Option<Str>,
     /// Name that the client gives itself (`client.id`).
     ///
@@ -107,7 +107,7 @@ pub struct MemberMetadata {
     pub client_host: Str,
     /// How long the member may take to join again, in milliseconds; -1 for its session timeout.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub rebalance_timeout: i32,
     /// How long the member may be silent before it is removed, in milliseconds.
     ///

@@ -12,7 +12,7 @@ pub struct OffsetCommitValue {
     pub offset: i64,
     /// Leader epoch of the last record that was consumed; -1 if not known.
     ///
-    /// Versions 3+, default `-1`, dropped elsewhere.
+    /// Versions 3+, default `-1`, ignorable in other versions.
     pub leader_epoch: i32,
     /// Text that the client stores with the offset.
     ///
@@ -24,11 +24,11 @@ pub struct OffsetCommitValue {
     pub commit_timestamp: i64,
     /// When the offset expires, in milliseconds since 1970; -1 if the broker's own setting decides.
     ///
-    /// Versions 1, default `-1`, dropped elsewhere.
+    /// Versions 1, default `-1`, ignorable in other versions.
     pub expire_timestamp: i64,
     /// Id of the topic; zero if not known.
     ///
-    /// Versions 4+, tag 0 in 4+, dropped elsewhere.
+    /// Versions 4+, tag 0 in 4+, ignorable in other versions.
     pub topic_id: Uuid,
 }
 

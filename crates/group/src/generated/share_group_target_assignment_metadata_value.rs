@@ -11,7 +11,7 @@ pub struct ShareGroupTargetAssignmentMetadataValue {
     pub assignment_epoch: i32,
     /// When the target assignment was computed, in milliseconds since 1970.
     ///
-    /// Versions 0+, tag 0 in 0+, default `0`, dropped elsewhere.
+    /// Versions 0+, tag 0 in 0+, default `0`, ignorable in other versions.
     pub assignment_timestamp: i64,
 }
 

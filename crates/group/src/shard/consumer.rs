@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::GroupShard;
 use crate::api::{
-    Beat, ConsumerGroupHeartbeat, DescribedConsumerGroup, GroupError, Record, Refused, Response,
-    TopicView,
+    ConsumerGroupHeartbeat, DescribedConsumerGroup, GroupError, HeartbeatKind, Record, Refused,
+    Response, TopicView,
 };
 use crate::consumer::member::MemberState;
 use crate::consumer::{
@@ -64,20 +64,20 @@ impl GroupShard {
         let response = Response::ConsumerGroupHeartbeat(Ok(response));
         let member = heartbeat.member.clone();
         let change = match heartbeat.beat {
-            Beat::Join if is_new => Some(GroupChange::Joined {
+            HeartbeatKind::Join if is_new => Some(GroupChange::Joined {
                 member,
                 client_id: heartbeat.client_id.clone(),
                 client_host: heartbeat.client_host.clone(),
             }),
-            Beat::Leave => Some(GroupChange::Left(member, None)),
-            Beat::LeaveForNow => Some(GroupChange::Away(member)),
-            Beat::Join | Beat::Stay(_) => None,
+            HeartbeatKind::Leave => Some(GroupChange::Left(member, None)),
+            HeartbeatKind::LeaveForNow => Some(GroupChange::Away(member)),
+            HeartbeatKind::Join | HeartbeatKind::Stay(_) => None,
         };
         if let Some(change) = change {
             fx.history.record(now, &heartbeat.group, change);
         }
         self.record_rebalance_progress(now, &heartbeat.group, epoch);
-        if heartbeat.beat == Beat::Leave {
+        if heartbeat.beat == HeartbeatKind::Leave {
             let gone = BTreeSet::from([heartbeat.member.clone()]);
             self.fence_consumers(now, &heartbeat.group, &gone, Some((token, response)));
         } else {
@@ -107,14 +107,14 @@ impl GroupShard {
     ) -> Result<HeartbeatAdmission, Refused> {
         let id = &heartbeat.group;
         let not_found = |text: String| Refused::new(GroupError::GroupIdNotFound, text);
-        let joining = heartbeat.beat == Beat::Join;
+        let joining = heartbeat.beat == HeartbeatKind::Join;
         let (group, members) = match self.groups.get(id) {
             Some(Group::Consumer(group)) => {
                 return check_heartbeat(group, &self.fx.config, heartbeat)
                     .map(|()| HeartbeatAdmission::ExistingGroup);
             }
             None if joining => (ConsumerGroup::new(id.clone()), None),
-            None if matches!(heartbeat.beat, Beat::Stay(_)) => {
+            None if matches!(heartbeat.beat, HeartbeatKind::Stay(_)) => {
                 return Err(not_found(format!("Consumer group {id} not found.")));
             }
             None => return Err(not_found(format!("Group {id} not found."))),

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_group::{
-    AppendFailure, Beat, ConsumerGroupHeartbeat, Epoch, GroupConfig, GroupError, GroupShard,
-    LoggedRecord, MemberId, Now, Output, Request, Response, Token, Topic, Topics,
+    AppendFailure, ConsumerGroupHeartbeat, Epoch, GroupConfig, GroupError, GroupShard,
+    HeartbeatKind, LoggedRecord, MemberId, Now, Output, Request, Response, Token, Topic, Topics,
 };
 use ottla_types::{MonoTime, Offset, PartitionIndex, TopicId, WallTime};
 
@@ -192,7 +192,7 @@ impl World {
         let heartbeat = ConsumerGroupHeartbeat {
             group: "g".into(),
             member: client.member.clone(),
-            beat: client.epoch.map_or(Beat::Join, Beat::Stay),
+            beat: client.epoch.map_or(HeartbeatKind::Join, HeartbeatKind::Stay),
             instance: client.instance.as_deref().map(Into::into),
             rack: None,
             rebalance_timeout: full_request.then_some(Duration::from_secs(60)),
@@ -278,7 +278,7 @@ impl World {
         let heartbeat = ConsumerGroupHeartbeat {
             group: "g".into(),
             member: client.member.clone(),
-            beat: if away { Beat::LeaveForNow } else { Beat::Leave },
+            beat: if away { HeartbeatKind::LeaveForNow } else { HeartbeatKind::Leave },
             instance: client.instance.as_deref().map(Into::into),
             rack: None,
             rebalance_timeout: None,

@@ -11,9 +11,9 @@ use ottla_group::generated::{
     ConsumerGroupTargetAssignmentMetadataValue,
 };
 use ottla_group::{
-    Assignor, Beat, ConsumerAssignment, ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse,
-    DescribedConsumerGroup, Epoch, GroupId, Record, Refused, Request, Topic, TopicInfo, TopicView,
-    Topics,
+    Assignor, ConsumerAssignment, ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse,
+    DescribedConsumerGroup, Epoch, GroupId, HeartbeatKind, Record, Refused, Request, Topic,
+    TopicInfo, TopicView, Topics,
 };
 use ottla_types::{PartitionIndex, TopicId, Uuid};
 
@@ -87,12 +87,12 @@ pub(crate) fn request(line: &Line) -> Request {
 /// Parses a line like `beat g m epoch=0 topics=t,u regex= owned=1-0,1-1 instance= rack= rebalance= assignor=`.
 pub(crate) fn heartbeat(line: &Line) -> ConsumerGroupHeartbeat {
     let heartbeat = match line.number("epoch", 0) {
-        0 => Beat::Join,
-        -1 => Beat::Leave,
-        -2 => Beat::LeaveForNow,
-        epoch => Beat::Stay(Epoch(i32::try_from(epoch).unwrap())),
+        0 => HeartbeatKind::Join,
+        -1 => HeartbeatKind::Leave,
+        -2 => HeartbeatKind::LeaveForNow,
+        epoch => HeartbeatKind::Stay(Epoch(i32::try_from(epoch).unwrap())),
     };
-    let joining = heartbeat == Beat::Join;
+    let joining = heartbeat == HeartbeatKind::Join;
     let list = |key: &str| -> Option<Vec<String>> {
         line.get(key).map(|text| text.split_terminator(',').map(str::to_owned).collect())
     };

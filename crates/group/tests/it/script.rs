@@ -227,8 +227,14 @@ impl World {
                     key.put_slice(member.as_bytes());
                 }
                 let value = match line.word(1) {
-                    "17" => ottla_codec::encode_led(0, &StreamsGroupMetadataValue::default(), 0),
-                    _ => ottla_codec::encode_led(0, &StreamsGroupMemberMetadataValue::default(), 0),
+                    "17" => {
+                        ottla_codec::encode_with_prefix(0, &StreamsGroupMetadataValue::default(), 0)
+                    }
+                    _ => ottla_codec::encode_with_prefix(
+                        0,
+                        &StreamsGroupMemberMetadataValue::default(),
+                        0,
+                    ),
                 };
                 (key.freeze(), value.ok().filter(|_| line.get("gone").is_none()))
             }

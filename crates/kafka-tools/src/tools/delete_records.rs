@@ -25,7 +25,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "offset-json-file",
         "Offset json file path",
         "REQUIRED: a file such as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1, \
-         \"offset\": 1}], \"version\": 1}; the records before each offset go.",
+         \"offset\": 1}], \"version\": 1}; the records before each offset are deleted.",
     ),
     with_argument(
         "command-config",

@@ -10,7 +10,7 @@ use crate::argparse4j::{
 };
 use crate::connect::{Properties, admin, describe_cluster, nodes};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::feature_levels::{self, DependencyError};
+use crate::feature_levels::{self, UnknownDependency};
 use crate::java::hash_order;
 use crate::output::print_line;
 
@@ -118,13 +118,13 @@ fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
         let (name, level) = feature_levels::parse_feature_level(text).map_err(EarlyExit::stderr)?;
         match feature_levels::describe_dependencies(name, level) {
             Ok(text) => print_line(&text),
-            Err(DependencyError::UnknownVersion) => {
+            Err(UnknownDependency::Version) => {
                 return Err(EarlyExit::stderr(format!("Unknown metadata.version {level}")));
             }
-            Err(DependencyError::UnknownFeature) => {
+            Err(UnknownDependency::Feature) => {
                 return Err(EarlyExit::stderr(format!("Unknown feature: {name}")));
             }
-            Err(DependencyError::UnknownLevel) => {
+            Err(UnknownDependency::Level) => {
                 return Err(EarlyExit::stderr(format!(
                     "No feature:{name} with feature level {level}"
                 )));

@@ -14,12 +14,12 @@ use crate::output::{print_bytes, print_line};
 const USAGE: &str = "usage: kafka-metadata-shell [-h] --snapshot SNAPSHOT [command [command ...]]";
 const HELP: &str = "\
 SNAPSHOT is a .checkpoint file, the first .log file, or the directory __cluster_metadata-0.
-Without a command, commands are read from stdin. Paths may have *, ? and {a,b}.
+Without a command, commands are read from stdin. Paths may contain *, ? and {a,b}.
 
-  cat PATH...   shows files                  cd [PATH]   changes the directory
-  find [PATH]   lists all below a directory  pwd         shows the directory
-  ls [PATH]     lists a directory            history     shows the commands so far
-  tree PATH...  shows all below a directory  exit        ends the shell";
+  cat PATH...   print files             cd [PATH]   change directory
+  find [PATH]   list paths recursively  pwd         print the current directory
+  ls [PATH]     list a directory        history     show the command history
+  tree PATH...  print a subtree         exit        exit the shell";
 
 /// Runs the tool.
 pub(super) fn run(arguments: &[String]) -> ToolResult<()> {

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use ottla_sys::{Notice, RunningProgram};
+use ottla_sys::{ProcessSignal, RunningProgram};
 
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
@@ -58,8 +58,8 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
         Some((*key, arguments.iter().find_map(|arg| arg.strip_prefix(option))?))
     });
     let signal = match std::env::var("SIGNAL").unwrap_or_default().trim_start_matches("SIG") {
-        "" | "TERM" | "INT" | "15" | "2" => Notice::Terminate,
-        "KILL" | "9" => Notice::Kill,
+        "" | "TERM" | "INT" | "15" | "2" => ProcessSignal::Terminate,
+        "KILL" | "9" => ProcessSignal::Kill,
         other => {
             return Err(EarlyExit::stderr(format!(
                 "SIGNAL is {other}; a node stops by TERM, INT or KILL"
@@ -77,7 +77,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
         return Err(EarlyExit::stdout("No kafka server to stop"));
     }
     let failures = nodes.iter().filter_map(|process| {
-        ottla_sys::notify(process.pid, signal)
+        ottla_sys::send_signal(process.pid, signal)
             .err()
             .map(|error| format!("process {}: {error}", process.pid))
     });

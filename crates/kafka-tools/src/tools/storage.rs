@@ -18,7 +18,7 @@ use crate::argparse4j::{
 };
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult, uncaught};
-use crate::feature_levels::{self, DependencyError};
+use crate::feature_levels::{self, UnknownDependency};
 use crate::output::print_line;
 use directories::DirectoryScan;
 
@@ -193,9 +193,9 @@ fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
         })?;
         let text = feature_levels::describe_dependencies(name, level).map_err(|unknown| {
             EarlyExit::stderr(match unknown {
-                DependencyError::UnknownVersion => format!("Unknown metadata.version {level}"),
-                DependencyError::UnknownFeature => format!("Unknown feature: {name}"),
-                DependencyError::UnknownLevel => {
+                UnknownDependency::Version => format!("Unknown metadata.version {level}"),
+                UnknownDependency::Feature => format!("Unknown feature: {name}"),
+                UnknownDependency::Level => {
                     format!("Feature level {level} is not supported for feature {name}")
                 }
             })

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_history::{Anomaly, ClientId, Deed, Operation, Outcome, Read, Sent, Value};
+use ottla_history::{Anomaly, ClientId, Operation, OperationKind, Outcome, Read, Sent, Value};
 use ottla_types::{MonoTime, Offset, PartitionIndex};
 
 use super::Check;
@@ -116,10 +116,10 @@ impl Journal {
         }
         let expected = acked.len() - carried;
         let operations = [
-            Deed::Send(acked, Outcome::Acked),
-            Deed::Send(failed, Outcome::Failed),
-            Deed::Send(unknown, Outcome::Unknown),
-            Deed::Poll(reads),
+            OperationKind::Send(acked, Outcome::Acked),
+            OperationKind::Send(failed, Outcome::Failed),
+            OperationKind::Send(unknown, Outcome::Unknown),
+            OperationKind::Poll(reads),
         ];
         let report = ottla_history::check(&operations.map(|deed| Operation {
             client: ClientId(0),
@@ -130,7 +130,7 @@ impl Journal {
         self.count_chunk(writer, chunk, (&report, expected, read_back), verdict);
     }
 
-    /// Adds a chunk's results to the verdict. `expected` records had to be in the log, and `record_read_back` records were
+    /// Adds a chunk's results to the verdict. `expected` records had to be in the log, and `read_back` records were
     /// found.
     fn count_chunk(
         &self,

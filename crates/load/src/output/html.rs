@@ -156,7 +156,7 @@ fn charts(summary: &Summary) -> String {
     ));
     all.push(time_chart(
         summary,
-        "Waiting",
+        "Busy VUs and consumer lag",
         format_count,
         &[("busy VUs", Metric::Vus, Stat::Value), ("consumer lag", Metric::Lag, Stat::Value)],
     ));
@@ -244,7 +244,7 @@ fn tables(summary: &Summary) -> String {
         summary.rows().into_iter().partition(|row| row.values.kind == Kind::Trend);
     let stats = &summary.plan.trend_stats;
     let header: Vec<String> =
-        ["Times".to_owned()].into_iter().chain(stats.iter().map(Stat::to_string)).collect();
+        ["Durations".to_owned()].into_iter().chain(stats.iter().map(Stat::to_string)).collect();
     let times = times.iter().map(|row| {
         [escape_html(&row.name)]
             .into_iter()
@@ -264,7 +264,7 @@ fn tables(summary: &Summary) -> String {
             ]
         });
     let (others, scenarios) = (
-        table(&["Counts", "", ""], others),
+        table(&["Other metrics", "", ""], others),
         table(&["Scenarios", "complete", "interrupted", "dropped"], scenarios),
     );
     format!("{}<div class=grid>{others}{scenarios}</div>", table(&header, times))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
-use ottla_metrics::{Format, Point, collector_said, render_points, write_points};
+use ottla_metrics::{Format, Point, collector_error, render_points, write_points};
 use ottla_net::Endpoint;
 use parking_lot::Mutex;
 use prost::Message;
@@ -197,7 +197,7 @@ async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> R
     let response = endpoint.send(&headers, body.into()).await.map_err(|error| error.to_string())?;
     let is_success = (200..300).contains(&response.status);
     match (format == OutputFormat::Otlp)
-        .then(|| collector_said(is_success, &response.body))
+        .then(|| collector_error(is_success, &response.body))
         .flatten()
     {
         None if is_success => Ok(()),

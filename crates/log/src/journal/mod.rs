@@ -36,7 +36,7 @@ use crate::storage::{
 use frame::FrameBuilder;
 pub(crate) use guard::{DowngradeGuard, to_kafka_format};
 pub(crate) use incarnation::{Incarnation, marked_segment, remove_marker};
-pub use replay::Folded;
+pub use replay::ReplaySummary;
 pub(crate) use replay::{ReplayResult, replay};
 
 /// Name of the journal's subdirectory in the log directory.
@@ -48,7 +48,7 @@ const FILE_COUNT: u64 = 2;
 /// One partition's appended bytes, to be made durable by a group commit.
 #[derive(Debug)]
 #[must_use = "unsynced records are not durable"]
-pub struct Share<F> {
+pub struct JournalAppend<F> {
     pub(crate) incarnation: Arc<Incarnation>,
     pub(crate) topic: TopicId,
     pub(crate) position: u64,
@@ -59,7 +59,7 @@ pub struct Share<F> {
     pub(crate) outcome: OnceLock<io::Result<()>>,
 }
 
-impl<F> Share<F> {
+impl<F> JournalAppend<F> {
     /// Number of bytes to write to the journal.
     pub fn len(&self) -> usize {
         self.len
@@ -93,7 +93,7 @@ pub struct JournalFile(u64);
 /// Result of [`Journal::commit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Commit {
-    /// All shares without a [`Share::read_error`] are durable. `first` is true for segments that appear in this journal
+    /// All shares without a [`JournalAppend::read_error`] are durable. `first` is true for segments that appear in this journal
     /// file for the first time: they must be synced once the file is full.
     Done {
         /// The journal file that contains the shares.
@@ -210,7 +210,7 @@ impl<S: Storage> Journal<S> {
     /// The disk failed, and the on-disk state is unknown.
     pub fn commit<'a>(
         &self,
-        shares: impl IntoIterator<Item = &'a Share<S::File>>,
+        shares: impl IntoIterator<Item = &'a JournalAppend<S::File>>,
     ) -> io::Result<Commit> {
         let state = &mut *self.state.lock();
         if state.failed || self.suspended.load(Ordering::Acquire) {
@@ -236,7 +236,7 @@ impl<S: Storage> Journal<S> {
         Ok(Commit::Done { file: JournalFile(file), first: first.collect() })
     }
 
-    fn add(builder: &mut FrameBuilder, share: &Share<S::File>) -> io::Result<()> {
+    fn add(builder: &mut FrameBuilder, share: &JournalAppend<S::File>) -> io::Result<()> {
         builder.bytes(&share.incarnation, share.topic, share.position, share.len, |bytes| {
             let read = read_full(&*share.file, bytes, share.position)?;
             if read == share.len { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }

@@ -25,7 +25,7 @@ use crate::storage::{Storage, StorageFile, if_exists, sync_dir_entries, sync_fil
 /// The result of replaying a journal at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Folded {
+pub struct ReplaySummary {
     /// Number of segments with entries in the journal.
     pub segments: usize,
     /// Number of bytes that were missing from the segments and were restored.
@@ -35,7 +35,7 @@ pub struct Folded {
 /// The full result of a replay.
 #[derive(Debug, Default)]
 pub(crate) struct ReplayResult {
-    pub(crate) summary: Folded,
+    pub(crate) summary: ReplaySummary,
     /// Quarantine files with the entries that did not match their segments.
     pub(crate) quarantined: Vec<PathBuf>,
 }
@@ -225,7 +225,7 @@ impl<'a, S: Storage> Replay<'a, S> {
             let synced = sync_dir_entries(storage, path);
             synced.map_err(|source| DirectoryError::Disk { path: path.to_owned(), source })?;
         }
-        let summary = Folded { segments: self.targets.len(), bytes: self.restored_bytes };
+        let summary = ReplaySummary { segments: self.targets.len(), bytes: self.restored_bytes };
         Ok((ReplayResult { summary, quarantined }, std::mem::take(&mut self.markers)))
     }
 }

@@ -267,13 +267,24 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The producer is fenced by a newer epoch.
-    pub fn ask_transaction(
+    pub fn start_transaction_verification(
         &mut self,
         write: TransactionalWrite,
         bumps_epochs: bool,
         now: WallTime,
     ) -> Result<Option<TransactionGuard>, AppendError> {
         self.producers.start_verification(write, bumps_epochs, now)
+    }
+
+    /// Deprecated alias of [`Self::start_transaction_verification`].
+    #[deprecated(since = "0.1.2", note = "renamed to `start_transaction_verification`")]
+    pub fn ask_transaction(
+        &mut self,
+        write: TransactionalWrite,
+        bumps_epochs: bool,
+        now: WallTime,
+    ) -> Result<Option<TransactionGuard>, AppendError> {
+        self.start_transaction_verification(write, bumps_epochs, now)
     }
 
     fn duplicate_info(&self, original: &BatchMetadata) -> AppendInfo {

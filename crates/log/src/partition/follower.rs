@@ -23,12 +23,12 @@ struct ReplicatedBatch {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// Appends batches from the leader of `epoch`, like [`PartitionLog::append_given`], stopping at the first batch of
+    /// Appends batches from the leader of `epoch`, like [`PartitionLog::append_with_offsets`], stopping at the first batch of
     /// a later epoch. A delayed response may contain records from after the next election, and only the next leader can
     /// confirm where they belong (KAFKA-18723).
     ///
     /// # Errors
-    /// See [`PartitionLog::append_given`].
+    /// See [`PartitionLog::append_with_offsets`].
     pub fn append_as_follower(
         &mut self,
         records: Bytes,
@@ -46,12 +46,22 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// A batch is corrupt, its offsets are below the log end offset, or the disk failed.
-    pub fn append_given(
+    pub fn append_with_offsets(
         &mut self,
         records: Bytes,
         now: WallTime,
     ) -> Result<Option<AppendInfo>, AppendError> {
         self.append_checked(records, None, now)
+    }
+
+    /// Deprecated alias of [`Self::append_with_offsets`].
+    #[deprecated(since = "0.1.2", note = "renamed to `append_with_offsets`")]
+    pub fn append_given(
+        &mut self,
+        records: Bytes,
+        now: WallTime,
+    ) -> Result<Option<AppendInfo>, AppendError> {
+        self.append_with_offsets(records, now)
     }
 
     fn append_checked(

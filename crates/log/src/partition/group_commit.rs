@@ -8,7 +8,7 @@ use ottla_types::Offset;
 
 use super::PartitionLog;
 use crate::error::LogError;
-use crate::journal::{Incarnation, Journal, Share, remove_marker};
+use crate::journal::{Incarnation, Journal, JournalAppend, remove_marker};
 use crate::storage::{Storage, if_exists, sync_dir_entries};
 
 /// How to make the latest records durable.
@@ -17,7 +17,7 @@ pub enum Pending<S: Storage> {
     /// The records are already durable.
     Nothing,
     /// Through the journal: pass the share to [`Journal::advance_high_watermark`].
-    Share(Share<S::File>),
+    Share(JournalAppend<S::File>),
     /// By syncing the files, with [`PartitionLog::prepare_flush`]: there are changes other than
     /// appends, or too many records.
     Files,
@@ -104,7 +104,7 @@ impl<S: Storage> PartitionLog<S> {
         let Ok(file) = active.file(location) else { return Pending::Files };
         let (topic, end) = (self.topic_id.unwrap_or_default(), self.end);
         let outcome = OnceLock::new();
-        Pending::Share(Share { incarnation, topic, position, len, file, end, outcome })
+        Pending::Share(JournalAppend { incarnation, topic, position, len, file, end, outcome })
     }
 
     /// The active segment's incarnation, created if necessary. `None` if its marker cannot be created, in which case
@@ -139,7 +139,7 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The log failed earlier.
-    pub fn complete_share(&mut self, share: &Share<S::File>) -> Result<Offset, LogError> {
+    pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Result<Offset, LogError> {
         self.reject_if_failed()?;
         let mut incarnations = self.journal_state.incarnations.iter();
         if share.is_durable()

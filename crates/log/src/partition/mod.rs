@@ -310,7 +310,7 @@ impl<S: Storage> PartitionLog<S> {
     /// # Errors
     /// The disk failed.
     pub fn delete(mut self, unique: Uuid) -> io::Result<PathBuf> {
-        self.vacate()?;
+        self.revoke_jobs()?;
         let name = deleted_dir_name(&self.partition, unique);
         let target = self.location.dir.with_file_name(name);
         let parent = self.location.dir.parent().unwrap_or_else(|| Path::new(".")).to_path_buf();
@@ -330,7 +330,7 @@ impl<S: Storage> PartitionLog<S> {
     /// If the log has not failed.
     pub fn prepare_recovery(&mut self, now: WallTime) -> Result<UnrecoveredLog<S>, OpenError> {
         assert!(self.is_failed(), "only a failed log can be recovered");
-        let vacated = self.vacate().and_then(|()| self.secure_name());
+        let vacated = self.revoke_jobs().and_then(|()| self.secure_name());
         vacated.map_err(|source| OpenError::Disk { path: self.location.dir.clone(), source })?;
         let info = OpenInfo {
             partition: self.partition.clone(),
@@ -364,12 +364,18 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The disk failed during one of the revoked flushes.
-    pub fn vacate(&mut self) -> io::Result<()> {
+    pub fn revoke_jobs(&mut self) -> io::Result<()> {
         self.abort_compaction();
         if let Some(lease) = std::mem::take(&mut self.compaction_lease).upgrade() {
             lease.revoke();
         }
         self.revoke_flushes()
+    }
+
+    /// Deprecated alias of [`Self::revoke_jobs`].
+    #[deprecated(since = "0.1.2", note = "renamed to `revoke_jobs`")]
+    pub fn vacate(&mut self) -> io::Result<()> {
+        self.revoke_jobs()
     }
 
     fn size(&self) -> u64 {

@@ -39,7 +39,7 @@ pub(super) struct ReadCursors(Option<Box<CursorSlots>>);
 struct CursorSlots {
     slots: [Option<Cursor>; MAX_CURSORS],
     oldest: usize,
-    /// The latest results of `far_range`, by segment.
+    /// The latest results of `cold_range`, by segment.
     cold_ranges: [Option<(Offset, std::ops::Range<u64>)>; MAX_CURSORS],
 }
 
@@ -167,7 +167,7 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn far_range(
+    pub fn cold_range(
         &mut self,
         from: Offset,
         max_bytes: usize,
@@ -199,6 +199,16 @@ impl<S: Storage> PartitionLog<S> {
             position,
             len,
         }))
+    }
+
+    /// Deprecated alias of [`Self::cold_range`].
+    #[deprecated(since = "0.1.2", note = "renamed to `cold_range`")]
+    pub fn far_range(
+        &mut self,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Option<FileRange>, ReadError> {
+        self.cold_range(from, max_bytes)
     }
 
     /// The position that the offset index returns for `offset`; for benchmarks.

@@ -229,7 +229,7 @@ impl<S: Storage> Relocation<S> {
         records: Bytes,
         now: WallTime,
     ) -> Result<(), RelocateError> {
-        match self.future.append_given(records, now) {
+        match self.future.append_with_offsets(records, now) {
             Ok(_) => self.advance_log_start(job.start),
             Err(AppendError::Batch(error)) => {
                 self.deferred_error = Some(Box::new((job.truncations, error)));
@@ -328,7 +328,7 @@ impl<S: Storage> Relocation<S> {
         {
             return Err(target_disk_error(io::ErrorKind::AlreadyExists.into()));
         }
-        source.vacate().map_err(source_disk_error)?;
+        source.revoke_jobs().map_err(source_disk_error)?;
         let deleted = current.with_file_name(deleted_dir_name(&source.partition, unique));
         // The old directory's rename must be durable first, so that there are never two current logs.
         source.rename_dir(deleted.clone()).and_then(|()| source.sync_parent_dir()).map_err(

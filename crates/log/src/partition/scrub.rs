@@ -102,7 +102,7 @@ impl<S: Storage> PartitionLog<S> {
     ///
     /// # Errors
     /// The disk failed, or a header is corrupt.
-    pub fn recount_epochs(&mut self) -> Result<(), LogError> {
+    pub fn rebuild_leader_epochs(&mut self) -> Result<(), LogError> {
         self.reject_if_failed()?;
         self.epochs = read_epochs(&self.location, &mut self.segments)?;
         self.epochs.truncate_from_start(self.log_start);
@@ -110,12 +110,18 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
+    /// Deprecated alias of [`Self::rebuild_leader_epochs`].
+    #[deprecated(since = "0.1.2", note = "renamed to `rebuild_leader_epochs`")]
+    pub fn recount_epochs(&mut self) -> Result<(), LogError> {
+        self.rebuild_leader_epochs()
+    }
+
     /// Rebuilds the indexes of the closed segments in which a scrub found wrong entries, and returns the number of such
     /// segments. Reads them in full while the log is locked.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn mend_indexes(&mut self, verified: &Verified) -> Result<usize, LogError> {
+    pub fn rebuild_indexes(&mut self, verified: &Verified) -> Result<usize, LogError> {
         self.reject_if_failed()?;
         let lost = verified.lost_from();
         let rebuildable =
@@ -144,6 +150,12 @@ impl<S: Storage> PartitionLog<S> {
             rebuilt += 1;
         }
         Ok(rebuilt)
+    }
+
+    /// Deprecated alias of [`Self::rebuild_indexes`].
+    #[deprecated(since = "0.1.2", note = "renamed to `rebuild_indexes`")]
+    pub fn mend_indexes(&mut self, verified: &Verified) -> Result<usize, LogError> {
+        self.rebuild_indexes(verified)
     }
 
     fn bases(&self) -> Vec<Offset> {

@@ -141,7 +141,7 @@ pub(crate) struct Marker {
 pub enum Admission {
     /// Always, because verification is disabled (`transaction.partition.verification.enable`).
     Free,
-    /// Only with a valid guard, which [`PartitionLog::ask_transaction`](crate::PartitionLog::ask_transaction) returned
+    /// Only with a valid guard, which [`PartitionLog::start_transaction_verification`](crate::PartitionLog::ask_transaction) returned
     /// before the verification request was sent to the coordinator.
     Guarded(Option<TransactionGuard>),
 }

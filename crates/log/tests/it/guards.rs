@@ -26,7 +26,7 @@ fn start_verification(
     bumps_epochs: bool,
 ) -> Option<TransactionGuard> {
     let write = TransactionalWrite::of(batch.header()).expect("transactional batch");
-    log.ask_transaction(write, bumps_epochs, at(5)).expect("not fenced")
+    log.start_transaction_verification(write, bumps_epochs, at(5)).expect("not fenced")
 }
 
 fn append(log: &mut Log, prepared: &PreparedAppend) -> String {

@@ -137,7 +137,7 @@ fn one_sync_makes_many_partitions_durable() {
     disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
     assert_eq!(disk.storage.steps() - before, 2, "one write and one sync");
     let after = disk.crash();
-    let summary = open(&after).unwrap().folded().unwrap();
+    let summary = open(&after).unwrap().replay_summary().unwrap();
     assert_eq!(summary.segments, 5);
     for index in 0..5 {
         assert_eq!(recovered_values(&after, &format!("t-{index}")), ["first", "second", "third"]);

@@ -117,7 +117,7 @@ fn same_batches_produce_the_same_files_as_kafka() {
     while from < kafka_log.end_offset() {
         let batch = kafka_log.read_bytes(from, 1, kafka_log.end_offset()).unwrap();
         let now = WallTime::from_millis(0);
-        from = our_log.append_given(batch, now).unwrap().unwrap().last_offset.next();
+        from = our_log.append_with_offsets(batch, now).unwrap().unwrap().last_offset.next();
     }
     our_log.close().unwrap();
     let written: BTreeMap<_, _> = storage

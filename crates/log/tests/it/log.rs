@@ -344,11 +344,11 @@ fn preassigned_offsets_are_kept_and_must_increase() {
     };
     let both = [batch_at(0, 1), batch_at(5, 2)].concat();
     let with_partial_batch = [&both[..], &both[..20]].concat();
-    let info = log.append_given(with_partial_batch.into(), at(1)).unwrap().unwrap();
+    let info = log.append_with_offsets(with_partial_batch.into(), at(1)).unwrap().unwrap();
     assert_eq!((info.base_offset, info.last_offset), (Offset(0), Offset(5)));
-    let error = log.append_given(batch_at(5, 2), at(1)).unwrap_err();
+    let error = log.append_with_offsets(batch_at(5, 2), at(1)).unwrap_err();
     assert!(matches!(error, AppendError::UnexpectedOffset { first: Offset(5), end: Offset(6) }));
-    assert!(log.append_given(bytes::Bytes::new(), at(1)).unwrap().is_none());
+    assert!(log.append_with_offsets(bytes::Bytes::new(), at(1)).unwrap().is_none());
     assert_eq!(log.epoch_at(Offset(5)), Some(LeaderEpoch(2)));
     assert_eq!(offsets(&mut log), [0, 5]);
 }

@@ -24,7 +24,7 @@ fn fill(log: &mut Log, values: &[&str]) {
 
 fn append_replicated(log: &mut Log, builder: BatchBuilder) {
     let bytes = builder.base_offset(log.end_offset()).leader_epoch(LeaderEpoch(1)).build();
-    log.append_given(bytes.expect("builds"), at(5)).expect("appends");
+    log.append_with_offsets(bytes.expect("builds"), at(5)).expect("appends");
 }
 
 /// Appends a transaction with one record, and its abort marker.

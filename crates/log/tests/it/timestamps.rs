@@ -114,7 +114,8 @@ fn log_with_wrong_headers(codec: Compression, clean: bool) -> (SimStorage, Arc<L
     let (storage, mut log) = create(config);
     let headers = [(NOW - 9 * HOUR, NOW - 9 * HOUR), (NOW, 0), (NOW + 1, -1)];
     for (offset, (time, header_max)) in (0..).zip(headers) {
-        log.append_given(batch(codec, &[time], header_max, offset), at(NOW)).expect("appends");
+        log.append_with_offsets(batch(codec, &[time], header_max, offset), at(NOW))
+            .expect("appends");
     }
     assert_eq!(log.segment_count(), 3);
     assert_eq!(

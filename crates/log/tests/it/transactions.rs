@@ -162,7 +162,7 @@ fn same_batches_produce_the_same_files_as_kafka() {
     )
     .expect("created");
     for batch in batches(&mut kafka_log) {
-        our_log.append_given(batch.bytes().clone(), at(0)).expect("fits");
+        our_log.append_with_offsets(batch.bytes().clone(), at(0)).expect("fits");
     }
     our_log.close().expect("closes");
     let written = files_on(&storage);
@@ -190,7 +190,7 @@ fn truncation_also_truncates_the_transaction_index() {
         );
         // Appending the remaining batches restores the full index.
         for batch in all.iter().skip(remaining.len()) {
-            log.append_given(batch.bytes().clone(), at(0)).expect("fits");
+            log.append_with_offsets(batch.bytes().clone(), at(0)).expect("fits");
         }
         log.close().expect("closes");
         let (mut reopened, _) = reopen(&storage, &config(), true, 0);
@@ -215,7 +215,7 @@ fn transaction_is_unstable_until_the_high_watermark_passes_its_marker() {
     };
     assert!(marker.header().attributes.is_control());
     for batch in &transactional {
-        log.append_given(batch.bytes().clone(), at(0)).expect("fits");
+        log.append_with_offsets(batch.bytes().clone(), at(0)).expect("fits");
     }
     let open_at = Some(first.header().base_offset);
     let at_marker = marker.header().base_offset;

@@ -170,7 +170,7 @@ fn indexes_and_leader_epochs_are_rebuilt() {
     let verified = verify_log(&storage);
     assert!(!verified.findings.is_empty() && verified.lost_from().is_none(), "{verified:?}");
     assert_eq!(
-        log.mend_indexes(&verified).expect("mends"),
+        log.rebuild_indexes(&verified).expect("mends"),
         1,
         "both indexes belong to one segment"
     );
@@ -178,7 +178,7 @@ fn indexes_and_leader_epochs_are_rebuilt() {
 
     let ends = |log: &Log| [0, 1, 2].map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch)));
     let before = ends(&log);
-    log.recount_epochs().expect("reads");
+    log.rebuild_leader_epochs().expect("reads");
     assert_eq!(ends(&log), before);
 }
 

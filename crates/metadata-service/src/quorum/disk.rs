@@ -19,7 +19,7 @@ use ottla_metadata::features::{UnsupportedLevel, check_supported};
 use ottla_metadata::{ApplyError, ClusterImage, Record};
 use ottla_partitions::{FsLog, METADATA_TOPIC};
 use ottla_quorum::{
-    Committed, ControlError, ControlState, Disk, FileWrite, LogEnds, LogPlace, Now, Persist,
+    Committed, ControlError, ControlState, Disk, FileWrite, LogEnds, Now, OffsetAndEpoch, Persist,
     SnapshotBuilder, SnapshotError, SnapshotId,
 };
 use ottla_record::{Batch, BatchError, Batches, DecompressLimits};
@@ -96,7 +96,7 @@ pub enum MetadataDiskError {
         "the controllers have lost metadata: their log contains epoch {} only up to offset {}, which is before \
          this node's snapshot {snapshot}", agreed.epoch, agreed.end
     )]
-    Lost { snapshot: SnapshotId, agreed: LogPlace },
+    Lost { snapshot: SnapshotId, agreed: OffsetAndEpoch },
     #[error(
         "the metadata log ends at offset {end}, but the committed batch starts at offset {base}"
     )]
@@ -286,7 +286,9 @@ impl MetadataDisk {
         now: WallTime,
     ) -> Result<(), MetadataDiskError> {
         self.modify_log(now, |log| match log.end_offset() {
-            end if end == committed.base => Ok(log.append_given(committed.batch.clone(), now)?),
+            end if end == committed.base => {
+                Ok(log.append_with_offsets(committed.batch.clone(), now)?)
+            }
             end => Err(MetadataDiskError::Gap { end, base: committed.base }),
         })?;
         let batch = parse(committed.batch.clone(), committed.base)?;
@@ -315,7 +317,7 @@ impl MetadataDisk {
     /// Truncates the log where it diverges from a log that contains `agreed`; returns the control state at that offset.
     pub(super) fn truncate(
         &mut self,
-        agreed: LogPlace,
+        agreed: OffsetAndEpoch,
         now: WallTime,
     ) -> Result<ControlState, MetadataDiskError> {
         let truncation_offset = self.modify_log(now, |log| {

@@ -9,7 +9,7 @@ use ottla_node_context::{Link, LinkTimeouts, NodeContext, send_downgraded};
 use ottla_partitions::METADATA_TOPIC;
 use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use ottla_protocol::fetch_response::{FetchResponse, PartitionData};
-use ottla_quorum::{FetchAnswer, FetchOutcome, FetchPlace, LogPlace, ReplicaKey, SnapshotId};
+use ottla_quorum::{FetchAnswer, FetchOutcome, FetchPlace, OffsetAndEpoch, ReplicaKey, SnapshotId};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::QuorumMetrics;
@@ -135,10 +135,10 @@ fn parse_outcome(partition: PartitionData) -> Result<FetchOutcome, FetchError> {
         _ => return Err(error_from_code(partition.error_code)),
     }
     let log_position = |end: i64, epoch: i32| {
-        Some(LogPlace { end: Offset::from_wire(end)?, epoch: LeaderEpoch::from_wire(epoch)? })
+        Some(OffsetAndEpoch { end: Offset::from_wire(end)?, epoch: LeaderEpoch::from_wire(epoch)? })
     };
     let snapshot = &partition.snapshot_id;
-    if let Some(LogPlace { end, epoch }) = log_position(snapshot.end_offset, snapshot.epoch) {
+    if let Some(OffsetAndEpoch { end, epoch }) = log_position(snapshot.end_offset, snapshot.epoch) {
         return Ok(FetchOutcome::Snapshot(SnapshotId { end, epoch }));
     }
     let diverging = &partition.diverging_epoch;

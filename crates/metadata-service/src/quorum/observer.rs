@@ -13,8 +13,8 @@ use ottla_client::HostPort;
 use ottla_metadata::controller::{ApiError, Response, Stats as ControllerStats};
 use ottla_node_context::{ControllerView, NodeContext};
 use ottla_quorum::{
-    Committed, ControlState, FetchTarget, LogPlace, Next, Observer, QuorumState, ReplicaKey,
-    SnapshotId, Voter, VoterChangeError, VoterSet,
+    Committed, ControlState, FetchTarget, Observer, ObserverAction, OffsetAndEpoch, QuorumState,
+    ReplicaKey, SnapshotId, Voter, VoterChangeError, VoterSet,
 };
 use ottla_types::{Blame, ErrorCode, LeaderEpoch, NodeId};
 use tokio::runtime::Handle;
@@ -57,7 +57,7 @@ const BACKOFF: Duration = Duration::from_millis(50);
 /// Fails if the thread cannot be spawned.
 pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, QuorumThread)> {
     let (commands, inbox) = channel();
-    let committed = LogPlace { end: args.disk.image.end(), epoch: args.disk.image.epoch() };
+    let committed = OffsetAndEpoch { end: args.disk.image.end(), epoch: args.disk.image.epoch() };
     let observer = Observer::new(committed, args.epoch);
     args.controllers.set_leader_and_voters(None, args.voters());
     args.controllers.set_committed(committed.end);
@@ -184,13 +184,13 @@ impl ObserverDriver {
             self.args.controllers.learn_address(node, address);
         }
         match self.observer.answered(fetched.response) {
-            Ok(Next::Append(batches)) => {
+            Ok(ObserverAction::Append(batches)) => {
                 self.append(&batches);
                 self.send_fetch(Duration::ZERO);
             }
-            Ok(Next::Pause) => self.send_fetch(BACKOFF),
-            Ok(Next::Snapshot { from, id }) => self.fetch_snapshot(from, id),
-            Ok(Next::Truncate(agreed)) => self.truncate(agreed),
+            Ok(ObserverAction::Pause) => self.send_fetch(BACKOFF),
+            Ok(ObserverAction::Snapshot { from, id }) => self.fetch_snapshot(from, id),
+            Ok(ObserverAction::Truncate(agreed)) => self.truncate(agreed),
             Err(error) => match error.blame() {
                 Blame::Client => self.try_another_controller(&error),
                 Blame::Operator | Blame::Disk | Blame::Bug => self.fail_fatally(&error.to_string()),
@@ -263,7 +263,7 @@ impl ObserverDriver {
         self.resume_fetching();
     }
 
-    fn truncate(&mut self, agreed: LogPlace) {
+    fn truncate(&mut self, agreed: OffsetAndEpoch) {
         let now = self.args.node.clock.wall();
         match self.args.disk.truncate(agreed, now) {
             Ok(control) => self.args.control = control,
@@ -277,7 +277,7 @@ impl ObserverDriver {
     /// Resumes fetching from the new log end offset.
     fn resume_fetching(&mut self) {
         let image = &self.args.disk.image;
-        self.observer.continue_at(LogPlace { end: image.end(), epoch: image.epoch() });
+        self.observer.continue_at(OffsetAndEpoch { end: image.end(), epoch: image.epoch() });
         self.args.controllers.set_committed(image.end());
         self.publish_image();
         self.send_fetch(Duration::ZERO);

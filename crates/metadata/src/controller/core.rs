@@ -186,7 +186,7 @@ impl Controller {
     }
 
     /// Skips the offsets of control records that the quorum appended after all proposed batches; the next record gets
-    /// offset `next_offset`.
+    /// offset `next`.
     pub fn skip_to(&mut self, next: Offset) {
         let Some(active) = &mut self.active else { return };
         let proposed = active.full_batches.is_empty() && active.batch.values.is_empty();

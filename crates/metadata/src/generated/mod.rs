@@ -2,8 +2,7 @@
 
 #![allow(
     clippy::field_reassign_with_default,
-    clippy::too_many_lines,
-    reason = "generated code has one form, whatever a message holds"
+    reason = "all messages are generated in the same way"
 )]
 
 pub mod abort_transaction_record;

@@ -4,7 +4,7 @@ use prost::Message;
 
 /// Extracts the error message from a response body; `None` if there is none. `is_success` is whether the HTTP status
 /// was 2xx.
-pub fn collector_said(is_success: bool, body: &[u8]) -> Option<String> {
+pub fn collector_error(is_success: bool, body: &[u8]) -> Option<String> {
     let text = if is_success {
         let partial = ExportResponse::decode(body).ok()?.partial_success?;
         let reason = &partial.message;
@@ -48,13 +48,13 @@ mod tests {
     fn collector_errors_are_extracted() {
         let parse_partial = |rejected, message: &str| {
             let partial_success = Some(PartialSuccess { rejected, message: message.to_owned() });
-            collector_said(true, &ExportResponse { partial_success }.encode_to_vec())
+            collector_error(true, &ExportResponse { partial_success }.encode_to_vec())
         };
         assert_eq!(parse_partial(3, "too old").as_deref(), Some("3 items were rejected: too old"));
         assert_eq!(parse_partial(0, "use gRPC").as_deref(), Some("use gRPC"));
-        assert_eq!((parse_partial(0, ""), collector_said(true, b"")), (None, None));
+        assert_eq!((parse_partial(0, ""), collector_error(true, b"")), (None, None));
         let status = RpcStatus { message: "no tenant".to_owned() }.encode_to_vec();
-        assert_eq!(collector_said(false, &status).as_deref(), Some("no tenant"));
-        assert_eq!(collector_said(false, b"<html>"), None);
+        assert_eq!(collector_error(false, &status).as_deref(), Some("no tenant"));
+        assert_eq!(collector_error(false, b"<html>"), None);
     }
 }

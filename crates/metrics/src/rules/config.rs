@@ -78,19 +78,19 @@ pub(super) struct RuleConfig {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum YamlScalar {
-    Truth(bool),
+    Bool(bool),
     Text(String),
-    Whole(i64),
-    Real(f64),
+    Integer(i64),
+    Float(f64),
 }
 
 impl YamlScalar {
     pub(super) fn into_string(self) -> String {
         match self {
-            Self::Truth(flag) => flag.to_string(),
+            Self::Bool(flag) => flag.to_string(),
             Self::Text(text) => text,
-            Self::Whole(number) => number.to_string(),
-            Self::Real(number) => number.to_string(),
+            Self::Integer(number) => number.to_string(),
+            Self::Float(number) => number.to_string(),
         }
     }
 }
@@ -209,8 +209,8 @@ struct LenientValue(Value);
 
 impl<'de> Deserialize<'de> for LenientValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Any;
-        impl<'de> Visitor<'de> for Any {
+        struct LenientVisitor;
+        impl<'de> Visitor<'de> for LenientVisitor {
             type Value = Value;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -265,7 +265,7 @@ impl<'de> Deserialize<'de> for LenientValue {
                 Ok(Value::Mapping(values))
             }
         }
-        deserializer.deserialize_any(Any).map(Self)
+        deserializer.deserialize_any(LenientVisitor).map(Self)
     }
 }
 

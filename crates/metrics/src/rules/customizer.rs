@@ -59,9 +59,9 @@ impl Customizer {
 impl Extra {
     fn new(config: ExtraMetric) -> Self {
         let number = match &config.value {
-            YamlScalar::Truth(flag) => Some(f64::from(u8::from(*flag))),
-            YamlScalar::Whole(number) => Some(*number as f64),
-            YamlScalar::Real(number) => Some(*number),
+            YamlScalar::Bool(flag) => Some(f64::from(u8::from(*flag))),
+            YamlScalar::Integer(number) => Some(*number as f64),
+            YamlScalar::Float(number) => Some(*number),
             YamlScalar::Text(_) => None,
         };
         Self {

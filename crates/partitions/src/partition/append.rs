@@ -119,7 +119,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Checks whether the batch may be appended or must first be verified with the transaction coordinator; see
-    /// [`PartitionLog::ask_transaction`](ottla_log::PartitionLog::ask_transaction).
+    /// [`PartitionLog::start_transaction_verification`](ottla_log::PartitionLog::ask_transaction).
     pub fn start_transaction_verification(
         &self,
         write: TransactionalWrite,
@@ -131,7 +131,7 @@ impl<S: Storage> Partition<S> {
         let Some(replica) = state.replica.as_mut().filter(is_leader) else {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         };
-        let guard = replica.log_mut().ask_transaction(write, bumps_epochs, now);
+        let guard = replica.log_mut().start_transaction_verification(write, bumps_epochs, now);
         guard.map_err(|error| error_code::append_rejection(&error))
     }
 

@@ -33,7 +33,7 @@ impl<S: Storage> Partition<S> {
     /// Rebuilds the indexes and leader epochs that a scrub found to be inconsistent with the batches.
     pub(crate) fn repair_indexes_and_epochs(&self, verified: &Verified) {
         let partition = &self.topic_partition;
-        match self.with_log(|log| log.mend_indexes(verified)) {
+        match self.with_log(|log| log.rebuild_indexes(verified)) {
             None | Some(Ok(0) | Err(LogError::Failed)) => {}
             Some(Ok(segments)) => tracing::info!(%partition, segments, "rebuilt indexes"),
             Some(Err(error)) => self.handle_log_error(&mut self.state.lock(), &error),
@@ -67,7 +67,7 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         (state.truncating_to, state.truncations) = (None, state.truncations + 1);
         let Some(replica) = &mut state.replica else { return true };
-        let Truncated { end, before, .. } = match replica.give_up_from(from, now) {
+        let Truncated { end, before, .. } = match replica.truncate_corrupt_tail(from, now) {
             Ok(truncated) => truncated,
             Err(error) => {
                 self.handle_log_error(&mut state, &error);

@@ -225,7 +225,7 @@ impl<S: Storage> Partition<S> {
         let mut log = state.replica.take()?.into_log();
         state.waiting.wake_all();
         drop(state);
-        if let Err(error) = log.vacate() {
+        if let Err(error) = log.revoke_jobs() {
             self.directory.load().report_error(&error);
         }
         Some(log.dir().to_owned())

@@ -30,7 +30,7 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         let log = leader_replica(&mut state.replica, ANY_EPOCH).ok()?.log_mut();
         // On an error, the read itself will hit the same error and report it.
-        let range = log.far_range(offset, max_bytes).ok()??;
+        let range = log.cold_range(offset, max_bytes).ok()??;
         (!ottla_sys::is_resident(&range.file, range.position, range.len)).then_some(range)
     }
 

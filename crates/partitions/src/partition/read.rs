@@ -191,7 +191,7 @@ impl<S: Storage> Partition<S> {
         outcome: &mut ReadOutcome,
     ) -> Result<(), ErrorCode> {
         if spec.avoids_disk && (0 < spec.max_bytes || spec.at_least_one) {
-            let range = log.far_range(offset, spec.max_bytes);
+            let range = log.cold_range(offset, spec.max_bytes);
             let range = range.map_err(|error| self.handle_read_error(&error))?;
             outcome.uncached_range =
                 range.filter(|it| !ottla_sys::is_resident(&it.file, it.position, it.len));

@@ -28,7 +28,7 @@ impl<S: Storage> Partition<S> {
             return false;
         };
         waiting.replicas.mark_changed();
-        let (transition, changes) = replica.follow(new, now);
+        let (transition, changes) = replica.apply_metadata(new, now);
         self.notify_waiters(waiting, &changes);
         match transition {
             Turn::LeadsOn => {}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_log::{Journal, LogError, Pending, Share, Storage};
+use ottla_log::{Journal, JournalAppend, LogError, Pending, Storage};
 use ottla_sys::threads;
 
 use super::{Partition, PartitionInner};
@@ -22,7 +22,7 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
             .map_or(Pending::Nothing, |log| log.prepare_share_without_sync(journal, max_bytes))
     }
 
-    fn complete_share(&self, share: &Share<S::File>) -> bool {
+    fn complete_share(&self, share: &JournalAppend<S::File>) -> bool {
         if let Some(error) = share.read_error() {
             // A truncation causes the same error, so only the sync reveals whether the disk has failed.
             tracing::warn!(partition = %self.topic_partition, %error, "failed to read records back for the journal; syncing the segment instead");

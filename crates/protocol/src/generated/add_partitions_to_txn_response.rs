@@ -11,7 +11,7 @@ pub struct AddPartitionsToTxnResponse {
     pub throttle_time_ms: i32,
     /// Kafka's error code; 0 if there was no error.
     ///
-    /// Versions 4+, dropped elsewhere.
+    /// Versions 4+, ignorable in other versions.
     pub error_code: i16,
     /// Results by transaction.
     ///

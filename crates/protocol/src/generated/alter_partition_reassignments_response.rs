@@ -11,7 +11,7 @@ pub struct AlterPartitionReassignmentsResponse {
     pub throttle_time_ms: i32,
     /// As in the request.
     ///
-    /// Versions 1+, default `true`, dropped elsewhere.
+    /// Versions 1+, default `true`, ignorable in other versions.
     pub allow_replication_factor_change: bool,
     /// Kafka's error code; 0 if there was no error.
     ///

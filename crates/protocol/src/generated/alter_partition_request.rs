@@ -53,7 +53,7 @@ impl Message for AlterPartitionRequest {
 pub struct TopicData {
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 2+, dropped elsewhere.
+    /// Versions 2+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Partitions of the topic.
     ///

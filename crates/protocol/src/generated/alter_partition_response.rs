@@ -51,7 +51,7 @@ impl Message for AlterPartitionResponse {
 pub struct TopicData {
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 2+, dropped elsewhere.
+    /// Versions 2+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Partitions of the topic.
     ///
@@ -100,7 +100,7 @@ pub struct PartitionData {
     pub leader_epoch: i32,
     /// Versions 0+.
     pub isr: Vec<i32>,
-    /// Versions 1+, default `0`, dropped elsewhere.
+    /// Versions 1+, default `0`, ignorable in other versions.
     pub leader_recovery_state: i8,
     /// Versions 0+.
     pub partition_epoch: i32,

@@ -7,19 +7,19 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct ApiVersionsRequest {
     /// Name of the client library.
     ///
-    /// Versions 3+, dropped elsewhere.
+    /// Versions 3+, ignorable in other versions.
     pub client_software_name: Str,
     /// Version of the client library.
     ///
-    /// Versions 3+, dropped elsewhere.
+    /// Versions 3+, ignorable in other versions.
     pub client_software_version: Str,
     /// Cluster that the client expects; null for any.
     ///
-    /// Versions 5+, may be null in 5+, default `null`, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub cluster_id: Option<Str>,
     /// Node that the client expects at this address; -1 for any.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub node_id: i32,
 }
 

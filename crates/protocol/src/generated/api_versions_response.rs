@@ -15,23 +15,23 @@ pub struct ApiVersionsResponse {
     pub api_keys: Vec<ApiVersion>,
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Feature levels that this node supports.
     ///
-    /// Versions 3+, tag 0 in 3+, dropped elsewhere.
+    /// Versions 3+, tag 0 in 3+, ignorable in other versions.
     pub supported_features: Vec<SupportedFeatureKey>,
     /// Grows when a finalized level changes; -1 if not known.
     ///
-    /// Versions 3+, tag 1 in 3+, default `-1`, dropped elsewhere.
+    /// Versions 3+, tag 1 in 3+, default `-1`, ignorable in other versions.
     pub finalized_features_epoch: i64,
     /// Feature levels that the cluster uses.
     ///
-    /// Versions 3+, tag 2 in 3+, dropped elsewhere.
+    /// Versions 3+, tag 2 in 3+, ignorable in other versions.
     pub finalized_features: Vec<FinalizedFeatureKey>,
     /// For migrations from ZooKeeper, which Kafka 4 no longer has.
     ///
-    /// Versions 3+, tag 3 in 3+, default `false`, dropped elsewhere.
+    /// Versions 3+, tag 3 in 3+, default `false`, ignorable in other versions.
     pub zk_migration_ready: bool,
 }
 

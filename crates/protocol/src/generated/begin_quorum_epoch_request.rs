@@ -12,11 +12,11 @@ pub struct BeginQuorumEpochRequest {
     pub cluster_id: Option<Str>,
     /// Node id of the voter.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub voter_id: i32,
     /// Versions 0+.
     pub topics: Vec<TopicData>,
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub leader_endpoints: Vec<LeaderEndpoint>,
 }
 
@@ -126,7 +126,7 @@ pub struct PartitionData {
     pub partition_index: i32,
     /// Id of the voter's metadata directory; a replaced disk has another one.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub voter_directory_id: Uuid,
     /// Node id of the leader; -1 if there is none.
     ///

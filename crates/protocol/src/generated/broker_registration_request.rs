@@ -28,9 +28,9 @@ pub struct BrokerRegistrationRequest {
     pub rack: Option<Str>,
     /// Versions 1+, default `false`.
     pub is_migrating_zk_broker: bool,
-    /// Versions 2+, dropped elsewhere.
+    /// Versions 2+, ignorable in other versions.
     pub log_dirs: Vec<Uuid>,
-    /// Versions 3+, default `-1`, dropped elsewhere.
+    /// Versions 3+, default `-1`, ignorable in other versions.
     pub previous_broker_epoch: i64,
 }
 

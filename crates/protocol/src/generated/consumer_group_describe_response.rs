@@ -177,7 +177,7 @@ pub struct Member {
     pub target_assignment: Assignment,
     /// Protocol of the member: 0 classic, 1 consumer, -1 not known.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub member_type: i8,
 }
 

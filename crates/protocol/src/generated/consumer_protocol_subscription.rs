@@ -16,15 +16,15 @@ pub struct ConsumerProtocolSubscription {
     pub user_data: Option<Bytes>,
     /// Partitions that the consumer still has, for assignors that move few of them.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub owned_partitions: Vec<TopicPartition>,
     /// Generation in which it got these partitions.
     ///
-    /// Versions 2+, default `-1`, dropped elsewhere.
+    /// Versions 2+, default `-1`, ignorable in other versions.
     pub generation_id: i32,
     /// Rack of the client (`client.rack`).
     ///
-    /// Versions 3+, may be null in 3+, default `null`, dropped elsewhere.
+    /// Versions 3+, may be null in 3+, default `null`, ignorable in other versions.
     pub rack_id: Option<Str>,
 }
 

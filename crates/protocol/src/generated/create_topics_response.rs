@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 pub struct CreateTopicsResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 2+, dropped elsewhere.
+    /// Versions 2+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// A result for each topic.
     ///
@@ -59,7 +59,7 @@ pub struct CreatableTopicResult {
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 7+, dropped elsewhere.
+    /// Versions 7+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Kafka's error code; 0 if there was no error.
     ///
@@ -67,23 +67,23 @@ pub struct CreatableTopicResult {
     pub error_code: i16,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 1+, may be null in 0+, dropped elsewhere.
+    /// Versions 1+, may be null in 0+, ignorable in other versions.
     pub error_message: Option<Str>,
     /// Why `configs` is missing; 0 if it is there.
     ///
-    /// Versions 5+, tag 0 in 5+, dropped elsewhere.
+    /// Versions 5+, tag 0 in 5+, ignorable in other versions.
     pub topic_config_error_code: i16,
     /// Number of partitions.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub num_partitions: i32,
     /// Number of replicas of each partition; -1 if the client may not see it.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub replication_factor: i16,
     /// All configs of the topic, with defaults.
     ///
-    /// Versions 5+, may be null in 5+, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, ignorable in other versions.
     pub configs: Option<Vec<CreatableTopicConfigs>>,
 }
 
@@ -199,7 +199,7 @@ pub struct CreatableTopicConfigs {
     pub read_only: bool,
     /// Where the value is set: 1 the topic, 2 the broker, 3 all brokers, 4 the broker's file, 5 nowhere.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub config_source: i8,
     /// Whether the value is secret.
     ///

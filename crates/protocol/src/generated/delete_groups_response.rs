@@ -62,7 +62,7 @@ pub struct DeletableGroupResult {
     pub error_code: i16,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 3+, may be null in 3+, default `null`, dropped elsewhere.
+    /// Versions 3+, may be null in 3+, default `null`, ignorable in other versions.
     pub error_message: Option<Str>,
 }
 

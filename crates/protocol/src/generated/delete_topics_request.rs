@@ -12,7 +12,7 @@ pub struct DeleteTopicsRequest {
     pub topics: Vec<DeleteTopicState>,
     /// Names of topics to delete.
     ///
-    /// Versions 0-5, dropped elsewhere.
+    /// Versions 0-5, ignorable in other versions.
     pub topic_names: Vec<Str>,
     /// How long the request may take before it is answered with an error, in milliseconds.
     ///

@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 pub struct DeleteTopicsResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// A result for each topic.
     ///
@@ -59,7 +59,7 @@ pub struct DeletableTopicResult {
     pub name: Option<Str>,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 6+, dropped elsewhere.
+    /// Versions 6+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Kafka's error code; 0 if there was no error.
     ///
@@ -67,7 +67,7 @@ pub struct DeletableTopicResult {
     pub error_code: i16,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 5+, may be null in 5+, default `null`, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub error_message: Option<Str>,
 }
 

@@ -134,7 +134,7 @@ pub struct DescribeConfigsResourceResult {
     pub read_only: bool,
     /// Where the value is set: 1 the topic, 2 the broker, 3 all brokers, 4 the broker's file, 5 nowhere.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub config_source: i8,
     /// Whether the value is secret.
     ///
@@ -142,15 +142,15 @@ pub struct DescribeConfigsResourceResult {
     pub is_sensitive: bool,
     /// All places where the config is set, the one that counts first.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub synonyms: Vec<DescribeConfigsSynonym>,
     /// Kafka's number of the value's type.
     ///
-    /// Versions 3+, default `0`, dropped elsewhere.
+    /// Versions 3+, default `0`, ignorable in other versions.
     pub config_type: i8,
     /// What the config does; null if it was not asked for.
     ///
-    /// Versions 3+, may be null in 0+, dropped elsewhere.
+    /// Versions 3+, may be null in 0+, ignorable in other versions.
     pub documentation: Option<Str>,
 }
 

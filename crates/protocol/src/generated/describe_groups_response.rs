@@ -8,7 +8,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct DescribeGroupsResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// The groups that were asked for.
     ///
@@ -170,7 +170,7 @@ pub struct DescribedGroupMember {
     pub member_id: Str,
     /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
     ///
-    /// Versions 4+, may be null in 4+, default `null`, dropped elsewhere.
+    /// Versions 4+, may be null in 4+, default `null`, ignorable in other versions.
     pub group_instance_id: Option<Str>,
     /// Name that the client gives itself (`client.id`).
     ///

@@ -11,7 +11,7 @@ pub struct DescribeLogDirsResponse {
     pub throttle_time_ms: i32,
     /// Kafka's error code; 0 if there was no error.
     ///
-    /// Versions 3+, dropped elsewhere.
+    /// Versions 3+, ignorable in other versions.
     pub error_code: i16,
     /// One result for each log directory.
     ///
@@ -76,15 +76,15 @@ pub struct DescribeLogDirsResult {
     pub topics: Vec<DescribeLogDirsTopic>,
     /// Size of its file system; -1 if not known.
     ///
-    /// Versions 4+, default `-1`, dropped elsewhere.
+    /// Versions 4+, default `-1`, ignorable in other versions.
     pub total_bytes: i64,
     /// Free room on its file system; -1 if not known.
     ///
-    /// Versions 4+, default `-1`, dropped elsewhere.
+    /// Versions 4+, default `-1`, ignorable in other versions.
     pub usable_bytes: i64,
     /// Whether it gets no new replicas.
     ///
-    /// Versions 5+, default `false`, dropped elsewhere.
+    /// Versions 5+, default `false`, ignorable in other versions.
     pub is_cordoned: bool,
 }
 

@@ -12,7 +12,7 @@ pub struct DescribeQuorumResponse {
     pub error_code: i16,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 2+, may be null in 2+, dropped elsewhere.
+    /// Versions 2+, may be null in 2+, ignorable in other versions.
     pub error_message: Option<Str>,
     /// Versions 0+.
     pub topics: Vec<TopicData>,
@@ -116,7 +116,7 @@ pub struct PartitionData {
     pub error_code: i16,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 2+, may be null in 2+, dropped elsewhere.
+    /// Versions 2+, may be null in 2+, ignorable in other versions.
     pub error_message: Option<Str>,
     /// Node id of the leader; -1 if there is none.
     ///
@@ -201,9 +201,9 @@ pub struct ReplicaState {
     pub replica_directory_id: Uuid,
     /// Versions 0+.
     pub log_end_offset: i64,
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub last_fetch_timestamp: i64,
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub last_caught_up_timestamp: i64,
 }
 

@@ -135,7 +135,7 @@ pub struct DescribeShareGroupOffsetsResponsePartition {
     ///
     /// Versions 0+.
     pub leader_epoch: i32,
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub lag: i64,
     /// Kafka's error code; 0 if there was no error.
     ///

@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 pub struct DescribeTopicPartitionsResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 0+, dropped elsewhere.
+    /// Versions 0+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// The topics that were asked for.
     ///
@@ -70,11 +70,11 @@ pub struct DescribeTopicPartitionsResponseTopic {
     pub name: Option<Str>,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 0+, dropped elsewhere.
+    /// Versions 0+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Whether the cluster keeps its own records there, such as committed offsets.
     ///
-    /// Versions 0+, default `false`, dropped elsewhere.
+    /// Versions 0+, default `false`, ignorable in other versions.
     pub is_internal: bool,
     /// Partitions of the topic.
     ///
@@ -145,7 +145,7 @@ pub struct DescribeTopicPartitionsResponsePartition {
     pub leader_id: i32,
     /// Number of the partition's leadership, which grows with every election.
     ///
-    /// Versions 0+, default `-1`, dropped elsewhere.
+    /// Versions 0+, default `-1`, ignorable in other versions.
     pub leader_epoch: i32,
     /// Brokers that have a replica, the preferred leader first.
     ///
@@ -165,7 +165,7 @@ pub struct DescribeTopicPartitionsResponsePartition {
     pub last_known_elr: Option<Vec<i32>>,
     /// Brokers whose replica is not available.
     ///
-    /// Versions 0+, dropped elsewhere.
+    /// Versions 0+, ignorable in other versions.
     pub offline_replicas: Vec<i32>,
 }
 

@@ -12,7 +12,7 @@ pub struct EndQuorumEpochRequest {
     pub cluster_id: Option<Str>,
     /// Versions 0+.
     pub topics: Vec<TopicData>,
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub leader_endpoints: Vec<LeaderEndpoint>,
 }
 
@@ -111,9 +111,9 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub leader_epoch: i32,
-    /// Versions 0, dropped elsewhere.
+    /// Versions 0, ignorable in other versions.
     pub preferred_successors: Vec<i32>,
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub preferred_candidates: Vec<ReplicaInfo>,
 }
 

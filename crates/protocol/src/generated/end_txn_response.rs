@@ -15,11 +15,11 @@ pub struct EndTxnResponse {
     pub error_code: i16,
     /// Producer id for the next transaction; -1 if it stays the same.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub producer_id: i64,
     /// Producer epoch for the next transaction; -1 if it stays the same.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub producer_epoch: i16,
 }
 

@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 pub struct FetchRequest {
     /// Id of the cluster that the sender means or belongs to.
     ///
-    /// Versions 12+, may be null in 12+, tag 0 in 12+, default `null`, dropped elsewhere.
+    /// Versions 12+, may be null in 12+, tag 0 in 12+, default `null`, ignorable in other versions.
     pub cluster_id: Option<Str>,
     /// Node id of the replica; -1 for a consumer.
     ///
@@ -28,19 +28,19 @@ pub struct FetchRequest {
     pub min_bytes: i32,
     /// Most bytes of records in the response. The first batch comes even if it is larger.
     ///
-    /// Versions 3+, default `0x7fffffff`, dropped elsewhere.
+    /// Versions 3+, default `0x7fffffff`, ignorable in other versions.
     pub max_bytes: i32,
     /// Whether open and aborted transactions are visible: 0 `read_uncommitted`, 1 `read_committed`.
     ///
-    /// Versions 4+, default `0`, dropped elsewhere.
+    /// Versions 4+, default `0`, ignorable in other versions.
     pub isolation_level: i8,
     /// Fetch session to continue; 0 for none.
     ///
-    /// Versions 7+, default `0`, dropped elsewhere.
+    /// Versions 7+, default `0`, ignorable in other versions.
     pub session_id: i32,
     /// Number of the request within its session; 0 begins a session, -1 reads without one or ends it.
     ///
-    /// Versions 7+, default `-1`, dropped elsewhere.
+    /// Versions 7+, default `-1`, ignorable in other versions.
     pub session_epoch: i32,
     /// Partitions to read; in a session only those that are new or have changed.
     ///
@@ -52,7 +52,7 @@ pub struct FetchRequest {
     pub forgotten_topics_data: Vec<ForgottenTopic>,
     /// Rack of the consumer, for which the leader may name a nearer replica.
     ///
-    /// Versions 11+, default `""`, dropped elsewhere.
+    /// Versions 11+, default `""`, ignorable in other versions.
     pub rack_id: Str,
 }
 
@@ -249,11 +249,11 @@ impl ReplicaState {
 pub struct FetchTopic {
     /// Name of the topic.
     ///
-    /// Versions 0-12, dropped elsewhere.
+    /// Versions 0-12, ignorable in other versions.
     pub topic: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 13+, dropped elsewhere.
+    /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Partitions of the topic to read.
     ///
@@ -305,7 +305,7 @@ pub struct FetchPartition {
     pub partition: i32,
     /// Leader epoch that the client knows. A broker that knows another one refuses; -1 skips the check.
     ///
-    /// Versions 9+, default `-1`, dropped elsewhere.
+    /// Versions 9+, default `-1`, ignorable in other versions.
     pub current_leader_epoch: i32,
     /// Offset of the first record to read.
     ///
@@ -317,7 +317,7 @@ pub struct FetchPartition {
     pub last_fetched_epoch: i32,
     /// Where the follower's log starts; -1 for a consumer.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub log_start_offset: i64,
     /// Most bytes of records from this partition.
     ///
@@ -325,11 +325,11 @@ pub struct FetchPartition {
     pub partition_max_bytes: i32,
     /// Id of the log directory in which the follower has its replica.
     ///
-    /// Versions 17+, tag 0 in 17+, dropped elsewhere.
+    /// Versions 17+, tag 0 in 17+, ignorable in other versions.
     pub replica_directory_id: Uuid,
     /// High watermark that the follower knows. If the leader's is higher, it answers at once.
     ///
-    /// Versions 18+, tag 1 in 18+, default `9223372036854775807`, dropped elsewhere.
+    /// Versions 18+, tag 1 in 18+, default `9223372036854775807`, ignorable in other versions.
     pub high_watermark: i64,
 }
 
@@ -435,11 +435,11 @@ impl FetchPartition {
 pub struct ForgottenTopic {
     /// Name of the topic.
     ///
-    /// Versions 7-12, dropped elsewhere.
+    /// Versions 7-12, ignorable in other versions.
     pub topic: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 13+, dropped elsewhere.
+    /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Numbers of the partitions that leave the session.
     ///

@@ -10,11 +10,11 @@ use ottla_types::Uuid;
 pub struct FetchResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Kafka's error code; 0 if there was no error.
     ///
-    /// Versions 7+, dropped elsewhere.
+    /// Versions 7+, ignorable in other versions.
     pub error_code: i16,
     /// Fetch session for the next request; 0 if there is none.
     ///
@@ -114,11 +114,11 @@ impl FetchResponse {
 pub struct FetchableTopicResponse {
     /// Name of the topic.
     ///
-    /// Versions 0-12, dropped elsewhere.
+    /// Versions 0-12, ignorable in other versions.
     pub topic: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 13+, dropped elsewhere.
+    /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Records by partition.
     ///
@@ -177,11 +177,11 @@ pub struct PartitionData {
     pub high_watermark: i64,
     /// Offset below which no transaction is open.
     ///
-    /// Versions 4+, default `-1`, dropped elsewhere.
+    /// Versions 4+, default `-1`, ignorable in other versions.
     pub last_stable_offset: i64,
     /// Offset of the first record that has not been deleted.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub log_start_offset: i64,
     /// Where the reader's log differs from the leader's; it truncates its log there.
     ///
@@ -197,7 +197,7 @@ pub struct PartitionData {
     pub snapshot_id: SnapshotId,
     /// Aborted transactions among the records, which a `read_committed` consumer skips.
     ///
-    /// Versions 4+, may be null in 4+, dropped elsewhere.
+    /// Versions 4+, may be null in 4+, ignorable in other versions.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
     /// Broker from which the consumer should read; -1 for the leader.
     ///

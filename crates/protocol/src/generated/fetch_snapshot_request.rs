@@ -112,7 +112,7 @@ pub struct PartitionSnapshot {
     pub snapshot_id: SnapshotId,
     /// Versions 0+.
     pub position: i64,
-    /// Versions 1+, tag 0 in 1+, dropped elsewhere.
+    /// Versions 1+, tag 0 in 1+, ignorable in other versions.
     pub replica_directory_id: Uuid,
 }
 

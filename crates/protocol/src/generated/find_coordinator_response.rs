@@ -7,7 +7,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct FindCoordinatorResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Kafka's error code; 0 if there was no error.
     ///
@@ -15,7 +15,7 @@ pub struct FindCoordinatorResponse {
     pub error_code: i16,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 1-3, may be null in 1-3, dropped elsewhere.
+    /// Versions 1-3, may be null in 1-3, ignorable in other versions.
     pub error_message: Option<Str>,
     /// Id of the node.
     ///
@@ -166,7 +166,7 @@ pub struct Coordinator {
     pub error_code: i16,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 4+, may be null in 4+, dropped elsewhere.
+    /// Versions 4+, may be null in 4+, ignorable in other versions.
     pub error_message: Option<Str>,
 }
 

@@ -16,7 +16,7 @@ pub struct JoinGroupRequest {
     pub session_timeout_ms: i32,
     /// How long the member may take to give up partitions or to join again, in milliseconds.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub rebalance_timeout_ms: i32,
     /// Id from an earlier response; empty when the client joins for the first time.
     ///
@@ -36,7 +36,7 @@ pub struct JoinGroupRequest {
     pub protocols: Vec<JoinGroupRequestProtocol>,
     /// Why the member joins, for the broker's log.
     ///
-    /// Versions 8+, may be null in 8+, default `null`, dropped elsewhere.
+    /// Versions 8+, may be null in 8+, default `null`, ignorable in other versions.
     pub reason: Option<Str>,
 }
 

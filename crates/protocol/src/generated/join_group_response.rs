@@ -8,7 +8,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct JoinGroupResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 2+, dropped elsewhere.
+    /// Versions 2+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Kafka's error code; 0 if there was no error.
     ///
@@ -20,7 +20,7 @@ pub struct JoinGroupResponse {
     pub generation_id: i32,
     /// What kind of group it is: `consumer`, `connect` or another.
     ///
-    /// Versions 7+, may be null in 7+, default `null`, dropped elsewhere.
+    /// Versions 7+, may be null in 7+, default `null`, ignorable in other versions.
     pub protocol_type: Option<Str>,
     /// The protocol that the group has chosen; for consumers it is the name of an assignor.
     ///
@@ -144,7 +144,7 @@ pub struct JoinGroupResponseMember {
     pub member_id: Str,
     /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
     ///
-    /// Versions 5+, may be null in 5+, default `null`, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub group_instance_id: Option<Str>,
     /// What the member says for the protocol that was chosen.
     ///

@@ -77,7 +77,7 @@ pub struct MemberIdentity {
     pub group_instance_id: Option<Str>,
     /// Why the member leaves, for the broker's log.
     ///
-    /// Versions 5+, may be null in 5+, default `null`, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub reason: Option<Str>,
 }
 

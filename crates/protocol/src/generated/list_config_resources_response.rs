@@ -57,7 +57,7 @@ pub struct ConfigResource {
     pub resource_name: Str,
     /// What the configs belong to: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
     ///
-    /// Versions 1+, default `16`, dropped elsewhere.
+    /// Versions 1+, default `16`, ignorable in other versions.
     pub resource_type: i8,
 }
 

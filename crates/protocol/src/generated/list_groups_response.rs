@@ -7,7 +7,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct ListGroupsResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Kafka's error code; 0 if there was no error.
     ///
@@ -71,11 +71,11 @@ pub struct ListedGroup {
     pub protocol_type: Str,
     /// State of the group, such as `Stable` or `Empty`.
     ///
-    /// Versions 4+, dropped elsewhere.
+    /// Versions 4+, ignorable in other versions.
     pub group_state: Str,
     /// Type of the group: `classic`, `consumer` or another.
     ///
-    /// Versions 5+, dropped elsewhere.
+    /// Versions 5+, ignorable in other versions.
     pub group_type: Str,
 }
 

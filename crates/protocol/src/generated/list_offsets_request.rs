@@ -19,7 +19,7 @@ pub struct ListOffsetsRequest {
     pub topics: Vec<ListOffsetsTopic>,
     /// How long the request may take before it is answered with an error, in milliseconds.
     ///
-    /// Versions 10+, dropped elsewhere.
+    /// Versions 10+, ignorable in other versions.
     pub timeout_ms: i32,
 }
 
@@ -114,7 +114,7 @@ pub struct ListOffsetsPartition {
     pub partition_index: i32,
     /// Leader epoch that the client knows. A broker that knows another one refuses; -1 skips the check.
     ///
-    /// Versions 4+, default `-1`, dropped elsewhere.
+    /// Versions 4+, default `-1`, ignorable in other versions.
     pub current_leader_epoch: i32,
     /// Finds the first record of this time or later, in milliseconds since 1970; -1 finds the end of the log, -2 its start, -3 the record with the largest timestamp.
     ///

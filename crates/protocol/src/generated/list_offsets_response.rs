@@ -7,7 +7,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct ListOffsetsResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 2+, dropped elsewhere.
+    /// Versions 2+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Offsets by topic.
     ///

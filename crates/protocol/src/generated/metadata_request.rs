@@ -111,7 +111,7 @@ impl Message for MetadataRequest {
 pub struct MetadataRequestTopic {
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 10+, dropped elsewhere.
+    /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Name of the topic; null if it is asked for by id.
     ///

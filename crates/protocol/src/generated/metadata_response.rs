@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 pub struct MetadataResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 3+, dropped elsewhere.
+    /// Versions 3+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Brokers that clients can connect to.
     ///
@@ -16,11 +16,11 @@ pub struct MetadataResponse {
     pub brokers: Vec<MetadataResponseBroker>,
     /// Id of the cluster that the sender means or belongs to.
     ///
-    /// Versions 2+, may be null in 2+, default `null`, dropped elsewhere.
+    /// Versions 2+, may be null in 2+, default `null`, ignorable in other versions.
     pub cluster_id: Option<Str>,
     /// Node that takes requests for the controller; -1 if there is none.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub controller_id: i32,
     /// The topics that were asked for.
     ///
@@ -32,7 +32,7 @@ pub struct MetadataResponse {
     pub cluster_authorized_operations: i32,
     /// Kafka's error code; 0 if there was no error.
     ///
-    /// Versions 13+, dropped elsewhere.
+    /// Versions 13+, ignorable in other versions.
     pub error_code: i16,
 }
 
@@ -138,7 +138,7 @@ pub struct MetadataResponseBroker {
     pub port: i32,
     /// Rack of the broker (`broker.rack`).
     ///
-    /// Versions 1+, may be null in 1+, default `null`, dropped elsewhere.
+    /// Versions 1+, may be null in 1+, default `null`, ignorable in other versions.
     pub rack: Option<Str>,
 }
 
@@ -184,11 +184,11 @@ pub struct MetadataResponseTopic {
     pub name: Option<Str>,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 10+, dropped elsewhere.
+    /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Whether the cluster keeps its own records there, such as committed offsets.
     ///
-    /// Versions 1+, default `false`, dropped elsewhere.
+    /// Versions 1+, default `false`, ignorable in other versions.
     pub is_internal: bool,
     /// Partitions of the topic.
     ///
@@ -285,7 +285,7 @@ pub struct MetadataResponsePartition {
     pub leader_id: i32,
     /// Number of the partition's leadership, which grows with every election.
     ///
-    /// Versions 7+, default `-1`, dropped elsewhere.
+    /// Versions 7+, default `-1`, ignorable in other versions.
     pub leader_epoch: i32,
     /// Brokers that have a replica, the preferred leader first.
     ///
@@ -297,7 +297,7 @@ pub struct MetadataResponsePartition {
     pub isr_nodes: Vec<i32>,
     /// Brokers whose replica is not available.
     ///
-    /// Versions 5+, dropped elsewhere.
+    /// Versions 5+, ignorable in other versions.
     pub offline_replicas: Vec<i32>,
 }
 

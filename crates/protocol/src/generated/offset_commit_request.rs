@@ -12,11 +12,11 @@ pub struct OffsetCommitRequest {
     pub group_id: Str,
     /// The group's generation, or the member's epoch in the consumer protocol; -1 without group management.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub generation_id_or_member_epoch: i32,
     /// Id of the member within its group.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub member_id: Str,
     /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
     ///
@@ -24,7 +24,7 @@ pub struct OffsetCommitRequest {
     pub group_instance_id: Option<Str>,
     /// How long to keep the offsets, in milliseconds; -1 for the broker's own setting.
     ///
-    /// Versions 2-4, default `-1`, dropped elsewhere.
+    /// Versions 2-4, default `-1`, ignorable in other versions.
     pub retention_time_ms: i64,
     /// Offsets by topic.
     ///
@@ -104,11 +104,11 @@ impl Message for OffsetCommitRequest {
 pub struct OffsetCommitRequestTopic {
     /// Name of the topic.
     ///
-    /// Versions 0-9, dropped elsewhere.
+    /// Versions 0-9, ignorable in other versions.
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 10+, dropped elsewhere.
+    /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Offsets by partition.
     ///
@@ -164,7 +164,7 @@ pub struct OffsetCommitRequestPartition {
     pub committed_offset: i64,
     /// Leader epoch of the last record that was consumed; -1 if not known.
     ///
-    /// Versions 6+, default `-1`, dropped elsewhere.
+    /// Versions 6+, default `-1`, ignorable in other versions.
     pub committed_leader_epoch: i32,
     /// Text that the client stores with the offset.
     ///

@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 pub struct OffsetCommitResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 3+, dropped elsewhere.
+    /// Versions 3+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Results by topic.
     ///
@@ -59,11 +59,11 @@ impl Message for OffsetCommitResponse {
 pub struct OffsetCommitResponseTopic {
     /// Name of the topic.
     ///
-    /// Versions 0-9, dropped elsewhere.
+    /// Versions 0-9, ignorable in other versions.
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 10+, dropped elsewhere.
+    /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Results by partition.
     ///

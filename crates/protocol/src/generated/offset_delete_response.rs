@@ -11,7 +11,7 @@ pub struct OffsetDeleteResponse {
     pub error_code: i16,
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 0+, dropped elsewhere.
+    /// Versions 0+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Results by topic.
     ///

@@ -173,11 +173,11 @@ pub struct OffsetFetchRequestGroup {
     pub group_id: Str,
     /// Id of the member within its group.
     ///
-    /// Versions 9+, may be null in 9+, default `null`, dropped elsewhere.
+    /// Versions 9+, may be null in 9+, default `null`, ignorable in other versions.
     pub member_id: Option<Str>,
     /// Epoch that the member has reached.
     ///
-    /// Versions 9+, default `-1`, dropped elsewhere.
+    /// Versions 9+, default `-1`, ignorable in other versions.
     pub member_epoch: i32,
     /// Partitions whose offsets are asked for; null for all.
     ///
@@ -257,11 +257,11 @@ impl OffsetFetchRequestGroup {
 pub struct OffsetFetchRequestTopics {
     /// Name of the topic.
     ///
-    /// Versions 8-9, dropped elsewhere.
+    /// Versions 8-9, ignorable in other versions.
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 10+, dropped elsewhere.
+    /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Numbers of partitions within the topic.
     ///

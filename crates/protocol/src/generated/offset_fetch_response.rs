@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 pub struct OffsetFetchResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 3+, dropped elsewhere.
+    /// Versions 3+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Offsets by topic.
     ///
@@ -16,7 +16,7 @@ pub struct OffsetFetchResponse {
     pub topics: Vec<OffsetFetchResponseTopic>,
     /// Kafka's error code; 0 if there was no error.
     ///
-    /// Versions 2-7, default `0`, dropped elsewhere.
+    /// Versions 2-7, default `0`, ignorable in other versions.
     pub error_code: i16,
     /// Offsets by group.
     ///
@@ -153,7 +153,7 @@ pub struct OffsetFetchResponsePartition {
     pub committed_offset: i64,
     /// Leader epoch of the last record that was consumed; -1 if not known.
     ///
-    /// Versions 5-7, default `-1`, dropped elsewhere.
+    /// Versions 5-7, default `-1`, ignorable in other versions.
     pub committed_leader_epoch: i32,
     /// Text that the client stored with the offset.
     ///
@@ -306,11 +306,11 @@ impl OffsetFetchResponseGroup {
 pub struct OffsetFetchResponseTopics {
     /// Name of the topic.
     ///
-    /// Versions 8-9, dropped elsewhere.
+    /// Versions 8-9, ignorable in other versions.
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 10+, dropped elsewhere.
+    /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Offsets by partition.
     ///
@@ -373,7 +373,7 @@ pub struct OffsetFetchResponsePartitions {
     pub committed_offset: i64,
     /// Leader epoch of the last record that was consumed; -1 if not known.
     ///
-    /// Versions 8+, default `-1`, dropped elsewhere.
+    /// Versions 8+, default `-1`, ignorable in other versions.
     pub committed_leader_epoch: i32,
     /// Text that the client stored with the offset.
     ///

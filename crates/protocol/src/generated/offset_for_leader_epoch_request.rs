@@ -7,7 +7,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct OffsetForLeaderEpochRequest {
     /// Node id of the replica; -1 for a consumer.
     ///
-    /// Versions 3+, default `-2`, dropped elsewhere.
+    /// Versions 3+, default `-2`, ignorable in other versions.
     pub replica_id: i32,
     /// Partitions to look at, by topic.
     ///
@@ -102,7 +102,7 @@ pub struct OffsetForLeaderPartition {
     pub partition: i32,
     /// Leader epoch that the client knows. A broker that knows another one refuses; -1 skips the check.
     ///
-    /// Versions 2+, default `-1`, dropped elsewhere.
+    /// Versions 2+, default `-1`, ignorable in other versions.
     pub current_leader_epoch: i32,
     /// The leader epoch whose end is asked for.
     ///

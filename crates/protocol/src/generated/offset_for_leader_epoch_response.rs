@@ -7,7 +7,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct OffsetForLeaderEpochResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 2+, dropped elsewhere.
+    /// Versions 2+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Ends of epochs by topic.
     ///
@@ -99,7 +99,7 @@ pub struct EpochEndOffset {
     pub partition: i32,
     /// The largest leader epoch in the log that is not above the one asked for.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub leader_epoch: i32,
     /// Offset after the epoch's last record.
     ///

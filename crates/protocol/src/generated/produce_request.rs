@@ -67,11 +67,11 @@ impl Message for ProduceRequest {
 pub struct TopicProduceData {
     /// Name of the topic.
     ///
-    /// Versions 0-12, dropped elsewhere.
+    /// Versions 0-12, ignorable in other versions.
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 13+, dropped elsewhere.
+    /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Records by partition.
     ///

@@ -12,7 +12,7 @@ pub struct ProduceResponse {
     pub responses: Few<TopicProduceResponse>,
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 1+, default `0`, dropped elsewhere.
+    /// Versions 1+, default `0`, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Addresses of the leaders that the response names.
     ///
@@ -89,11 +89,11 @@ impl ProduceResponse {
 pub struct TopicProduceResponse {
     /// Name of the topic.
     ///
-    /// Versions 0-12, dropped elsewhere.
+    /// Versions 0-12, ignorable in other versions.
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 13+, dropped elsewhere.
+    /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Results by partition.
     ///
@@ -157,19 +157,19 @@ pub struct PartitionProduceResponse {
     pub base_offset: i64,
     /// Timestamp that the broker gave the records; -1 if they keep their own.
     ///
-    /// Versions 2+, default `-1`, dropped elsewhere.
+    /// Versions 2+, default `-1`, ignorable in other versions.
     pub log_append_time_ms: i64,
     /// Offset of the first record that has not been deleted.
     ///
-    /// Versions 5+, default `-1`, dropped elsewhere.
+    /// Versions 5+, default `-1`, ignorable in other versions.
     pub log_start_offset: i64,
     /// Records for which the batch was refused.
     ///
-    /// Versions 8+, dropped elsewhere.
+    /// Versions 8+, ignorable in other versions.
     pub record_errors: Vec<BatchIndexAndErrorMessage>,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 8+, may be null in 8+, default `null`, dropped elsewhere.
+    /// Versions 8+, may be null in 8+, default `null`, ignorable in other versions.
     pub error_message: Option<Str>,
     /// The leader to ask instead; set if this broker does not lead the partition.
     ///

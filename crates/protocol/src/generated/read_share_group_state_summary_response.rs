@@ -85,7 +85,7 @@ pub struct PartitionResult {
     pub leader_epoch: i32,
     /// Versions 0+.
     pub start_offset: i64,
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub delivery_complete_count: i32,
 }
 

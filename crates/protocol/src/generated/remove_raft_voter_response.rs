@@ -15,7 +15,7 @@ pub struct RemoveRaftVoterResponse {
     pub error_code: i16,
     /// What went wrong, for people; null if the code says enough.
     ///
-    /// Versions 0+, may be null in 0+, dropped elsewhere.
+    /// Versions 0+, may be null in 0+, ignorable in other versions.
     pub error_message: Option<Str>,
 }
 

@@ -16,7 +16,7 @@ pub struct SaslAuthenticateResponse {
     pub error_message: Option<Str>,
     /// Versions 0+.
     pub auth_bytes: Bytes,
-    /// Versions 1+, default `0`, dropped elsewhere.
+    /// Versions 1+, default `0`, ignorable in other versions.
     pub session_lifetime_ms: i64,
 }
 

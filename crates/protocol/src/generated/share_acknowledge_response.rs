@@ -18,7 +18,7 @@ pub struct ShareAcknowledgeResponse {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
-    /// Versions 2+, dropped elsewhere.
+    /// Versions 2+, ignorable in other versions.
     pub acquisition_lock_timeout_ms: i32,
     /// Versions 0+.
     pub responses: Vec<ShareAcknowledgeTopicResponse>,

@@ -26,7 +26,7 @@ pub struct ShareFetchRequest {
     pub max_records: i32,
     /// Versions 1+.
     pub batch_size: i32,
-    /// Versions 2+, default `0`, dropped elsewhere.
+    /// Versions 2+, default `0`, ignorable in other versions.
     pub share_acquire_mode: i8,
     /// Versions 2+, default `false`.
     pub is_renew_ack: bool,

@@ -82,7 +82,7 @@ pub struct DescribedGroup {
     pub topology_description_status: i8,
     /// The assignor that computes the target assignment.
     ///
-    /// Versions 1+, may be null in 1+, default `null`, dropped elsewhere.
+    /// Versions 1+, may be null in 1+, default `null`, ignorable in other versions.
     pub assignor_name: Option<Str>,
 }
 

@@ -31,7 +31,7 @@ pub struct StreamsGroupHeartbeatResponse {
     pub acceptable_recovery_lag_legacy: i32,
     /// Versions 0+.
     pub task_offset_interval_ms: i32,
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub acceptable_recovery_lag: i64,
     /// Versions 0+, may be null in 0+.
     pub status: Option<Vec<Status>>,

@@ -24,11 +24,11 @@ pub struct SyncGroupRequest {
     pub group_instance_id: Option<Str>,
     /// What kind of group it is: `consumer`, `connect` or another.
     ///
-    /// Versions 5+, may be null in 5+, default `null`, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub protocol_type: Option<Str>,
     /// The protocol that the group has chosen; for consumers it is the name of an assignor.
     ///
-    /// Versions 5+, may be null in 5+, default `null`, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub protocol_name: Option<Str>,
     /// An assignment for each member, from the group's leader; else empty.
     ///

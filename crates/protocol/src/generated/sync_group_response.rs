@@ -8,7 +8,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct SyncGroupResponse {
     /// How long the client should pause because of a quota, in milliseconds.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
     /// Kafka's error code; 0 if there was no error.
     ///
@@ -16,11 +16,11 @@ pub struct SyncGroupResponse {
     pub error_code: i16,
     /// What kind of group it is: `consumer`, `connect` or another.
     ///
-    /// Versions 5+, may be null in 5+, default `null`, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub protocol_type: Option<Str>,
     /// The protocol that the group has chosen; for consumers it is the name of an assignor.
     ///
-    /// Versions 5+, may be null in 5+, default `null`, dropped elsewhere.
+    /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub protocol_name: Option<Str>,
     /// What the receiver is to work on, in the form of the group's protocol.
     ///

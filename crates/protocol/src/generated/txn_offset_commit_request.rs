@@ -128,11 +128,11 @@ impl Message for TxnOffsetCommitRequest {
 pub struct TxnOffsetCommitRequestTopic {
     /// Name of the topic.
     ///
-    /// Versions 0-5, dropped elsewhere.
+    /// Versions 0-5, ignorable in other versions.
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 6+, dropped elsewhere.
+    /// Versions 6+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Offsets by partition.
     ///
@@ -188,7 +188,7 @@ pub struct TxnOffsetCommitRequestPartition {
     pub committed_offset: i64,
     /// Leader epoch of the last record that was consumed; -1 if not known.
     ///
-    /// Versions 2+, default `-1`, dropped elsewhere.
+    /// Versions 2+, default `-1`, ignorable in other versions.
     pub committed_leader_epoch: i32,
     /// Text that the client stores with the offset.
     ///

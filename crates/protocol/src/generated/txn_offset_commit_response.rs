@@ -55,11 +55,11 @@ impl Message for TxnOffsetCommitResponse {
 pub struct TxnOffsetCommitResponseTopic {
     /// Name of the topic.
     ///
-    /// Versions 0-5, dropped elsewhere.
+    /// Versions 0-5, ignorable in other versions.
     pub name: Str,
     /// Id of the topic. A topic that is deleted and made again has another one.
     ///
-    /// Versions 6+, dropped elsewhere.
+    /// Versions 6+, ignorable in other versions.
     pub topic_id: Uuid,
     /// Results by partition.
     ///

@@ -17,7 +17,7 @@ pub struct UpdateFeaturesResponse {
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,
-    /// Versions 0-1, dropped elsewhere.
+    /// Versions 0-1, ignorable in other versions.
     pub results: Vec<UpdatableFeatureResult>,
 }
 

@@ -12,7 +12,7 @@ pub struct VoteRequest {
     pub cluster_id: Option<Str>,
     /// Node id of the voter.
     ///
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub voter_id: i32,
     /// Versions 0+.
     pub topics: Vec<TopicData>,
@@ -98,11 +98,11 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub replica_id: i32,
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub replica_directory_id: Uuid,
     /// Id of the voter's metadata directory; a replaced disk has another one.
     ///
-    /// Versions 1+, dropped elsewhere.
+    /// Versions 1+, ignorable in other versions.
     pub voter_directory_id: Uuid,
     /// Versions 0+.
     pub last_offset_epoch: i32,

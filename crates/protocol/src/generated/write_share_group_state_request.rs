@@ -80,7 +80,7 @@ pub struct PartitionData {
     pub leader_epoch: i32,
     /// Versions 0+.
     pub start_offset: i64,
-    /// Versions 1+, default `-1`, dropped elsewhere.
+    /// Versions 1+, default `-1`, ignorable in other versions.
     pub delivery_complete_count: i32,
     /// Versions 0+.
     pub state_batches: Vec<StateBatch>,

@@ -59,7 +59,7 @@ pub struct WritableTxnMarker {
     pub coordinator_epoch: i32,
     /// Level of `transaction.version` for this transaction; with 2 the marker has a higher epoch than its records.
     ///
-    /// Versions 2+, default `0`, dropped elsewhere.
+    /// Versions 2+, default `0`, ignorable in other versions.
     pub transaction_version: i8,
 }
 

@@ -177,7 +177,11 @@ impl<S: Storage> Replica<S> {
     ///
     /// # Errors
     /// Fails if the log fails or has failed earlier.
-    pub fn give_up_from(&mut self, from: Offset, now: WallTime) -> Result<Truncated, LogError> {
+    pub fn truncate_corrupt_tail(
+        &mut self,
+        from: Offset,
+        now: WallTime,
+    ) -> Result<Truncated, LogError> {
         self.truncation_pending = false;
         let start = self.log.log_start_offset();
         self.apply_truncation(|log| {
@@ -186,6 +190,12 @@ impl<S: Storage> Replica<S> {
                 None => log.truncate_fully(start, now),
             }
         })
+    }
+
+    /// Deprecated alias of [`Self::truncate_corrupt_tail`].
+    #[deprecated(since = "0.1.2", note = "renamed to `truncate_corrupt_tail`")]
+    pub fn give_up_from(&mut self, from: Offset, now: WallTime) -> Result<Truncated, LogError> {
+        self.truncate_corrupt_tail(from, now)
     }
 
     /// Applies a truncation. Apart from log recovery, this is the only place where the high watermark moves backward.

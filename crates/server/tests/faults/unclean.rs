@@ -152,8 +152,9 @@ fn ensure_elections_are_reported(cluster: &Cluster) -> Result<()> {
         logs += &std::fs::read_to_string(format!("{dir}/log"))?;
     }
     for partition in TOPICS.iter().flat_map(|topic| (0..3).map(move |at| format!("{topic}-{at}"))) {
-        let is_logged =
-            logs.lines().any(|line| line.contains("unclean leader election") && line.contains(&partition));
+        let is_logged = logs
+            .lines()
+            .any(|line| line.contains("unclean leader election") && line.contains(&partition));
         ensure!(is_logged, "no log line mentions {partition}:\n{logs}");
     }
     Ok(())

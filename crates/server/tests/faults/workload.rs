@@ -9,7 +9,9 @@ use ottla_client::{
     Acks, Client, ClientOptions, ConsumedRecord, Consumer, ConsumerOptions, HostPort, OffsetSpec,
     OutgoingRecord, Producer, ProducerOptions,
 };
-use ottla_history::{ClientId, Deed, Operation, Outcome, Read, Report, Sent, Value, check};
+use ottla_history::{
+    ClientId, Operation, OperationKind, Outcome, Read, Report, Sent, Value, check,
+};
 use ottla_testkit::Cluster;
 use ottla_types::{MonoTime, PartitionIndex};
 use tokio::runtime::Runtime;
@@ -122,7 +124,7 @@ impl Workload {
     /// Longest time so far without an acknowledged record.
     pub(crate) fn longest_pause(&self) -> Duration {
         let history = self.shared.history.lock().unwrap_or_else(PoisonError::into_inner);
-        let acked = |it: &&Operation| matches!(it.deed, Deed::Send(_, Outcome::Acked));
+        let acked = |it: &&Operation| matches!(it.deed, OperationKind::Send(_, Outcome::Acked));
         let mut times: Vec<MonoTime> = history.iter().filter(acked).map(|it| it.ended).collect();
         times.push(self.shared.now());
         times.sort_unstable();
@@ -135,8 +137,9 @@ impl Workload {
         let history = self.shared.history.lock().unwrap_or_else(PoisonError::into_inner);
         let clients = (0..self.shared.load.producers + self.shared.load.consumers).map(ClientId);
         let is_stalled = |client: &ClientId| {
-            let operations =
-                history.iter().filter(|it| it.client == *client && it.deed != Deed::Assign);
+            let operations = history
+                .iter()
+                .filter(|it| it.client == *client && it.deed != OperationKind::Assign);
             let times = operations.map(|it| it.ended).chain([self.shared.now()]);
             let mut last = MonoTime::ZERO;
             times.into_iter().any(|time| threshold < time.since(std::mem::replace(&mut last, time)))
@@ -190,7 +193,7 @@ impl SharedState {
         MonoTime::ZERO.after(self.started.elapsed())
     }
 
-    fn record_operation(&self, client: ClientId, started_at: MonoTime, action: Deed) {
+    fn record_operation(&self, client: ClientId, started_at: MonoTime, action: OperationKind) {
         let operation = Operation { client, begun: started_at, ended: self.now(), deed: action };
         self.history.lock().unwrap_or_else(PoisonError::into_inner).push(operation);
     }
@@ -248,7 +251,7 @@ async fn run_producer(shared: Arc<SharedState>, id: ClientId) {
         for (records, outcome) in [(acked, Outcome::Acked), (unknown, Outcome::Unknown)] {
             if !records.is_empty() {
                 let outcome = if uses_acks_all { outcome } else { Outcome::Unknown };
-                shared.record_operation(id, started_at, Deed::Send(records, outcome));
+                shared.record_operation(id, started_at, OperationKind::Send(records, outcome));
             }
         }
     }
@@ -268,7 +271,7 @@ async fn new_consumer(shared: &SharedState) -> Result<Consumer> {
     Ok(new_consumer)
 }
 
-fn to_poll(records: &[ConsumedRecord]) -> Deed {
+fn to_poll(records: &[ConsumedRecord]) -> OperationKind {
     let value = |record: &ConsumedRecord| {
         let text = record.value.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok());
         text.and_then(|text| text.parse().ok()).unwrap_or_default()
@@ -278,14 +281,14 @@ fn to_poll(records: &[ConsumedRecord]) -> Deed {
         offset: record.offset,
         value: Value(value(record)),
     };
-    Deed::Poll(records.iter().map(read).collect())
+    OperationKind::Poll(records.iter().map(read).collect())
 }
 
 /// Reads records as they arrive; restarts from the beginning after an error.
 async fn run_consumer(shared: Arc<SharedState>, id: ClientId) {
     while !shared.stop_reading.load(Ordering::Relaxed) {
         let Ok(mut consumer) = new_consumer(&shared).await else { continue };
-        shared.record_operation(id, shared.now(), Deed::Assign);
+        shared.record_operation(id, shared.now(), OperationKind::Assign);
         let created_at = Instant::now();
         while !shared.stop_reading.load(Ordering::Relaxed) && created_at.elapsed() < shared.lifetime
         {

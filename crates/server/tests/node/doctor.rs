@@ -29,8 +29,7 @@ fn check_doctor(situation: &str, arguments: &[&str], code: i32, expected: &[&str
 #[test]
 fn healthy_node_passes_by_address_and_by_config_file() {
     let node = running_node(NodeOptions::default()).unwrap();
-    let expected =
-        ["clock                 this machine is in sync with node 1", "is reachable at"];
+    let expected = ["clock                 this machine is in sync with node 1", "is reachable at"];
     check_doctor("by address", &["-b", node.bootstrap()], 0, &expected);
     let file = properties_path(&node);
     let result = ottla(&["doctor", "--config", &file, "-o", "json"]).unwrap();
@@ -91,7 +90,11 @@ fn identifies_non_kafka_services() {
     for (situation, address, expected) in [
         ("HTTP", start_fake_service(http), "is an HTTP server, not a Kafka broker"),
         ("TLS", start_fake_service(tls), "uses TLS"),
-        ("SSH", start_fake_service(|_| Some(b"SSH-2.0-test\r\n")), "it responded with \"SSH-2.0-test\""),
+        (
+            "SSH",
+            start_fake_service(|_| Some(b"SSH-2.0-test\r\n")),
+            "it responded with \"SSH-2.0-test\"",
+        ),
         (
             "closes immediately",
             start_fake_service(|_| Some(b"")),
@@ -209,6 +212,9 @@ fn detects_another_cluster_on_the_configured_port() {
     std::fs::write(data.join("meta.properties"), meta).unwrap();
     let dirs = format!("log.dirs={}", data.display());
     let file = properties_path(&node);
-    let expected = ["the log directories belong to cluster AAAAAAAAQACAAAAAAAAAAw", "(ottla) is listening on port"];
+    let expected = [
+        "the log directories belong to cluster AAAAAAAAQACAAAAAAAAAAw",
+        "(ottla) is listening on port",
+    ];
     check_doctor("another cluster", &["--config", &file, "--override", &dirs], 10, &expected);
 }

@@ -53,10 +53,18 @@ fn files_can_be_verified_but_not_modified_while_the_node_runs() -> Result<()> {
     let mut node = node_with_records(NodeOptions::default())?;
     let (_, text) = partition_dir(&node);
     let result = ottla(&["log", "verify", &text])?;
-    ensure!(result.stdout.contains("t-0: ") && result.stderr.contains("A running node is using"), "{result:?}");
+    ensure!(
+        result.stdout.contains("t-0: ") && result.stderr.contains("A running node is using"),
+        "{result:?}"
+    );
     for command in [&["repair"][..], &["compact"], &["index", "rebuild"]] {
         let result = ottla(&[&["log"], command, &[text.as_str()]].concat())?;
-        check_failure("in use", &result, 7, &["is locked by a running node", "Stop the node first"])?;
+        check_failure(
+            "in use",
+            &result,
+            7,
+            &["is locked by a running node", "Stop the node first"],
+        )?;
     }
     node.stop()?;
     let report = run_json(&["log", "verify", &node.data_dir().display().to_string()])?;

@@ -13,7 +13,11 @@ fn default_metrics_port_in_use_does_not_stop_the_node() {
     let _holder = TcpListener::bind("127.0.0.1:9404");
     let mut node = running_node(NodeOptions::default().with("ottla.http.listener", "")).unwrap();
     let output = node.process().unwrap().output();
-    assert!(output.contains("metrics and health checks are unavailable") && output.contains("127.0.0.1:9404"), "{output}");
+    assert!(
+        output.contains("metrics and health checks are unavailable")
+            && output.contains("127.0.0.1:9404"),
+        "{output}"
+    );
 }
 
 /// Kafka 4 starts on such a directory and renames its partition directories to `-stray`, because the controller does

@@ -107,7 +107,11 @@ fn reassignment_under_load_loses_no_records() -> Result<()> {
     let is_fenced = || run(&["broker", "list"]).is_ok_and(|text| text.contains("fenced"));
     wait_until("the broker to be fenced", TIMEOUT, is_fenced)?;
     let health = ottla(&["-b", cluster.bootstrap(), "cluster", "health"])?;
-    ensure!(health.code == Some(10) && health.stdout.contains("but fenced: 2"), "{}", health.stdout);
+    ensure!(
+        health.code == Some(10) && health.stdout.contains("but fenced: 2"),
+        "{}",
+        health.stdout
+    );
     run(&["broker", "unregister", "2", "--yes"])?;
     let brokers = run(&["broker", "list"])?;
     ensure!(brokers.lines().count() == 3, "{brokers}");

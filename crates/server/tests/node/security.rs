@@ -120,10 +120,7 @@ fn plain_authentication_requires_a_valid_password() -> Result<()> {
     let result = node.run(&anonymous, &["topic", "list"], "")?;
     ensure!(result.code != Some(0), "an unauthenticated client was served: {}", result.stdout);
     let log = node.process.output();
-    ensure!(
-        log.contains("failed authentication: invalid username or password"),
-        "{log}"
-    );
+    ensure!(log.contains("failed authentication: invalid username or password"), "{log}");
     ensure!(!log.contains("hush") && !log.contains("hash"), "a password is in the log: {log}");
     Ok(())
 }

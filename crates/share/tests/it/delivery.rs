@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use ottla_share::{Ack, Member, Mode, Rules, ShareError, SharePartition};
+use ottla_share::{Ack, Member, Mode, ShareError, SharePartition, SharePartitionConfig};
 use ottla_types::{MonoTime, Offset};
 
 struct Fixture {
     partition: SharePartition,
-    rules: Rules,
+    rules: SharePartitionConfig,
     now: MonoTime,
 }
 
@@ -15,7 +15,7 @@ impl Fixture {
     fn new() -> Self {
         Self {
             partition: SharePartition::new(Offset(0), &[]),
-            rules: Rules::default(),
+            rules: SharePartitionConfig::default(),
             now: MonoTime::ZERO,
         }
     }

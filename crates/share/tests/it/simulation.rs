@@ -14,8 +14,8 @@ use bytes::Bytes;
 use ottla_coordinator::{Driver, Log, Output, Record, Writer, replay};
 use ottla_record::Compression;
 use ottla_share::{
-    Ack, Ask, Member, Mode, Redundant, Revision, Rules, ShardConfig, ShareKey, SharePartition,
-    ShareShard, StateEpoch,
+    Ack, Member, Mode, Redundant, Revision, ShardConfig, ShareKey, SharePartition,
+    SharePartitionConfig, ShareShard, StateEpoch, StateRequest,
 };
 use ottla_testkit::{Random, ReplayHint, cases, seed};
 use ottla_types::{
@@ -78,10 +78,10 @@ struct RecordHistory {
 struct World {
     random: Random,
     now: Now,
-    rules: Rules,
+    rules: SharePartitionConfig,
     log: StateLog,
     coordinator: Driver<ShareShard, Caller>,
-    network: Vec<(Caller, Ask)>,
+    network: Vec<(Caller, StateRequest)>,
     epoch: LeaderEpoch,
     leader: Option<SharePartition>,
     held: [Vec<Range<Offset>>; 4],
@@ -110,7 +110,7 @@ fn indexes(offsets: &Range<Offset>) -> Range<usize> {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let mut rules = Rules::default();
+        let mut rules = SharePartitionConfig::default();
         (rules.in_flight_max, rules.dead_letters) = (40, seed.is_multiple_of(2));
         let mut world = Self {
             random: Random::new(seed),
@@ -128,7 +128,7 @@ impl World {
         world.replace_coordinator();
         world.coordinator.handle(
             world.now,
-            (key(), Ask::Initialize(Some(StateEpoch(1)), Some(Offset(0)))),
+            (key(), StateRequest::Initialize(Some(StateEpoch(1)), Some(Offset(0)))),
             Caller::default(),
         );
         world.drive();
@@ -268,11 +268,11 @@ impl World {
 
     fn send(&mut self) {
         match &self.leader {
-            None => self.network.push(((self.epoch, None), Ask::Read(Some(self.epoch)))),
+            None => self.network.push(((self.epoch, None), StateRequest::Read(Some(self.epoch)))),
             Some(leader) => self.network.extend(leader.unsaved().map(|(revision, update)| {
                 (
                     (self.epoch, Some(revision)),
-                    Ask::Write(Some(StateEpoch(1)), Some(self.epoch), update),
+                    StateRequest::Write(Some(StateEpoch(1)), Some(self.epoch), update),
                 )
             })),
         }

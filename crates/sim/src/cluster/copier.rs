@@ -16,7 +16,7 @@ use ottla_metadata::ClusterImage;
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::Random;
 use ottla_txn::{
-    Credentials, EndTxn, InitProducerId, Outcome, Request, Response, TransactionVersion,
+    EndTxn, InitProducerId, Outcome, ProducerIdAndEpoch, Request, Response, TransactionVersion,
     TransactionalId, TxnError,
 };
 use ottla_types::{ErrorCode, MonoTime, NodeId, PartitionIndex, Sequence, Timestamp, TopicId};
@@ -56,7 +56,7 @@ pub(crate) struct Copier {
     client: usize,
     input: u32,
     id: TransactionalId,
-    producer: Option<Credentials>,
+    producer: Option<ProducerIdAndEpoch>,
     stage: Stage,
     /// The id and send time of the latest request for each part of the current stage.
     in_flight: BTreeMap<usize, (u64, MonoTime)>,
@@ -258,7 +258,7 @@ impl Copier {
         })
     }
 
-    fn offset_commit_request(&self, next: u64, producer: Credentials) -> TxnOffsetCommit {
+    fn offset_commit_request(&self, next: u64, producer: ProducerIdAndEpoch) -> TxnOffsetCommit {
         let partition = OffsetCommitPartition {
             partition: PartitionIndex(FIRST_INPUT + self.input),
             offset: CommittedOffset(i64::try_from(next).expect("small")),

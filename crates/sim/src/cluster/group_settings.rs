@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_group::{ConsumerTimes, GroupConfig};
-use ottla_share::Rules;
+use ottla_share::SharePartitionConfig;
 use ottla_testkit::Random;
 
 /// `group.share.initialize.retry.interval.ms`.
@@ -13,7 +13,7 @@ pub(super) const INITIALIZE_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
     /// Lock duration, delivery count limit, record lock limit and dead letters of the share groups.
-    pub share: Rules,
+    pub share: SharePartitionConfig,
     /// Whether `share.auto.offset.reset` is `earliest` instead of `latest`.
     pub starts_at_earliest: bool,
     /// Whether a client deletes records that the share groups may not have finished.
@@ -29,7 +29,7 @@ pub struct GroupSettings {
 impl GroupSettings {
     pub(crate) fn from_seed(seed: u64) -> Self {
         let mut random = Random::new(seed ^ 0x0932_1071);
-        let mut share = Rules::default();
+        let mut share = SharePartitionConfig::default();
         share.lock = Duration::from_secs(*random.choose(&[2, 8]));
         share.deliveries_max = *random.choose(&[2, 3, 5]);
         share.in_flight_max = *random.choose(&[60, 500]);

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use ottla_group::{
-    Beat, CommittedOffset, ConsumerGroupHeartbeat, Epoch, GroupError, MemberId, OffsetCommit,
-    OffsetCommitPartition, OffsetCommitTopic, OffsetFetch, OffsetFetchTopic, Request, Response,
-    Topic,
+    CommittedOffset, ConsumerGroupHeartbeat, Epoch, GroupError, HeartbeatKind, MemberId,
+    OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, OffsetFetch, OffsetFetchTopic, Request,
+    Response, Topic,
 };
 use ottla_testkit::Random;
 use ottla_types::{Generation, MonoTime, PartitionIndex, TopicId};
@@ -58,13 +58,15 @@ impl Member {
         }
         self.turn += 1;
         let request = match self.epoch {
-            None => self.heartbeat_request(Beat::Join),
+            None => self.heartbeat_request(HeartbeatKind::Join),
             Some(_) if random.once_in(200) => {
-                let leave_request = self.heartbeat_request(Beat::Leave);
+                let leave_request = self.heartbeat_request(HeartbeatKind::Leave);
                 self.reset_membership();
                 leave_request
             }
-            Some(epoch) if self.turn.is_multiple_of(2) => self.heartbeat_request(Beat::Stay(epoch)),
+            Some(epoch) if self.turn.is_multiple_of(2) => {
+                self.heartbeat_request(HeartbeatKind::Stay(epoch))
+            }
             Some(epoch) => self.fetch_or_commit(epoch, random)?,
         };
         self.last_request_id += 1;
@@ -72,8 +74,8 @@ impl Member {
         Some((self.last_request_id, request))
     }
 
-    fn heartbeat_request(&self, kind: Beat) -> Request {
-        let is_joining = kind == Beat::Join;
+    fn heartbeat_request(&self, kind: HeartbeatKind) -> Request {
+        let is_joining = kind == HeartbeatKind::Join;
         let owned = vec![(self.topic, self.owned.keys().copied().collect())];
         let owned = if self.owned.is_empty() { Vec::new() } else { owned };
         Request::ConsumerGroupHeartbeat(Box::new(ConsumerGroupHeartbeat {

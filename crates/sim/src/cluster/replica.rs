@@ -156,7 +156,7 @@ impl Replica {
 
     /// Applies new metadata; returns true if an ISR change must be requested.
     pub(crate) fn apply_metadata(&mut self, new: &Replication, now: MonoTime) -> bool {
-        let (transition, changes) = self.core.follow(new, now);
+        let (transition, changes) = self.core.apply_metadata(new, now);
         match transition {
             Turn::LeadsOn => {}
             Turn::Leads => self.record_role(),

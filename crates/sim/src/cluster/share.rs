@@ -18,7 +18,7 @@ use bytes::Bytes;
 use ottla_group::{GroupId, GroupShard, StateWork};
 use ottla_log::{Admission, AppendOrigin};
 use ottla_metadata::{ClusterImage, ImageDelta};
-use ottla_share::{Ask, Group, Member, ShareError, ShareKey, ShareShard, Stored};
+use ottla_share::{Group, Member, ShareError, ShareKey, ShareShard, StateRequest, Stored};
 use ottla_types::{ErrorCode, MonoTime, NodeId, Now};
 
 use super::broker::Broker;
@@ -43,7 +43,7 @@ pub(crate) enum ShareMessage {
     /// The connection with this id is closed.
     Disconnected(u64),
     /// A request to the share coordinator.
-    StateRequest { from: usize, request_id: u64, key: ShareKey, state_request: Ask },
+    StateRequest { from: usize, request_id: u64, key: ShareKey, state_request: StateRequest },
     /// The share coordinator's response.
     StateResponse { request_id: u64, result: Result<Stored, ShareError> },
     /// A produce request to the dead-letter topic, with acks=all.

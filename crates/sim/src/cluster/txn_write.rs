@@ -6,7 +6,7 @@ use ottla_group::{EndTransaction, Request as GroupRequest, TransactionProducer, 
 use ottla_log::{Admission, AppendOrigin, TransactionGuard, TransactionalWrite};
 use ottla_record::TransactionMarker;
 use ottla_txn::{
-    Credentials, Markers, Outcome, Partitions, Request, Response, TransactionVersion,
+    Markers, Outcome, Partitions, ProducerIdAndEpoch, Request, Response, TransactionVersion,
     TransactionalId, TxnError,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Now, Offset, Sequence};
@@ -25,7 +25,7 @@ pub(crate) struct TxnWrite {
     pub(super) from: usize,
     pub(super) request_id: u64,
     pub(super) transactional_id: TransactionalId,
-    pub(super) producer: Credentials,
+    pub(super) producer: ProducerIdAndEpoch,
     /// The sequence number of the first record.
     pub(super) first_sequence: Sequence,
     pub(super) payload: TxnPayload,
@@ -57,7 +57,10 @@ impl Broker {
         };
         let (producer, epoch) = write.producer;
         let txn_write = TransactionalWrite { producer, epoch, first: write.first_sequence };
-        let guard = match replica.log_mut().ask_transaction(txn_write, true, now.wall) {
+        let guard = match replica
+            .log_mut()
+            .start_transaction_verification(txn_write, true, now.wall)
+        {
             Ok(Some(guard)) => guard,
             Ok(None) => return self.append_txn_write(write, Admission::default(), now, out),
             Err(_) => {

@@ -1,5 +1,4 @@
-//! OneLeaderAnEpoch: at most one process leads a partition in each epoch, and it runs on the broker that the metadata
-//! names as leader.
+//! OneLeaderAnEpoch: at most one process leads a partition in each epoch.
 //!
 //! The unit is the process, not the broker: after a power loss, a restarted broker may have lost records of that epoch
 //! that other replicas still have.

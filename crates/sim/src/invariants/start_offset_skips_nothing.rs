@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ottla_share::{Ack, Rules, ShareKey};
+use ottla_share::{Ack, ShareKey, SharePartitionConfig};
 use ottla_types::Offset;
 
 use super::Invariant;
@@ -29,14 +29,14 @@ struct Progress {
 /// Checks that the share-partition start offset skips no unfinished record.
 #[derive(Debug)]
 pub struct StartOffsetSkipsNothing {
-    rules: Rules,
+    rules: SharePartitionConfig,
     share_partitions: BTreeMap<ShareKey, Progress>,
     deleted_before: BTreeMap<Partition, u64>,
 }
 
 impl StartOffsetSkipsNothing {
     /// Creates the invariant for groups with these settings.
-    pub fn new(rules: Rules) -> Self {
+    pub fn new(rules: SharePartitionConfig) -> Self {
         Self { rules, share_partitions: BTreeMap::new(), deleted_before: BTreeMap::new() }
     }
 
@@ -121,7 +121,7 @@ mod tests {
 
     /// The start offset is 10 before the events, and 12 after them.
     fn check(dead_letters: bool, events: &[Event]) -> Option<String> {
-        let mut rules = Rules::default();
+        let mut rules = SharePartitionConfig::default();
         (rules.deliveries_max, rules.dead_letters) = (2, dead_letters);
         let events = [&[start_offset(1, 10)], events, &[start_offset(2, 12)]].concat();
         feed(StartOffsetSkipsNothing::new(rules), &events)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use ottla_metrics::collector_said;
+use ottla_metrics::collector_error;
 
 /// What to do with a part, given the collector's response.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,9 +28,9 @@ pub(super) fn parse(
     now: Duration,
 ) -> CollectorResponse {
     if status.is_success() {
-        return CollectorResponse::Accepted(collector_said(true, body));
+        return CollectorResponse::Accepted(collector_error(true, body));
     }
-    let reason = match collector_said(false, body) {
+    let reason = match collector_error(false, body) {
         Some(message) => format!("{status}: {message}"),
         None => status.to_string(),
     };

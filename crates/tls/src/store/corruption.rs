@@ -288,7 +288,7 @@ fn no_corrupt_certificate_is_trusted() {
     let version_1 = pem::certificates(include_str!("../../tests/stores/version-1.pem")).unwrap();
     let valid = [broker_key_and_chain().1.remove(0), version_1[0].to_der().unwrap()];
     valid.iter().for_each(|certificate| drop(verify(certificate).unwrap()));
-    with_random("no_damaged", 3_000, |random| {
+    with_random("no_corrupt", 3_000, |random| {
         let certificate = random.choose(&valid);
         if let Ok(accepted) = verify(&corrupt(certificate, random)) {
             assert_eq!(&accepted.to_der().unwrap(), certificate);

@@ -4,7 +4,7 @@ use ottla_coordinator::{Committed, Writer};
 use ottla_types::{Offset, TopicPartition};
 
 use super::TxnShard;
-use crate::api::{AppendFailure, Credentials, Markers, Response, TxnError};
+use crate::api::{AppendFailure, Markers, ProducerIdAndEpoch, Response, TxnError};
 use crate::journal::Change;
 use crate::names::{AppendId, Now, Token, TransactionalId};
 use crate::records;
@@ -139,7 +139,7 @@ impl TxnShard {
         &mut self,
         now: Now,
         id: &TransactionalId,
-        producer: Credentials,
+        producer: ProducerIdAndEpoch,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) {
         let Some(entry) = self.ids.get_mut(id).filter(|entry| !entry.has_pending_change) else {

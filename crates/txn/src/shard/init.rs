@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{RequestOutcome, TxnShard};
-use crate::api::{Credentials, InitProducerId, Response, TxnError};
+use crate::api::{InitProducerId, ProducerIdAndEpoch, Response, TxnError};
 use crate::names::Now;
 use crate::transaction::{NEVER, Stage, Transaction};
 
@@ -83,7 +83,7 @@ fn init_outcome(stage: Stage) -> RequestOutcome {
 }
 
 /// The producer id and epoch to return to a client.
-pub(super) fn producer_id_and_epoch(stage: &Stage) -> Credentials {
+pub(super) fn producer_id_and_epoch(stage: &Stage) -> ProducerIdAndEpoch {
     let producer = stage.producer();
     (producer.id, producer.epoch)
 }

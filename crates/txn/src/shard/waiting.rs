@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use ottla_types::MonoTime;
 
 use super::TxnShard;
-use crate::api::{Credentials, Partitions, Request};
+use crate::api::{Partitions, ProducerIdAndEpoch, Request};
 use crate::names::{Now, Token, TransactionalId};
 
 /// Waiting requests, in order of arrival.
@@ -32,7 +32,7 @@ impl WaitingRequests {
     pub(super) fn take_first(
         &mut self,
         id: &TransactionalId,
-        producer: Credentials,
+        producer: ProducerIdAndEpoch,
     ) -> Option<(Token, Partitions)> {
         let all = self.0.get_mut(id)?;
         let (_, token, Request::AddPartitions(add)) = all.first()? else { return None };

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_txn::{
-    AppendFailure, Credentials, EndTxn, InitProducerId, Markers, Now, Outcome, Output, Partitions,
-    Record, Request, Response, Token, TransactionVersion, TxnConfig, TxnShard,
+    AppendFailure, EndTxn, InitProducerId, Markers, Now, Outcome, Output, Partitions,
+    ProducerIdAndEpoch, Record, Request, Response, Token, TransactionVersion, TxnConfig, TxnShard,
 };
 use ottla_types::{MonoTime, Offset, ProducerEpoch, ProducerId, TopicPartition, WallTime};
 
@@ -126,12 +126,12 @@ impl Harness {
         self.responses.remove(&token).expect("a prompt response")
     }
 
-    pub(crate) fn init(&mut self, expected: Option<Credentials>) -> Response {
+    pub(crate) fn init(&mut self, expected: Option<ProducerIdAndEpoch>) -> Response {
         self.call(init(expected))
     }
 
     /// Initialises a producer without an earlier epoch.
-    pub(crate) fn init_producer(&mut self) -> Credentials {
+    pub(crate) fn init_producer(&mut self) -> ProducerIdAndEpoch {
         match self.init(None) {
             Response::InitProducerId(Ok(producer)) => producer,
             other => panic!("{other:?}"),
@@ -139,7 +139,7 @@ impl Harness {
     }
 }
 
-pub(crate) fn init(expected: Option<Credentials>) -> Request {
+pub(crate) fn init(expected: Option<ProducerIdAndEpoch>) -> Request {
     Request::InitProducerId(InitProducerId {
         id: ID.into(),
         timeout_ms: 60_000,
@@ -150,7 +150,7 @@ pub(crate) fn init(expected: Option<Credentials>) -> Request {
 }
 
 pub(crate) fn add(
-    producer: Credentials,
+    producer: ProducerIdAndEpoch,
     partitions: &[&str],
     version: TransactionVersion,
 ) -> Request {
@@ -158,12 +158,16 @@ pub(crate) fn add(
     Request::AddPartitions(Partitions { id: ID.into(), producer, partitions, version })
 }
 
-pub(crate) fn verify(producer: Credentials, partitions: &[&str]) -> Request {
+pub(crate) fn verify(producer: ProducerIdAndEpoch, partitions: &[&str]) -> Request {
     let (partitions, version) = (self::partitions(partitions), TransactionVersion::V0);
     Request::VerifyPartitions(Partitions { id: ID.into(), producer, partitions, version })
 }
 
-pub(crate) fn end(producer: Credentials, outcome: Outcome, version: TransactionVersion) -> Request {
+pub(crate) fn end(
+    producer: ProducerIdAndEpoch,
+    outcome: Outcome,
+    version: TransactionVersion,
+) -> Request {
     Request::EndTxn(EndTxn { id: ID.into(), producer, outcome, version })
 }
 
@@ -172,7 +176,7 @@ pub(crate) fn partitions(names: &[&str]) -> BTreeSet<TopicPartition> {
 }
 
 /// The same producer id, with the epoch shifted by `epochs`, which may be negative.
-pub(crate) fn shift_epoch((id, epoch): Credentials, epochs: i32) -> Credentials {
+pub(crate) fn shift_epoch((id, epoch): ProducerIdAndEpoch, epochs: i32) -> ProducerIdAndEpoch {
     let epoch = u16::try_from(i32::from(epoch.0) + epochs).expect("a valid epoch");
     (id, ProducerEpoch(epoch))
 }

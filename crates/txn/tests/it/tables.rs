@@ -1,6 +1,8 @@
 //! Kafka's decision tables as data: every state with every request.
 
-use ottla_txn::{Credentials, Outcome, Response, Status, TransactionVersion, TxnConfig, TxnError};
+use ottla_txn::{
+    Outcome, ProducerIdAndEpoch, Response, Status, TransactionVersion, TxnConfig, TxnError,
+};
 use ottla_types::{ProducerEpoch, ProducerId};
 
 use crate::harness::{Harness, add, end, shift_epoch, verify};
@@ -15,7 +17,7 @@ fn drive_to_state(
     harness: &mut Harness,
     status: Status,
     version: TransactionVersion,
-) -> Credentials {
+) -> ProducerIdAndEpoch {
     let producer = harness.init_producer();
     if status == Empty {
         return producer;

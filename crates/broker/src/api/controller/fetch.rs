@@ -18,10 +18,12 @@ use ottla_protocol::fetch_response::{
     EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData, SnapshotId as WireSnapshotId,
 };
-use ottla_protocol::fetch_snapshot_request::{FetchSnapshotRequest, PartitionSnapshot as Asked};
+use ottla_protocol::fetch_snapshot_request::{
+    FetchSnapshotRequest, PartitionSnapshot as SnapshotRequest,
+};
 use ottla_protocol::fetch_snapshot_response::{
     FetchSnapshotResponse, LeaderIdAndEpoch as SnapshotLeader, NodeEndpoint as SnapshotNode,
-    PartitionSnapshot, SnapshotId as AnsweredSnapshotId, TopicSnapshot,
+    PartitionSnapshot, SnapshotId as ResponseSnapshotId, TopicSnapshot,
 };
 use ottla_quorum::{ReplicaKey, SnapshotId};
 use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
@@ -317,10 +319,14 @@ fn snapshot_responder(
     }
 }
 
-fn read_snapshot(quorum: &QuorumHandle, requested: &Asked, limit: u64) -> PartitionSnapshot {
+fn read_snapshot(
+    quorum: &QuorumHandle,
+    requested: &SnapshotRequest,
+    limit: u64,
+) -> PartitionSnapshot {
     let status = quorum.status();
     let mut response = PartitionSnapshot {
-        snapshot_id: AnsweredSnapshotId {
+        snapshot_id: ResponseSnapshotId {
             end_offset: requested.snapshot_id.end_offset,
             epoch: requested.snapshot_id.epoch,
         },
@@ -344,7 +350,7 @@ fn read_snapshot(quorum: &QuorumHandle, requested: &Asked, limit: u64) -> Partit
 
 fn read_chunk(
     quorum: &QuorumHandle,
-    requested: &Asked,
+    requested: &SnapshotRequest,
     limit: u64,
 ) -> Result<(u64, Bytes), ErrorCode> {
     let end = Offset::from_wire(requested.snapshot_id.end_offset);

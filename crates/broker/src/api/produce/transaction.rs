@@ -12,7 +12,7 @@ use ottla_partitions::Rejection;
 use ottla_protocol::produce_request::TopicProduceData;
 use ottla_record::BatchHeader;
 use ottla_record::format::{ATTRIBUTES_AT, TRANSACTIONAL_BIT};
-use ottla_txn::{Credentials, TransactionalId};
+use ottla_txn::{ProducerIdAndEpoch, TransactionalId};
 use ottla_types::ErrorCode;
 
 use super::{PendingAppend, ProduceState, append_run};
@@ -80,7 +80,7 @@ impl PendingVerification {
     /// Appends the batches that the coordinator admits, and rejects the others.
     pub(super) async fn append(mut self, parts: &Arc<NodeParts>, state: &mut ProduceState) {
         self.turn.wait().await;
-        let producers: BTreeSet<Credentials> = self
+        let producers: BTreeSet<ProducerIdAndEpoch> = self
             .appends
             .iter()
             .filter_map(transactional_write)
@@ -121,7 +121,7 @@ impl PendingVerification {
         &mut self,
         node: &NodeContext,
         coordinators: &Coordinators,
-        producer: Credentials,
+        producer: ProducerIdAndEpoch,
     ) -> (Few<PendingAppend>, Few<(PendingAppend, Rejection)>) {
         let (mut ready, mut rejected, mut unverified) = (Few::new(), Few::new(), Few::new());
         for mut append in std::mem::take(&mut self.appends) {

@@ -18,7 +18,7 @@ use ottla_protocol::describe_share_group_offsets_response::{
 };
 use ottla_protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::*;
-use ottla_share::{Ask, Stored};
+use ottla_share::{StateRequest, Stored};
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 
 use super::{check_group, ensure_state_topic, error_fields, error_response};
@@ -125,7 +125,7 @@ async fn describe_group(
         .coordinators
         .shares
         .store
-        .call_all(&group.group_id, &to_summarize, |_, _| Ask::Summarize)
+        .call_all(&group.group_id, &to_summarize, |_, _| StateRequest::Summarize)
         .await;
     let states: BTreeMap<_, _> =
         states.into_iter().map(|(key, state)| ((key.topic, key.partition), state)).collect();

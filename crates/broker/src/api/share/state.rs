@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_partitions::Rejection;
 use ottla_protocol::*;
-use ottla_share::{Ask, ShareKey, StateBatch, StateEpoch, Stored, Update};
+use ottla_share::{ShareKey, StateBatch, StateEpoch, StateRequest, Stored, Update};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 
 use super::error_fields;
@@ -18,19 +18,19 @@ macro_rules! handler {
     ($name:ident, $request:ident => $response:ident, $module:ident::$topic:ident,
      |$data:pat_param| $ask:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {
         pub(crate) fn $name(parts: &Arc<NodeParts>, ctx: &RequestContext, request: $request) -> Reply<$response> {
-            let (right, mut asked) = (ctx.check_cluster(), Vec::new());
+            let (right, mut pending) = (ctx.check_cluster(), Vec::new());
             for topic in &request.topics {
                 let partitions = topic.partitions.iter().map(|data| {
                     let (index, $data) = (data.partition, data);
                     (index, ask(parts, right, (&request.group_id, topic.topic_id, index), $ask))
                 });
-                asked.push((topic.topic_id, Vec::from_iter(partitions)));
+                pending.push((topic.topic_id, Vec::from_iter(partitions)));
             }
             Reply::later(async move {
                 let mut results = Vec::new();
-                for (topic_id, answers) in asked {
+                for (topic_id, responses) in pending {
                     let mut partitions = Vec::new();
-                    for (partition, answer) in answers {
+                    for (partition, answer) in responses {
                         let result = answer.await;
                         let ((error_code, error_message), $stored) = (error_fields(&result), result.unwrap_or_default());
                         partitions.push($module::PartitionResult { partition, error_code, error_message, $($field: $value),* });
@@ -47,7 +47,7 @@ fn ask(
     parts: &NodeParts,
     authorized: Result<(), ErrorCode>,
     (group, topic, index): (&str, Uuid, i32),
-    ask: Ask,
+    ask: StateRequest,
 ) -> impl Future<Output = Result<Stored, Rejection>> + use<> {
     let partition = PartitionIndex::from_wire(index).filter(|_| !group.is_empty());
     let pending =
@@ -61,14 +61,14 @@ fn ask(
 handler! {
     initialize, InitializeShareGroupStateRequest => InitializeShareGroupStateResponse,
     initialize_share_group_state_response::InitializeStateResult,
-    |data| Ask::Initialize(StateEpoch::from_wire(data.state_epoch), Offset::from_wire(data.start_offset)),
+    |data| StateRequest::Initialize(StateEpoch::from_wire(data.state_epoch), Offset::from_wire(data.start_offset)),
     |_| {}
 }
 
 handler! {
     read, ReadShareGroupStateRequest => ReadShareGroupStateResponse,
     read_share_group_state_response::ReadStateResult,
-    |data| Ask::Read(LeaderEpoch::from_wire(data.leader_epoch)),
+    |data| StateRequest::Read(LeaderEpoch::from_wire(data.leader_epoch)),
     |stored| {
         state_epoch: stored.state_epoch.0,
         start_offset: stored.records.to_wire().0,
@@ -79,21 +79,21 @@ handler! {
 handler! {
     write, WriteShareGroupStateRequest => WriteShareGroupStateResponse,
     write_share_group_state_response::WriteStateResult,
-    |data| Ask::Write(StateEpoch::from_wire(data.state_epoch), LeaderEpoch::from_wire(data.leader_epoch), update_from_wire(data)),
+    |data| StateRequest::Write(StateEpoch::from_wire(data.state_epoch), LeaderEpoch::from_wire(data.leader_epoch), update_from_wire(data)),
     |_| {}
 }
 
 handler! {
     delete, DeleteShareGroupStateRequest => DeleteShareGroupStateResponse,
     delete_share_group_state_response::DeleteStateResult,
-    |_| Ask::Delete,
+    |_| StateRequest::Delete,
     |_| {}
 }
 
 handler! {
     summarize, ReadShareGroupStateSummaryRequest => ReadShareGroupStateSummaryResponse,
     read_share_group_state_summary_response::ReadStateSummaryResult,
-    |_| Ask::Summarize,
+    |_| StateRequest::Summarize,
     |stored| {
         state_epoch: stored.state_epoch.0,
         leader_epoch: stored.leader_epoch.to_wire(),

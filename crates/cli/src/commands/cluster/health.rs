@@ -365,7 +365,7 @@ fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Fin
         }
         _ => format!(
             "Start the controllers that are down. {} more may fail before the quorum loses its majority.",
-            if remaining == 0 { "None".to_owned() } else { remaining.to_string() }
+            if remaining == 0 { "No".to_owned() } else { remaining.to_string() }
         ),
     };
     Some(Finding {
@@ -490,7 +490,7 @@ mod tests {
         quorum.observers = vec![replica(4, 20_000)];
         let mut cluster = cluster_state(&[1, 2, 3], &[]);
         cluster.quorum = Some(Ok(quorum.clone()));
-        check(&cluster, &[("lagging_metadata", "3", "None more may fail")]);
+        check(&cluster, &[("lagging_metadata", "3", "No more may fail")]);
         quorum.leader = None;
         cluster.quorum = Some(Ok(quorum));
         assert_eq!(findings(&cluster)[0].problem, "no_controller");

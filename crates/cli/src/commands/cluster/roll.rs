@@ -186,7 +186,7 @@ impl RollingRestart {
         self.wait(async || safety::check_safe_to_restart(admin, &mut since).await).await
     }
 
-    /// Polls `check_safe_to_restart` until it passes or the timeout expires, printing the reason for the wait every five seconds.
+    /// Polls `check` until it passes or the timeout expires, printing the reason for the wait every five seconds.
     async fn wait(
         &self,
         mut check: impl AsyncFnMut() -> Result<(), String>,

@@ -126,7 +126,8 @@ impl Render for UpgradeStatus {
             return text
                 .line(format!("Nothing to change: metadata.version is {}.", or_dash(level)));
         }
-        let mut table = Table::new(&["feature", "now", "then", "blocked by", "reversible", "for"]);
+        let mut table =
+            Table::new(&["feature", "current", "target", "blocked by", "reversible", "enables"]);
         for LevelChange { feature, from, to, effect, irreversible, waits_for } in &self.changes {
             let reversible = if *irreversible { "no" } else { "yes" };
             table.row([

@@ -44,7 +44,7 @@ impl OfflinePartition {
         let directory = LogDirectory::open(Arc::new(FsStorage::default()), parent)?;
         let entries = directory.storage().list(&dir).map_err(to_failure)?;
         let journalled = entries.iter().any(|entry| entry.name.ends_with(INCARNATION_SUFFIX));
-        if journalled && directory.meta().is_none() && directory.folded().is_none() {
+        if journalled && directory.meta().is_none() && directory.replay_summary().is_none() {
             let message =
                 format!("records of {partition} may still be in a log directory's journal");
             return Err(Failure::new(Exit::Conflict, message).with_hint(

@@ -175,7 +175,7 @@ fn name(path: &Path) -> String {
 impl Render for PartitionReport {
     fn text(&self, text: &mut Text) {
         let Self { partition, segments, batches, .. } = self;
-        let verdict = if self.findings.is_empty() { "whole" } else { "CORRUPT" };
+        let verdict = if self.findings.is_empty() { "ok" } else { "CORRUPT" };
         let mut size = format_bytes(self.bytes);
         if self.preallocated > 0 {
             size.push_str(&format!(" and {} preallocated", format_bytes(self.preallocated)));

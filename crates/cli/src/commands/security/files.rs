@@ -177,16 +177,16 @@ impl SecurityPlan {
         let min_isr = replication_factor.saturating_sub(1).max(1);
         format!(
             "\
-# Node {id} of cluster {cluster}. It has passwords: keep it readable for the node's user alone.
+# Node {id} of cluster {cluster}. Contains passwords: keep it readable only by the node's user.
 process.roles=broker,controller
 node.id={id}
 controller.quorum.voters={voters}
 controller.listener.names=CONTROLLER
 listeners=CLIENTS://:{port},CONTROLLER://:{controller}
 advertised.listeners=CLIENTS://{host}:{port}
-# Where the records are: give them a disk with room.
+# The log directory. Use a disk with enough space.
 log.dirs={data}
-# How many nodes have a copy of each record, and how many must have it before it is acknowledged.
+# The replication factor, and the in-sync replicas that an acks=all write needs.
 default.replication.factor={replication_factor}
 min.insync.replicas={min_isr}
 offsets.topic.replication.factor={replication_factor}
@@ -195,7 +195,7 @@ transaction.state.log.min.isr={min_isr}
 share.coordinator.state.topic.replication.factor={replication_factor}
 share.coordinator.state.topic.min.isr={min_isr}
 
-# What protects it. A node that has a file already needs only this part, and the names of its listeners in it.
+# Security. To secure an existing node, copy only this section and adapt the listener names.
 listener.security.protocol.map=CLIENTS:SASL_SSL,CONTROLLER:SASL_SSL
 inter.broker.listener.name=CLIENTS
 ssl.keystore.type=PEM

@@ -158,7 +158,9 @@ fn administrator_inspects_releases_and_archives_a_record() -> Result<()> {
     );
 
     run_kafka_script(&it.cluster, "features", "downgrade --feature share.version=0")?;
-    it.wait_for_description("jobs is a share group, but that group type is disabled in this cluster")
+    it.wait_for_description(
+        "jobs is a share group, but that group type is disabled in this cluster",
+    )
 }
 
 #[test]

@@ -197,6 +197,9 @@ fn ottla_validates_a_controllers_own_stores() -> Result<()> {
         1,
         &[("listener.name.tls.ssl.keystore.location", "/missing")],
     )?;
-    ensure!(error.as_ref().is_some_and(|it| it.contains("failed to read key store /missing")), "{error:?}");
+    ensure!(
+        error.as_ref().is_some_and(|it| it.contains("failed to read key store /missing")),
+        "{error:?}"
+    );
     Ok(())
 }

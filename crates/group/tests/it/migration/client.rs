@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_group::{
-    Beat, ConsumerGroupHeartbeat, Epoch, GroupError, Heartbeat, JoinGroup, JoinGroupResponse,
-    LeaveGroup, LeavingMember, MemberId, MigrationPolicy, Request, Response, SyncGroup,
+    ConsumerGroupHeartbeat, Epoch, GroupError, Heartbeat, HeartbeatKind, JoinGroup,
+    JoinGroupResponse, LeaveGroup, LeavingMember, MemberId, MigrationPolicy, Request, Response,
+    SyncGroup,
 };
 use ottla_types::{Generation, PartitionIndex, Uuid};
 
@@ -74,13 +75,15 @@ impl World {
             rebalance_timeout: full_request.then_some(Duration::from_secs(60)),
             topics: full_request.then(|| vec![TOPIC.into()]),
             owned: Some(owned),
-            ..self
-                .empty_heartbeat(number, client.epoch.map_or(Beat::Join, |e| Beat::Stay(Epoch(e))))
+            ..self.empty_heartbeat(
+                number,
+                client.epoch.map_or(HeartbeatKind::Join, |e| HeartbeatKind::Stay(Epoch(e))),
+            )
         };
         self.send(number, Request::ConsumerGroupHeartbeat(Box::new(heartbeat)));
     }
 
-    fn empty_heartbeat(&self, number: usize, heartbeat: Beat) -> ConsumerGroupHeartbeat {
+    fn empty_heartbeat(&self, number: usize, heartbeat: HeartbeatKind) -> ConsumerGroupHeartbeat {
         let client = &self.clients[number];
         ConsumerGroupHeartbeat {
             group: "g".into(),
@@ -281,8 +284,11 @@ impl World {
         let client = self.clients[number].clone();
         let request = match client.protocol {
             Protocol::Consumer => {
-                let heartbeat =
-                    if client.instance.is_some() { Beat::LeaveForNow } else { Beat::Leave };
+                let heartbeat = if client.instance.is_some() {
+                    HeartbeatKind::LeaveForNow
+                } else {
+                    HeartbeatKind::Leave
+                };
                 Request::ConsumerGroupHeartbeat(Box::new(self.empty_heartbeat(number, heartbeat)))
             }
             Protocol::Eager | Protocol::Cooperative if client.instance.is_some() => return,

@@ -128,7 +128,7 @@ impl ScriptedLog {
 
     fn append(&mut self, batch: BatchBuilder) {
         let bytes = batch.build().expect("builds");
-        self.log.append_given(bytes, at(0)).expect("appends");
+        self.log.append_with_offsets(bytes, at(0)).expect("appends");
     }
 
     fn append_marker(&mut self, id: i64, kind: ControlType) {

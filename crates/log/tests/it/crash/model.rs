@@ -57,7 +57,7 @@ impl Batch {
         }
     }
 
-    /// Whether `from_header`, which was read from disk, is this batch.
+    /// Whether `found`, which was read from disk, is this batch.
     pub(crate) fn is_same_as(&self, found: &Self) -> bool {
         let identity = |batch: &Self| (batch.base, batch.next, batch.epoch, batch.crc);
         identity(self) == identity(found)

@@ -313,7 +313,7 @@ impl WorkloadRunner {
             .leader_epoch(LeaderEpoch(self.model.epoch));
         let bytes = builder.build().expect("builds");
         self.add_to_model(&bytes, Some(producer), kind);
-        log.append_given(bytes, at(1)).ok()?.map(drop)
+        log.append_with_offsets(bytes, at(1)).ok()?.map(drop)
     }
 
     fn flush(&mut self, log: &mut Log, concurrent_appends: u64) -> Option<()> {

@@ -48,7 +48,7 @@ fn run_power_cuts(disk: &PowerCutDisk, file_system: PowerCutFileSystem, cuts: u6
         drop(guard);
         disk.restore().expect("mounts");
         let (directory, mut logs) = open(&dir);
-        replayed_bytes += directory.folded().map_or(0, |summary| summary.bytes);
+        replayed_bytes += directory.replay_summary().map_or(0, |summary| summary.bytes);
         for (index, (log, acked)) in logs.iter_mut().zip(&acked).enumerate() {
             assert!(
                 *acked <= log.end_offset().0,

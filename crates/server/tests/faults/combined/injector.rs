@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use ottla_devcluster::LinkState;
-use ottla_sys::Notice;
+use ottla_sys::ProcessSignal;
 use ottla_testkit::{DescriptorLimit, Random, wait_until};
 use ottla_types::NodeId;
 
@@ -63,7 +63,7 @@ impl Injector {
                     context.log(format!("{action:?}: {changed:?}"));
                 }
             }
-            Fault::Pause(node) => drop(nodes.signal_running(&[node], Notice::Pause)?),
+            Fault::Pause(node) => drop(nodes.signal_running(&[node], ProcessSignal::Pause)?),
             Fault::NetworkPartition { node, outbound, inbound } => {
                 self.partitioned.insert(node, (outbound, inbound));
                 self.update_links(nodes);
@@ -86,7 +86,9 @@ impl Injector {
     pub(super) fn heal(&mut self, condition: Condition, nodes: &mut Nodes) -> Result<()> {
         match condition {
             Condition::Down(node) => nodes.processes.start(node)?,
-            Condition::Paused(node) => drop(nodes.signal_running(&[node], Notice::Continue)?),
+            Condition::Paused(node) => {
+                drop(nodes.signal_running(&[node], ProcessSignal::Continue)?)
+            }
             Condition::Partitioned(node) => {
                 self.partitioned.remove(&node);
                 self.update_links(nodes);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_devcluster::EmbeddedCluster;
-use ottla_sys::Notice;
+use ottla_sys::ProcessSignal;
 use ottla_testkit::{TempDir, run_with_timeout, wait_until};
 use ottla_types::{HostPort, NodeId};
 
@@ -163,7 +163,7 @@ impl Nodes {
 
     /// Kills the given nodes simultaneously, skipping those that are not running.
     pub(super) fn kill(&mut self, nodes: &[NodeId]) -> Result<()> {
-        let running = self.signal_running(nodes, Notice::Kill)?;
+        let running = self.signal_running(nodes, ProcessSignal::Kill)?;
         Ok(running.into_iter().try_for_each(|node| self.processes.kill(node))?)
     }
 
@@ -174,8 +174,8 @@ impl Nodes {
         nodes: &[NodeId],
         timeout: Duration,
     ) -> Result<BTreeMap<NodeId, ExitStatus>> {
-        self.signal_running(nodes, Notice::Continue)?;
-        let running = self.signal_running(nodes, Notice::Terminate)?;
+        self.signal_running(nodes, ProcessSignal::Continue)?;
+        let running = self.signal_running(nodes, ProcessSignal::Terminate)?;
         let mut statuses = BTreeMap::new();
         let _ = wait_until("nodes to stop", timeout, || {
             for node in &running {
@@ -188,7 +188,11 @@ impl Nodes {
     }
 
     /// Signals the given nodes that are running, and returns their ids.
-    pub(super) fn signal_running(&self, nodes: &[NodeId], signal: Notice) -> Result<Vec<NodeId>> {
+    pub(super) fn signal_running(
+        &self,
+        nodes: &[NodeId],
+        signal: ProcessSignal,
+    ) -> Result<Vec<NodeId>> {
         let running = nodes.iter().copied().filter(|node| self.processes.pid(*node).is_some());
         running.map(|node| Ok(self.processes.signal(node, signal).map(|()| node)?)).collect()
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_share::{Ask, Redundant, ShardConfig, ShareError, ShareKey, ShareShard, Stored};
+use ottla_share::{Redundant, ShardConfig, ShareError, ShareKey, ShareShard, StateRequest, Stored};
 use ottla_types::MonoTime;
 
 use super::{Context, ShareBroker, ShareMessage};
@@ -39,7 +39,8 @@ impl SimCoordinator for ShareShard {
         (_, time): (usize, MonoTime),
         out: &mut StepOutput,
     ) {
-        if let ((key, Ask::Initialize(Some(epoch), _)), Ok(_)) = (&caller.request, result) {
+        if let ((key, StateRequest::Initialize(Some(epoch), _)), Ok(_)) = (&caller.request, result)
+        {
             let event = ShareEvent::Initialized(*epoch);
             out.events.push(Event::Share { key: key.clone(), time, event });
         }
@@ -51,7 +52,7 @@ impl ShareBroker {
         &mut self,
         (from, request_id): (usize, u64),
         key: ShareKey,
-        request: Ask,
+        request: StateRequest,
         cx: &mut Context<'_>,
     ) {
         let topic = cx.image.topic_by_id(key.topic);

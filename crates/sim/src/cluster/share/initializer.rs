@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ottla_group::{GroupId, PartitionSet, Request, ShareRequest, ShareResponse, StateWork};
-use ottla_share::{Ask, ShareError, ShareKey, StateEpoch, Stored};
+use ottla_share::{ShareError, ShareKey, StateEpoch, StateRequest, Stored};
 use ottla_types::MonoTime;
 
 use super::Context;
@@ -47,7 +47,7 @@ pub(super) struct Initializer {
 impl Initializer {
     pub(super) fn new(group: GroupId, work: StateWork, now: MonoTime) -> Self {
         let (request, mut calls) =
-            (Ask::Initialize(Some(StateEpoch(work.epoch.0)), None), Vec::new());
+            (StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), None), Vec::new());
         for (topic, partitions) in &work.partitions {
             for partition in partitions {
                 let key = ShareKey { group: (*group).into(), topic: *topic, partition: *partition };

@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use ottla_share::{
-    Ack, Acquired, Ask, Member, Mode, Revision, ShareError, ShareKey, SharePartition, StateEpoch,
-    Stored, Update,
+    Ack, Acquired, Member, Mode, Revision, ShareError, ShareKey, SharePartition, StateEpoch,
+    StateRequest, Stored, Update,
 };
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
 
@@ -58,7 +58,7 @@ struct Active {
 
 impl Leader {
     pub(super) fn new(key: ShareKey, epoch: LeaderEpoch, now: MonoTime) -> Self {
-        let call = StateCall::new(key.clone(), Ask::Read(Some(epoch)), now);
+        let call = StateCall::new(key.clone(), StateRequest::Read(Some(epoch)), now);
         Self { key, epoch, phase: Phase::Reading(call) }
     }
 
@@ -106,7 +106,8 @@ impl Leader {
         if active.write.is_none() {
             active.core.handle_timeout(now, &rules);
             active.write = active.core.unsaved().map(|(revision, update)| {
-                let request = Ask::Write(Some(active.state_epoch), Some(self.epoch), update);
+                let request =
+                    StateRequest::Write(Some(active.state_epoch), Some(self.epoch), update);
                 (revision, StateCall::new(self.key.clone(), request, now))
             });
         }
@@ -133,7 +134,7 @@ impl Leader {
         };
         stored.records.start = start;
         let update = Update { start, complete: Some(0), batches: Vec::new() };
-        let request = Ask::Write(Some(stored.state_epoch), Some(self.epoch), update);
+        let request = StateRequest::Write(Some(stored.state_epoch), Some(self.epoch), update);
         let call = StateCall::new(self.key.clone(), request, now);
         self.phase = Phase::WritingStart { stored: std::mem::take(stored), call };
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_share::{Ask, ShareError, ShareKey, Stored};
+use ottla_share::{ShareError, ShareKey, StateRequest, Stored};
 use ottla_types::MonoTime;
 
 use super::{Context, SHARE_STATE_TOPIC, ShareMessage};
@@ -16,7 +16,7 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// A pending request to the share coordinator.
 pub(super) struct StateCall {
     pub(super) key: ShareKey,
-    request: Ask,
+    request: StateRequest,
     /// The request id of the attempt in flight.
     attempt: Option<u64>,
     /// When the attempt in flight times out or, if there is none, when the next one is sent.
@@ -25,7 +25,7 @@ pub(super) struct StateCall {
 }
 
 impl StateCall {
-    pub(super) fn new(key: ShareKey, request: Ask, now: MonoTime) -> Self {
+    pub(super) fn new(key: ShareKey, request: StateRequest, now: MonoTime) -> Self {
         Self { key, request, attempt: None, deadline: now, backoff: BACKOFF_MIN }
     }
 

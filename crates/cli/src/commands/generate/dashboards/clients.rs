@@ -12,8 +12,8 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
     rows: &[
         Row { title: "Connections", panels: CONNECTIONS },
         Row { title: "Requests", panels: REQUESTS },
-        Row { title: "Time", panels: LATENCY },
-        Row { title: "Limits", panels: LIMITS },
+        Row { title: "Latency", panels: LATENCY },
+        Row { title: "Quotas and memory", panels: LIMITS },
     ],
 };
 
@@ -121,7 +121,7 @@ static LATENCY: &[Panel] = &[
          that the disk or the followers are slow.",
         &[
             query("request queue", MEAN_PRODUCE_TIME, &[&QUEUE_TIME, &QUEUE_TIME]),
-            query("works", MEAN_PRODUCE_TIME, &[&LOCAL_TIME, &LOCAL_TIME]),
+            query("processing", MEAN_PRODUCE_TIME, &[&LOCAL_TIME, &LOCAL_TIME]),
             query("remote (disk and followers)", MEAN_PRODUCE_TIME, &[&REMOTE_TIME, &REMOTE_TIME]),
             query("quota throttling", MEAN_PRODUCE_TIME, &[&THROTTLE_TIME, &THROTTLE_TIME]),
         ],

@@ -166,7 +166,7 @@ static REPLICAS: &[Panel] = &[
 
 static NODES: &[Panel] = &[
     Panel::time_series(
-        "Processor",
+        "CPU",
         "short",
         "CPU cores in use. If all cores are used, the node is the bottleneck.",
         &[query("{{instance}}", "rate(%[$__rate_interval])", &[&PROCESS_CPU])],

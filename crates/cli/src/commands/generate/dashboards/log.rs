@@ -11,7 +11,7 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
     variable: None,
     rows: &[
         Row { title: "Space", panels: SPACE },
-        Row { title: "Speed", panels: DISK_IO },
+        Row { title: "Disk I/O", panels: DISK_IO },
         Row { title: "Compaction", panels: COMPACTION },
         Row { title: "Corruption", panels: CORRUPTION },
     ],
@@ -19,7 +19,7 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
 
 static SPACE: &[Panel] = &[
     Panel::time_series(
-        "Free",
+        "Free space",
         "percentunit",
         "Free fraction of each log directory. Below 15%, reduce retention, reassign partitions or add disks; \
          writes fail when a disk is full.",

@@ -10,8 +10,8 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
     description: "Controllers and the metadata log. `ottla quorum describe` shows the current state.",
     variable: None,
     rows: &[
-        Row { title: "Now", panels: STATUS },
-        Row { title: "Agreement", panels: RAFT },
+        Row { title: "Status", panels: STATUS },
+        Row { title: "Raft", panels: RAFT },
         Row { title: "Controller", panels: CONTROLLER },
         Row { title: "Broker registrations", panels: BROKERS },
     ],

@@ -19,7 +19,7 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
     rows: &[
         Row { title: "Traffic", panels: TRAFFIC },
         Row { title: "Size", panels: SIZE },
-        Row { title: "Safety", panels: REPLICATION },
+        Row { title: "Replication", panels: REPLICATION },
         Row { title: "Errors", panels: ERRORS },
     ],
 };
