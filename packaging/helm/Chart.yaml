@@ -1,6 +1,6 @@
 apiVersion: v2
 name: ottla
-description: A cluster for Apache Kafka's clients, without a JVM
+description: A cluster compatible with Apache Kafka, without a JVM
 type: application
 version: 0.1.2
 appVersion: 0.1.2

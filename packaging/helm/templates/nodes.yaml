@@ -1,8 +1,8 @@
 {{- $apart := .Values.controllers.apart }}
 {{- if and (not $apart) (lt (int .Values.brokers.replicas) (int .Values.controllers.replicas)) }}
-{{- fail "the first brokers are the controllers: lower controllers.replicas to brokers.replicas, or set controllers.apart" }}
+{{- fail "in combined mode, there cannot be more controllers than brokers: lower controllers.replicas to brokers.replicas, or set controllers.apart=true" }}
 {{- end }}
-{{- $repository := required "set image.repository to where you have pushed the image" .Values.image.repository }}
+{{- $repository := required "set image.repository to the repository that you pushed the image to" .Values.image.repository }}
 {{- range $kind := ternary (list "controller" "broker") (list "broker") $apart }}
 {{- $pool := get $.Values (printf "%ss" $kind) }}
 {{- $name := printf "%s-%s" $.Release.Name $kind }}

@@ -1,6 +1,6 @@
 package main
 
-// franz-go: every version and API of the protocol.
+// Adapter for franz-go, which supports every API and version of the protocol.
 
 import (
 	"context"
@@ -55,7 +55,7 @@ func franzMechanism(security *Security) sasl.Mechanism {
 	return nil
 }
 
-// open makes a client that gets in, with more options.
+// open creates a client with the security settings and additional options.
 func (f franz) open(options ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(slices.Concat(f.access, options)...)
 }
@@ -126,7 +126,7 @@ func (f franz) Producer(codec, acks string) (Producer, error) {
 	return franzProducer{client}, err
 }
 
-// Transact sends no offsets: the library sends only those that its own consumer in a group has read.
+// Transact commits no offsets: the library only commits offsets that its own group consumer has read.
 func (f franz) Transact(topic, _ string, transactions [][]string) (bool, error) {
 	client, err := f.open(kgo.TransactionalID("matrix"), kgo.DefaultProduceTopic(topic))
 	if err != nil {
@@ -149,7 +149,7 @@ func (f franz) Transact(topic, _ string, transactions [][]string) (bool, error) 
 	return false, nil
 }
 
-// partitioner uses the partition that a record names, if it names one.
+// partitioner uses the record's explicit partition, if it has one.
 type partitioner struct{ kgo.Partitioner }
 
 func (p partitioner) ForTopic(topic string) kgo.TopicPartitioner {
@@ -186,7 +186,7 @@ func (p franzProducer) Close() error {
 	return p.client.Flush(background)
 }
 
-// franzConsumer polls on a goroutine of its own until it is closed.
+// franzConsumer polls in its own goroutine until it is closed.
 type franzConsumer struct {
 	client *kgo.Client
 	topic  string
@@ -308,7 +308,7 @@ func textOf(bytes []byte) *string {
 	return &text
 }
 
-// Queue releases odd offsets once, accepts so many records, and returns offset and count of each delivery.
+// Queue releases odd offsets once, accepts count records, and returns each delivery's offset and delivery count.
 func (f franz) Queue(group, topic string, count int) ([][2]int64, error) {
 	client, err := f.open(kgo.ShareGroup(group), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100*time.Millisecond))
 	if err != nil {

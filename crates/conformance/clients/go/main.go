@@ -1,4 +1,4 @@
-// Executes one command a line with a Kafka client for Go; see ../README.md.
+// Executes one command per line with a Go Kafka client; see ../README.md.
 package main
 
 import (
@@ -18,7 +18,7 @@ import (
 
 const patience = time.Minute
 
-// Record is one record, as it is sent and as it is read.
+// Record is a produced or consumed record.
 type Record struct {
 	Partition *int32       `json:"partition"`
 	Offset    int64        `json:"offset"`
@@ -49,7 +49,7 @@ type Command struct {
 	Security     *Security         `json:"security"`
 }
 
-// Client is one library.
+// Client is the adapter for one client library.
 type Client interface {
 	Create(topic string, partitions int, configs map[string]string) error
 	Describe(topic string) (int, error)
@@ -57,40 +57,40 @@ type Client interface {
 	Configs(topic string) (map[string]string, error)
 	Delete(topic string) error
 	Producer(codec, acks string) (Producer, error)
-	// Reader reads partitions from their beginning, without a group; the paused ones only after Resume.
+	// Reader consumes partitions from the beginning, without a group; paused partitions only after Resume.
 	Reader(topic string, partitions, paused []int32, take func(Record)) (Reader, error)
 	// Since returns the first offset of partition 0 at or after a time, or -1.
 	Since(topic string, timestamp int64) (int64, error)
 	Member(group, topic, protocol string, take func(Record)) (Member, error)
-	// Transact ends each transaction as its first word says, and returns whether it also sent offsets of the group.
+	// Transact ends each transaction as its first element specifies, and returns whether it also committed group offsets.
 	Transact(topic, group string, transactions [][]string) (bool, error)
 }
 
-// Choosy is a client that does not return every record unchanged.
+// Choosy is a client that cannot round-trip every record unchanged.
 type Choosy interface {
 	Cannot(record Record) error
 }
 
-// Producer calls done for each record, in the order of the answers.
+// Producer calls done for each record, in response order.
 type Producer interface {
 	Send(topic string, record Record, done func(partition int32, offset int64, err error))
-	// Close waits for all answers.
+	// Close waits for all responses.
 	Close() error
 }
 
-// Reader is a consumer of chosen partitions.
+// Reader is a consumer with manually assigned partitions.
 type Reader interface {
 	Resume(partition int32) error
 	Close() error
 }
 
-// Member is a consumer in a group, which commits the records that it has passed on.
+// Member is a group consumer that commits the records it has delivered.
 type Member interface {
 	State() (assigned []string, err error)
 	Close() error
 }
 
-// ownership holds what a member reports about itself.
+// ownership holds the state that a member reports.
 type ownership struct {
 	lock sync.Mutex
 	own  []string
@@ -210,7 +210,7 @@ func (d *driver) execute(c Command) (any, error) {
 	return d.live(c)
 }
 
-// live executes commands whose work continues after the answer.
+// live executes commands that keep running after their response.
 func (d *driver) live(c Command) (any, error) {
 	switch c.Do {
 	case "load.start":

@@ -1,6 +1,6 @@
 package main
 
-// sarama: a consumer of each partition, and a session for each generation of a group.
+// Adapter for sarama, which uses one consumer per partition and one session per group generation.
 
 import (
 	"context"
@@ -47,7 +47,7 @@ func (s saramaClient) config() *sarama.Config {
 func (s saramaClient) secure(config *sarama.Config) {
 	config.Metadata.Retry.Max = 3
 	config.Net.TLS.Enable = true
-	// Its error was checked when the client was opened.
+	// The error was already checked when the client was opened.
 	config.Net.TLS.Config, _ = s.security.tls()
 	if s.security.Mechanism == "" {
 		return
@@ -63,7 +63,7 @@ func (s saramaClient) secure(config *sarama.Config) {
 	}
 }
 
-// saramaScram is SCRAM by the library that sarama's own examples use.
+// saramaScram implements SCRAM with the library that sarama's examples use.
 type saramaScram struct {
 	hash scram.HashGeneratorFcn
 	*scram.ClientConversation
@@ -140,7 +140,7 @@ var saramaCodecs = map[string]sarama.CompressionCodec{
 	"lz4": sarama.CompressionLZ4, "zstd": sarama.CompressionZSTD,
 }
 
-// saramaPartitioner uses the partition that a record names, if it names one.
+// saramaPartitioner uses the record's explicit partition, if it has one.
 type saramaPartitioner struct{ sarama.Partitioner }
 
 func (p saramaPartitioner) Partition(message *sarama.ProducerMessage, count int32) (int32, error) {
@@ -210,7 +210,7 @@ func (p *saramaProducer) Send(topic string, record Record, done func(int32, int6
 }
 
 func (p *saramaProducer) Close() error {
-	// A producer that is closing does not retry, so all answers must be there first.
+	// A closing producer does not retry, so wait for all responses first.
 	p.waiting.Wait()
 	p.producer.AsyncClose()
 	p.answers.Wait()
@@ -300,7 +300,7 @@ func (r *saramaReader) Close() error {
 	return r.consumer.Close()
 }
 
-// saramaMember gets a call from the library when a generation begins and when it ends.
+// saramaMember receives the library's callbacks at the start and end of each generation.
 type saramaMember struct {
 	ownership
 	group sarama.ConsumerGroup

@@ -1,6 +1,6 @@
 package main
 
-// Settings for a listener with encryption and logins.
+// Settings for a listener with TLS and authentication.
 
 import (
 	"crypto/tls"
@@ -9,7 +9,7 @@ import (
 	"os"
 )
 
-// Security is what a client needs to get in: a password or a certificate, and the authority that it trusts.
+// Security holds a client's credentials (a password or a certificate) and the CA that it trusts.
 type Security struct {
 	Mechanism string `json:"mechanism"`
 	User      string `json:"user"`

@@ -1,6 +1,6 @@
 package main
 
-// kafka-go: a connection for each reader, and a context for each generation of a group.
+// Adapter for kafka-go, which uses one connection per reader and one context per group generation.
 
 import (
 	"context"
@@ -122,7 +122,7 @@ func (s segmentio) Producer(codec, acks string) (Producer, error) {
 	}}, nil
 }
 
-// Cannot returns why a record would not come back unchanged.
+// Cannot returns why a record would not round-trip unchanged.
 func (s segmentio) Cannot(record Record) error {
 	texts := []*string{record.Key, record.Value}
 	for _, header := range record.Headers {
@@ -136,7 +136,7 @@ func (s segmentio) Cannot(record Record) error {
 	return nil
 }
 
-// sent is attached to a message on its way through the writer.
+// sent is attached to a message while it is in flight in the writer.
 type sent struct {
 	partition *int32
 	done      func(int32, int64, error)
@@ -268,7 +268,7 @@ func (m *segmentioMember) run() {
 	}
 }
 
-// read passes on the records of one partition until its generation ends.
+// read delivers the records of one partition until the generation ends.
 func (m *segmentioMember) read(alive context.Context, generation *kafka.Generation, assigned kafka.PartitionAssignment) {
 	reader, err := m.client.open(m.topic, assigned.ID, assigned.Offset)
 	defer reader.Close()

@@ -1,5 +1,5 @@
-// An identity provider by the library oidc-provider, with a client that has a secret and one that signs assertions with the keys
-// that the arguments name. Prints its address, and runs until it is killed.
+// An identity provider based on oidc-provider. One client authenticates with a secret, the other with assertions signed by
+// the keys in the arguments. Prints its address and runs until it is killed.
 
 import { createPublicKey } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -20,7 +20,7 @@ server.listen(0, "127.0.0.1", () => {
     features: {
       clientCredentials: { enabled: true },
       devInteractions: { enabled: false },
-      // Makes tokens that brokers can read; others are only names of what the provider knows.
+      // Issues JWTs, which brokers can validate; the default tokens are opaque.
       resourceIndicators: {
         enabled: true,
         defaultResource: () => "urn:kafka",

@@ -1,6 +1,6 @@
-// Executes one command a line with Kafka's own client library; see ../README.md.
+// Executes one command per line with Kafka's Java client; see ../README.md.
 //
-// Uses only what kafka-clients 2.1 has, so that one source runs with every version; newer and removed methods are
+// Uses only the API of kafka-clients 2.1, so that one source works with every version; newer and removed methods are
 // called by reflection.
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -57,7 +57,7 @@ public final class Driver {
     static final ObjectMapper JSON = new ObjectMapper();
     static final long PATIENCE_MS = 60_000;
 
-    /** The library cannot do this. */
+    /** The library does not support this operation. */
     static final class Unsupported extends Exception {
         private static final long serialVersionUID = 1;
 
@@ -103,7 +103,7 @@ public final class Driver {
     }
 
     public static void main(String[] arguments) throws Exception {
-        // Only answers go to stdout; output of the library goes to stderr.
+        // Only responses go to stdout; library output goes to stderr.
         PrintStream answers = new PrintStream(System.out, true, "UTF-8");
         System.setOut(System.err);
         Driver driver = new Driver(arguments[1]);
@@ -193,7 +193,7 @@ public final class Driver {
                 }
                 sent.add(producer.send(record));
             }
-            // Version 2.1 drops buffered records when it is closed before the broker has given it a producer id.
+            // Version 2.1 drops buffered records if it is closed before the broker has assigned a producer id.
             producer.flush();
         }
         ArrayNode places = JSON.createArrayNode();
@@ -355,7 +355,7 @@ public final class Driver {
         }
     }
 
-    /** A member of a group that polls and commits on a thread of its own. */
+    /** A group member that polls and commits in its own thread. */
     private static final class Member extends Thread {
         private final KafkaConsumer<String, String> consumer;
         private final String topic;
@@ -414,7 +414,7 @@ public final class Driver {
         }
     }
 
-    /** Sends numbers until it is stopped. */
+    /** Produces sequential numbers until it is stopped. */
     private static final class Load extends Thread {
         private final KafkaProducer<String, String> producer;
         private final String topic;

@@ -1,4 +1,4 @@
-// Reads manifests strictly by Kubernetes' own types, so that an unknown or doubled field is an error, and prints them as JSON.
+// Parses manifests strictly with the Kubernetes API types, rejecting unknown or duplicate fields, and prints them as JSON.
 package main
 
 import (

@@ -1,6 +1,6 @@
-// Executes one command a line with a Kafka client for Node.js; see ../README.md.
+// Executes one command per line with a Node.js Kafka client; see ../README.md.
 //
-// The libraries lie in the folder that OTTLA_CLIENTS names, as `npm ci` left them.
+// The libraries are installed by `npm ci` in the directory OTTLA_CLIENTS.
 
 import { readFile } from "node:fs/promises";
 import { createInterface } from "node:readline";
@@ -10,8 +10,8 @@ const LIBRARIES = { kafkajs: ["./with_kafkajs.mjs", "kafkajs"], "@platformatic/k
 const PATIENCE = 60_000;
 
 /**
- * Sends numbers until it is stopped, each to a chosen partition: otherwise kafkajs chooses a new one for each retry. A
- * broker then gets a different batch with the sequence numbers of an older one, which every broker refuses.
+ * Produces numbers until it is stopped, each to an explicit partition: otherwise kafkajs repartitions on each retry. A
+ * broker then receives a different batch with the sequence numbers of an earlier one, which every broker rejects.
  */
 class Load {
   acknowledged = 0;
@@ -26,7 +26,7 @@ class Load {
   async run() {
     for (let number = 0; !this.stopping; number += 10) {
       const records = Array.from({ length: 10 }, (_, at) => ({ value: String(number + at), partition: (number + at) % this.partitions }));
-      // Sends one request after another: neither library promises order or retries with more in flight.
+      // Sends one request at a time: neither library guarantees ordering or retries with more in flight.
       await this.producer.send(this.topic, records).then(
         () => (this.acknowledged += records.length),
         (error) => this.failed.push(String(error)),
@@ -49,7 +49,7 @@ const seen = new Map();
 
 const seenBy = (group) => seen.get(group) ?? seen.set(group, []).get(group);
 
-/** The records of some partitions from the beginning, until there are enough. */
+/** Consumes the partitions from the beginning until `count` records have arrived. */
 async function consume(client, { topic, partitions, count }) {
   const records = [];
   const reader = await client.reader(topic, (record) => partitions.includes(record.partition) && records.push(record));
@@ -153,7 +153,7 @@ async function answer(version, command) {
 }
 
 const [name, bootstrap] = process.argv.slice(2);
-// Only answers go to stdout; output of the library goes to stderr.
+// Only responses go to stdout; library output goes to stderr.
 console.log = console.info = console.warn = console.error;
 const [module, path] = LIBRARIES[name];
 const manifest = await readFile(`${process.env.OTTLA_CLIENTS}/node_modules/${path}/package.json`, "utf8");

@@ -5,7 +5,7 @@ import { Unsupported, library, tlsOf } from "./library.mjs";
 const kafkajs = await library("kafkajs/index.js");
 const { Kafka, CompressionTypes, CompressionCodecs, ConfigResourceTypes, logLevel } = kafkajs;
 
-/** kafkajs itself has gzip only; the other codecs are registered as its documentation says. */
+/** kafkajs has only gzip built in; the other codecs are registered as its documentation describes. */
 async function plugIn() {
   const snappy = await library("snappy/index.js");
   const lz4 = await library("lz4-napi/index.js");
@@ -20,7 +20,7 @@ async function plugIn() {
   CompressionCodecs[CompressionTypes.ZSTD] = codec((data) => zstd.compress(data), (data) => zstd.decompress(data));
 }
 
-/** Decompresses snappy with the framing of Java (xerial) or without any. */
+/** Decompresses snappy with or without Java's xerial framing. */
 const unframed = (snappy) => async (buffer) => {
   if (buffer.subarray(1, 7).toString() !== "SNAPPY") return snappy.uncompress(buffer);
   const blocks = [];
@@ -38,7 +38,7 @@ const text = (data) => (data == null ? null : data.toString());
 const quick = { maxWaitTimeInMs: 200 };
 let readers = 0;
 
-/** Settings for a listener with encryption and logins. */
+/** Settings for a listener with TLS and authentication. */
 function secured(security) {
   const { mechanism, user: username, password } = security;
   return { ssl: tlsOf(security), sasl: mechanism && { mechanism: mechanism.toLowerCase(), username, password } };
@@ -113,7 +113,7 @@ class Client {
     return true;
   }
 
-  /** kafkajs reads only as a member of a group. */
+  /** kafkajs can only consume as a group member. */
   async reader(topic, take, paused = []) {
     const consumer = this.kafka.consumer({ ...quick, groupId: `reader-${process.pid}-${readers++}` });
     await this.start(consumer, topic, take, false);
@@ -158,7 +158,7 @@ class Client {
   }
 }
 
-/** kafkajs takes headers of the same name as a list. */
+/** kafkajs expects headers with the same key as a list. */
 function headersOf(pairs) {
   const headers = {};
   for (const [name, value] of pairs ?? []) (headers[name] ??= []).push(value);

@@ -1,4 +1,4 @@
-// @platformatic/kafka: TypeScript, with the requests of the newest versions.
+// @platformatic/kafka: written in TypeScript; uses the newest request versions.
 
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -12,7 +12,7 @@ const text = (value) => (value == null ? null : value.toString());
 const retrying = { retries: 20, retryDelay: 100 };
 let readers = 0;
 
-/** Settings for a listener with encryption and logins. */
+/** Settings for a listener with TLS and authentication. */
 function secured(security) {
   const { mechanism, user: username, password } = security;
   return { tls: tlsOf(security), sasl: mechanism && { mechanism, username, password } };
@@ -71,7 +71,7 @@ class Client {
     };
   }
 
-  /** Sends no offsets: the library sends only those of messages that its own consumer has read. */
+  /** Commits no offsets: the library only commits offsets of messages that its own consumer has read. */
   async transact(topic, _group, transactions) {
     const producer = new Producer({ ...this.options, retries: true, idempotent: true, transactionalId: "matrix" });
     for (const [end, ...values] of transactions) {
@@ -109,7 +109,7 @@ class Client {
   }
 
   /**
-   * A stream ends with its first error, and the consumer creates a new one, as the documentation says. A kill of the
+   * A stream ends on its first error, and the consumer creates a new one, as the documentation advises. Killing the
    * broker always causes such an error: the library cannot decode the tagged field that any broker sends with
    * FENCED_LEADER_EPOCH.
    */

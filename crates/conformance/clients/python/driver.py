@@ -1,4 +1,4 @@
-"""Executes one command a line with a Kafka client for Python; see ../README.md."""
+"""Executes one command per line with a Python Kafka client; see ../README.md."""
 
 import importlib
 import importlib.metadata
@@ -12,11 +12,11 @@ PATIENCE = 60.0
 
 
 class Unsupported(Exception):
-    """The library cannot do this."""
+    """The library does not support this operation."""
 
 
 class Member:
-    """A member of a group that polls and commits on a thread of its own."""
+    """A group member that polls and commits in its own thread."""
 
     def __init__(self, consumer, seen):
         self.consumer, self.seen = consumer, seen
@@ -43,7 +43,7 @@ class Member:
 
 
 class Load:
-    """Sends numbers until it is stopped."""
+    """Produces sequential numbers until it is stopped."""
 
     def __init__(self, producer, topic):
         self.producer, self.topic = producer, topic
@@ -200,7 +200,7 @@ class Driver:
 
 def main():
     library, bootstrap = sys.argv[1:]
-    # Only answers go to stdout; output of the library goes to stderr.
+    # Only responses go to stdout; library output goes to stderr.
     answers, sys.stdout = sys.stdout, sys.stderr
     module = importlib.import_module(LIBRARIES[library])
     client = module.Client(bootstrap, Unsupported)

@@ -1,4 +1,4 @@
-"""aiokafka: asyncio; its loop runs on a thread, and every call waits for the loop's answer."""
+"""aiokafka: its asyncio event loop runs in a thread, and every call blocks until the loop returns the result."""
 
 import asyncio
 import threading
@@ -29,7 +29,7 @@ def data(value):
 
 
 def secured(given):
-    """Settings for a listener with encryption and logins."""
+    """Settings for a listener with TLS and authentication."""
     own = given.get("identity")
     settings = {
         "security_protocol": "SASL_SSL" if "mechanism" in given else "SSL",

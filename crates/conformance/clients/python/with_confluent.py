@@ -7,7 +7,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition, 
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 LIMIT = 30.0
-# The setting group.protocol came with librdkafka 2.4.0.
+# group.protocol was added in librdkafka 2.4.0.
 KNOWS_PROTOCOLS = (2, 4) <= tuple(map(int, libversion()[0].split(".")[:2]))
 
 
@@ -16,13 +16,13 @@ def text(data):
 
 
 def version(library):
-    """Returns the version of confluent-kafka, or of the librdkafka in it."""
+    """Returns the version of confluent-kafka, or of its bundled librdkafka."""
     wheel = importlib.metadata.version("confluent-kafka")
     return f"{libversion()[0]} (confluent-kafka {wheel})" if library == "librdkafka" else wheel
 
 
 def secured(given):
-    """Settings for a listener with encryption and logins."""
+    """Settings for a listener with TLS and authentication."""
     settings = {"security.protocol": "SASL_SSL" if "mechanism" in given else "SSL", "ssl.ca.location": given["authority"]}
     if "mechanism" in given:
         settings |= {"sasl.mechanism": given["mechanism"], "sasl.username": given["user"], "sasl.password": given["password"]}
@@ -35,7 +35,7 @@ class Client:
     def __init__(self, bootstrap, unsupported, security=None):
         self.unsupported = unsupported
         self.settings = {"bootstrap.servers": bootstrap, **(secured(security) if security else {})}
-        # librdkafka tries a refused login again and again; each call ends at its own limit.
+        # librdkafka retries failed authentication indefinitely; each call ends at its own timeout.
         self.limit = 3.0 if security else LIMIT
         self.admin = AdminClient(self.settings)
 

@@ -1,4 +1,4 @@
-"""Reads MBeans with PyPI's jolokia, as scripts do, and by the patterns of Telegraf's example for Kafka: python URL."""
+"""Reads MBeans with PyPI's jolokia, as scripts do, and with the patterns of Telegraf's Kafka example. Argument: URL."""
 
 import json
 import sys

@@ -15,7 +15,7 @@ def data(value):
 
 
 def secured(given):
-    """Settings for a listener with encryption and logins."""
+    """Settings for a listener with TLS and authentication."""
     settings = {"security_protocol": "SASL_SSL" if "mechanism" in given else "SSL", "ssl_cafile": given["authority"]}
     if "mechanism" in given:
         settings |= {"sasl_mechanism": given["mechanism"], "sasl_plain_username": given["user"], "sasl_plain_password": given["password"]}
@@ -28,7 +28,7 @@ class Client:
     def __init__(self, bootstrap, unsupported, security=None):
         self.settings = {"bootstrap_servers": bootstrap, **(secured(security) if security else {})}
         self.unsupported = unsupported
-        # A refused login is tried again and again until this time is over.
+        # Failed authentication is retried until this timeout expires.
         self.admin = KafkaAdminClient(**self.settings, bootstrap_timeout_ms=5000 if security else 30000)
 
     def create(self, topic, partitions, configs):
@@ -93,7 +93,7 @@ class Sender:
 
 class Reader:
     def __init__(self, consumer, patience=0):
-        # kafka-python 3.0.12 loses an assignment that arrives after the poll that asked for it has ended, and reads
+        # kafka-python 3.0.12 loses an assignment that arrives after the poll that requested it has returned, and reads
         # nothing from then on. A long poll timeout outlasts a rebalance.
         self.consumer, self.patience = consumer, patience
 

@@ -1,10 +1,10 @@
 // Apache Kafka's own codec as an oracle: JSON to bytes, and our bytes to JSON.
 //
 // Reads lines `class TAB version TAB json TAB hex` from standard input, where `class` is the full name of a
-// generated message class, and answers one line each:
+// generated message class, and prints one line for each:
 //   ok TAB hex TAB json    the bytes of the given JSON, and the JSON of the given bytes
 //   absent                 this Kafka does not have the class or the version
-//   error TAB text         the JSON or the bytes were refused
+//   error TAB text         the JSON or the bytes were rejected
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;

@@ -1,6 +1,6 @@
-// The calls of Kafka's admin client that a node of this kind answers, by the names of their methods.
+// Calls of Kafka's admin client that the broker supports, by method name.
 //
-// Arguments and answers are plain JSON with the names that the Java classes use.
+// Arguments and results are plain JSON with the field names of the Java classes.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
@@ -104,7 +104,7 @@ final class AdminCalls {
         return new TopicPartition(node.path("topic").asText(), node.path("partition").asInt());
     }
 
-    /** "topic", "partitions" and "factor" (the broker's defaults if none) or "assignment", "configs", "validate_only". */
+    /** "topic", "partitions" and "factor" (broker defaults if absent) or "assignment", "configs", "validate_only". */
     private JsonNode createTopics(JsonNode a) throws Exception {
         String name = a.path("topic").asText();
         NewTopic topic;
@@ -176,7 +176,7 @@ final class AdminCalls {
         return new ConfigResource(ConfigResource.Type.valueOf(a.path("type").asText()), a.path("name").asText());
     }
 
-    /** "type" (TOPIC, BROKER, BROKER_LOGGER, GROUP), "name"; the answer holds every key. */
+    /** "type" (TOPIC, BROKER, BROKER_LOGGER, GROUP), "name"; the result contains every key. */
     private JsonNode describeConfigs(JsonNode a) throws Exception {
         ConfigResource resource = resource(a);
         DescribeConfigsOptions options = new DescribeConfigsOptions().includeSynonyms(true).includeDocumentation(true);

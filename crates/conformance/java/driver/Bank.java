@@ -20,7 +20,7 @@ final class Bank {
         commands.put("transfer", this::transfer);
     }
 
-    /** Makes "count" transfers in "topic" and aborts a fourth of them; after a failure a new producer continues. */
+    /** Makes "count" transfers in "topic" and aborts a quarter of them; after a failure a new producer continues. */
     private JsonNode transfer(JsonNode arguments) {
         String topic = arguments.path("topic").asText();
         Random random = new Random(arguments.path("seed").asLong());

@@ -1,7 +1,7 @@
-// The Java side of the conformance tests: one virtual machine that executes one command a line.
+// The Java side of the conformance tests: a single JVM that executes one command per line.
 //
-// A command is a JSON object with "do"; the answer is one line, {"ok": ...} or {"error": class, "message": text}.
-// The Rust tests hold the expectations. Nothing is checked here, except where a million records would have to cross
+// A command is a JSON object with "do"; the response is one line, {"ok": ...} or {"error": class, "message": text}.
+// The assertions are in the Rust tests. Nothing is checked here, except where a million records would have to cross
 // the pipe.
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -44,7 +44,7 @@ public final class Driver {
     }
 
     public static void main(String[] arguments) throws Exception {
-        // Only answers go to stdout; output of the library goes to stderr.
+        // Only responses go to stdout; library output goes to stderr.
         PrintStream answers = new PrintStream(System.out, true, StandardCharsets.UTF_8);
         System.setOut(System.err);
         Driver driver = new Driver(arguments[0]);
@@ -70,7 +70,7 @@ public final class Driver {
         }
     }
 
-    /** Runs one of Kafka's tools in this virtual machine: "class" and "arguments"; returns its exit code and output. */
+    /** Runs one of Kafka's tools in this JVM: "class" and "arguments"; returns its exit code and output. */
     private static JsonNode tool(JsonNode arguments) throws Exception {
         List<String> words = new ArrayList<>();
         arguments.path("arguments").forEach(w -> words.add(w.asText()));
@@ -95,7 +95,7 @@ public final class Driver {
         return cause;
     }
 
-    /** Client properties: the bootstrap address and what "config" adds. */
+    /** Client properties: the bootstrap address plus the entries of "config". */
     static Map<String, Object> config(String bootstrap, JsonNode arguments) {
         Map<String, Object> config = new HashMap<>();
         config.put("bootstrap.servers", bootstrap);

@@ -1,4 +1,4 @@
-// The admin client's calls about groups and offsets.
+// Admin client calls for groups and offsets.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
@@ -123,7 +123,7 @@ final class GroupCalls {
         return AdminCalls.done(admin.get().deleteConsumerGroupOffsets(a.path("group").asText(), partitions).all());
     }
 
-    /** "group", "instances": static members by name; all members if none is named. */
+    /** "group", "instances": instance ids of static members; all members if absent. */
     private JsonNode removeMembers(JsonNode a) throws Exception {
         List<MemberToRemove> members = AdminCalls.texts(a.path("instances")).stream().map(MemberToRemove::new).toList();
         RemoveMembersFromConsumerGroupOptions options =

@@ -1,6 +1,6 @@
-// A producer that runs until it is stopped, and the check of its acknowledged records.
+// A producer that runs until it is stopped, and the verification of its acknowledged records.
 //
-// Every acknowledged record must be there, once, at the offset that was answered, and in the order in which
+// Every acknowledged record must be in the log exactly once, at the acknowledged offset, and in the order in which
 // its partition's records were sent.
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -34,7 +34,7 @@ final class Load {
         commands.put("load.verify", this::verify);
     }
 
-    /** "load" (its name here), "topic", "partitions", "per_second", "size", "config". */
+    /** "load" (a name for later commands), "topic", "partitions", "per_second", "size", "config". */
     private JsonNode start(JsonNode arguments) {
         Sender sender = new Sender(arguments, Driver.config(bootstrap, arguments));
         senders.put(arguments.path("load").asText(), sender);
@@ -121,7 +121,7 @@ final class Load {
         }
     }
 
-    /** Reads every partition to its end and compares. */
+    /** Reads every partition to its end and compares it with the acknowledged records. */
     private static final class Check {
         private final Sender sender;
         private final Map<String, Long> found = new HashMap<>();
@@ -149,7 +149,7 @@ final class Load {
             long lost = sender.acknowledged.keySet().stream().filter(k -> !found.containsKey(k)).count();
             for (Map.Entry<String, Long> entry : sender.acknowledged.entrySet()) {
                 Long offset = found.get(entry.getKey());
-                // -1: acknowledged as a duplicate whose offset the broker no longer remembers.
+                // -1: acknowledged as a duplicate whose offset the broker no longer has cached.
                 if (offset != null && entry.getValue() >= 0 && !offset.equals(entry.getValue())) {
                     misplaced++;
                 }

@@ -1,4 +1,4 @@
-// Group members that poll in threads of their own, so that several of them rebalance in one test.
+// Group members that poll in separate threads, so that several of them can rebalance in one test.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
@@ -25,7 +25,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 final class Members {
     private final String bootstrap;
     private final Map<String, Member> members = new ConcurrentHashMap<>();
-    /** For each group, how often each record was delivered. */
+    /** Delivery count of each record, per group. */
     private final Map<String, Map<String, AtomicLong>> seen = new ConcurrentHashMap<>();
 
     Members(String bootstrap) {
@@ -39,7 +39,7 @@ final class Members {
         commands.put("group.seen", this::seen);
     }
 
-    /** "member" (its name here), "group", "topics" or "pattern" (which the broker resolves), "config". */
+    /** "member" (a name for later commands), "group", "topics" or "pattern" (resolved by the broker), "config". */
     private JsonNode start(JsonNode arguments) {
         Map<String, Object> config = Driver.config(bootstrap, arguments);
         String group = arguments.path("group").asText();
@@ -112,7 +112,7 @@ final class Members {
             try {
                 consumer.commitSync();
             } catch (CommitFailedException | RebalanceInProgressException expected) {
-                // The next poll joins again; these records are delivered twice, as at-least-once delivery allows.
+                // The next poll rejoins; these records are delivered twice, as at-least-once delivery allows.
             }
         }
 

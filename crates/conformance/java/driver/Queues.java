@@ -1,4 +1,4 @@
-// Members of share groups: a script whose transcript is the same with every broker, and workers that check their queue.
+// Share consumers: a script whose transcript is the same with every broker, and workers that verify their deliveries.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -42,7 +42,7 @@ final class Queues {
     private final List<Future<?>> workers = new ArrayList<>();
     private final Set<String> sent = ConcurrentHashMap.newKeySet();
     private final Set<String> accepted = ConcurrentHashMap.newKeySet();
-    /** When the acceptance of each value was confirmed. */
+    /** When the broker confirmed the acknowledgement of each accepted value. */
     private final Map<String, Long> confirmed = new ConcurrentHashMap<>();
     private final Set<String> cameAgain = ConcurrentHashMap.newKeySet();
     private final AtomicLong deliveries = new AtomicLong();
@@ -59,7 +59,7 @@ final class Queues {
         commands.put("queue.state", this::state);
     }
 
-    /** A group and a topic of one name, and what has happened to them. */
+    /** A share group and a topic with the same name, and the transcript of their events. */
     private final class Scene implements AutoCloseable {
         final String name;
         final TopicPartition first;
@@ -71,7 +71,7 @@ final class Queues {
             first = new TopicPartition(name, 0);
         }
 
-        /** Makes the topic; `configs` are the group's, without `share.` in front. */
+        /** Creates the topic; `configs` are group configs without the `share.` prefix. */
         Scene create(int partitions, int replicas, String... configs) throws Exception {
             admin.createTopics(List.of(new NewTopic(name, partitions, (short) replicas))).all().get();
             Map<String, String> all = settings(Map.of("auto.offset.reset", "earliest"), configs);
@@ -86,7 +86,7 @@ final class Queues {
             return new KafkaProducer<>(all, new StringSerializer(), new StringSerializer());
         }
 
-        /** One batch of records that are so old. */
+        /** Produces one batch of records with timestamps `ageMs` in the past. */
         void produce(int records, long ageMs) {
             try (var producer = producer()) {
                 for (int at = 0; at < records; at++) {
@@ -102,7 +102,7 @@ final class Queues {
             return member;
         }
 
-        /** The next poll that has records, as offset x delivery count. */
+        /** Returns the next non-empty poll, recorded as offset x delivery count. */
         List<ConsumerRecord<String, String>> poll(KafkaShareConsumer<String, String> member) throws Exception {
             List<ConsumerRecord<String, String>> got = new ArrayList<>();
             until("records of " + name + " after " + lines, () -> {
@@ -113,7 +113,7 @@ final class Queues {
             return got;
         }
 
-        /** Acknowledges and commits by letters, the last for all the rest: a accepts, x releases, j rejects, n renews. */
+        /** Acknowledges and commits, one letter per record, the last repeating: a accepts, x releases, j rejects, n renews. */
         void settle(KafkaShareConsumer<String, String> member, List<ConsumerRecord<String, String>> records, String letters) {
             for (int at = 0; at < records.size(); at++) {
                 int type = "axjn".indexOf(letters.charAt(Math.min(at, letters.length() - 1)));
@@ -126,7 +126,7 @@ final class Queues {
             settle(member, poll(member), letters);
         }
 
-        /** Notes the result of a call, or its error. */
+        /** Records the result of a call, or its error. */
         void note(Callable<Object> call) {
             try {
                 lines.add(String.valueOf(call.call()));
@@ -186,8 +186,8 @@ final class Queues {
     }
 
     /**
-     * The client sometimes fetches ahead, and then takes part in the race for its own expired records. That adds deliveries
-     * with every broker, so such a round is played again.
+     * The client sometimes prefetches, and then competes for its own records whose locks have expired. That adds
+     * deliveries with every broker, so such a round is repeated.
      */
     private void locks(Scene scene) throws Exception {
         for (int round = 0; round < 5 && !scene.lines.equals(UNDISTURBED); round++) {
@@ -296,7 +296,7 @@ final class Queues {
         scene.note(scene::described);
     }
 
-    /** One poll of the queue "turns", settled by "letters"; "records" makes the queue first. */
+    /** Polls the share group "turns" once and acknowledges by "letters"; with "records", creates the topic first. */
     private JsonNode turn(JsonNode arguments) throws Exception {
         try (Scene scene = new Scene("turns")) {
             if (arguments.has("records")) {
@@ -309,7 +309,7 @@ final class Queues {
         }
     }
 
-    /** A producer and four members of the queue "work", which has three partitions of three replicas. */
+    /** Starts a producer and four share consumers on the topic "work", which has three partitions with three replicas. */
     private JsonNode start(JsonNode arguments) throws Exception {
         Scene scene = new Scene("work").create(3, 3, "record.lock.duration.ms=4000", "delivery.count.limit=25");
         workers.add(threads.submit(() -> {
@@ -340,12 +340,12 @@ final class Queues {
         return Driver.JSON.nullNode();
     }
 
-    /** Returns false if the member leaves with records in its hands. Its last poll, which fetched ahead, began at `before`. */
+    /** Returns false if the member leaves with unacknowledged records. Its previous poll, which prefetched, began at `before`. */
     private boolean work(KafkaShareConsumer<String, String> member, long before) {
         var records = member.poll(MOMENT);
         for (var record : records) {
             deliveries.incrementAndGet();
-            // A delivery by the last leader may still have been on its way.
+            // A delivery from the previous leader may still have been in flight.
             if (confirmed.getOrDefault(record.value(), before) + 3000 < before) {
                 cameAgain.add(record.value());
             }
@@ -373,7 +373,7 @@ final class Queues {
         return true;
     }
 
-    /** With "last" the producer ends first. */
+    /** With "last", the producer is stopped first. */
     private JsonNode state(JsonNode arguments) throws Exception {
         if (arguments.has("last")) {
             sends = false;

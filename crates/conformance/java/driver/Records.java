@@ -1,4 +1,4 @@
-// Produces and consumes records that are given, or generated from a size and a count.
+// Produces and consumes records that are either listed or generated from a size and a count.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
@@ -73,7 +73,7 @@ final class Records {
         return record;
     }
 
-    /** Values with their number, padded with compressible text. */
+    /** Generates numbered values, padded with compressible text. */
     private static void generate(String topic, JsonNode how, List<ProducerRecord<byte[], byte[]>> records) {
         int partitions = how.path("partitions").asInt(1);
         for (int number = 0; number < how.path("count").asInt(); number++) {
@@ -86,7 +86,7 @@ final class Records {
         }
     }
 
-    /** "topic", "partitions" (all if none), "from" (earliest if none), "count" or "until" (an offset), "timeout_ms", "brief". */
+    /** "topic", "partitions" (default: all), "from" (default: earliest), "count" or "until" (an offset), "timeout_ms", "brief". */
     private JsonNode consume(JsonNode arguments) {
         String topic = arguments.path("topic").asText();
         long count = arguments.path("count").asLong();

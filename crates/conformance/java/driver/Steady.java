@@ -1,4 +1,4 @@
-// Clients that work until they are stopped and report every error that is not retriable.
+// Clients that run until they are stopped and report every non-retriable error.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
@@ -25,7 +25,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 final class Steady {
-    /** What has ended a client, or a thread of Kafka Streams. */
+    /** Errors that terminated a client or a Kafka Streams thread. */
     static final List<String> ERRORS = new CopyOnWriteArrayList<>();
 
     private final String bootstrap;
@@ -69,7 +69,7 @@ final class Steady {
         return state();
     }
 
-    /** Copies values into keys, exactly once. The group protocol is also the name of group, transactional id and target. */
+    /** Copies values into keys, exactly once. The group protocol doubles as group id, transactional id and target topic. */
     private Void copy(String from, String name) throws InterruptedException {
         Map<String, Object> reading = new HashMap<>(Map.of("bootstrap.servers", bootstrap, "group.id", name, "group.protocol", name));
         reading.putAll(Map.of("enable.auto.commit", false, "auto.offset.reset", "earliest", "isolation.level", "read_committed"));
@@ -91,7 +91,7 @@ final class Steady {
                         records.partitions().forEach(one -> consumer.seek(one, records.records(one).get(0).offset()));
                         continue;
                     }
-                    // A restart then meets an open transaction more often than not.
+                    // Makes it likely that a broker restart interrupts an open transaction.
                     Thread.sleep(100);
                     producer.commitTransaction();
                     transactions.incrementAndGet();
@@ -110,13 +110,13 @@ final class Steady {
                     admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.TOPIC, topic), change)).all().get();
                     admin.describeTopics(List.of(topic)).allTopicNames().get();
                     admin.listConsumerGroupOffsets("classic").all().get();
-                    // Two replicas, because a broker that is shutting down gets no new ones, in Kafka as well.
+                    // Two replicas, because a broker in controlled shutdown is assigned no new replicas, in Kafka as well.
                     var passing = new NewTopic("passing-" + round, 1, (short) 2).configs(Map.of("min.insync.replicas", "1"));
                     admin.createTopics(List.of(passing)).all().get();
                     admin.deleteTopics(List.of("passing-" + round)).all().get();
                     adminRounds.incrementAndGet();
                 } catch (ExecutionException error) {
-                    // The client repeats a creation whose answer was lost, and is then told of its own topic.
+                    // If the response is lost, the client retries CreateTopics and finds that its own topic already exists.
                     if (!(error.getCause() instanceof RetriableException || error.getCause() instanceof TopicExistsException)) {
                         throw error;
                     }

@@ -1,4 +1,4 @@
-// A Kafka Streams application that counts words, exactly once; it runs until it is closed or its process ends.
+// A Kafka Streams word count with exactly-once semantics; it runs until it is closed or its process exits.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
@@ -33,7 +33,7 @@ final class Streams {
         });
     }
 
-    /** Counts the words of "from" in "to": a record for each word, with how often it came so far. "config" has the rest. */
+    /** Counts the words in "from" and writes each word's running count to "to". "config" has further properties. */
     private JsonNode countWords(JsonNode arguments) {
         StreamsBuilder topology = new StreamsBuilder();
         topology.stream(arguments.path("from").asText(), Consumed.with(Serdes.String(), Serdes.String()))

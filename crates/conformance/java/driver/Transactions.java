@@ -1,4 +1,4 @@
-// Transactional producers: whole transactions, single steps of long-lived producers, and copying from topic to topic.
+// Transactional producers: complete transactions, single steps of long-lived producers, and topic-to-topic copying.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
@@ -48,7 +48,7 @@ final class Transactions {
             switch (transaction.get(0).asText()) {
                 case "commit" -> producer.commitTransaction();
                 case "abort" -> producer.abortTransaction();
-                // An orderly close would abort the transaction.
+                // A graceful close would abort the transaction.
                 default -> patience = Duration.ZERO;
             }
         }
@@ -95,7 +95,7 @@ final class Transactions {
                 .set("failures", Driver.JSON.valueToTree(copier.failures));
     }
 
-    /** One copying process, with a new producer after each failure. */
+    /** A consume-transform-produce loop that creates a new producer after each failure. */
     private final class Copier {
         private final JsonNode arguments;
         private final Map<String, Integer> failures = new TreeMap<>();

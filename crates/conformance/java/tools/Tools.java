@@ -13,8 +13,8 @@ import java.util.List;
 import org.apache.kafka.common.utils.Exit;
 
 /**
- * Runs several of Kafka's tools in one virtual machine: reads command lines and writes their output and exit codes, one
- * JSON object a line. An exit ends the tool, not the virtual machine.
+ * Runs several of Kafka's tools in one JVM: reads command lines and writes their output and exit codes, one JSON object
+ * per line. An exit terminates the tool, not the JVM.
  */
 public final class Tools {
     /** Unwinds the stack of a tool that has called exit. */
@@ -48,7 +48,7 @@ public final class Tools {
         Runtime.getRuntime().halt(0);
     }
 
-    /** Prevents argparse4j from ending the virtual machine. Java has security managers up to version 23. */
+    /** Prevents argparse4j from exiting the JVM. Security managers are available up to Java 23. */
     @SuppressWarnings("removal")
     private static final class NoExit extends SecurityManager {
         @Override
@@ -86,7 +86,7 @@ public final class Tools {
             finish(0);
         } catch (java.lang.reflect.InvocationTargetException thrown) {
             if (!(thrown.getCause() instanceof Ended)) {
-                // Prints an uncaught exception as the virtual machine does.
+                // Prints an uncaught exception as the JVM does.
                 System.err.print("Exception in thread \"main\" ");
                 thrown.getCause().printStackTrace();
                 finish(1);
@@ -99,7 +99,7 @@ public final class Tools {
         throw new Ended();
     }
 
-    /** Only the first exit counts: a tool may catch the error that unwinds it and continue. */
+    /** Only the first exit code is kept: a tool may catch the error that unwinds it and continue. */
     private static void finish(int code) {
         if (answer.has("code")) {
             return;
