@@ -6,23 +6,23 @@ use ottla_types::Uuid;
 /// The value of a coordinator record `ConsumerGroupCurrentMemberAssignmentValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroupCurrentMemberAssignmentValue {
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
-    /// Epoch before this one, which a member may still send if it missed a response.
+    /// The member's previous epoch, which it may still send if a response was lost.
     ///
     /// Versions 0+.
     pub previous_member_epoch: i32,
-    /// What the member waits for: 0 nothing, 1 its own giving up of partitions, 2 that of others.
+    /// Reconciliation state: 0 stable, 1 the member must revoke partitions, 2 it waits for other members to release partitions.
     ///
     /// Versions 0+.
     pub state: i8,
-    /// Partitions that the member has, by topic.
+    /// Partitions assigned to the member, by topic.
     ///
     /// Versions 0+.
     pub assigned_partitions: Vec<TopicPartitions>,
-    /// Partitions that the member has to give up, by topic.
+    /// Partitions that the member must revoke, by topic.
     ///
     /// Versions 0+.
     pub partitions_pending_revocation: Vec<TopicPartitions>,
@@ -72,15 +72,15 @@ impl Message for ConsumerGroupCurrentMemberAssignmentValue {
 /// `TopicPartitions` of [`ConsumerGroupCurrentMemberAssignmentValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicPartitions {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,
-    /// For each partition, the epoch in which the member got it.
+    /// For each partition, the epoch in which it was assigned to the member.
     ///
     /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
     pub assignment_epochs: Option<Vec<i32>>,

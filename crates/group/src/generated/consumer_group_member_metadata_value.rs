@@ -6,7 +6,7 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, Str,
 /// The value of a coordinator record `ConsumerGroupMemberMetadataValue`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroupMemberMetadataValue {
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 0+, may be null in 0+.
     pub instance_id: Option<Str>,
@@ -14,11 +14,11 @@ pub struct ConsumerGroupMemberMetadataValue {
     ///
     /// Versions 0+, may be null in 0+.
     pub rack_id: Option<Str>,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 0+.
     pub client_id: Str,
-    /// Address from which the member is connected, such as `/127.0.0.1`.
+    /// The member's client address, such as `/127.0.0.1`.
     ///
     /// Versions 0+.
     pub client_host: Str,
@@ -30,15 +30,15 @@ pub struct ConsumerGroupMemberMetadataValue {
     ///
     /// Versions 0+, may be null in 0+.
     pub subscribed_topic_regex: Option<Str>,
-    /// How long the member may take to give up partitions or to join again, in milliseconds.
+    /// Time allowed for the member to revoke partitions or rejoin in a rebalance, in milliseconds.
     ///
     /// Versions 0+, default `-1`.
     pub rebalance_timeout_ms: i32,
-    /// The assignor that the member asks for (`group.remote.assignor`).
+    /// Server-side assignor requested by the member (`group.remote.assignor`).
     ///
     /// Versions 0+, may be null in 0+.
     pub server_assignor: Option<Str>,
-    /// What else a member of the classic protocol has said; null for others.
+    /// Additional metadata of a member that uses the classic protocol; null for other members.
     ///
     /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
     pub classic_member_metadata: Option<ClassicMemberMetadata>,
@@ -146,11 +146,11 @@ impl ConsumerGroupMemberMetadataValue {
 /// `ClassicMemberMetadata` of [`ConsumerGroupMemberMetadataValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClassicMemberMetadata {
-    /// How long the member may be silent before it is removed, in milliseconds.
+    /// Time without a heartbeat after which the member is removed, in milliseconds.
     ///
     /// Versions 0+.
     pub session_timeout_ms: i32,
-    /// Protocols that the member supports, the preferred one first.
+    /// Protocols that the member supports, in order of preference.
     ///
     /// Versions 0+.
     pub supported_protocols: Vec<ClassicProtocol>,
@@ -179,11 +179,11 @@ impl ClassicMemberMetadata {
 /// `ClassicProtocol` of [`ConsumerGroupMemberMetadataValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClassicProtocol {
-    /// Name of the protocol, which is the name of an assignor.
+    /// Name of the protocol, which is an assignor name.
     ///
     /// Versions 0+.
     pub name: Str,
-    /// What the member says for this protocol.
+    /// The member's metadata for this protocol.
     ///
     /// Versions 0+.
     pub metadata: Bytes,

@@ -35,7 +35,7 @@ impl Message for ConsumerGroupPartitionMetadataValue {
 /// `TopicMetadata` of [`ConsumerGroupPartitionMetadataValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicMetadata {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -81,7 +81,7 @@ impl TopicMetadata {
 /// `PartitionMetadata` of [`ConsumerGroupPartitionMetadataValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionMetadata {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition: i32,

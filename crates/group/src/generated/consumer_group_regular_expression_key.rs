@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The key of a coordinator record `ConsumerGroupRegularExpressionKey`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroupRegularExpressionKey {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0.
     pub group_id: Str,
-    /// The expression as members send it.
+    /// The regular expression, as sent by members.
     ///
     /// Versions 0.
     pub regular_expression: Str,

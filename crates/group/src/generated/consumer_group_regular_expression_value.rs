@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The value of a coordinator record `ConsumerGroupRegularExpressionValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroupRegularExpressionValue {
-    /// Names of the topics that match.
+    /// Names of the matching topics.
     ///
     /// Versions 0+.
     pub topics: Vec<Str>,
-    /// Version of the metadata in which they were looked up.
+    /// Version of the metadata image against which the expression was resolved.
     ///
     /// Versions 0+.
     pub version: i64,
-    /// When they were looked up, in milliseconds since 1970.
+    /// When the expression was resolved, in Unix milliseconds.
     ///
     /// Versions 0+.
     pub timestamp: i64,

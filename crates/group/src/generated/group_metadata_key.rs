@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The key of a coordinator record `GroupMetadataKey`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupMetadataKey {
-    /// Name of the group.
+    /// Group id.
     ///
     /// Versions 0.
     pub group: Str,

@@ -6,23 +6,23 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The value of a coordinator record `GroupMetadataValue`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupMetadataValue {
-    /// What kind of group it is: `consumer`, `connect` or another; empty if it never had a member.
+    /// Protocol type of the group, such as `consumer` or `connect`; empty if it never had a member.
     ///
     /// Versions 0+.
     pub protocol_type: Str,
-    /// Number of the group's last assignment.
+    /// Group generation, bumped by every rebalance.
     ///
     /// Versions 0+.
     pub generation: i32,
-    /// The protocol that the group has chosen; null if it is empty.
+    /// The protocol selected for the group; null if the group is empty.
     ///
     /// Versions 0+, may be null in 0+.
     pub protocol: Option<Str>,
-    /// Member id of the group's leader; null if it is empty.
+    /// Member id of the group leader; null if the group is empty.
     ///
     /// Versions 0+, may be null in 0+.
     pub leader: Option<Str>,
-    /// When the group got its state, in milliseconds since 1970; offsets of an empty group expire from then on.
+    /// When the group entered its current state, in Unix milliseconds; an empty group's offset retention starts then.
     ///
     /// Versions 2+, default `-1`, ignorable in other versions.
     pub current_state_timestamp: i64,
@@ -93,31 +93,31 @@ pub struct MemberMetadata {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`); null for others.
+    /// Instance id of a static member (`group.instance.id`); null for a dynamic member.
     ///
     /// Versions 3+, may be null in 3+, default `null`, ignorable in other versions.
     pub group_instance_id: Option<Str>,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 0+.
     pub client_id: Str,
-    /// Address from which the member is connected, such as `/127.0.0.1`.
+    /// The member's client address, such as `/127.0.0.1`.
     ///
     /// Versions 0+.
     pub client_host: Str,
-    /// How long the member may take to join again, in milliseconds; -1 for its session timeout.
+    /// Time allowed for the member to rejoin in a rebalance, in milliseconds; -1 to use its session timeout.
     ///
     /// Versions 1+, default `-1`, ignorable in other versions.
     pub rebalance_timeout: i32,
-    /// How long the member may be silent before it is removed, in milliseconds.
+    /// Time without a heartbeat after which the member is removed, in milliseconds.
     ///
     /// Versions 0+.
     pub session_timeout: i32,
-    /// What the member says for the protocol that was chosen.
+    /// The member's metadata for the selected protocol.
     ///
     /// Versions 0+.
     pub subscription: Bytes,
-    /// What the member works on, in the form of the group's protocol.
+    /// The member's assignment, encoded according to the group's protocol.
     ///
     /// Versions 0+.
     pub assignment: Bytes,

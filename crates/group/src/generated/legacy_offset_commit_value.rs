@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The value of a coordinator record `LegacyOffsetCommitValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LegacyOffsetCommitValue {
-    /// Offset from which the group continues.
+    /// Offset at which the group resumes consuming.
     ///
     /// Versions 0.
     pub offset: i64,
-    /// Text that the client stores with the offset.
+    /// Metadata string that the client commits with the offset.
     ///
     /// Versions 0.
     pub metadata: Str,
-    /// When the offset was stored, in milliseconds since 1970.
+    /// When the offset was committed, in Unix milliseconds.
     ///
     /// Versions 0.
     pub commit_timestamp: i64,

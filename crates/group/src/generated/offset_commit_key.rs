@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The key of a coordinator record `OffsetCommitKey`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OffsetCommitKey {
-    /// Name of the group.
+    /// Group id.
     ///
     /// Versions 0.
     pub group: Str,
@@ -13,7 +13,7 @@ pub struct OffsetCommitKey {
     ///
     /// Versions 0.
     pub topic: Str,
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0.
     pub partition: i32,

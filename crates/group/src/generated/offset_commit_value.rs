@@ -6,27 +6,27 @@ use ottla_types::Uuid;
 /// The value of a coordinator record `OffsetCommitValue`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetCommitValue {
-    /// Offset from which the group continues.
+    /// Offset at which the group resumes consuming.
     ///
     /// Versions 0+.
     pub offset: i64,
-    /// Leader epoch of the last record that was consumed; -1 if not known.
+    /// Leader epoch of the last consumed record; -1 if unknown.
     ///
     /// Versions 3+, default `-1`, ignorable in other versions.
     pub leader_epoch: i32,
-    /// Text that the client stores with the offset.
+    /// Metadata string that the client commits with the offset.
     ///
     /// Versions 0+.
     pub metadata: Str,
-    /// When the offset was stored, in milliseconds since 1970.
+    /// When the offset was committed, in Unix milliseconds.
     ///
     /// Versions 0+.
     pub commit_timestamp: i64,
-    /// When the offset expires, in milliseconds since 1970; -1 if the broker's own setting decides.
+    /// When the offset expires, in Unix milliseconds; -1 if the broker's offset retention applies.
     ///
     /// Versions 1, default `-1`, ignorable in other versions.
     pub expire_timestamp: i64,
-    /// Id of the topic; zero if not known.
+    /// Id of the topic; zero if unknown.
     ///
     /// Versions 4+, tag 0 in 4+, ignorable in other versions.
     pub topic_id: Uuid,

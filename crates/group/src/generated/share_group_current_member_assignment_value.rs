@@ -6,19 +6,19 @@ use ottla_types::Uuid;
 /// The value of a coordinator record `ShareGroupCurrentMemberAssignmentValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroupCurrentMemberAssignmentValue {
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
-    /// Epoch before this one, which a member may still send if it missed a response.
+    /// The member's previous epoch, which it may still send if a response was lost.
     ///
     /// Versions 0+.
     pub previous_member_epoch: i32,
-    /// Kafka's number of the member's state.
+    /// Kafka's code for the member's reconciliation state.
     ///
     /// Versions 0+.
     pub state: i8,
-    /// Partitions that the member has, by topic.
+    /// Partitions assigned to the member, by topic.
     ///
     /// Versions 0+.
     pub assigned_partitions: Vec<TopicPartitions>,
@@ -57,11 +57,11 @@ impl Message for ShareGroupCurrentMemberAssignmentValue {
 /// `TopicPartitions` of [`ShareGroupCurrentMemberAssignmentValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicPartitions {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

@@ -9,11 +9,11 @@ pub struct ShareGroupMemberMetadataValue {
     ///
     /// Versions 0+, may be null in 0+.
     pub rack_id: Option<Str>,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 0+.
     pub client_id: Str,
-    /// Address from which the member is connected, such as `/127.0.0.1`.
+    /// The member's client address, such as `/127.0.0.1`.
     ///
     /// Versions 0+.
     pub client_host: Str,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The value of a coordinator record `ShareGroupMetadataValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroupMetadataValue {
-    /// The group's epoch, which grows with its members, subscriptions and topics.
+    /// Group epoch, bumped when members, subscriptions or topics change.
     ///
     /// Versions 0+.
     pub epoch: i32,
-    /// Hash of the topics to which the group subscribes, by which a coordinator notices changes.
+    /// Hash of the subscribed topics' metadata, which the coordinator uses to detect changes.
     ///
     /// Versions 0+.
     pub metadata_hash: i64,

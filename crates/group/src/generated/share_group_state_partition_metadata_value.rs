@@ -6,15 +6,15 @@ use ottla_types::Uuid;
 /// The value of a coordinator record `ShareGroupStatePartitionMetadataValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroupStatePartitionMetadataValue {
-    /// Partitions whose state is being set up.
+    /// Share-partitions whose state is being initialized.
     ///
     /// Versions 0+.
     pub initializing_topics: Vec<TopicPartitionsInfo>,
-    /// Partitions that have a state.
+    /// Share-partitions whose state is initialized.
     ///
     /// Versions 0+.
     pub initialized_topics: Vec<TopicPartitionsInfo>,
-    /// Topics whose state is being deleted.
+    /// Topics whose share-partition state is being deleted.
     ///
     /// Versions 0+.
     pub deleting_topics: Vec<TopicInfo>,
@@ -58,7 +58,7 @@ impl Message for ShareGroupStatePartitionMetadataValue {
 /// `TopicPartitionsInfo` of [`ShareGroupStatePartitionMetadataValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicPartitionsInfo {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -66,7 +66,7 @@ pub struct TopicPartitionsInfo {
     ///
     /// Versions 0+.
     pub topic_name: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,
@@ -94,7 +94,7 @@ impl TopicPartitionsInfo {
 /// `TopicInfo` of [`ShareGroupStatePartitionMetadataValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicInfo {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,

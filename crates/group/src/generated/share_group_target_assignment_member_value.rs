@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The value of a coordinator record `ShareGroupTargetAssignmentMemberValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroupTargetAssignmentMemberValue {
-    /// Partitions that the member is to have in the end, by topic.
+    /// The member's target partitions, by topic.
     ///
     /// Versions 0+.
     pub topic_partitions: Vec<TopicPartition>,
@@ -38,11 +38,11 @@ impl Message for ShareGroupTargetAssignmentMemberValue {
 /// `TopicPartition` of [`ShareGroupTargetAssignmentMemberValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicPartition {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

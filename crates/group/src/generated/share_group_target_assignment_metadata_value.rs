@@ -5,11 +5,11 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, wire
 /// The value of a coordinator record `ShareGroupTargetAssignmentMetadataValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroupTargetAssignmentMetadataValue {
-    /// Epoch of the group for which the target assignment was computed.
+    /// Group epoch for which the target assignment was computed.
     ///
     /// Versions 0+.
     pub assignment_epoch: i32,
-    /// When the target assignment was computed, in milliseconds since 1970.
+    /// When the target assignment was computed, in Unix milliseconds.
     ///
     /// Versions 0+, tag 0 in 0+, default `0`, ignorable in other versions.
     pub assignment_timestamp: i64,

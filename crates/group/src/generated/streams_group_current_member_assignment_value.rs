@@ -5,15 +5,15 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, Str,
 /// The value of a coordinator record `StreamsGroupCurrentMemberAssignmentValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsGroupCurrentMemberAssignmentValue {
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
-    /// Epoch before this one, which a member may still send if it missed a response.
+    /// The member's previous epoch, which it may still send if a response was lost.
     ///
     /// Versions 0+.
     pub previous_member_epoch: i32,
-    /// Kafka's number of the member's state.
+    /// Kafka's code for the member's reconciliation state.
     ///
     /// Versions 0+.
     pub state: i8,
@@ -21,23 +21,23 @@ pub struct StreamsGroupCurrentMemberAssignmentValue {
     ///
     /// Versions 0+.
     pub active_tasks: Vec<TaskIds>,
-    /// Tasks that only keep a copy of another member's state.
+    /// Tasks that only maintain a replica of an active task's state.
     ///
     /// Versions 0+.
     pub standby_tasks: Vec<TaskIds>,
-    /// Tasks that copy state before they become active.
+    /// Tasks that restore state before they become active.
     ///
     /// Versions 0+.
     pub warmup_tasks: Vec<TaskIds>,
-    /// Active tasks that the member has to give up.
+    /// Active tasks that the member must revoke.
     ///
     /// Versions 0+.
     pub active_tasks_pending_revocation: Vec<TaskIds>,
-    /// Standby tasks that the member has to give up.
+    /// Standby tasks that the member must revoke.
     ///
     /// Versions 0+.
     pub standby_tasks_pending_revocation: Vec<TaskIds>,
-    /// Warm-up tasks that the member has to give up.
+    /// Warm-up tasks that the member must revoke.
     ///
     /// Versions 0+.
     pub warmup_tasks_pending_revocation: Vec<TaskIds>,
@@ -118,15 +118,15 @@ impl Message for StreamsGroupCurrentMemberAssignmentValue {
 /// `TaskIds` of [`StreamsGroupCurrentMemberAssignmentValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskIds {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
-    /// Numbers of partitions, with one task for each.
+    /// Partition indexes, one per task.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,
-    /// For each partition, the epoch in which the member got it.
+    /// For each partition, the epoch in which it was assigned to the member.
     ///
     /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
     pub assignment_epochs: Option<Vec<i32>>,

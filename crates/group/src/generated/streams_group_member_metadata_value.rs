@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The value of a coordinator record `StreamsGroupMemberMetadataValue`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroupMemberMetadataValue {
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 0+, may be null in 0+.
     pub instance_id: Option<Str>,
@@ -13,31 +13,31 @@ pub struct StreamsGroupMemberMetadataValue {
     ///
     /// Versions 0+, may be null in 0+.
     pub rack_id: Option<Str>,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 0+.
     pub client_id: Str,
-    /// Address from which the member is connected, such as `/127.0.0.1`.
+    /// The member's client address, such as `/127.0.0.1`.
     ///
     /// Versions 0+.
     pub client_host: Str,
-    /// How long the member may take to give up partitions or to join again, in milliseconds.
+    /// Time allowed for the member to revoke partitions or rejoin in a rebalance, in milliseconds.
     ///
     /// Versions 0+, default `-1`.
     pub rebalance_timeout_ms: i32,
-    /// Number of the topology that the member runs.
+    /// Epoch of the topology that the member runs.
     ///
     /// Versions 0+.
     pub topology_epoch: i32,
-    /// Id of the process; its members share their state on disk.
+    /// Id of the Kafka Streams process; members in one process share a state directory.
     ///
     /// Versions 0+.
     pub process_id: Str,
-    /// Address at which the application answers queries; null if it has none.
+    /// Endpoint for interactive queries; null if the application has none.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub user_endpoint: Option<Endpoint>,
-    /// Labels of the member, by which standby tasks are spread.
+    /// The member's client tags, used to distribute standby tasks.
     ///
     /// Versions 0+.
     pub client_tags: Vec<KeyValue>,
@@ -138,11 +138,11 @@ impl Endpoint {
 /// `KeyValue` of [`StreamsGroupMemberMetadataValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyValue {
-    /// Name of the label.
+    /// Name of the tag.
     ///
     /// Versions 0+.
     pub key: Str,
-    /// Its value.
+    /// Value of the tag.
     ///
     /// Versions 0+.
     pub value: Str,

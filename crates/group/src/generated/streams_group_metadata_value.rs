@@ -5,15 +5,15 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, Str,
 /// The value of a coordinator record `StreamsGroupMetadataValue`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroupMetadataValue {
-    /// The group's epoch, which grows with its members, topology and topics.
+    /// Group epoch, bumped when members, the topology or topics change.
     ///
     /// Versions 0+.
     pub epoch: i32,
-    /// Hash of the topics to which the group subscribes, by which a coordinator notices changes.
+    /// Hash of the subscribed topics' metadata, which the coordinator uses to detect changes.
     ///
     /// Versions 0+.
     pub metadata_hash: i64,
-    /// Epoch of the last topology whose topics fit; -1 if there is none.
+    /// Epoch of the last topology whose topics passed validation; -1 if there is none.
     ///
     /// Versions 0+, tag 0 in 0+, default `-1`.
     pub validated_topology_epoch: i32,
@@ -168,7 +168,7 @@ pub struct LastAssignmentConfig {
     ///
     /// Versions 0+.
     pub key: Str,
-    /// Its value.
+    /// Value of the config.
     ///
     /// Versions 0+.
     pub value: Str,

@@ -9,11 +9,11 @@ pub struct StreamsGroupTargetAssignmentMemberValue {
     ///
     /// Versions 0+.
     pub active_tasks: Vec<TaskIds>,
-    /// Tasks that only keep a copy of another member's state.
+    /// Tasks that only maintain a replica of an active task's state.
     ///
     /// Versions 0+.
     pub standby_tasks: Vec<TaskIds>,
-    /// Tasks that copy state before they become active.
+    /// Tasks that restore state before they become active.
     ///
     /// Versions 0+.
     pub warmup_tasks: Vec<TaskIds>,
@@ -55,11 +55,11 @@ impl Message for StreamsGroupTargetAssignmentMemberValue {
 /// `TaskIds` of [`StreamsGroupTargetAssignmentMemberValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskIds {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
-    /// Numbers of partitions, with one task for each.
+    /// Partition indexes, one per task.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The value of a coordinator record `StreamsGroupTopologyValue`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsGroupTopologyValue {
-    /// Number of the topology.
+    /// Topology epoch.
     ///
     /// Versions 0+.
     pub epoch: i32,
-    /// Parts of the topology.
+    /// Subtopologies that make up the topology.
     ///
     /// Versions 0+.
     pub subtopologies: Vec<Subtopology>,
@@ -43,31 +43,31 @@ impl Message for StreamsGroupTopologyValue {
 /// `Subtopology` of [`StreamsGroupTopologyValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Subtopology {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
-    /// Topics that it reads.
+    /// Source topics of the subtopology.
     ///
     /// Versions 0+.
     pub source_topics: Vec<Str>,
-    /// Regular expressions for topics that it reads.
+    /// Regular expressions that match source topics of the subtopology.
     ///
     /// Versions 0+.
     pub source_topic_regex: Vec<Str>,
-    /// Topics that hold its state.
+    /// Changelog topics of the subtopology's state stores.
     ///
     /// Versions 0+.
     pub state_changelog_topics: Vec<TopicInfo>,
-    /// Topics by which it passes records on to other parts.
+    /// Repartition topics that the subtopology produces to.
     ///
     /// Versions 0+.
     pub repartition_sink_topics: Vec<Str>,
-    /// Topics by which it gets records from other parts.
+    /// Repartition topics that the subtopology consumes from.
     ///
     /// Versions 0+.
     pub repartition_source_topics: Vec<TopicInfo>,
-    /// Topics that need the same number of partitions.
+    /// Sets of topics that must be co-partitioned.
     ///
     /// Versions 0+.
     pub copartition_groups: Vec<CopartitionGroup>,
@@ -143,7 +143,7 @@ pub struct TopicInfo {
     ///
     /// Versions 0+.
     pub partitions: i32,
-    /// Number of replicas of each partition; 0 for the broker's default.
+    /// Replication factor; 0 for the broker's default.
     ///
     /// Versions 0+.
     pub replication_factor: i16,
@@ -180,15 +180,15 @@ impl TopicInfo {
 /// `CopartitionGroup` of [`StreamsGroupTopologyValue`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CopartitionGroup {
-    /// Positions in the list of the same name.
+    /// Indexes into the subtopology's list of the same name.
     ///
     /// Versions 0+.
     pub source_topics: Vec<i16>,
-    /// Positions in the list of the same name.
+    /// Indexes into the subtopology's list of the same name.
     ///
     /// Versions 0+.
     pub source_topic_regex: Vec<i16>,
-    /// Positions in the list of the same name.
+    /// Indexes into the subtopology's list of the same name.
     ///
     /// Versions 0+.
     pub repartition_source_topics: Vec<i16>,
@@ -239,7 +239,7 @@ pub struct TopicConfig {
     ///
     /// Versions 0+.
     pub key: Str,
-    /// Its value.
+    /// Value of the config.
     ///
     /// Versions 0+.
     pub value: Str,

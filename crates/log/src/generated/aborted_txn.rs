@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The structure `AbortedTxn`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AbortedTxn {
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,
@@ -13,11 +13,11 @@ pub struct AbortedTxn {
     ///
     /// Versions 0+.
     pub first_offset: i64,
-    /// Offset of the marker that ends the transaction.
+    /// Offset of the abort marker.
     ///
     /// Versions 0+.
     pub last_offset: i64,
-    /// The last stable offset after that marker.
+    /// Last stable offset after the abort marker was appended.
     ///
     /// Versions 0+.
     pub last_stable_offset: i64,

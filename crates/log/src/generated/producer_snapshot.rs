@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The structure `ProducerSnapshot`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProducerSnapshot {
-    /// CRC-32C of everything behind it.
+    /// CRC-32C of all bytes after this field.
     ///
     /// Versions 1.
     pub crc: u32,
@@ -41,7 +41,7 @@ impl Message for ProducerSnapshot {
 /// `ProducerEntry` of [`ProducerSnapshot`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProducerEntry {
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 1.
     pub producer_id: i64,
@@ -49,27 +49,27 @@ pub struct ProducerEntry {
     ///
     /// Versions 1.
     pub epoch: i16,
-    /// Sequence number of its last record; -1 if it has written only markers.
+    /// Sequence number of the producer's last record; -1 if it has written only markers.
     ///
     /// Versions 1.
     pub last_sequence: i32,
-    /// Offset of its last record; -1 if it has written only markers.
+    /// Offset of the producer's last record; -1 if it has written only markers.
     ///
     /// Versions 1.
     pub last_offset: i64,
-    /// Last offset of its last batch less the batch's first.
+    /// Last offset minus base offset of the producer's last batch.
     ///
     /// Versions 1.
     pub offset_delta: i32,
-    /// Largest timestamp of its last batch.
+    /// Largest timestamp of the producer's last batch.
     ///
     /// Versions 1.
     pub timestamp: i64,
-    /// Epoch of the coordinator that wrote its last marker; -1 if there is none.
+    /// Coordinator epoch of the producer's last transaction marker; -1 if there is none.
     ///
     /// Versions 1.
     pub coordinator_epoch: i32,
-    /// First offset of its open transaction; -1 if none is open.
+    /// First offset of the producer's open transaction; -1 if none is open.
     ///
     /// Versions 1.
     pub current_txn_first_offset: i64,

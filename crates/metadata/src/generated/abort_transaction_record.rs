@@ -5,7 +5,7 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, Str,
 /// The metadata record `AbortTransactionRecord`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AbortTransactionRecord {
-    /// Why the transaction was aborted; null if that is not said.
+    /// Why the transaction was aborted; null if no reason is recorded.
     ///
     /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
     pub reason: Option<Str>,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The metadata record `AccessControlEntryRecord`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AccessControlEntryRecord {
-    /// Id by which the entry is removed.
+    /// Id of the ACL, which a later removal refers to.
     ///
     /// Versions 0+.
     pub id: Uuid,
@@ -14,27 +14,27 @@ pub struct AccessControlEntryRecord {
     ///
     /// Versions 0+.
     pub resource_type: i8,
-    /// Name of the resource, or the beginning of names.
+    /// Resource name, or name prefix.
     ///
     /// Versions 0+.
     pub resource_name: Str,
-    /// What the resource's name is: 3 a whole name, 4 the beginning of names.
+    /// How the resource name is matched: 3 literal, 4 prefixed.
     ///
     /// Versions 0+.
     pub pattern_type: i8,
-    /// User that the entry is about, such as `User:alice`.
+    /// Principal that the ACL applies to, such as `User:alice`.
     ///
     /// Versions 0+.
     pub principal: Str,
-    /// Address from which the user connects; `*` for any.
+    /// Client address that the ACL applies to; `*` for any.
     ///
     /// Versions 0+.
     pub host: Str,
-    /// Kafka's number of the operation, such as 3 for reading and 4 for writing.
+    /// Kafka's code for the ACL operation, such as 3 for Read and 4 for Write.
     ///
     /// Versions 0+.
     pub operation: i8,
-    /// 2 denies, 3 allows.
+    /// 2 deny, 3 allow.
     ///
     /// Versions 0+.
     pub permission_type: i8,

@@ -5,7 +5,7 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, Str,
 /// The metadata record `BeginTransactionRecord`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BeginTransactionRecord {
-    /// What the transaction is for; null if it has no name.
+    /// Name that describes the transaction's purpose; null if it has none.
     ///
     /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
     pub name: Option<Str>,

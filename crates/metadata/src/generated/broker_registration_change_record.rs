@@ -10,23 +10,23 @@ pub struct BrokerRegistrationChangeRecord {
     ///
     /// Versions 0+.
     pub broker_id: i32,
-    /// Number of the broker's registration; an older one is refused.
+    /// Broker epoch, assigned at registration; requests with a stale epoch are rejected.
     ///
     /// Versions 0+.
     pub broker_epoch: i64,
-    /// 1 fences the broker, -1 lets it serve, 0 changes nothing.
+    /// 1 fences the broker, -1 unfences it, 0 if unchanged.
     ///
     /// Versions 0+, tag 0 in 0+.
     pub fenced: i8,
-    /// 1 if the broker begins to hand over its partitions, 0 changes nothing.
+    /// 1 if the broker enters controlled shutdown, 0 if unchanged.
     ///
     /// Versions 1+, tag 1 in 1+.
     pub in_controlled_shutdown: i8,
-    /// Ids of the log directories that work; empty changes nothing.
+    /// Ids of the online log directories; empty if unchanged.
     ///
     /// Versions 2+, tag 2 in 2+.
     pub log_dirs: Vec<Uuid>,
-    /// Ids of log directories that get no new replicas; null changes nothing.
+    /// Ids of the cordoned log directories, in which no new replicas are placed; null if unchanged.
     ///
     /// Versions 3+, may be null in 3+, tag 3 in 3+, default `null`.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The metadata record `ClientQuotaRecord`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClientQuotaRecord {
-    /// Whom the quota is for: a user, a client id, an address, or a user with a client id.
+    /// The quota entity: a user, a client id, an IP address, or a user and a client id.
     ///
     /// Versions 0+.
     pub entity: Vec<EntityData>,
@@ -13,11 +13,11 @@ pub struct ClientQuotaRecord {
     ///
     /// Versions 0+.
     pub key: Str,
-    /// The limit, in the quota's own unit.
+    /// The limit, in the unit of the quota.
     ///
     /// Versions 0+.
     pub value: f64,
-    /// Whether the quota is taken away.
+    /// Whether the quota is removed.
     ///
     /// Versions 0+.
     pub remove: bool,
@@ -56,7 +56,7 @@ pub struct EntityData {
     ///
     /// Versions 0+.
     pub entity_type: Str,
-    /// Name of the user or client id, or the address; null for all without a quota of their own.
+    /// User name, client id or IP address; null for the default entity.
     ///
     /// Versions 0+, may be null in 0+.
     pub entity_name: Option<Str>,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The metadata record `ConfigRecord`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConfigRecord {
-    /// What the configs belong to: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
+    /// Type of the config resource: 2 topic, 4 broker, 16 client metrics, 32 group.
     ///
     /// Versions 0+.
     pub resource_type: i8,
-    /// Name of the topic or group, or the broker's id; empty for all brokers.
+    /// Topic name, group id or broker id; empty for the cluster-wide broker default.
     ///
     /// Versions 0+.
     pub resource_name: Str,
@@ -17,7 +17,7 @@ pub struct ConfigRecord {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Its value; null takes it away.
+    /// Value of the config; null deletes it.
     ///
     /// Versions 0+, may be null in 0+.
     pub value: Option<Str>,

@@ -5,27 +5,27 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The metadata record `DelegationTokenRecord`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DelegationTokenRecord {
-    /// User for whom the token stands.
+    /// Principal that the token authenticates as.
     ///
     /// Versions 0+.
     pub owner: Str,
-    /// User who asked for the token.
+    /// Principal that requested the token.
     ///
     /// Versions 0+.
     pub requester: Str,
-    /// Users who may renew the token.
+    /// Principals that may renew the token.
     ///
     /// Versions 0+.
     pub renewers: Vec<Str>,
-    /// When the token was made, in milliseconds since 1970.
+    /// When the token was issued, in Unix milliseconds.
     ///
     /// Versions 0+.
     pub issue_timestamp: i64,
-    /// When the token ends even if it is renewed, in milliseconds since 1970.
+    /// When the token expires even if it is renewed, in Unix milliseconds.
     ///
     /// Versions 0+.
     pub max_timestamp: i64,
-    /// When the token ends unless it is renewed, in milliseconds since 1970.
+    /// When the token expires unless it is renewed, in Unix milliseconds.
     ///
     /// Versions 0+.
     pub expiration_timestamp: i64,

@@ -9,7 +9,7 @@ pub struct FeatureLevelRecord {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// The level that the cluster uses; 0 turns the feature off.
+    /// The finalized level; 0 disables the feature.
     ///
     /// Versions 0+.
     pub feature_level: i16,

@@ -6,47 +6,47 @@ use ottla_types::Uuid;
 /// The metadata record `PartitionChangeRecord`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionChangeRecord {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+, default `-1`.
     pub partition_id: i32,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Brokers whose replica is in sync; null changes nothing.
+    /// Broker ids of the in-sync replicas; null if unchanged.
     ///
     /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
     pub isr: Option<Vec<i32>>,
-    /// Node id of the leader; -1 if there is none, -2 changes nothing.
+    /// Node id of the leader; -1 if there is none, -2 if unchanged.
     ///
     /// Versions 0+, tag 1 in 0+, default `-2`.
     pub leader: i32,
-    /// Brokers that have a replica, the preferred leader first; null changes nothing.
+    /// Broker ids of the replicas, preferred leader first; null if unchanged.
     ///
     /// Versions 0+, may be null in 0+, tag 2 in 0+, default `null`.
     pub replicas: Option<Vec<i32>>,
-    /// Brokers that lose their replica when the reassignment is done; null changes nothing.
+    /// Replicas that are removed when the reassignment completes; null if unchanged.
     ///
     /// Versions 0+, may be null in 0+, tag 3 in 0+, default `null`.
     pub removing_replicas: Option<Vec<i32>>,
-    /// Brokers that get a replica in the reassignment; null changes nothing.
+    /// Replicas that the reassignment adds; null if unchanged.
     ///
     /// Versions 0+, may be null in 0+, tag 4 in 0+, default `null`.
     pub adding_replicas: Option<Vec<i32>>,
-    /// 1 if the leader may have lost committed records, else 0; -1 changes nothing.
+    /// 1 if the leader is recovering after an unclean election and may have lost committed records, otherwise 0; -1 if unchanged.
     ///
     /// Versions 0+, tag 5 in 0+, default `-1`.
     pub leader_recovery_state: i8,
-    /// For each replica, the id of its log directory; null changes nothing.
+    /// For each replica, the id of its log directory; null if unchanged.
     ///
     /// Versions 1+, may be null in 1+, tag 8 in 1+, default `null`.
     pub directories: Option<Vec<Uuid>>,
-    /// Brokers that are not in sync and still have every committed record (KIP-966); null changes nothing.
+    /// Replicas outside the ISR that still have every committed record (KIP-966); null if unchanged.
     ///
     /// Versions 2+, may be null in 2+, tag 6 in 2+, default `null`.
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// The last leader, if there is none now; null changes nothing.
+    /// The last known leader, if the partition has no leader; null if unchanged.
     ///
     /// Versions 2+, may be null in 2+, tag 7 in 2+, default `null`.
     pub last_known_elr: Option<Vec<i32>>,

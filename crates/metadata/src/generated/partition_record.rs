@@ -6,27 +6,27 @@ use ottla_types::Uuid;
 /// The metadata record `PartitionRecord`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionRecord {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+, default `-1`.
     pub partition_id: i32,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Brokers that have a replica, the preferred leader first.
+    /// Broker ids of the replicas, preferred leader first.
     ///
     /// Versions 0+.
     pub replicas: Vec<i32>,
-    /// Brokers whose replica is in sync.
+    /// Broker ids of the in-sync replicas.
     ///
     /// Versions 0+.
     pub isr: Vec<i32>,
-    /// Brokers that lose their replica when the reassignment is done.
+    /// Replicas that are removed when the reassignment completes.
     ///
     /// Versions 0+.
     pub removing_replicas: Vec<i32>,
-    /// Brokers that get a replica in the reassignment.
+    /// Replicas that the reassignment adds.
     ///
     /// Versions 0+.
     pub adding_replicas: Vec<i32>,
@@ -34,15 +34,15 @@ pub struct PartitionRecord {
     ///
     /// Versions 0+, default `-1`.
     pub leader: i32,
-    /// 1 if the leader may have lost committed records, else 0.
+    /// 1 if the leader is recovering after an unclean election and may have lost committed records, otherwise 0.
     ///
     /// Versions 0+, tag 0 in 0+, default `0`.
     pub leader_recovery_state: i8,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+, default `-1`.
     pub leader_epoch: i32,
-    /// Grows with every change of the partition.
+    /// Partition epoch, bumped on every change to the partition.
     ///
     /// Versions 0+, default `-1`.
     pub partition_epoch: i32,
@@ -50,11 +50,11 @@ pub struct PartitionRecord {
     ///
     /// Versions 1+.
     pub directories: Vec<Uuid>,
-    /// Brokers that are not in sync and still have every committed record (KIP-966).
+    /// Replicas outside the ISR that still have every committed record (KIP-966).
     ///
     /// Versions 2+, may be null in 2+, tag 1 in 2+, default `null`.
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// The last leader, if there is none now.
+    /// The last known leader, if the partition has no leader.
     ///
     /// Versions 2+, may be null in 2+, tag 2 in 2+, default `null`.
     pub last_known_elr: Option<Vec<i32>>,

@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The metadata record `ProducerIdsRecord`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProducerIdsRecord {
-    /// Broker that got the last block of producer ids.
+    /// Broker to which the latest producer id block was allocated.
     ///
     /// Versions 0+.
     pub broker_id: i32,
-    /// Number of the broker's registration; an older one is refused.
+    /// Broker epoch, assigned at registration; requests with a stale epoch are rejected.
     ///
     /// Versions 0+, default `-1`.
     pub broker_epoch: i64,
-    /// First producer id that no broker has got.
+    /// First unallocated producer id.
     ///
     /// Versions 0+.
     pub next_producer_id: i64,

@@ -10,19 +10,19 @@ pub struct RegisterBrokerRecord {
     ///
     /// Versions 0+.
     pub broker_id: i32,
-    /// For migrations from ZooKeeper, which Kafka 4 no longer has.
+    /// Used for ZooKeeper migration, which Kafka 4 removed.
     ///
     /// Versions 2+, default `false`.
     pub is_migrating_zk_broker: bool,
-    /// Id of one run of the process.
+    /// Id of the process incarnation; it changes on every restart.
     ///
     /// Versions 0+.
     pub incarnation_id: Uuid,
-    /// Number of the broker's registration; an older one is refused.
+    /// Broker epoch, assigned at registration; requests with a stale epoch are rejected.
     ///
     /// Versions 0+.
     pub broker_epoch: i64,
-    /// Addresses of the broker's listeners.
+    /// Endpoints of the broker's listeners.
     ///
     /// Versions 0+.
     pub end_points: Vec<BrokerEndpoint>,
@@ -34,19 +34,19 @@ pub struct RegisterBrokerRecord {
     ///
     /// Versions 0+, may be null in 0+.
     pub rack: Option<Str>,
-    /// Whether the broker is registered but does not serve yet.
+    /// Whether the broker is fenced: registered, but not yet serving clients.
     ///
     /// Versions 0+, default `true`.
     pub fenced: bool,
-    /// Whether the broker is handing over its partitions before it stops.
+    /// Whether the broker is in controlled shutdown.
     ///
     /// Versions 1+, default `false`.
     pub in_controlled_shutdown: bool,
-    /// Ids of the broker's log directories that work.
+    /// Ids of the broker's online log directories.
     ///
     /// Versions 3+, tag 0 in 3+.
     pub log_dirs: Vec<Uuid>,
-    /// Ids of log directories that get no new replicas.
+    /// Ids of the cordoned log directories, in which no new replicas are placed.
     ///
     /// Versions 4+, may be null in 4+, tag 1 in 4+, default `null`.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
@@ -198,7 +198,7 @@ pub struct BrokerEndpoint {
     ///
     /// Versions 0+.
     pub port: u16,
-    /// How connections are secured: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Security protocol of the listener: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     ///
     /// Versions 0+.
     pub security_protocol: i16,
@@ -232,11 +232,11 @@ pub struct BrokerFeature {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Lowest level that is supported.
+    /// Lowest supported level.
     ///
     /// Versions 0+.
     pub min_supported_version: i16,
-    /// Highest level that is supported.
+    /// Highest supported level.
     ///
     /// Versions 0+.
     pub max_supported_version: i16,

@@ -10,15 +10,15 @@ pub struct RegisterControllerRecord {
     ///
     /// Versions 0+.
     pub controller_id: i32,
-    /// Id of one run of the process.
+    /// Id of the process incarnation; it changes on every restart.
     ///
     /// Versions 0+.
     pub incarnation_id: Uuid,
-    /// For migrations from ZooKeeper, which Kafka 4 no longer has.
+    /// Used for ZooKeeper migration, which Kafka 4 removed.
     ///
     /// Versions 0+.
     pub zk_migration_ready: bool,
-    /// Addresses of the controller's listeners.
+    /// Endpoints of the controller's listeners.
     ///
     /// Versions 0+.
     pub end_points: Vec<ControllerEndpoint>,
@@ -77,7 +77,7 @@ pub struct ControllerEndpoint {
     ///
     /// Versions 0+.
     pub port: u16,
-    /// How connections are secured: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Security protocol of the listener: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     ///
     /// Versions 0+.
     pub security_protocol: i16,
@@ -111,11 +111,11 @@ pub struct ControllerFeature {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Lowest level that is supported.
+    /// Lowest supported level.
     ///
     /// Versions 0+.
     pub min_supported_version: i16,
-    /// Highest level that is supported.
+    /// Highest supported level.
     ///
     /// Versions 0+.
     pub max_supported_version: i16,

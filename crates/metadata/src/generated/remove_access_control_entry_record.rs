@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The metadata record `RemoveAccessControlEntryRecord`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RemoveAccessControlEntryRecord {
-    /// Id of the entry.
+    /// Id of the ACL to remove.
     ///
     /// Versions 0+.
     pub id: Uuid,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The metadata record `RemoveTopicRecord`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RemoveTopicRecord {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,

@@ -10,7 +10,7 @@ pub struct TopicRecord {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,

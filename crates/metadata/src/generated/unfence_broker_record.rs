@@ -9,7 +9,7 @@ pub struct UnfenceBrokerRecord {
     ///
     /// Versions 0+.
     pub id: i32,
-    /// Number of the broker's registration.
+    /// Broker epoch, assigned at registration.
     ///
     /// Versions 0+.
     pub epoch: i64,

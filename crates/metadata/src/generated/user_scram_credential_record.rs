@@ -18,15 +18,15 @@ pub struct UserScramCredentialRecord {
     ///
     /// Versions 0+.
     pub salt: Bytes,
-    /// Key against which the user's proof is checked.
+    /// Key used to verify the client's proof.
     ///
     /// Versions 0+.
     pub stored_key: Bytes,
-    /// Key by which the broker proves that it knows the credential.
+    /// Key with which the broker proves that it knows the credential.
     ///
     /// Versions 0+.
     pub server_key: Bytes,
-    /// How many times the password is hashed.
+    /// Number of hash iterations applied to the password.
     ///
     /// Versions 0+.
     pub iterations: i32,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The metadata record `ZkMigrationStateRecord`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ZkMigrationStateRecord {
-    /// For migrations from ZooKeeper, which Kafka 4 no longer has.
+    /// Used for ZooKeeper migration, which Kafka 4 removed.
     ///
     /// Versions 0+.
     pub zk_migration_state: i8,

@@ -5,19 +5,19 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `AddOffsetsToTxnRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddOffsetsToTxnRequest {
-    /// Name of the transactional producer (`transactional.id`), which stays the same after a restart.
+    /// The producer's `transactional.id`, stable across restarts.
     ///
     /// Versions 0+.
     pub transactional_id: Str,
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,
-    /// Epoch of the producer; requests with an older one are refused.
+    /// Producer epoch; requests with an older epoch are fenced.
     ///
     /// Versions 0+.
     pub producer_epoch: i16,
-    /// Group whose offsets become part of the transaction.
+    /// Group whose offsets are added to the transaction.
     ///
     /// Versions 0+.
     pub group_id: Str,

@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `AddPartitionsToTxnRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddPartitionsToTxnRequest {
-    /// Partitions by transaction; brokers ask in this form.
+    /// Partitions by transaction; brokers use this batched form.
     ///
     /// Versions 4+.
     pub transactions: Vec<AddPartitionsToTxnTransaction>,
-    /// Name of the transactional producer (`transactional.id`).
+    /// The producer's `transactional.id`.
     ///
     /// Versions 0-3.
     pub v3_and_below_transactional_id: Str,
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0-3.
     pub v3_and_below_producer_id: i64,
@@ -21,7 +21,7 @@ pub struct AddPartitionsToTxnRequest {
     ///
     /// Versions 0-3.
     pub v3_and_below_producer_epoch: i16,
-    /// Partitions that become part of the transaction.
+    /// Partitions to add to the transaction.
     ///
     /// Versions 0-3.
     pub v3_and_below_topics: Vec<AddPartitionsToTxnTopic>,
@@ -115,23 +115,23 @@ impl Message for AddPartitionsToTxnRequest {
 /// `AddPartitionsToTxnTransaction` of [`AddPartitionsToTxnRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddPartitionsToTxnTransaction {
-    /// Name of the transactional producer (`transactional.id`), which stays the same after a restart.
+    /// The producer's `transactional.id`, stable across restarts.
     ///
     /// Versions 4+.
     pub transactional_id: Str,
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 4+.
     pub producer_id: i64,
-    /// Epoch of the producer; requests with an older one are refused.
+    /// Producer epoch; requests with an older epoch are fenced.
     ///
     /// Versions 4+.
     pub producer_epoch: i16,
-    /// Whether to check only that the partitions are part of the transaction, without adding them.
+    /// Whether to only verify that the partitions are in the transaction, without adding them.
     ///
     /// Versions 4+, default `false`.
     pub verify_only: bool,
-    /// Partitions that become part of the transaction.
+    /// Partitions to add to the transaction.
     ///
     /// Versions 4+.
     pub topics: Vec<AddPartitionsToTxnTopic>,
@@ -210,7 +210,7 @@ pub struct AddPartitionsToTxnTopic {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

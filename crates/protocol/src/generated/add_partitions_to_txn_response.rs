@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `AddPartitionsToTxnResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddPartitionsToTxnResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -96,7 +96,7 @@ impl Message for AddPartitionsToTxnResponse {
 /// `AddPartitionsToTxnResult` of [`AddPartitionsToTxnResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddPartitionsToTxnResult {
-    /// Name of the transactional producer (`transactional.id`), which stays the same after a restart.
+    /// The producer's `transactional.id`, stable across restarts.
     ///
     /// Versions 4+.
     pub transactional_id: Str,
@@ -190,7 +190,7 @@ impl AddPartitionsToTxnTopicResult {
 /// `AddPartitionsToTxnPartitionResult` of [`AddPartitionsToTxnResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddPartitionsToTxnPartitionResult {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

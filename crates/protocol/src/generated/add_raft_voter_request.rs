@@ -6,11 +6,11 @@ use ottla_types::Uuid;
 /// The request `AddRaftVoterRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AddRaftVoterRequest {
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+, may be null in 0+.
     pub cluster_id: Option<Str>,
-    /// How long the request may take before it is answered with an error, in milliseconds.
+    /// Request timeout, in milliseconds.
     ///
     /// Versions 0+.
     pub timeout_ms: i32,
@@ -18,7 +18,7 @@ pub struct AddRaftVoterRequest {
     ///
     /// Versions 0+.
     pub voter_id: i32,
-    /// Id of the voter's metadata directory; a replaced disk has another one.
+    /// Id of the voter's metadata directory; it changes when the disk is replaced.
     ///
     /// Versions 0+.
     pub voter_directory_id: Uuid,

@@ -9,7 +9,7 @@ pub struct AllocateProducerIdsRequest {
     ///
     /// Versions 0+.
     pub broker_id: i32,
-    /// Number of the broker's registration; an older one is refused.
+    /// Broker epoch, assigned at registration; requests with a stale epoch are rejected.
     ///
     /// Versions 0+, default `-1`.
     pub broker_epoch: i64,

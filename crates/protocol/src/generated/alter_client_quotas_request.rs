@@ -7,7 +7,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct AlterClientQuotasRequest {
     /// Versions 0+.
     pub entries: Vec<EntryData>,
-    /// Whether the request is only checked, and changes nothing.
+    /// Whether to validate the request without applying it.
     ///
     /// Versions 0+.
     pub validate_only: bool,
@@ -84,7 +84,7 @@ pub struct EntityData {
     ///
     /// Versions 0+.
     pub entity_type: Str,
-    /// Name of the user or client id, or the address; null for all without a quota of their own.
+    /// User name, client id or IP address; null for the default entity.
     ///
     /// Versions 0+, may be null in 0+.
     pub entity_name: Option<Str>,

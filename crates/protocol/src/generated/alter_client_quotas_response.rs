@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `AlterClientQuotasResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlterClientQuotasResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -53,7 +53,7 @@ pub struct EntryData {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,
@@ -100,7 +100,7 @@ pub struct EntityData {
     ///
     /// Versions 0+.
     pub entity_type: Str,
-    /// Name of the user or client id, or the address; null for all without a quota of their own.
+    /// User name, client id or IP address; null for the default entity.
     ///
     /// Versions 0+, may be null in 0+.
     pub entity_name: Option<Str>,

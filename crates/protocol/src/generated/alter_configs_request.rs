@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `AlterConfigsRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlterConfigsRequest {
-    /// Topics, brokers and others that get new configs.
+    /// Resources whose configs to replace.
     ///
     /// Versions 0+.
     pub resources: Vec<AlterConfigsResource>,
-    /// Whether the request is only checked, and changes nothing.
+    /// Whether to validate the request without applying it.
     ///
     /// Versions 0+.
     pub validate_only: bool,
@@ -48,11 +48,11 @@ impl Message for AlterConfigsRequest {
 /// `AlterConfigsResource` of [`AlterConfigsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlterConfigsResource {
-    /// What the configs belong to: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
+    /// Type of the config resource: 2 topic, 4 broker, 16 client metrics, 32 group.
     ///
     /// Versions 0+.
     pub resource_type: i8,
-    /// Name of the topic or group, or the broker's id; empty for all brokers.
+    /// Topic name, group id or broker id; empty for the cluster-wide broker default.
     ///
     /// Versions 0+.
     pub resource_name: Str,

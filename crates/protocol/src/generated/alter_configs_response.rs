@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `AlterConfigsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlterConfigsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -56,15 +56,15 @@ pub struct AlterConfigsResourceResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,
-    /// What the configs belong to: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
+    /// Type of the config resource: 2 topic, 4 broker, 16 client metrics, 32 group.
     ///
     /// Versions 0+.
     pub resource_type: i8,
-    /// Name of the topic or group, or the broker's id; empty for all brokers.
+    /// Topic name, group id or broker id; empty for the cluster-wide broker default.
     ///
     /// Versions 0+.
     pub resource_name: Str,

@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `AlterPartitionReassignmentsRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterPartitionReassignmentsRequest {
-    /// How long the request may take before it is answered with an error, in milliseconds.
+    /// Request timeout, in milliseconds.
     ///
     /// Versions 0+, default `60000`.
     pub timeout_ms: i32,
-    /// Whether a partition may get more or fewer replicas than it has.
+    /// Whether a reassignment may change a partition's replication factor.
     ///
     /// Versions 1+, default `true`.
     pub allow_replication_factor_change: bool,
-    /// Partitions that get other replicas, by topic.
+    /// Partitions to reassign, by topic.
     ///
     /// Versions 0+.
     pub topics: Vec<ReassignableTopic>,
@@ -68,7 +68,7 @@ pub struct ReassignableTopic {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Partitions that get other replicas.
+    /// Partitions to reassign.
     ///
     /// Versions 0+.
     pub partitions: Vec<ReassignablePartition>,
@@ -97,11 +97,11 @@ impl ReassignableTopic {
 /// `ReassignablePartition` of [`AlterPartitionReassignmentsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReassignablePartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Brokers that are to have a replica, the preferred leader first; null cancels a reassignment.
+    /// Target replicas, preferred leader first; null cancels a reassignment.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub replicas: Option<Vec<i32>>,

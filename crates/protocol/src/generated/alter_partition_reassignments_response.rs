@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `AlterPartitionReassignmentsResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterPartitionReassignmentsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
-    /// As in the request.
+    /// Echoes the request's value.
     ///
     /// Versions 1+, default `true`, ignorable in other versions.
     pub allow_replication_factor_change: bool,
@@ -17,7 +17,7 @@ pub struct AlterPartitionReassignmentsResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,
@@ -116,7 +116,7 @@ impl ReassignableTopicResponse {
 /// `ReassignablePartitionResponse` of [`AlterPartitionReassignmentsResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReassignablePartitionResponse {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -124,7 +124,7 @@ pub struct ReassignablePartitionResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,

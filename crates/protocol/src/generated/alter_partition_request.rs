@@ -10,7 +10,7 @@ pub struct AlterPartitionRequest {
     ///
     /// Versions 0+.
     pub broker_id: i32,
-    /// Number of the broker's registration; an older one is refused.
+    /// Broker epoch, assigned at registration; requests with a stale epoch are rejected.
     ///
     /// Versions 0+, default `-1`.
     pub broker_epoch: i64,
@@ -51,7 +51,7 @@ impl Message for AlterPartitionRequest {
 /// `TopicData` of [`AlterPartitionRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicData {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 2+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -84,11 +84,11 @@ impl TopicData {
 /// `PartitionData` of [`AlterPartitionRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,
@@ -155,7 +155,7 @@ pub struct BrokerState {
     ///
     /// Versions 3+.
     pub broker_id: i32,
-    /// Number of the broker's registration; an older one is refused.
+    /// Broker epoch, assigned at registration; requests with a stale epoch are rejected.
     ///
     /// Versions 3+, default `-1`.
     pub broker_epoch: i64,

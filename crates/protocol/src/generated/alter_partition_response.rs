@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `AlterPartitionResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlterPartitionResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -49,7 +49,7 @@ impl Message for AlterPartitionResponse {
 /// `TopicData` of [`AlterPartitionResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicData {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 2+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -82,7 +82,7 @@ impl TopicData {
 /// `PartitionData` of [`AlterPartitionResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -94,7 +94,7 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

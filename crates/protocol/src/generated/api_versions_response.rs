@@ -9,11 +9,11 @@ pub struct ApiVersionsResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// The APIs that this listener serves.
+    /// The APIs that this listener supports.
     ///
     /// Versions 0+.
     pub api_keys: Vec<ApiVersion>,
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -21,15 +21,15 @@ pub struct ApiVersionsResponse {
     ///
     /// Versions 3+, tag 0 in 3+, ignorable in other versions.
     pub supported_features: Vec<SupportedFeatureKey>,
-    /// Grows when a finalized level changes; -1 if not known.
+    /// Increases when a finalized feature level changes; -1 if unknown.
     ///
     /// Versions 3+, tag 1 in 3+, default `-1`, ignorable in other versions.
     pub finalized_features_epoch: i64,
-    /// Feature levels that the cluster uses.
+    /// Feature levels finalized for the cluster.
     ///
     /// Versions 3+, tag 2 in 3+, ignorable in other versions.
     pub finalized_features: Vec<FinalizedFeatureKey>,
-    /// For migrations from ZooKeeper, which Kafka 4 no longer has.
+    /// Used for ZooKeeper migration, which Kafka 4 removed.
     ///
     /// Versions 3+, tag 3 in 3+, default `false`, ignorable in other versions.
     pub zk_migration_ready: bool,
@@ -178,15 +178,15 @@ impl ApiVersionsResponse {
 /// `ApiVersion` of [`ApiVersionsResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ApiVersion {
-    /// Number of the API.
+    /// API key, which identifies the request type.
     ///
     /// Versions 0+.
     pub api_key: i16,
-    /// Lowest version that is served.
+    /// Lowest supported version.
     ///
     /// Versions 0+.
     pub min_version: i16,
-    /// Highest version that is served.
+    /// Highest supported version.
     ///
     /// Versions 0+.
     pub max_version: i16,
@@ -222,11 +222,11 @@ pub struct SupportedFeatureKey {
     ///
     /// Versions 3+.
     pub name: Str,
-    /// Lowest level that is supported.
+    /// Lowest supported level.
     ///
     /// Versions 3+.
     pub min_version: i16,
-    /// Highest level that is supported.
+    /// Highest supported level.
     ///
     /// Versions 3+.
     pub max_version: i16,
@@ -283,11 +283,11 @@ pub struct FinalizedFeatureKey {
     ///
     /// Versions 3+.
     pub name: Str,
-    /// The level that the cluster uses.
+    /// The finalized level of the feature.
     ///
     /// Versions 3+.
     pub max_version_level: i16,
-    /// Lowest level that the cluster uses.
+    /// Lowest finalized level of the feature.
     ///
     /// Versions 3+.
     pub min_version_level: i16,

@@ -10,7 +10,7 @@ pub struct AssignReplicasToDirsRequest {
     ///
     /// Versions 0+.
     pub broker_id: i32,
-    /// Number of the broker's registration; an older one is refused.
+    /// Broker epoch, assigned at registration; requests with a stale epoch are rejected.
     ///
     /// Versions 0+, default `-1`.
     pub broker_epoch: i64,
@@ -80,7 +80,7 @@ impl DirectoryData {
 /// `TopicData` of [`AssignReplicasToDirsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicData {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -113,7 +113,7 @@ impl TopicData {
 /// `PartitionData` of [`AssignReplicasToDirsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

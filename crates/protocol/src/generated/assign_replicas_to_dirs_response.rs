@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `AssignReplicasToDirsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AssignReplicasToDirsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -78,7 +78,7 @@ impl DirectoryData {
 /// `TopicData` of [`AssignReplicasToDirsResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicData {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -111,7 +111,7 @@ impl TopicData {
 /// `PartitionData` of [`AssignReplicasToDirsResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `BeginQuorumEpochRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BeginQuorumEpochRequest {
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub cluster_id: Option<Str>,
@@ -120,11 +120,11 @@ impl TopicData {
 /// `PartitionData` of [`BeginQuorumEpochRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Id of the voter's metadata directory; a replaced disk has another one.
+    /// Id of the voter's metadata directory; it changes when the disk is replaced.
     ///
     /// Versions 1+, ignorable in other versions.
     pub voter_directory_id: Uuid,
@@ -132,7 +132,7 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

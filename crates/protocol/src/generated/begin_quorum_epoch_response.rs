@@ -11,7 +11,7 @@ pub struct BeginQuorumEpochResponse {
     pub error_code: i16,
     /// Versions 0+.
     pub topics: Vec<TopicData>,
-    /// Addresses of the leaders that the response names.
+    /// Endpoints of the leaders referenced in the response.
     ///
     /// Versions 1+, tag 0 in 1+.
     pub node_endpoints: Vec<NodeEndpoint>,
@@ -116,7 +116,7 @@ impl TopicData {
 /// `PartitionData` of [`BeginQuorumEpochResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -128,7 +128,7 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

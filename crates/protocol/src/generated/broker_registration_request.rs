@@ -10,11 +10,11 @@ pub struct BrokerRegistrationRequest {
     ///
     /// Versions 0+.
     pub broker_id: i32,
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+.
     pub cluster_id: Str,
-    /// Id of one run of the process.
+    /// Id of the process incarnation; it changes on every restart.
     ///
     /// Versions 0+.
     pub incarnation_id: Uuid,
@@ -122,7 +122,7 @@ pub struct Listener {
     ///
     /// Versions 0+.
     pub port: u16,
-    /// How connections are secured: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Security protocol of the listener: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     ///
     /// Versions 0+.
     pub security_protocol: i16,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The response `BrokerRegistrationResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BrokerRegistrationResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -13,7 +13,7 @@ pub struct BrokerRegistrationResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Number of the broker's registration; an older one is refused.
+    /// Broker epoch, assigned at registration; requests with a stale epoch are rejected.
     ///
     /// Versions 0+, default `-1`.
     pub broker_epoch: i64,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `ConsumerGroupDescribeRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroupDescribeRequest {
-    /// Names of the groups to describe.
+    /// Ids of the groups to describe.
     ///
     /// Versions 0+.
     pub group_ids: Vec<Str>,
-    /// Whether the response says what the client may do on each group.
+    /// Whether the response includes the client's authorized operations on each group.
     ///
     /// Versions 0+.
     pub include_authorized_operations: bool,

@@ -6,11 +6,11 @@ use ottla_types::Uuid;
 /// The response `ConsumerGroupDescribeResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroupDescribeResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
-    /// The groups that were asked for.
+    /// The requested groups.
     ///
     /// Versions 0+.
     pub groups: Vec<DescribedGroup>,
@@ -49,11 +49,11 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -61,11 +61,11 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub group_state: Str,
-    /// The group's epoch, which grows with its members, subscriptions and topics.
+    /// Group epoch, bumped when members, subscriptions or topics change.
     ///
     /// Versions 0+.
     pub group_epoch: i32,
-    /// Epoch of the group for which the target assignment was computed.
+    /// Group epoch for which the target assignment was computed.
     ///
     /// Versions 0+.
     pub assignment_epoch: i32,
@@ -77,7 +77,7 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub members: Vec<Member>,
-    /// Bit set of the operations that the client may do on the group; the smallest number if it did not ask.
+    /// Bit set of the operations that the client is authorized to perform on the group; `i32::MIN` if not requested.
     ///
     /// Versions 0+, default `-2147483648`.
     pub authorized_operations: i32,
@@ -139,7 +139,7 @@ pub struct Member {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub instance_id: Option<Str>,
@@ -147,15 +147,15 @@ pub struct Member {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub rack_id: Option<Str>,
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 0+.
     pub client_id: Str,
-    /// Address from which the member is connected, such as `/127.0.0.1`.
+    /// The member's client address, such as `/127.0.0.1`.
     ///
     /// Versions 0+.
     pub client_host: Str,
@@ -167,15 +167,15 @@ pub struct Member {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub subscribed_topic_regex: Option<Str>,
-    /// What the member works on now.
+    /// The member's current assignment.
     ///
     /// Versions 0+.
     pub assignment: Assignment,
-    /// What the member is to work on in the end.
+    /// The assignment that the member is converging to.
     ///
     /// Versions 0+.
     pub target_assignment: Assignment,
-    /// Protocol of the member: 0 classic, 1 consumer, -1 not known.
+    /// Group protocol of the member: 0 classic, 1 consumer, -1 unknown.
     ///
     /// Versions 1+, default `-1`, ignorable in other versions.
     pub member_type: i8,
@@ -281,7 +281,7 @@ impl Assignment {
 /// `TopicPartitions` of [`ConsumerGroupDescribeResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicPartitions {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -289,7 +289,7 @@ pub struct TopicPartitions {
     ///
     /// Versions 0+.
     pub topic_name: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `ConsumerGroupHeartbeatRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroupHeartbeatRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -14,11 +14,11 @@ pub struct ConsumerGroupHeartbeatRequest {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Epoch that the member has reached; 0 joins, -1 leaves, -2 leaves for a while as a static member.
+    /// The member's current epoch; 0 joins the group, -1 leaves it, -2 leaves it temporarily as a static member.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub instance_id: Option<Str>,
@@ -26,7 +26,7 @@ pub struct ConsumerGroupHeartbeatRequest {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub rack_id: Option<Str>,
-    /// How long the member may take to give up partitions or to join again, in milliseconds.
+    /// Time allowed for the member to revoke partitions or rejoin in a rebalance, in milliseconds.
     ///
     /// Versions 0+, default `-1`.
     pub rebalance_timeout_ms: i32,
@@ -38,11 +38,11 @@ pub struct ConsumerGroupHeartbeatRequest {
     ///
     /// Versions 1+, may be null in 1+, default `null`.
     pub subscribed_topic_regex: Option<Str>,
-    /// The assignor that the member asks for (`group.remote.assignor`).
+    /// Server-side assignor requested by the member (`group.remote.assignor`).
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub server_assignor: Option<Str>,
-    /// Partitions that the member has; null if that has not changed.
+    /// Partitions that the member owns; null if unchanged.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub topic_partitions: Option<Vec<TopicPartitions>>,
@@ -137,11 +137,11 @@ impl Message for ConsumerGroupHeartbeatRequest {
 /// `TopicPartitions` of [`ConsumerGroupHeartbeatRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicPartitions {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

@@ -6,11 +6,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The structure `ConsumerProtocolAssignment`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerProtocolAssignment {
-    /// Partitions that the consumer reads from now on.
+    /// Partitions assigned to the consumer.
     ///
     /// Versions 0+.
     pub assigned_partitions: Vec<TopicPartition>,
-    /// Further data from the assignor.
+    /// Opaque data from the assignor.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub user_data: Option<Bytes>,
@@ -50,7 +50,7 @@ pub struct TopicPartition {
     ///
     /// Versions 0+.
     pub topic: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

@@ -10,15 +10,15 @@ pub struct ConsumerProtocolSubscription {
     ///
     /// Versions 0+.
     pub topics: Vec<Str>,
-    /// Further data for the assignor.
+    /// Opaque data for the assignor.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub user_data: Option<Bytes>,
-    /// Partitions that the consumer still has, for assignors that move few of them.
+    /// Partitions that the consumer currently owns, for sticky and cooperative assignors.
     ///
     /// Versions 1+, ignorable in other versions.
     pub owned_partitions: Vec<TopicPartition>,
-    /// Generation in which it got these partitions.
+    /// Generation in which the owned partitions were assigned.
     ///
     /// Versions 2+, default `-1`, ignorable in other versions.
     pub generation_id: i32,
@@ -91,7 +91,7 @@ pub struct TopicPartition {
     ///
     /// Versions 1+.
     pub topic: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 1+.
     pub partitions: Vec<i32>,

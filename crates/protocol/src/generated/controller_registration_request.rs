@@ -6,15 +6,15 @@ use ottla_types::Uuid;
 /// The request `ControllerRegistrationRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ControllerRegistrationRequest {
-    /// Node that takes requests for the controller; -1 if there is none.
+    /// Id of the node to send controller requests to; -1 if there is none.
     ///
     /// Versions 0+.
     pub controller_id: i32,
-    /// Id of one run of the process.
+    /// Id of the process incarnation; it changes on every restart.
     ///
     /// Versions 0+.
     pub incarnation_id: Uuid,
-    /// For migrations from ZooKeeper, which Kafka 4 no longer has.
+    /// Used for ZooKeeper migration, which Kafka 4 removed.
     ///
     /// Versions 0+.
     pub zk_migration_ready: bool,
@@ -69,7 +69,7 @@ pub struct Listener {
     ///
     /// Versions 0+.
     pub port: u16,
-    /// How connections are secured: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Security protocol of the listener: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     ///
     /// Versions 0+.
     pub security_protocol: i16,

@@ -45,19 +45,19 @@ pub struct AclCreation {
     pub resource_name: Str,
     /// Versions 1+, default `3`.
     pub resource_pattern_type: i8,
-    /// User that the entry is about, such as `User:alice`.
+    /// Principal that the ACL applies to, such as `User:alice`.
     ///
     /// Versions 0+.
     pub principal: Str,
-    /// Address from which the user connects; `*` for any.
+    /// Client address that the ACL applies to; `*` for any.
     ///
     /// Versions 0+.
     pub host: Str,
-    /// Kafka's number of the operation, such as 3 for reading and 4 for writing.
+    /// Kafka's code for the ACL operation, such as 3 for Read and 4 for Write.
     ///
     /// Versions 0+.
     pub operation: i8,
-    /// 2 denies, 3 allows.
+    /// 2 deny, 3 allow.
     ///
     /// Versions 0+.
     pub permission_type: i8,

@@ -30,7 +30,7 @@ pub struct CreateDelegationTokenResponse {
     pub token_id: Str,
     /// Versions 0+.
     pub hmac: Bytes,
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,

@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `CreatePartitionsRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CreatePartitionsRequest {
-    /// Topics that get more partitions.
+    /// Topics to add partitions to.
     ///
     /// Versions 0+.
     pub topics: Vec<CreatePartitionsTopic>,
-    /// How long the request may take before it is answered with an error, in milliseconds.
+    /// Request timeout, in milliseconds.
     ///
     /// Versions 0+.
     pub timeout_ms: i32,
-    /// Whether the request is only checked, and changes nothing.
+    /// Whether to validate the request without applying it.
     ///
     /// Versions 0+.
     pub validate_only: bool,
@@ -58,11 +58,11 @@ pub struct CreatePartitionsTopic {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Number of partitions that the topic has in the end.
+    /// Total number of partitions after the change.
     ///
     /// Versions 0+.
     pub count: i32,
-    /// Brokers for each new partition; null if the controller chooses.
+    /// Manual replica assignment for each new partition; null to let the controller assign replicas.
     ///
     /// Versions 0+, may be null in 0+.
     pub assignments: Option<Vec<CreatePartitionsAssignment>>,
@@ -109,7 +109,7 @@ impl CreatePartitionsTopic {
 /// `CreatePartitionsAssignment` of [`CreatePartitionsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CreatePartitionsAssignment {
-    /// Brokers that get a replica, the preferred leader first.
+    /// Brokers to assign replicas to, preferred leader first.
     ///
     /// Versions 0+.
     pub broker_ids: Vec<i32>,

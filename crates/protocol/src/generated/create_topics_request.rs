@@ -9,11 +9,11 @@ pub struct CreateTopicsRequest {
     ///
     /// Versions 0+.
     pub topics: Vec<CreatableTopic>,
-    /// How long to wait for the topics, in milliseconds.
+    /// How long to wait for topic creation, in milliseconds.
     ///
     /// Versions 0+, default `60000`.
     pub timeout_ms: i32,
-    /// Whether the request is only checked, and changes nothing.
+    /// Whether to validate the request without applying it.
     ///
     /// Versions 1+, default `false`.
     pub validate_only: bool,
@@ -67,11 +67,11 @@ pub struct CreatableTopic {
     ///
     /// Versions 0+.
     pub num_partitions: i32,
-    /// Number of replicas of each partition; -1 for the broker's default, or if `assignments` is set.
+    /// Replication factor; -1 for the broker's default, or if `assignments` is set.
     ///
     /// Versions 0+.
     pub replication_factor: i16,
-    /// Brokers for each partition; empty if the controller chooses.
+    /// Manual replica assignment for each partition; empty to let the controller assign replicas.
     ///
     /// Versions 0+.
     pub assignments: Vec<CreatableReplicaAssignment>,
@@ -119,11 +119,11 @@ impl CreatableTopic {
 /// `CreatableReplicaAssignment` of [`CreateTopicsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CreatableReplicaAssignment {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Brokers that get a replica, the preferred leader first.
+    /// Brokers to assign replicas to, preferred leader first.
     ///
     /// Versions 0+.
     pub broker_ids: Vec<i32>,
@@ -157,7 +157,7 @@ pub struct CreatableTopicConfig {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Its value.
+    /// Value of the config.
     ///
     /// Versions 0+, may be null in 0+.
     pub value: Option<Str>,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `CreateTopicsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CreateTopicsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 2+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -57,7 +57,7 @@ pub struct CreatableTopicResult {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 7+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -65,11 +65,11 @@ pub struct CreatableTopicResult {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 1+, may be null in 0+, ignorable in other versions.
     pub error_message: Option<Str>,
-    /// Why `configs` is missing; 0 if it is there.
+    /// Error code that explains why `configs` is missing; 0 if it is present.
     ///
     /// Versions 5+, tag 0 in 5+, ignorable in other versions.
     pub topic_config_error_code: i16,
@@ -77,11 +77,11 @@ pub struct CreatableTopicResult {
     ///
     /// Versions 5+, default `-1`, ignorable in other versions.
     pub num_partitions: i32,
-    /// Number of replicas of each partition; -1 if the client may not see it.
+    /// Replication factor; -1 if the client is not authorized to see it.
     ///
     /// Versions 5+, default `-1`, ignorable in other versions.
     pub replication_factor: i16,
-    /// All configs of the topic, with defaults.
+    /// All configs of the topic, including defaults.
     ///
     /// Versions 5+, may be null in 5+, ignorable in other versions.
     pub configs: Option<Vec<CreatableTopicConfigs>>,
@@ -189,19 +189,19 @@ pub struct CreatableTopicConfigs {
     ///
     /// Versions 5+.
     pub name: Str,
-    /// Its value; null if it is secret.
+    /// Value of the config; null if it is sensitive.
     ///
     /// Versions 5+, may be null in 5+.
     pub value: Option<Str>,
-    /// Whether it cannot be changed.
+    /// Whether the config is read-only.
     ///
     /// Versions 5+.
     pub read_only: bool,
-    /// Where the value is set: 1 the topic, 2 the broker, 3 all brokers, 4 the broker's file, 5 nowhere.
+    /// Source of the value: 1 topic config, 2 dynamic broker config, 3 dynamic cluster-wide default, 4 static broker config, 5 built-in default.
     ///
     /// Versions 5+, default `-1`, ignorable in other versions.
     pub config_source: i8,
-    /// Whether the value is secret.
+    /// Whether the value is sensitive, such as a password.
     ///
     /// Versions 5+.
     pub is_sensitive: bool,

@@ -49,11 +49,11 @@ pub struct DeleteAclsFilter {
     pub principal_filter: Option<Str>,
     /// Versions 0+, may be null in 0+.
     pub host_filter: Option<Str>,
-    /// Kafka's number of the operation, such as 3 for reading and 4 for writing.
+    /// Kafka's code for the ACL operation, such as 3 for Read and 4 for Write.
     ///
     /// Versions 0+.
     pub operation: i8,
-    /// 2 denies, 3 allows.
+    /// 2 deny, 3 allow.
     ///
     /// Versions 0+.
     pub permission_type: i8,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `DeleteAclsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteAclsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -54,7 +54,7 @@ pub struct DeleteAclsFilterResult {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,
@@ -106,7 +106,7 @@ pub struct DeleteAclsMatchingAcl {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,
@@ -114,23 +114,23 @@ pub struct DeleteAclsMatchingAcl {
     pub resource_type: i8,
     /// Versions 0+.
     pub resource_name: Str,
-    /// What the resource's name is: 3 a whole name, 4 the beginning of names.
+    /// How the resource name is matched: 3 literal, 4 prefixed.
     ///
     /// Versions 1+, default `3`.
     pub pattern_type: i8,
-    /// User that the entry is about, such as `User:alice`.
+    /// Principal that the ACL applies to, such as `User:alice`.
     ///
     /// Versions 0+.
     pub principal: Str,
-    /// Address from which the user connects; `*` for any.
+    /// Client address that the ACL applies to; `*` for any.
     ///
     /// Versions 0+.
     pub host: Str,
-    /// Kafka's number of the operation, such as 3 for reading and 4 for writing.
+    /// Kafka's code for the ACL operation, such as 3 for Read and 4 for Write.
     ///
     /// Versions 0+.
     pub operation: i8,
-    /// 2 denies, 3 allows.
+    /// 2 deny, 3 allow.
     ///
     /// Versions 0+.
     pub permission_type: i8,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `DeleteGroupsRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteGroupsRequest {
-    /// Names of the groups to delete.
+    /// Ids of the groups to delete.
     ///
     /// Versions 0+.
     pub groups_names: Vec<Str>,

@@ -9,7 +9,7 @@ pub struct DeleteRecordsRequest {
     ///
     /// Versions 0+.
     pub topics: Vec<DeleteRecordsTopic>,
-    /// How long the request may take before it is answered with an error, in milliseconds.
+    /// Request timeout, in milliseconds.
     ///
     /// Versions 0+.
     pub timeout_ms: i32,
@@ -85,7 +85,7 @@ impl DeleteRecordsTopic {
 /// `DeleteRecordsPartition` of [`DeleteRecordsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteRecordsPartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `DeleteShareGroupStateRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteShareGroupStateRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -39,7 +39,7 @@ impl Message for DeleteShareGroupStateRequest {
 /// `DeleteStateData` of [`DeleteShareGroupStateRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteStateData {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,

@@ -14,7 +14,7 @@ pub struct DeleteTopicsRequest {
     ///
     /// Versions 0-5, ignorable in other versions.
     pub topic_names: Vec<Str>,
-    /// How long the request may take before it is answered with an error, in milliseconds.
+    /// Request timeout, in milliseconds.
     ///
     /// Versions 0+.
     pub timeout_ms: i32,
@@ -70,11 +70,11 @@ impl Message for DeleteTopicsRequest {
 /// `DeleteTopicState` of [`DeleteTopicsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteTopicState {
-    /// Name of the topic; null if it is given by id.
+    /// Name of the topic; null if it is specified by id.
     ///
     /// Versions 6+, may be null in 6+, default `null`.
     pub name: Option<Str>,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 6+.
     pub topic_id: Uuid,

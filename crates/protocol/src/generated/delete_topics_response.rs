@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `DeleteTopicsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteTopicsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -53,11 +53,11 @@ impl Message for DeleteTopicsResponse {
 /// `DeletableTopicResult` of [`DeleteTopicsResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeletableTopicResult {
-    /// Name of the topic; null if the client may not see it.
+    /// Name of the topic; null if the client is not authorized to see it.
     ///
     /// Versions 0+, may be null in 6+.
     pub name: Option<Str>,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 6+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -65,7 +65,7 @@ pub struct DeletableTopicResult {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub error_message: Option<Str>,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The request `DescribeClusterRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeClusterRequest {
-    /// Whether the response says what the client may do on the cluster.
+    /// Whether the response includes the client's authorized operations on the cluster.
     ///
     /// Versions 0+.
     pub include_cluster_authorized_operations: bool,
@@ -13,7 +13,7 @@ pub struct DescribeClusterRequest {
     ///
     /// Versions 1+, default `1`.
     pub endpoint_type: i8,
-    /// Whether brokers that are registered but do not serve are listed too.
+    /// Whether fenced brokers are listed too.
     ///
     /// Versions 2+.
     pub include_fenced_brokers: bool,

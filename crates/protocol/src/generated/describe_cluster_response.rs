@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `DescribeClusterResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeClusterResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -13,7 +13,7 @@ pub struct DescribeClusterResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
@@ -21,19 +21,19 @@ pub struct DescribeClusterResponse {
     ///
     /// Versions 1+, default `1`.
     pub endpoint_type: i8,
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+.
     pub cluster_id: Str,
-    /// Node that takes requests for the controller; -1 if there is none.
+    /// Id of the node to send controller requests to; -1 if there is none.
     ///
     /// Versions 0+, default `-1`.
     pub controller_id: i32,
-    /// The nodes that were asked for.
+    /// The brokers or controllers, depending on the endpoint type.
     ///
     /// Versions 0+.
     pub brokers: Vec<DescribeClusterBroker>,
-    /// Bit set of the operations that the client may do on the cluster; the smallest number if it did not ask.
+    /// Bit set of the operations that the client is authorized to perform on the cluster; `i32::MIN` if not requested.
     ///
     /// Versions 0+, default `-2147483648`.
     pub cluster_authorized_operations: i32,
@@ -121,7 +121,7 @@ pub struct DescribeClusterBroker {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub rack: Option<Str>,
-    /// Whether the broker is registered but does not serve.
+    /// Whether the broker is fenced.
     ///
     /// Versions 2+.
     pub is_fenced: bool,

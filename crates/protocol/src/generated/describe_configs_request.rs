@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `DescribeConfigsRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeConfigsRequest {
-    /// Topics, brokers and others whose configs are asked for.
+    /// Resources whose configs to describe.
     ///
     /// Versions 0+.
     pub resources: Vec<DescribeConfigsResource>,
-    /// Whether the response says where else the config could be set.
+    /// Whether the response includes each config's synonyms.
     ///
     /// Versions 1+, default `false`.
     pub include_synonyms: bool,
-    /// Whether the response has a description of each config.
+    /// Whether the response includes each config's documentation.
     ///
     /// Versions 3+, default `false`.
     pub include_documentation: bool,
@@ -61,11 +61,11 @@ impl Message for DescribeConfigsRequest {
 /// `DescribeConfigsResource` of [`DescribeConfigsRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeConfigsResource {
-    /// What the configs belong to: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
+    /// Type of the config resource: 2 topic, 4 broker, 16 client metrics, 32 group.
     ///
     /// Versions 0+.
     pub resource_type: i8,
-    /// Name of the topic or group, or the broker's id; empty for all brokers.
+    /// Topic name, group id or broker id; empty for the cluster-wide broker default.
     ///
     /// Versions 0+.
     pub resource_name: Str,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `DescribeConfigsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeConfigsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -56,19 +56,19 @@ pub struct DescribeConfigsResult {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,
-    /// What the configs belong to: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
+    /// Type of the config resource: 2 topic, 4 broker, 16 client metrics, 32 group.
     ///
     /// Versions 0+.
     pub resource_type: i8,
-    /// Name of the topic or group, or the broker's id; empty for all brokers.
+    /// Topic name, group id or broker id; empty for the cluster-wide broker default.
     ///
     /// Versions 0+.
     pub resource_name: Str,
-    /// The configs that were asked for.
+    /// The requested configs.
     ///
     /// Versions 0+.
     pub configs: Vec<DescribeConfigsResourceResult>,
@@ -124,31 +124,31 @@ pub struct DescribeConfigsResourceResult {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Its value; null if it is secret.
+    /// Value of the config; null if it is sensitive.
     ///
     /// Versions 0+, may be null in 0+.
     pub value: Option<Str>,
-    /// Whether it can be changed only by a restart.
+    /// Whether the config is read-only, so that changing it requires a restart.
     ///
     /// Versions 0+.
     pub read_only: bool,
-    /// Where the value is set: 1 the topic, 2 the broker, 3 all brokers, 4 the broker's file, 5 nowhere.
+    /// Source of the value: 1 topic config, 2 dynamic broker config, 3 dynamic cluster-wide default, 4 static broker config, 5 built-in default.
     ///
     /// Versions 1+, default `-1`, ignorable in other versions.
     pub config_source: i8,
-    /// Whether the value is secret.
+    /// Whether the value is sensitive, such as a password.
     ///
     /// Versions 0+.
     pub is_sensitive: bool,
-    /// All places where the config is set, the one that counts first.
+    /// All sources that set the config, in order of precedence.
     ///
     /// Versions 1+, ignorable in other versions.
     pub synonyms: Vec<DescribeConfigsSynonym>,
-    /// Kafka's number of the value's type.
+    /// Kafka's code for the value's data type.
     ///
     /// Versions 3+, default `0`, ignorable in other versions.
     pub config_type: i8,
-    /// What the config does; null if it was not asked for.
+    /// Description of the config; null if not requested.
     ///
     /// Versions 3+, may be null in 0+, ignorable in other versions.
     pub documentation: Option<Str>,
@@ -222,15 +222,15 @@ impl DescribeConfigsResourceResult {
 /// `DescribeConfigsSynonym` of [`DescribeConfigsResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeConfigsSynonym {
-    /// Name under which the config is set there.
+    /// Name of the config in this source.
     ///
     /// Versions 1+.
     pub name: Str,
-    /// Its value there; null if it is secret.
+    /// Value in this source; null if it is sensitive.
     ///
     /// Versions 1+, may be null in 0+.
     pub value: Option<Str>,
-    /// The place, as in `config_source`.
+    /// Source of the value, with the same codes as `config_source`.
     ///
     /// Versions 1+.
     pub source: i8,

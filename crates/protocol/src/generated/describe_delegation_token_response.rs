@@ -12,7 +12,7 @@ pub struct DescribeDelegationTokenResponse {
     pub error_code: i16,
     /// Versions 0+.
     pub tokens: Vec<DescribedDelegationToken>,
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `DescribeGroupsRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeGroupsRequest {
-    /// Names of the groups to describe.
+    /// Ids of the groups to describe.
     ///
     /// Versions 0+.
     pub groups: Vec<Str>,
-    /// Whether the response says what the client may do on each group.
+    /// Whether the response includes the client's authorized operations on each group.
     ///
     /// Versions 3+.
     pub include_authorized_operations: bool,

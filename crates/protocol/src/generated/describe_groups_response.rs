@@ -6,11 +6,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `DescribeGroupsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeGroupsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
-    /// The groups that were asked for.
+    /// The requested groups.
     ///
     /// Versions 0+.
     pub groups: Vec<DescribedGroup>,
@@ -60,11 +60,11 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 6+, may be null in 6+, default `null`.
     pub error_message: Option<Str>,
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -72,11 +72,11 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub group_state: Str,
-    /// What kind of group it is: `consumer`, `connect` or another.
+    /// Protocol type of the group, such as `consumer` or `connect`.
     ///
     /// Versions 0+.
     pub protocol_type: Str,
-    /// The protocol that the group has chosen; empty if there is none.
+    /// The protocol selected for the group; empty if there is none.
     ///
     /// Versions 0+.
     pub protocol_data: Str,
@@ -84,7 +84,7 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub members: Vec<DescribedGroupMember>,
-    /// Bit set of the operations that the client may do on the group; the smallest number if it did not ask.
+    /// Bit set of the operations that the client is authorized to perform on the group; `i32::MIN` if not requested.
     ///
     /// Versions 3+, default `-2147483648`.
     pub authorized_operations: i32,
@@ -168,23 +168,23 @@ pub struct DescribedGroupMember {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 4+, may be null in 4+, default `null`, ignorable in other versions.
     pub group_instance_id: Option<Str>,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 0+.
     pub client_id: Str,
-    /// Address from which the member is connected, such as `/127.0.0.1`.
+    /// The member's client address, such as `/127.0.0.1`.
     ///
     /// Versions 0+.
     pub client_host: Str,
-    /// What the member says for the protocol that was chosen.
+    /// The member's metadata for the selected protocol.
     ///
     /// Versions 0+.
     pub member_metadata: Bytes,
-    /// What the member works on, in the form of the group's protocol.
+    /// The member's assignment, encoded according to the group's protocol.
     ///
     /// Versions 0+.
     pub member_assignment: Bytes,

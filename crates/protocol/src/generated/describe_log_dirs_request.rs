@@ -57,7 +57,7 @@ pub struct DescribableLogDirTopic {
     ///
     /// Versions 0+.
     pub topic: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

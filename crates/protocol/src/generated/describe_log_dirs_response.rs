@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `DescribeLogDirsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeLogDirsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -70,19 +70,19 @@ pub struct DescribeLogDirsResult {
     ///
     /// Versions 0+.
     pub log_dir: Str,
-    /// Partitions in it, by topic.
+    /// Partitions in the log directory, by topic.
     ///
     /// Versions 0+.
     pub topics: Vec<DescribeLogDirsTopic>,
-    /// Size of its file system; -1 if not known.
+    /// Size of the directory's file system, in bytes; -1 if unknown.
     ///
     /// Versions 4+, default `-1`, ignorable in other versions.
     pub total_bytes: i64,
-    /// Free room on its file system; -1 if not known.
+    /// Free space on the directory's file system, in bytes; -1 if unknown.
     ///
     /// Versions 4+, default `-1`, ignorable in other versions.
     pub usable_bytes: i64,
-    /// Whether it gets no new replicas.
+    /// Whether the directory is cordoned, so that no new replicas are placed in it.
     ///
     /// Versions 5+, default `false`, ignorable in other versions.
     pub is_cordoned: bool,
@@ -187,19 +187,19 @@ impl DescribeLogDirsTopic {
 /// `DescribeLogDirsPartition` of [`DescribeLogDirsResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeLogDirsPartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Bytes of the partition's segments.
+    /// Total size of the partition's segments, in bytes.
     ///
     /// Versions 0+.
     pub partition_size: i64,
-    /// How many offsets the log is behind the high watermark, or behind the replica that it is to replace.
+    /// Number of offsets by which the log lags behind the high watermark or, for a future replica, behind the current replica.
     ///
     /// Versions 0+.
     pub offset_lag: i64,
-    /// Whether it is a copy that will replace the replica in another directory.
+    /// Whether this is a future replica, which will replace the current replica in another log directory.
     ///
     /// Versions 0+.
     pub is_future_key: bool,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `DescribeProducersRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeProducersRequest {
-    /// Partitions whose producers are asked for, by topic.
+    /// Partitions whose producers to describe, by topic.
     ///
     /// Versions 0+.
     pub topics: Vec<TopicRequest>,
@@ -38,7 +38,7 @@ pub struct TopicRequest {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partition_indexes: Vec<i32>,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `DescribeProducersResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeProducersResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -77,7 +77,7 @@ impl TopicResponse {
 /// `PartitionResponse` of [`DescribeProducersResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionResponse {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -85,11 +85,11 @@ pub struct PartitionResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
-    /// Producers whose batches the partition remembers.
+    /// Producers for which the partition has producer state.
     ///
     /// Versions 0+.
     pub active_producers: Vec<ProducerState>,
@@ -122,19 +122,19 @@ impl PartitionResponse {
 /// `ProducerState` of [`DescribeProducersResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProducerState {
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,
-    /// Epoch of the producer; requests with an older one are refused.
+    /// Producer epoch; requests with an older epoch are fenced.
     ///
     /// Versions 0+.
     pub producer_epoch: i32,
-    /// Sequence number of the producer's last record; -1 if not known.
+    /// Sequence number of the producer's last record; -1 if unknown.
     ///
     /// Versions 0+, default `-1`.
     pub last_sequence: i32,
-    /// Largest timestamp of the producer's last batch; -1 if not known.
+    /// Largest timestamp of the producer's last batch; -1 if unknown.
     ///
     /// Versions 0+, default `-1`.
     pub last_timestamp: i64,

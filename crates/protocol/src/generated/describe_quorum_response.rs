@@ -10,7 +10,7 @@ pub struct DescribeQuorumResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 2+, may be null in 2+, ignorable in other versions.
     pub error_message: Option<Str>,
@@ -106,7 +106,7 @@ impl TopicData {
 /// `PartitionData` of [`DescribeQuorumResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -114,7 +114,7 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 2+, may be null in 2+, ignorable in other versions.
     pub error_message: Option<Str>,
@@ -122,7 +122,7 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

@@ -9,11 +9,11 @@ pub struct DescribeTopicPartitionsRequest {
     ///
     /// Versions 0+.
     pub topics: Vec<TopicRequest>,
-    /// Most partitions in the response.
+    /// Limit on the number of partitions in the response.
     ///
     /// Versions 0+, default `2000`.
     pub response_partition_limit: i32,
-    /// Where to continue, from an earlier response; null for the start.
+    /// Pagination cursor from the previous response; null for the first page.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub cursor: Option<Cursor>,
@@ -86,7 +86,7 @@ pub struct Cursor {
     ///
     /// Versions 0+.
     pub topic_name: Str,
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

@@ -6,15 +6,15 @@ use ottla_types::Uuid;
 /// The response `DescribeTopicPartitionsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeTopicPartitionsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+, ignorable in other versions.
     pub throttle_time_ms: i32,
-    /// The topics that were asked for.
+    /// The requested topics.
     ///
     /// Versions 0+.
     pub topics: Vec<DescribeTopicPartitionsResponseTopic>,
-    /// Where the next request continues; null at the end.
+    /// Pagination cursor for the next request; null on the last page.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub next_cursor: Option<Cursor>,
@@ -64,15 +64,15 @@ pub struct DescribeTopicPartitionsResponseTopic {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Name of the topic; null if it is not known.
+    /// Name of the topic; null if unknown.
     ///
     /// Versions 0+, may be null in 0+.
     pub name: Option<Str>,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+, ignorable in other versions.
     pub topic_id: Uuid,
-    /// Whether the cluster keeps its own records there, such as committed offsets.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     ///
     /// Versions 0+, default `false`, ignorable in other versions.
     pub is_internal: bool,
@@ -80,7 +80,7 @@ pub struct DescribeTopicPartitionsResponseTopic {
     ///
     /// Versions 0+.
     pub partitions: Vec<DescribeTopicPartitionsResponsePartition>,
-    /// Bit set of the operations that the client may do on the topic.
+    /// Bit set of the operations that the client is authorized to perform on the topic.
     ///
     /// Versions 0+, default `-2147483648`.
     pub topic_authorized_operations: i32,
@@ -135,7 +135,7 @@ pub struct DescribeTopicPartitionsResponsePartition {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -143,27 +143,27 @@ pub struct DescribeTopicPartitionsResponsePartition {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+, default `-1`, ignorable in other versions.
     pub leader_epoch: i32,
-    /// Brokers that have a replica, the preferred leader first.
+    /// Broker ids of the replicas, preferred leader first.
     ///
     /// Versions 0+.
     pub replica_nodes: Vec<i32>,
-    /// Brokers whose replica is in sync.
+    /// Broker ids of the in-sync replicas.
     ///
     /// Versions 0+.
     pub isr_nodes: Vec<i32>,
-    /// Brokers that are not in sync and still have every committed record (KIP-966).
+    /// Replicas outside the ISR that still have every committed record (KIP-966).
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// The last leader, if there is none now.
+    /// The last known leader, if the partition has no leader.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub last_known_elr: Option<Vec<i32>>,
-    /// Brokers whose replica is not available.
+    /// Broker ids of the offline replicas.
     ///
     /// Versions 0+, ignorable in other versions.
     pub offline_replicas: Vec<i32>,
@@ -234,7 +234,7 @@ pub struct Cursor {
     ///
     /// Versions 0+.
     pub topic_name: Str,
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `DescribeTransactionsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeTransactionsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
-    /// The transactional ids that were asked for.
+    /// State of each requested transactional id.
     ///
     /// Versions 0+.
     pub transaction_states: Vec<TransactionState>,
@@ -52,7 +52,7 @@ pub struct TransactionState {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Name of the transactional producer (`transactional.id`), which stays the same after a restart.
+    /// The producer's `transactional.id`, stable across restarts.
     ///
     /// Versions 0+.
     pub transactional_id: Str,
@@ -64,15 +64,15 @@ pub struct TransactionState {
     ///
     /// Versions 0+.
     pub transaction_timeout_ms: i32,
-    /// When the transaction began, in milliseconds since 1970; -1 if none is open.
+    /// When the transaction began, in Unix milliseconds; -1 if none is open.
     ///
     /// Versions 0+.
     pub transaction_start_time_ms: i64,
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,
-    /// Epoch of the producer; requests with an older one are refused.
+    /// Producer epoch; requests with an older epoch are fenced.
     ///
     /// Versions 0+.
     pub producer_epoch: i16,

@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `ElectLeadersRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ElectLeadersRequest {
-    /// Who may be elected: 0 the preferred replica, 1 any replica if none is in sync.
+    /// 0 preferred leader election, 1 unclean leader election.
     ///
     /// Versions 1+.
     pub election_type: i8,
-    /// Partitions that get a leader, by topic; null for all.
+    /// Partitions to elect a leader for, by topic; null for all.
     ///
     /// Versions 0+, may be null in 0+.
     pub topic_partitions: Option<Vec<TopicPartitions>>,
-    /// How long the request may take before it is answered with an error, in milliseconds.
+    /// Request timeout, in milliseconds.
     ///
     /// Versions 0+, default `60000`.
     pub timeout_ms: i32,
@@ -77,7 +77,7 @@ pub struct TopicPartitions {
     ///
     /// Versions 0+.
     pub topic: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

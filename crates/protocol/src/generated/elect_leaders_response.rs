@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `ElectLeadersResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ElectLeadersResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -112,7 +112,7 @@ impl ReplicaElectionResult {
 /// `PartitionResult` of [`ElectLeadersResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionResult {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_id: i32,
@@ -120,7 +120,7 @@ pub struct PartitionResult {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `EndQuorumEpochRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EndQuorumEpochRequest {
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub cluster_id: Option<Str>,
@@ -99,7 +99,7 @@ impl TopicData {
 /// `PartitionData` of [`EndQuorumEpochRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -107,7 +107,7 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

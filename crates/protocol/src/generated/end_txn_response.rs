@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The response `EndTxnResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EndTxnResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -13,11 +13,11 @@ pub struct EndTxnResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Producer id for the next transaction; -1 if it stays the same.
+    /// Producer id for the next transaction; -1 if unchanged.
     ///
     /// Versions 5+, default `-1`, ignorable in other versions.
     pub producer_id: i64,
-    /// Producer epoch for the next transaction; -1 if it stays the same.
+    /// Producer epoch for the next transaction; -1 if unchanged.
     ///
     /// Versions 5+, default `-1`, ignorable in other versions.
     pub producer_epoch: i16,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `FetchRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchRequest {
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 12+, may be null in 12+, tag 0 in 12+, default `null`, ignorable in other versions.
     pub cluster_id: Option<Str>,
@@ -14,19 +14,19 @@ pub struct FetchRequest {
     ///
     /// Versions 0-14, default `-1`.
     pub replica_id: i32,
-    /// The follower that asks; left out by consumers.
+    /// Identifies the fetching follower; consumers omit it.
     ///
     /// Versions 15+, tag 1 in 15+.
     pub replica_state: ReplicaState,
-    /// How long to wait for enough bytes, in milliseconds.
+    /// Maximum time to wait for `min_bytes` of records, in milliseconds.
     ///
     /// Versions 0+.
     pub max_wait_ms: i32,
-    /// Number of bytes that are enough, so that the broker answers at once.
+    /// The broker responds as soon as this many bytes of records are available.
     ///
     /// Versions 0+.
     pub min_bytes: i32,
-    /// Most bytes of records in the response. The first batch comes even if it is larger.
+    /// Size limit for the records in the response, in bytes. The first batch is returned even if it is larger.
     ///
     /// Versions 3+, default `0x7fffffff`, ignorable in other versions.
     pub max_bytes: i32,
@@ -38,19 +38,19 @@ pub struct FetchRequest {
     ///
     /// Versions 7+, default `0`, ignorable in other versions.
     pub session_id: i32,
-    /// Number of the request within its session; 0 begins a session, -1 reads without one or ends it.
+    /// Epoch of the request within its fetch session; 0 creates a session, -1 fetches without one or closes it.
     ///
     /// Versions 7+, default `-1`, ignorable in other versions.
     pub session_epoch: i32,
-    /// Partitions to read; in a session only those that are new or have changed.
+    /// Partitions to fetch; in an incremental fetch, only new and changed partitions.
     ///
     /// Versions 0+.
     pub topics: Few<FetchTopic>,
-    /// Partitions that leave the session.
+    /// Partitions to remove from the fetch session.
     ///
     /// Versions 7+.
     pub forgotten_topics_data: Vec<ForgottenTopic>,
-    /// Rack of the consumer, for which the leader may name a nearer replica.
+    /// Rack of the consumer, which the leader uses to choose a preferred read replica.
     ///
     /// Versions 11+, default `""`, ignorable in other versions.
     pub rack_id: Str,
@@ -197,7 +197,7 @@ pub struct ReplicaState {
     ///
     /// Versions 15+, default `-1`.
     pub replica_id: i32,
-    /// Broker epoch of the follower; -1 if not known.
+    /// Broker epoch of the follower; -1 if unknown.
     ///
     /// Versions 15+, default `-1`.
     pub replica_epoch: i64,
@@ -251,11 +251,11 @@ pub struct FetchTopic {
     ///
     /// Versions 0-12, ignorable in other versions.
     pub topic: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
-    /// Partitions of the topic to read.
+    /// Partitions of the topic to fetch.
     ///
     /// Versions 0+.
     pub partitions: Few<FetchPartition>,
@@ -299,35 +299,35 @@ impl FetchTopic {
 /// `FetchPartition` of [`FetchRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchPartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition: i32,
-    /// Leader epoch that the client knows. A broker that knows another one refuses; -1 skips the check.
+    /// Leader epoch known to the client. The broker rejects the request if its own epoch differs; -1 skips the check.
     ///
     /// Versions 9+, default `-1`, ignorable in other versions.
     pub current_leader_epoch: i32,
-    /// Offset of the first record to read.
+    /// Offset of the first record to fetch.
     ///
     /// Versions 0+.
     pub fetch_offset: i64,
-    /// Leader epoch of the last record that the reader has, by which the leader notices that the logs differ; -1 skips the check.
+    /// Leader epoch of the fetcher's last record, which the leader uses to detect log divergence; -1 skips the check.
     ///
     /// Versions 12+, default `-1`.
     pub last_fetched_epoch: i32,
-    /// Where the follower's log starts; -1 for a consumer.
+    /// The follower's log start offset; -1 for a consumer.
     ///
     /// Versions 5+, default `-1`, ignorable in other versions.
     pub log_start_offset: i64,
-    /// Most bytes of records from this partition.
+    /// Size limit for the records from this partition, in bytes.
     ///
     /// Versions 0+.
     pub partition_max_bytes: i32,
-    /// Id of the log directory in which the follower has its replica.
+    /// Id of the log directory that hosts the follower's replica.
     ///
     /// Versions 17+, tag 0 in 17+, ignorable in other versions.
     pub replica_directory_id: Uuid,
-    /// High watermark that the follower knows. If the leader's is higher, it answers at once.
+    /// The follower's high watermark. If the leader's is higher, the leader responds immediately.
     ///
     /// Versions 18+, tag 1 in 18+, default `9223372036854775807`, ignorable in other versions.
     pub high_watermark: i64,
@@ -437,11 +437,11 @@ pub struct ForgottenTopic {
     ///
     /// Versions 7-12, ignorable in other versions.
     pub topic: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
-    /// Numbers of the partitions that leave the session.
+    /// Indexes of the partitions to remove from the fetch session.
     ///
     /// Versions 7+.
     pub partitions: Vec<i32>,

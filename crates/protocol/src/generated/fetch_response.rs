@@ -8,7 +8,7 @@ use ottla_types::Uuid;
 /// The response `FetchResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FetchResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -24,7 +24,7 @@ pub struct FetchResponse {
     ///
     /// Versions 0+.
     pub responses: Few<FetchableTopicResponse>,
-    /// Addresses of the leaders that the response names.
+    /// Endpoints of the leaders referenced in the response.
     ///
     /// Versions 16+, tag 0 in 16+.
     pub node_endpoints: Vec<NodeEndpoint>,
@@ -116,7 +116,7 @@ pub struct FetchableTopicResponse {
     ///
     /// Versions 0-12, ignorable in other versions.
     pub topic: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -163,7 +163,7 @@ impl FetchableTopicResponse {
 /// `PartitionData` of [`FetchResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -179,19 +179,19 @@ pub struct PartitionData {
     ///
     /// Versions 4+, default `-1`, ignorable in other versions.
     pub last_stable_offset: i64,
-    /// Offset of the first record that has not been deleted.
+    /// Offset of the earliest record that has not been deleted.
     ///
     /// Versions 5+, default `-1`, ignorable in other versions.
     pub log_start_offset: i64,
-    /// Where the reader's log differs from the leader's; it truncates its log there.
+    /// Where the fetcher's log diverges from the leader's; the fetcher truncates to this point.
     ///
     /// Versions 12+, tag 0 in 12+.
     pub diverging_epoch: EpochEndOffset,
-    /// The leader to ask instead; set if this broker does not lead the partition.
+    /// The partition's current leader; set if this broker is not the leader.
     ///
     /// Versions 12+, tag 1 in 12+.
     pub current_leader: LeaderIdAndEpoch,
-    /// The snapshot to fetch first, because the log starts later than the offset that was asked for.
+    /// The snapshot to fetch first, because the fetch offset is below the log start offset.
     ///
     /// Versions 12+, tag 2 in 12+.
     pub snapshot_id: SnapshotId,
@@ -199,11 +199,11 @@ pub struct PartitionData {
     ///
     /// Versions 4+, may be null in 4+, ignorable in other versions.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// Broker from which the consumer should read; -1 for the leader.
+    /// Replica that the consumer should fetch from; -1 for the leader.
     ///
     /// Versions 11+, default `-1`.
     pub preferred_read_replica: i32,
-    /// Whole batches; the first may begin before the offset that was asked for.
+    /// Complete record batches; the first may start before the fetch offset.
     ///
     /// Versions 0+, may be null in 0+.
     pub records: Option<RecordData>,
@@ -344,7 +344,7 @@ impl PartitionData {
 /// `EpochEndOffset` of [`FetchResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct EpochEndOffset {
-    /// The last leader epoch that both logs have.
+    /// The latest leader epoch common to both logs.
     ///
     /// Versions 12+, default `-1`.
     pub epoch: i32,
@@ -402,7 +402,7 @@ pub struct LeaderIdAndEpoch {
     ///
     /// Versions 12+, default `-1`.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 12+, default `-1`.
     pub leader_epoch: i32,
@@ -456,7 +456,7 @@ pub struct SnapshotId {
     ///
     /// Versions 0+, default `-1`.
     pub end_offset: i64,
-    /// Leader epoch of that record.
+    /// Leader epoch of the last record that the snapshot covers.
     ///
     /// Versions 0+, default `-1`.
     pub epoch: i32,
@@ -492,7 +492,7 @@ impl SnapshotId {
 /// `AbortedTransaction` of [`FetchResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AbortedTransaction {
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 4+.
     pub producer_id: i64,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `FetchSnapshotRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchSnapshotRequest {
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+, may be null in 0+, tag 0 in 0+, default `null`.
     pub cluster_id: Option<Str>,
@@ -104,7 +104,7 @@ impl TopicSnapshot {
 pub struct PartitionSnapshot {
     /// Versions 0+.
     pub partition: i32,
-    /// Leader epoch that the client knows. A broker that knows another one refuses; -1 skips the check.
+    /// Leader epoch known to the client. The broker rejects the request if its own epoch differs; -1 skips the check.
     ///
     /// Versions 0+.
     pub current_leader_epoch: i32,
@@ -170,7 +170,7 @@ pub struct SnapshotId {
     ///
     /// Versions 0+.
     pub end_offset: i64,
-    /// Leader epoch of that record.
+    /// Leader epoch of the last record that the snapshot covers.
     ///
     /// Versions 0+.
     pub epoch: i32,

@@ -7,7 +7,7 @@ use ottla_codec::{
 /// The response `FetchSnapshotResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FetchSnapshotResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -17,7 +17,7 @@ pub struct FetchSnapshotResponse {
     pub error_code: i16,
     /// Versions 0+.
     pub topics: Vec<TopicSnapshot>,
-    /// Addresses of the leaders that the response names.
+    /// Endpoints of the leaders referenced in the response.
     ///
     /// Versions 1+, tag 0 in 1+.
     pub node_endpoints: Vec<NodeEndpoint>,
@@ -120,7 +120,7 @@ pub struct PartitionSnapshot {
     pub error_code: i16,
     /// Versions 0+.
     pub snapshot_id: SnapshotId,
-    /// The leader to ask instead; set if this broker does not lead the partition.
+    /// The partition's current leader; set if this broker is not the leader.
     ///
     /// Versions 0+, tag 0 in 0+.
     pub current_leader: LeaderIdAndEpoch,
@@ -185,7 +185,7 @@ pub struct SnapshotId {
     ///
     /// Versions 0+.
     pub end_offset: i64,
-    /// Leader epoch of that record.
+    /// Leader epoch of the last record that the snapshot covers.
     ///
     /// Versions 0+.
     pub epoch: i32,
@@ -215,7 +215,7 @@ pub struct LeaderIdAndEpoch {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

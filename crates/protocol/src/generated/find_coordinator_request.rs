@@ -5,15 +5,15 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `FindCoordinatorRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FindCoordinatorRequest {
-    /// Name of the group, or the transactional id.
+    /// Group id or transactional id.
     ///
     /// Versions 0-3.
     pub key: Str,
-    /// What the keys are: 0 groups, 1 transactional ids, 2 partitions of share groups.
+    /// Type of the keys: 0 group id, 1 transactional id, 2 share-partition.
     ///
     /// Versions 1+, default `0`.
     pub key_type: i8,
-    /// Names of groups, or transactional ids.
+    /// Group ids or transactional ids.
     ///
     /// Versions 4+.
     pub coordinator_keys: Vec<Str>,

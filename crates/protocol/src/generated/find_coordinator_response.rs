@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `FindCoordinatorResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FindCoordinatorResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -13,7 +13,7 @@ pub struct FindCoordinatorResponse {
     ///
     /// Versions 0-3.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 1-3, may be null in 1-3, ignorable in other versions.
     pub error_message: Option<Str>,
@@ -29,7 +29,7 @@ pub struct FindCoordinatorResponse {
     ///
     /// Versions 0-3.
     pub port: i32,
-    /// A broker for each key.
+    /// The coordinator for each key.
     ///
     /// Versions 4+.
     pub coordinators: Vec<Coordinator>,
@@ -144,7 +144,7 @@ impl Message for FindCoordinatorResponse {
 /// `Coordinator` of [`FindCoordinatorResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Coordinator {
-    /// The key that was asked for.
+    /// The requested key.
     ///
     /// Versions 4+.
     pub key: Str,
@@ -164,7 +164,7 @@ pub struct Coordinator {
     ///
     /// Versions 4+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 4+, may be null in 4+, ignorable in other versions.
     pub error_message: Option<Str>,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `HeartbeatRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HeartbeatRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
-    /// The group's generation; a member of an older one is refused.
+    /// Group generation; requests from an older generation are rejected.
     ///
     /// Versions 0+.
     pub generation_id: i32,
@@ -17,7 +17,7 @@ pub struct HeartbeatRequest {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 3+, may be null in 3+, default `null`.
     pub group_instance_id: Option<Str>,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `IncrementalAlterConfigsRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct IncrementalAlterConfigsRequest {
-    /// Topics, brokers and others whose configs are changed.
+    /// Resources whose configs to alter.
     ///
     /// Versions 0+.
     pub resources: Vec<AlterConfigsResource>,
-    /// Whether the request is only checked, and changes nothing.
+    /// Whether to validate the request without applying it.
     ///
     /// Versions 0+.
     pub validate_only: bool,
@@ -48,11 +48,11 @@ impl Message for IncrementalAlterConfigsRequest {
 /// `AlterConfigsResource` of [`IncrementalAlterConfigsRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlterConfigsResource {
-    /// What the configs belong to: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
+    /// Type of the config resource: 2 topic, 4 broker, 16 client metrics, 32 group.
     ///
     /// Versions 0+.
     pub resource_type: i8,
-    /// Name of the topic or group, or the broker's id; empty for all brokers.
+    /// Topic name, group id or broker id; empty for the cluster-wide broker default.
     ///
     /// Versions 0+.
     pub resource_name: Str,
@@ -95,7 +95,7 @@ pub struct AlterableConfig {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// 0 sets the value, 1 takes it away, 2 appends to a list, 3 takes something out of a list.
+    /// 0 sets the value, 1 deletes it, 2 appends to a list, 3 subtracts from a list.
     ///
     /// Versions 0+.
     pub config_operation: i8,

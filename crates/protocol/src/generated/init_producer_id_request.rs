@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `InitProducerIdRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InitProducerIdRequest {
-    /// Name of the transactional producer (`transactional.id`); null if it is only idempotent.
+    /// The producer's `transactional.id`; null for an idempotent producer without transactions.
     ///
     /// Versions 0+, may be null in 0+.
     pub transactional_id: Option<Str>,
@@ -13,19 +13,19 @@ pub struct InitProducerIdRequest {
     ///
     /// Versions 0+.
     pub transaction_timeout_ms: i32,
-    /// Id that the producer has already and wants a new epoch for; -1 if it has none.
+    /// Current id of a producer that requests an epoch bump; -1 if it has none.
     ///
     /// Versions 3+, default `-1`.
     pub producer_id: i64,
-    /// Epoch that the producer has already; -1 if it has none.
+    /// The producer's current epoch; -1 if it has none.
     ///
     /// Versions 3+, default `-1`.
     pub producer_epoch: i16,
-    /// Whether another system decides how transactions end, so that none is aborted for its age (KIP-939).
+    /// Whether an external coordinator completes the transactions by two-phase commit, so that they never time out (KIP-939).
     ///
     /// Versions 6+, default `false`.
     pub enable2_pc: bool,
-    /// Whether an open transaction stays open instead of being aborted (KIP-939).
+    /// Whether an ongoing transaction is kept instead of aborted (KIP-939).
     ///
     /// Versions 6+, default `false`.
     pub keep_prepared_txn: bool,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The response `InitProducerIdResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InitProducerIdResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -13,19 +13,19 @@ pub struct InitProducerIdResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+, default `-1`.
     pub producer_id: i64,
-    /// Epoch of the producer; requests with an older one are refused.
+    /// Producer epoch; requests with an older epoch are fenced.
     ///
     /// Versions 0+.
     pub producer_epoch: i16,
-    /// Producer id of the transaction that stayed open; -1 if there is none.
+    /// Producer id of the ongoing transaction that was kept; -1 if there is none.
     ///
     /// Versions 6+, default `-1`.
     pub ongoing_txn_producer_id: i64,
-    /// Producer epoch of the transaction that stayed open; -1 if there is none.
+    /// Producer epoch of the ongoing transaction that was kept; -1 if there is none.
     ///
     /// Versions 6+, default `-1`.
     pub ongoing_txn_producer_epoch: i16,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `InitializeShareGroupStateRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InitializeShareGroupStateRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -40,7 +40,7 @@ impl Message for InitializeShareGroupStateRequest {
 /// `InitializeStateData` of [`InitializeShareGroupStateRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InitializeStateData {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,

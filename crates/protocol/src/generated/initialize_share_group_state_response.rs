@@ -36,7 +36,7 @@ impl Message for InitializeShareGroupStateResponse {
 /// `InitializeStateResult` of [`InitializeShareGroupStateResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InitializeStateResult {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -73,7 +73,7 @@ pub struct PartitionResult {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,

@@ -6,35 +6,35 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `JoinGroupRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinGroupRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
-    /// How long the member may be silent before it is removed, in milliseconds.
+    /// Time without a heartbeat after which the member is removed, in milliseconds.
     ///
     /// Versions 0+.
     pub session_timeout_ms: i32,
-    /// How long the member may take to give up partitions or to join again, in milliseconds.
+    /// Time allowed for the member to revoke partitions or rejoin in a rebalance, in milliseconds.
     ///
     /// Versions 1+, default `-1`, ignorable in other versions.
     pub rebalance_timeout_ms: i32,
-    /// Id from an earlier response; empty when the client joins for the first time.
+    /// Member id from an earlier response; empty on the first join.
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 5+, may be null in 5+, default `null`.
     pub group_instance_id: Option<Str>,
-    /// What kind of group it is: `consumer`, `connect` or another.
+    /// Protocol type of the group, such as `consumer` or `connect`.
     ///
     /// Versions 0+.
     pub protocol_type: Str,
-    /// Protocols that the member supports, the preferred one first.
+    /// Protocols that the member supports, in order of preference.
     ///
     /// Versions 0+.
     pub protocols: Vec<JoinGroupRequestProtocol>,
-    /// Why the member joins, for the broker's log.
+    /// Reason for joining, which the broker logs.
     ///
     /// Versions 8+, may be null in 8+, default `null`, ignorable in other versions.
     pub reason: Option<Str>,
@@ -120,11 +120,11 @@ impl Message for JoinGroupRequest {
 /// `JoinGroupRequestProtocol` of [`JoinGroupRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct JoinGroupRequestProtocol {
-    /// Name of the protocol; for consumers it is the name of an assignor.
+    /// Name of the protocol; for consumers, an assignor name.
     ///
     /// Versions 0+.
     pub name: Str,
-    /// What the member tells the group's leader, such as its subscription.
+    /// Protocol metadata for the group leader, such as the member's subscription.
     ///
     /// Versions 0+.
     pub metadata: Bytes,

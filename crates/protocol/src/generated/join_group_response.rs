@@ -6,7 +6,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `JoinGroupResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinGroupResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 2+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -14,23 +14,23 @@ pub struct JoinGroupResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// The group's generation; a member of an older one is refused.
+    /// Group generation; requests from an older generation are rejected.
     ///
     /// Versions 0+, default `-1`.
     pub generation_id: i32,
-    /// What kind of group it is: `consumer`, `connect` or another.
+    /// Protocol type of the group, such as `consumer` or `connect`.
     ///
     /// Versions 7+, may be null in 7+, default `null`, ignorable in other versions.
     pub protocol_type: Option<Str>,
-    /// The protocol that the group has chosen; for consumers it is the name of an assignor.
+    /// The protocol selected for the group; for consumers, an assignor name.
     ///
     /// Versions 0+, may be null in 7+.
     pub protocol_name: Option<Str>,
-    /// Member id of the group's leader, which assigns the partitions.
+    /// Member id of the group leader, which computes the assignment.
     ///
     /// Versions 0+.
     pub leader: Str,
-    /// Whether the leader keeps the assignment that there is.
+    /// Whether the leader keeps the current assignment instead of computing a new one.
     ///
     /// Versions 9+, default `false`.
     pub skip_assignment: bool,
@@ -38,7 +38,7 @@ pub struct JoinGroupResponse {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// All members, if the receiver is the group's leader; else empty.
+    /// All members in the response to the group leader; empty for other members.
     ///
     /// Versions 0+.
     pub members: Vec<JoinGroupResponseMember>,
@@ -142,11 +142,11 @@ pub struct JoinGroupResponseMember {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub group_instance_id: Option<Str>,
-    /// What the member says for the protocol that was chosen.
+    /// The member's metadata for the selected protocol.
     ///
     /// Versions 0+.
     pub metadata: Bytes,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `LeaveGroupRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeaveGroupRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -13,7 +13,7 @@ pub struct LeaveGroupRequest {
     ///
     /// Versions 0-2.
     pub member_id: Str,
-    /// Members that leave.
+    /// Members that are leaving the group.
     ///
     /// Versions 3+.
     pub members: Vec<MemberIdentity>,
@@ -71,11 +71,11 @@ pub struct MemberIdentity {
     ///
     /// Versions 3+.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 3+, may be null in 3+, default `null`.
     pub group_instance_id: Option<Str>,
-    /// Why the member leaves, for the broker's log.
+    /// Reason for leaving, which the broker logs.
     ///
     /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub reason: Option<Str>,

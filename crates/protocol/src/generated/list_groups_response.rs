@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `ListGroupsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListGroupsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -61,11 +61,11 @@ impl Message for ListGroupsResponse {
 /// `ListedGroup` of [`ListGroupsResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListedGroup {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
-    /// What kind of group it is: `consumer`, `connect` or another.
+    /// Protocol type of the group, such as `consumer` or `connect`.
     ///
     /// Versions 0+.
     pub protocol_type: Str,
@@ -73,7 +73,7 @@ pub struct ListedGroup {
     ///
     /// Versions 4+, ignorable in other versions.
     pub group_state: Str,
-    /// Type of the group: `classic`, `consumer` or another.
+    /// Type of the group, such as `classic` or `consumer`.
     ///
     /// Versions 5+, ignorable in other versions.
     pub group_type: Str,

@@ -13,11 +13,11 @@ pub struct ListOffsetsRequest {
     ///
     /// Versions 2+.
     pub isolation_level: i8,
-    /// Partitions to look at, by topic.
+    /// Partitions to query, by topic.
     ///
     /// Versions 0+.
     pub topics: Vec<ListOffsetsTopic>,
-    /// How long the request may take before it is answered with an error, in milliseconds.
+    /// Request timeout, in milliseconds.
     ///
     /// Versions 10+, ignorable in other versions.
     pub timeout_ms: i32,
@@ -74,7 +74,7 @@ pub struct ListOffsetsTopic {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Partitions of the topic to look at.
+    /// Partitions of the topic to query.
     ///
     /// Versions 0+.
     pub partitions: Vec<ListOffsetsPartition>,
@@ -108,15 +108,15 @@ impl ListOffsetsTopic {
 /// `ListOffsetsPartition` of [`ListOffsetsRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListOffsetsPartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Leader epoch that the client knows. A broker that knows another one refuses; -1 skips the check.
+    /// Leader epoch known to the client. The broker rejects the request if its own epoch differs; -1 skips the check.
     ///
     /// Versions 4+, default `-1`, ignorable in other versions.
     pub current_leader_epoch: i32,
-    /// Finds the first record of this time or later, in milliseconds since 1970; -1 finds the end of the log, -2 its start, -3 the record with the largest timestamp.
+    /// Finds the first record at or after this Unix time in milliseconds; -1 finds the latest offset, -2 the earliest, -3 the record with the largest timestamp.
     ///
     /// Versions 0+.
     pub timestamp: i64,

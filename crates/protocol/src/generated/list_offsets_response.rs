@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `ListOffsetsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListOffsetsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 2+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -94,7 +94,7 @@ impl ListOffsetsTopicResponse {
 /// `ListOffsetsPartitionResponse` of [`ListOffsetsResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListOffsetsPartitionResponse {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -102,15 +102,15 @@ pub struct ListOffsetsPartitionResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Timestamp of the record that was found; -1 for the start or the end of the log.
+    /// Timestamp of the matching record; -1 for the earliest or latest offset.
     ///
     /// Versions 1+, default `-1`.
     pub timestamp: i64,
-    /// The offset that was found; -1 if there is none.
+    /// The matching offset; -1 if there is none.
     ///
     /// Versions 1+, default `-1`.
     pub offset: i64,
-    /// Leader epoch of the record at that offset; -1 if not known.
+    /// Leader epoch of the record at that offset; -1 if unknown.
     ///
     /// Versions 4+, default `-1`.
     pub leader_epoch: i32,

@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `ListPartitionReassignmentsRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListPartitionReassignmentsRequest {
-    /// How long the request may take before it is answered with an error, in milliseconds.
+    /// Request timeout, in milliseconds.
     ///
     /// Versions 0+, default `60000`.
     pub timeout_ms: i32,
-    /// Partitions to look at, by topic; null for all.
+    /// Partitions to query, by topic; null for all.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub topics: Option<Vec<ListPartitionReassignmentsTopics>>,
@@ -57,7 +57,7 @@ pub struct ListPartitionReassignmentsTopics {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partition_indexes: Vec<i32>,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `ListPartitionReassignmentsResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListPartitionReassignmentsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -13,11 +13,11 @@ pub struct ListPartitionReassignmentsResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,
-    /// Partitions whose replicas are on their way, by topic.
+    /// Reassignments in progress, by topic.
     ///
     /// Versions 0+.
     pub topics: Vec<OngoingTopicReassignment>,
@@ -72,7 +72,7 @@ pub struct OngoingTopicReassignment {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Partitions whose replicas are on their way.
+    /// Partitions with a reassignment in progress.
     ///
     /// Versions 0+.
     pub partitions: Vec<OngoingPartitionReassignment>,
@@ -102,19 +102,19 @@ impl OngoingTopicReassignment {
 /// `OngoingPartitionReassignment` of [`ListPartitionReassignmentsResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OngoingPartitionReassignment {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Brokers that have a replica, old and new.
+    /// All current replicas, including those being added or removed.
     ///
     /// Versions 0+.
     pub replicas: Vec<i32>,
-    /// Brokers that get a replica in the reassignment.
+    /// Replicas that the reassignment adds.
     ///
     /// Versions 0+.
     pub adding_replicas: Vec<i32>,
-    /// Brokers that lose their replica when the reassignment is done.
+    /// Replicas that are removed when the reassignment completes.
     ///
     /// Versions 0+.
     pub removing_replicas: Vec<i32>,

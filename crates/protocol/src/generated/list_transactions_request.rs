@@ -13,7 +13,7 @@ pub struct ListTransactionsRequest {
     ///
     /// Versions 0+.
     pub producer_id_filters: Vec<i64>,
-    /// Lists transactions that are open for longer than this only, in milliseconds; -1 for all.
+    /// Lists only transactions that have been open for longer than this, in milliseconds; -1 for all.
     ///
     /// Versions 1+, default `-1`.
     pub duration_filter: i64,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `ListTransactionsResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListTransactionsResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -13,7 +13,7 @@ pub struct ListTransactionsResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// States of the request that do not exist.
+    /// State filters in the request that match no known state.
     ///
     /// Versions 0+.
     pub unknown_state_filters: Vec<Str>,
@@ -68,11 +68,11 @@ impl Message for ListTransactionsResponse {
 /// `TransactionState` of [`ListTransactionsResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TransactionState {
-    /// Name of the transactional producer (`transactional.id`), which stays the same after a restart.
+    /// The producer's `transactional.id`, stable across restarts.
     ///
     /// Versions 0+.
     pub transactional_id: Str,
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,

@@ -10,15 +10,15 @@ pub struct MetadataRequest {
     ///
     /// Versions 0+, may be null in 1+.
     pub topics: Option<Vec<MetadataRequestTopic>>,
-    /// Whether topics that do not exist are created, if the broker allows it.
+    /// Whether missing topics are created, if the broker allows automatic topic creation.
     ///
     /// Versions 4+, default `true`.
     pub allow_auto_topic_creation: bool,
-    /// Whether the response says what the client may do on the cluster.
+    /// Whether the response includes the client's authorized operations on the cluster.
     ///
     /// Versions 8-10.
     pub include_cluster_authorized_operations: bool,
-    /// Whether the response says what the client may do on each topic.
+    /// Whether the response includes the client's authorized operations on each topic.
     ///
     /// Versions 8+.
     pub include_topic_authorized_operations: bool,
@@ -109,11 +109,11 @@ impl Message for MetadataRequest {
 /// `MetadataRequestTopic` of [`MetadataRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataRequestTopic {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
-    /// Name of the topic; null if it is asked for by id.
+    /// Name of the topic; null if it is requested by id.
     ///
     /// Versions 0+, may be null in 10+.
     pub name: Option<Str>,

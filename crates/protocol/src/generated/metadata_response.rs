@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `MetadataResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 3+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -14,19 +14,19 @@ pub struct MetadataResponse {
     ///
     /// Versions 0+.
     pub brokers: Vec<MetadataResponseBroker>,
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 2+, may be null in 2+, default `null`, ignorable in other versions.
     pub cluster_id: Option<Str>,
-    /// Node that takes requests for the controller; -1 if there is none.
+    /// Id of the node to send controller requests to; -1 if there is none.
     ///
     /// Versions 1+, default `-1`, ignorable in other versions.
     pub controller_id: i32,
-    /// The topics that were asked for.
+    /// The requested topics.
     ///
     /// Versions 0+.
     pub topics: Vec<MetadataResponseTopic>,
-    /// Bit set of the operations that the client may do on the cluster; the smallest number if it did not ask.
+    /// Bit set of the operations that the client is authorized to perform on the cluster; `i32::MIN` if not requested.
     ///
     /// Versions 8-10, default `-2147483648`.
     pub cluster_authorized_operations: i32,
@@ -178,15 +178,15 @@ pub struct MetadataResponseTopic {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Name of the topic; null if no topic has the id that was asked for.
+    /// Name of the topic; null if the requested topic id is unknown.
     ///
     /// Versions 0+, may be null in 12+.
     pub name: Option<Str>,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
-    /// Whether the cluster keeps its own records there, such as committed offsets.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     ///
     /// Versions 1+, default `false`, ignorable in other versions.
     pub is_internal: bool,
@@ -194,7 +194,7 @@ pub struct MetadataResponseTopic {
     ///
     /// Versions 0+.
     pub partitions: Vec<MetadataResponsePartition>,
-    /// Bit set of the operations that the client may do on the topic; the smallest number if it did not ask.
+    /// Bit set of the operations that the client is authorized to perform on the topic; `i32::MIN` if not requested.
     ///
     /// Versions 8+, default `-2147483648`.
     pub topic_authorized_operations: i32,
@@ -275,7 +275,7 @@ pub struct MetadataResponsePartition {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -283,19 +283,19 @@ pub struct MetadataResponsePartition {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 7+, default `-1`, ignorable in other versions.
     pub leader_epoch: i32,
-    /// Brokers that have a replica, the preferred leader first.
+    /// Broker ids of the replicas, preferred leader first.
     ///
     /// Versions 0+.
     pub replica_nodes: Vec<i32>,
-    /// Brokers whose replica is in sync.
+    /// Broker ids of the in-sync replicas.
     ///
     /// Versions 0+.
     pub isr_nodes: Vec<i32>,
-    /// Brokers whose replica is not available.
+    /// Broker ids of the offline replicas.
     ///
     /// Versions 5+, ignorable in other versions.
     pub offline_replicas: Vec<i32>,

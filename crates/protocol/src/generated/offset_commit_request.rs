@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `OffsetCommitRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetCommitRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -18,11 +18,11 @@ pub struct OffsetCommitRequest {
     ///
     /// Versions 1+, ignorable in other versions.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 7+, may be null in 7+, default `null`.
     pub group_instance_id: Option<Str>,
-    /// How long to keep the offsets, in milliseconds; -1 for the broker's own setting.
+    /// Retention time for the offsets, in milliseconds; -1 for the broker's default.
     ///
     /// Versions 2-4, default `-1`, ignorable in other versions.
     pub retention_time_ms: i64,
@@ -106,7 +106,7 @@ pub struct OffsetCommitRequestTopic {
     ///
     /// Versions 0-9, ignorable in other versions.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -154,19 +154,19 @@ impl OffsetCommitRequestTopic {
 /// `OffsetCommitRequestPartition` of [`OffsetCommitRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetCommitRequestPartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Offset from which the group continues; -1 in a response if none is stored.
+    /// Offset at which the group resumes consuming; -1 in a response if none is committed.
     ///
     /// Versions 0+.
     pub committed_offset: i64,
-    /// Leader epoch of the last record that was consumed; -1 if not known.
+    /// Leader epoch of the last consumed record; -1 if unknown.
     ///
     /// Versions 6+, default `-1`, ignorable in other versions.
     pub committed_leader_epoch: i32,
-    /// Text that the client stores with the offset.
+    /// Metadata string that the client commits with the offset.
     ///
     /// Versions 0+, may be null in 0+.
     pub committed_metadata: Option<Str>,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `OffsetCommitResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OffsetCommitResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 3+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -61,7 +61,7 @@ pub struct OffsetCommitResponseTopic {
     ///
     /// Versions 0-9, ignorable in other versions.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -109,7 +109,7 @@ impl OffsetCommitResponseTopic {
 /// `OffsetCommitResponsePartition` of [`OffsetCommitResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OffsetCommitResponsePartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

@@ -9,7 +9,7 @@ pub struct OffsetDeleteResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -81,7 +81,7 @@ impl OffsetDeleteResponseTopic {
 /// `OffsetDeleteResponsePartition` of [`OffsetDeleteResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OffsetDeleteResponsePartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

@@ -6,19 +6,19 @@ use ottla_types::Uuid;
 /// The request `OffsetFetchRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetchRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0-7.
     pub group_id: Str,
-    /// Partitions whose offsets are asked for; null for all.
+    /// Partitions to fetch committed offsets for; null for all.
     ///
     /// Versions 0-7, may be null in 2-7.
     pub topics: Option<Vec<OffsetFetchRequestTopic>>,
-    /// Groups whose offsets are asked for.
+    /// Groups to fetch committed offsets for.
     ///
     /// Versions 8+.
     pub groups: Vec<OffsetFetchRequestGroup>,
-    /// Whether to refuse offsets of partitions with an open transaction, instead of older ones.
+    /// Whether a partition with a pending transactional offset commit returns an error instead of its previous offset.
     ///
     /// Versions 7+, default `false`.
     pub require_stable: bool,
@@ -122,7 +122,7 @@ pub struct OffsetFetchRequestTopic {
     ///
     /// Versions 0-7.
     pub name: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0-7.
     pub partition_indexes: Vec<i32>,
@@ -167,7 +167,7 @@ impl OffsetFetchRequestTopic {
 /// `OffsetFetchRequestGroup` of [`OffsetFetchRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetchRequestGroup {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 8+.
     pub group_id: Str,
@@ -175,11 +175,11 @@ pub struct OffsetFetchRequestGroup {
     ///
     /// Versions 9+, may be null in 9+, default `null`, ignorable in other versions.
     pub member_id: Option<Str>,
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 9+, default `-1`, ignorable in other versions.
     pub member_epoch: i32,
-    /// Partitions whose offsets are asked for; null for all.
+    /// Partitions to fetch committed offsets for; null for all.
     ///
     /// Versions 8+, may be null in 8+.
     pub topics: Option<Vec<OffsetFetchRequestTopics>>,
@@ -259,11 +259,11 @@ pub struct OffsetFetchRequestTopics {
     ///
     /// Versions 8-9, ignorable in other versions.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 8+.
     pub partition_indexes: Vec<i32>,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `OffsetFetchResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OffsetFetchResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 3+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -143,19 +143,19 @@ impl OffsetFetchResponseTopic {
 /// `OffsetFetchResponsePartition` of [`OffsetFetchResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetchResponsePartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0-7.
     pub partition_index: i32,
-    /// Offset from which the group continues; -1 in a response if none is stored.
+    /// Offset at which the group resumes consuming; -1 in a response if none is committed.
     ///
     /// Versions 0-7.
     pub committed_offset: i64,
-    /// Leader epoch of the last record that was consumed; -1 if not known.
+    /// Leader epoch of the last consumed record; -1 if unknown.
     ///
     /// Versions 5-7, default `-1`, ignorable in other versions.
     pub committed_leader_epoch: i32,
-    /// Text that the client stored with the offset.
+    /// Metadata string that the client committed with the offset.
     ///
     /// Versions 0-7, may be null in 0-7.
     pub metadata: Option<Str>,
@@ -239,7 +239,7 @@ impl OffsetFetchResponsePartition {
 /// `OffsetFetchResponseGroup` of [`OffsetFetchResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OffsetFetchResponseGroup {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 8+.
     pub group_id: Str,
@@ -308,7 +308,7 @@ pub struct OffsetFetchResponseTopics {
     ///
     /// Versions 8-9, ignorable in other versions.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 10+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -363,19 +363,19 @@ impl OffsetFetchResponseTopics {
 /// `OffsetFetchResponsePartitions` of [`OffsetFetchResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetchResponsePartitions {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 8+.
     pub partition_index: i32,
-    /// Offset from which the group continues; -1 in a response if none is stored.
+    /// Offset at which the group resumes consuming; -1 in a response if none is committed.
     ///
     /// Versions 8+.
     pub committed_offset: i64,
-    /// Leader epoch of the last record that was consumed; -1 if not known.
+    /// Leader epoch of the last consumed record; -1 if unknown.
     ///
     /// Versions 8+, default `-1`, ignorable in other versions.
     pub committed_leader_epoch: i32,
-    /// Text that the client stored with the offset.
+    /// Metadata string that the client committed with the offset.
     ///
     /// Versions 8+, may be null in 8+.
     pub metadata: Option<Str>,

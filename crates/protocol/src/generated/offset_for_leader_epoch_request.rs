@@ -9,7 +9,7 @@ pub struct OffsetForLeaderEpochRequest {
     ///
     /// Versions 3+, default `-2`, ignorable in other versions.
     pub replica_id: i32,
-    /// Partitions to look at, by topic.
+    /// Partitions to query, by topic.
     ///
     /// Versions 0+.
     pub topics: Vec<OffsetForLeaderTopic>,
@@ -62,7 +62,7 @@ pub struct OffsetForLeaderTopic {
     ///
     /// Versions 0+.
     pub topic: Str,
-    /// Partitions of the topic to look at.
+    /// Partitions of the topic to query.
     ///
     /// Versions 0+.
     pub partitions: Vec<OffsetForLeaderPartition>,
@@ -96,15 +96,15 @@ impl OffsetForLeaderTopic {
 /// `OffsetForLeaderPartition` of [`OffsetForLeaderEpochRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetForLeaderPartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition: i32,
-    /// Leader epoch that the client knows. A broker that knows another one refuses; -1 skips the check.
+    /// Leader epoch known to the client. The broker rejects the request if its own epoch differs; -1 skips the check.
     ///
     /// Versions 2+, default `-1`, ignorable in other versions.
     pub current_leader_epoch: i32,
-    /// The leader epoch whose end is asked for.
+    /// The leader epoch whose end offset is requested.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

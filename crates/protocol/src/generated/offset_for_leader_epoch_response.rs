@@ -5,11 +5,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `OffsetForLeaderEpochResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OffsetForLeaderEpochResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 2+, ignorable in other versions.
     pub throttle_time_ms: i32,
-    /// Ends of epochs by topic.
+    /// Epoch end offsets by topic.
     ///
     /// Versions 0+.
     pub topics: Vec<OffsetForLeaderTopicResult>,
@@ -56,7 +56,7 @@ pub struct OffsetForLeaderTopicResult {
     ///
     /// Versions 0+.
     pub topic: Str,
-    /// Ends of epochs by partition.
+    /// Epoch end offsets by partition.
     ///
     /// Versions 0+.
     pub partitions: Vec<EpochEndOffset>,
@@ -93,11 +93,11 @@ pub struct EpochEndOffset {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition: i32,
-    /// The largest leader epoch in the log that is not above the one asked for.
+    /// The largest leader epoch in the log that does not exceed the requested epoch.
     ///
     /// Versions 1+, default `-1`, ignorable in other versions.
     pub leader_epoch: i32,

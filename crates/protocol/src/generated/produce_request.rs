@@ -6,11 +6,11 @@ use ottla_types::Uuid;
 /// The request `ProduceRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProduceRequest {
-    /// Name of the transactional producer (`transactional.id`); null outside transactions.
+    /// The producer's `transactional.id`; null outside transactions.
     ///
     /// Versions 3+, may be null in 3+, default `null`.
     pub transactional_id: Option<Str>,
-    /// When to answer: 0 never, 1 when the leader has the records, -1 when all in-sync replicas have them.
+    /// When the broker responds: 0 never, 1 once the leader has appended the records, -1 once all in-sync replicas have.
     ///
     /// Versions 0+.
     pub acks: i16,
@@ -69,7 +69,7 @@ pub struct TopicProduceData {
     ///
     /// Versions 0-12, ignorable in other versions.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -117,11 +117,11 @@ impl TopicProduceData {
 /// `PartitionProduceData` of [`ProduceRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionProduceData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub index: i32,
-    /// One batch of records.
+    /// A single record batch.
     ///
     /// Versions 0+, may be null in 0+.
     pub records: Option<RecordData>,

@@ -10,11 +10,11 @@ pub struct ProduceResponse {
     ///
     /// Versions 0+.
     pub responses: Few<TopicProduceResponse>,
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 1+, default `0`, ignorable in other versions.
     pub throttle_time_ms: i32,
-    /// Addresses of the leaders that the response names.
+    /// Endpoints of the leaders referenced in the response.
     ///
     /// Versions 10+, tag 0 in 10+.
     pub node_endpoints: Vec<NodeEndpoint>,
@@ -91,7 +91,7 @@ pub struct TopicProduceResponse {
     ///
     /// Versions 0-12, ignorable in other versions.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 13+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -143,7 +143,7 @@ impl TopicProduceResponse {
 /// `PartitionProduceResponse` of [`ProduceResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionProduceResponse {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub index: i32,
@@ -155,23 +155,23 @@ pub struct PartitionProduceResponse {
     ///
     /// Versions 0+.
     pub base_offset: i64,
-    /// Timestamp that the broker gave the records; -1 if they keep their own.
+    /// Log append time assigned by the broker; -1 if the records keep their create time.
     ///
     /// Versions 2+, default `-1`, ignorable in other versions.
     pub log_append_time_ms: i64,
-    /// Offset of the first record that has not been deleted.
+    /// Offset of the earliest record that has not been deleted.
     ///
     /// Versions 5+, default `-1`, ignorable in other versions.
     pub log_start_offset: i64,
-    /// Records for which the batch was refused.
+    /// Invalid records for which the batch was rejected.
     ///
     /// Versions 8+, ignorable in other versions.
     pub record_errors: Vec<BatchIndexAndErrorMessage>,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 8+, may be null in 8+, default `null`, ignorable in other versions.
     pub error_message: Option<Str>,
-    /// The leader to ask instead; set if this broker does not lead the partition.
+    /// The partition's current leader; set if this broker is not the leader.
     ///
     /// Versions 10+, tag 0 in 10+.
     pub current_leader: LeaderIdAndEpoch,
@@ -272,11 +272,11 @@ impl PartitionProduceResponse {
 /// `BatchIndexAndErrorMessage` of [`ProduceResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BatchIndexAndErrorMessage {
-    /// Position of the record in the batch, from 0.
+    /// Zero-based index of the record within the batch.
     ///
     /// Versions 8+.
     pub batch_index: i32,
-    /// Why the record was refused.
+    /// Why the record was rejected.
     ///
     /// Versions 8+, may be null in 8+, default `null`.
     pub batch_index_error_message: Option<Str>,
@@ -330,7 +330,7 @@ pub struct LeaderIdAndEpoch {
     ///
     /// Versions 10+, default `-1`.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 10+, default `-1`.
     pub leader_epoch: i32,

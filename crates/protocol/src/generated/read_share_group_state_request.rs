@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `ReadShareGroupStateRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadShareGroupStateRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -39,7 +39,7 @@ impl Message for ReadShareGroupStateRequest {
 /// `ReadStateData` of [`ReadShareGroupStateRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadStateData {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -72,7 +72,7 @@ impl ReadStateData {
 pub struct PartitionData {
     /// Versions 0+.
     pub partition: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `ReadShareGroupStateSummaryRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadShareGroupStateSummaryRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -40,7 +40,7 @@ impl Message for ReadShareGroupStateSummaryRequest {
 /// `ReadStateSummaryData` of [`ReadShareGroupStateSummaryRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadStateSummaryData {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -73,7 +73,7 @@ impl ReadStateSummaryData {
 pub struct PartitionData {
     /// Versions 0+.
     pub partition: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

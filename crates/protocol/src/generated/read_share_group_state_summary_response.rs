@@ -36,7 +36,7 @@ impl Message for ReadShareGroupStateSummaryResponse {
 /// `ReadStateSummaryResult` of [`ReadShareGroupStateSummaryResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadStateSummaryResult {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -73,13 +73,13 @@ pub struct PartitionResult {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
     /// Versions 0+.
     pub state_epoch: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

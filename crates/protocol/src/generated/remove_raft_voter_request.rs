@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `RemoveRaftVoterRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RemoveRaftVoterRequest {
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+, may be null in 0+.
     pub cluster_id: Option<Str>,
@@ -14,7 +14,7 @@ pub struct RemoveRaftVoterRequest {
     ///
     /// Versions 0+.
     pub voter_id: i32,
-    /// Id of the voter's metadata directory; a replaced disk has another one.
+    /// Id of the voter's metadata directory; it changes when the disk is replaced.
     ///
     /// Versions 0+.
     pub voter_directory_id: Uuid,

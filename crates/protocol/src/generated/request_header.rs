@@ -5,19 +5,19 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The structure `RequestHeader`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RequestHeader {
-    /// Number of the API.
+    /// API key, which identifies the request type.
     ///
     /// Versions 0+.
     pub request_api_key: i16,
-    /// Version in which the request is written, and in which it is answered.
+    /// API version of the request and its response.
     ///
     /// Versions 0+.
     pub request_api_version: i16,
-    /// Number by which the client finds the request that a response belongs to.
+    /// Id that the client uses to match a response to its request.
     ///
     /// Versions 0+.
     pub correlation_id: i32,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 1+, may be null in 1+.
     pub client_id: Option<Str>,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The structure `ResponseHeader`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ResponseHeader {
-    /// Number by which the client finds the request that a response belongs to.
+    /// Id that the client uses to match a response to its request.
     ///
     /// Versions 0+.
     pub correlation_id: i32,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `ShareAcknowledgeRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShareAcknowledgeRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub group_id: Option<Str>,
@@ -73,7 +73,7 @@ impl Message for ShareAcknowledgeRequest {
 /// `AcknowledgeTopic` of [`ShareAcknowledgeRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AcknowledgeTopic {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -104,7 +104,7 @@ impl AcknowledgeTopic {
 /// `AcknowledgePartition` of [`ShareAcknowledgeRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AcknowledgePartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

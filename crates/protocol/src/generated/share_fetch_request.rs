@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `ShareFetchRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShareFetchRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub group_id: Option<Str>,
@@ -119,11 +119,11 @@ impl Message for ShareFetchRequest {
 /// `FetchTopic` of [`ShareFetchRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FetchTopic {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Partitions of the topic to read.
+    /// Partitions of the topic to fetch.
     ///
     /// Versions 0+.
     pub partitions: Vec<FetchPartition>,
@@ -152,7 +152,7 @@ impl FetchTopic {
 /// `FetchPartition` of [`ShareFetchRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FetchPartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -222,11 +222,11 @@ impl AcknowledgementBatch {
 /// `ForgottenTopic` of [`ShareFetchRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ForgottenTopic {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Numbers of the partitions that leave the session.
+    /// Indexes of the partitions to remove from the fetch session.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

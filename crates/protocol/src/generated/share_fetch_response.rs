@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `ShareFetchResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareFetchResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -14,7 +14,7 @@ pub struct ShareFetchResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
@@ -22,7 +22,7 @@ pub struct ShareFetchResponse {
     pub acquisition_lock_timeout_ms: i32,
     /// Versions 0+.
     pub responses: Vec<ShareFetchableTopicResponse>,
-    /// Addresses of the leaders that the response names.
+    /// Endpoints of the leaders referenced in the response.
     ///
     /// Versions 0+.
     pub node_endpoints: Vec<NodeEndpoint>,
@@ -72,7 +72,7 @@ impl Message for ShareFetchResponse {
 /// `ShareFetchableTopicResponse` of [`ShareFetchResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareFetchableTopicResponse {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -103,7 +103,7 @@ impl ShareFetchableTopicResponse {
 /// `PartitionData` of [`ShareFetchResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -111,7 +111,7 @@ pub struct PartitionData {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
@@ -119,11 +119,11 @@ pub struct PartitionData {
     pub acknowledge_error_code: i16,
     /// Versions 0+, may be null in 0+, default `null`.
     pub acknowledge_error_message: Option<Str>,
-    /// The leader to ask instead; set if this broker does not lead the partition.
+    /// The partition's current leader; set if this broker is not the leader.
     ///
     /// Versions 0+.
     pub current_leader: LeaderIdAndEpoch,
-    /// Whole batches; the first may begin before the offset that was asked for.
+    /// Complete record batches; the first may start before the fetch offset.
     ///
     /// Versions 0+.
     pub records: RecordData,
@@ -177,7 +177,7 @@ pub struct LeaderIdAndEpoch {
     ///
     /// Versions 0+.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

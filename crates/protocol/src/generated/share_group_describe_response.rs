@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `ShareGroupDescribeResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroupDescribeResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -47,11 +47,11 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -59,11 +59,11 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub group_state: Str,
-    /// The group's epoch, which grows with its members, subscriptions and topics.
+    /// Group epoch, bumped when members, subscriptions or topics change.
     ///
     /// Versions 0+.
     pub group_epoch: i32,
-    /// Epoch of the group for which the target assignment was computed.
+    /// Group epoch for which the target assignment was computed.
     ///
     /// Versions 0+.
     pub assignment_epoch: i32,
@@ -75,7 +75,7 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub members: Vec<Member>,
-    /// Bit set of the operations that the client may do on the group; the smallest number if it did not ask.
+    /// Bit set of the operations that the client is authorized to perform on the group; `i32::MIN` if not requested.
     ///
     /// Versions 0+, default `-2147483648`.
     pub authorized_operations: i32,
@@ -141,15 +141,15 @@ pub struct Member {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub rack_id: Option<Str>,
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 0+.
     pub client_id: Str,
-    /// Address from which the member is connected, such as `/127.0.0.1`.
+    /// The member's client address, such as `/127.0.0.1`.
     ///
     /// Versions 0+.
     pub client_host: Str,
@@ -157,7 +157,7 @@ pub struct Member {
     ///
     /// Versions 0+.
     pub subscribed_topic_names: Vec<Str>,
-    /// What the member works on now.
+    /// The member's current assignment.
     ///
     /// Versions 0+.
     pub assignment: Assignment,
@@ -228,7 +228,7 @@ impl Assignment {
 /// `TopicPartitions` of [`ShareGroupDescribeResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicPartitions {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
@@ -236,7 +236,7 @@ pub struct TopicPartitions {
     ///
     /// Versions 0+.
     pub topic_name: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `ShareGroupHeartbeatResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroupHeartbeatResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -14,7 +14,7 @@ pub struct ShareGroupHeartbeatResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
@@ -22,7 +22,7 @@ pub struct ShareGroupHeartbeatResponse {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub member_id: Option<Str>,
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
@@ -105,11 +105,11 @@ impl Assignment {
 /// `TopicPartitions` of [`ShareGroupHeartbeatResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicPartitions {
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0+.
     pub topic_id: Uuid,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

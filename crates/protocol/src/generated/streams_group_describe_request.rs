@@ -7,7 +7,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 pub struct StreamsGroupDescribeRequest {
     /// Versions 0+.
     pub group_ids: Vec<Str>,
-    /// Whether the response says what the client may do on each group.
+    /// Whether the response includes the client's authorized operations on each group.
     ///
     /// Versions 0+.
     pub include_authorized_operations: bool,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `StreamsGroupDescribeResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsGroupDescribeResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -46,11 +46,11 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -58,11 +58,11 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub group_state: Str,
-    /// The group's epoch, which grows with its members, subscriptions and topics.
+    /// Group epoch, bumped when members, subscriptions or topics change.
     ///
     /// Versions 0+.
     pub group_epoch: i32,
-    /// Epoch of the group for which the target assignment was computed.
+    /// Group epoch for which the target assignment was computed.
     ///
     /// Versions 0+.
     pub assignment_epoch: i32,
@@ -72,7 +72,7 @@ pub struct DescribedGroup {
     ///
     /// Versions 0+.
     pub members: Vec<Member>,
-    /// Bit set of the operations that the client may do on the group; the smallest number if it did not ask.
+    /// Bit set of the operations that the client is authorized to perform on the group; `i32::MIN` if not requested.
     ///
     /// Versions 0+, default `-2147483648`.
     pub authorized_operations: i32,
@@ -184,7 +184,7 @@ impl DescribedGroup {
 pub struct Topology {
     /// Versions 0+.
     pub epoch: i32,
-    /// Parts of the topology.
+    /// Subtopologies that make up the topology.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub subtopologies: Option<Vec<Subtopology>>,
@@ -216,23 +216,23 @@ impl Topology {
 /// `Subtopology` of [`StreamsGroupDescribeResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Subtopology {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
-    /// Topics that it reads.
+    /// Source topics of the subtopology.
     ///
     /// Versions 0+.
     pub source_topics: Vec<Str>,
-    /// Topics by which it passes records on to other parts.
+    /// Repartition topics that the subtopology produces to.
     ///
     /// Versions 0+.
     pub repartition_sink_topics: Vec<Str>,
-    /// Topics that hold its state.
+    /// Changelog topics of the subtopology's state stores.
     ///
     /// Versions 0+.
     pub state_changelog_topics: Vec<TopicInfo>,
-    /// Topics by which it gets records from other parts.
+    /// Repartition topics that the subtopology consumes from.
     ///
     /// Versions 0+.
     pub repartition_source_topics: Vec<TopicInfo>,
@@ -297,7 +297,7 @@ pub struct TopicInfo {
     ///
     /// Versions 0+.
     pub partitions: i32,
-    /// Number of replicas of each partition; 0 for the broker's default.
+    /// Replication factor; 0 for the broker's default.
     ///
     /// Versions 0+.
     pub replication_factor: i16,
@@ -338,11 +338,11 @@ pub struct Member {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub instance_id: Option<Str>,
@@ -350,27 +350,27 @@ pub struct Member {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub rack_id: Option<Str>,
-    /// Name that the client gives itself (`client.id`).
+    /// The client's `client.id`.
     ///
     /// Versions 0+.
     pub client_id: Str,
-    /// Address from which the member is connected, such as `/127.0.0.1`.
+    /// The member's client address, such as `/127.0.0.1`.
     ///
     /// Versions 0+.
     pub client_host: Str,
-    /// Number of the topology that the member runs.
+    /// Epoch of the topology that the member runs.
     ///
     /// Versions 0+.
     pub topology_epoch: i32,
-    /// Id of the process; its members share their state on disk.
+    /// Id of the Kafka Streams process; members in one process share a state directory.
     ///
     /// Versions 0+.
     pub process_id: Str,
-    /// Address at which the application answers queries; null if it has none.
+    /// Endpoint for interactive queries; null if the application has none.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub user_endpoint: Option<Endpoint>,
-    /// Labels of the member, by which standby tasks are spread.
+    /// The member's client tags, used to distribute standby tasks.
     ///
     /// Versions 0+.
     pub client_tags: Vec<KeyValue>,
@@ -378,11 +378,11 @@ pub struct Member {
     pub task_offsets: Vec<TaskOffset>,
     /// Versions 0+.
     pub task_end_offsets: Vec<TaskOffset>,
-    /// What the member works on now.
+    /// The member's current assignment.
     ///
     /// Versions 0+.
     pub assignment: Assignment,
-    /// What the member is to work on in the end.
+    /// The assignment that the member is converging to.
     ///
     /// Versions 0+.
     pub target_assignment: Assignment,
@@ -482,11 +482,11 @@ impl Endpoint {
 /// `KeyValue` of [`StreamsGroupDescribeResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyValue {
-    /// Name of the label.
+    /// Name of the tag.
     ///
     /// Versions 0+.
     pub key: Str,
-    /// Its value.
+    /// Value of the tag.
     ///
     /// Versions 0+.
     pub value: Str,
@@ -512,7 +512,7 @@ impl KeyValue {
 /// `TaskOffset` of [`StreamsGroupDescribeResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskOffset {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
@@ -548,11 +548,11 @@ pub struct Assignment {
     ///
     /// Versions 0+.
     pub active_tasks: Vec<TaskIds>,
-    /// Tasks that only keep a copy of another member's state.
+    /// Tasks that only maintain a replica of an active task's state.
     ///
     /// Versions 0+.
     pub standby_tasks: Vec<TaskIds>,
-    /// Tasks that copy state before they become active.
+    /// Tasks that restore state before they become active.
     ///
     /// Versions 0+.
     pub warmup_tasks: Vec<TaskIds>,
@@ -589,7 +589,7 @@ impl Assignment {
 /// `TopologyDescription` of [`StreamsGroupDescribeResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopologyDescription {
-    /// Parts of the topology.
+    /// Subtopologies that make up the topology.
     ///
     /// Versions 1+.
     pub subtopologies: Vec<TopologyDescriptionSubtopology>,
@@ -639,11 +639,11 @@ impl TopologyDescription {
 /// `TaskIds` of [`StreamsGroupDescribeResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskIds {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
-    /// Numbers of partitions, with one task for each.
+    /// Partition indexes, one per task.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,
@@ -669,7 +669,7 @@ impl TaskIds {
 /// `TopologyDescriptionSubtopology` of [`StreamsGroupDescribeResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopologyDescriptionSubtopology {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 1+.
     pub subtopology_id: Str,

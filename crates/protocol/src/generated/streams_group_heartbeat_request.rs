@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `StreamsGroupHeartbeatRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroupHeartbeatRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -13,13 +13,13 @@ pub struct StreamsGroupHeartbeatRequest {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
     /// Versions 0+.
     pub endpoint_information_epoch: i32,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub instance_id: Option<Str>,
@@ -27,7 +27,7 @@ pub struct StreamsGroupHeartbeatRequest {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub rack_id: Option<Str>,
-    /// How long the member may take to give up partitions or to join again, in milliseconds.
+    /// Time allowed for the member to revoke partitions or rejoin in a rebalance, in milliseconds.
     ///
     /// Versions 0+, default `-1`.
     pub rebalance_timeout_ms: i32,
@@ -37,23 +37,23 @@ pub struct StreamsGroupHeartbeatRequest {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub active_tasks: Option<Vec<TaskIds>>,
-    /// Tasks that only keep a copy of another member's state.
+    /// Tasks that only maintain a replica of an active task's state.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub standby_tasks: Option<Vec<TaskIds>>,
-    /// Tasks that copy state before they become active.
+    /// Tasks that restore state before they become active.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub warmup_tasks: Option<Vec<TaskIds>>,
-    /// Id of the process; its members share their state on disk.
+    /// Id of the Kafka Streams process; members in one process share a state directory.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub process_id: Option<Str>,
-    /// Address at which the application answers queries; null if it has none.
+    /// Endpoint for interactive queries; null if the application has none.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub user_endpoint: Option<Endpoint>,
-    /// Labels of the member, by which standby tasks are spread.
+    /// The member's client tags, used to distribute standby tasks.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub client_tags: Option<Vec<KeyValue>>,
@@ -199,7 +199,7 @@ impl Message for StreamsGroupHeartbeatRequest {
 pub struct Topology {
     /// Versions 0+.
     pub epoch: i32,
-    /// Parts of the topology.
+    /// Subtopologies that make up the topology.
     ///
     /// Versions 0+.
     pub subtopologies: Vec<Subtopology>,
@@ -228,31 +228,31 @@ impl Topology {
 /// `Subtopology` of [`StreamsGroupHeartbeatRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Subtopology {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
-    /// Topics that it reads.
+    /// Source topics of the subtopology.
     ///
     /// Versions 0+.
     pub source_topics: Vec<Str>,
-    /// Regular expressions for topics that it reads.
+    /// Regular expressions that match source topics of the subtopology.
     ///
     /// Versions 0+.
     pub source_topic_regex: Vec<Str>,
-    /// Topics that hold its state.
+    /// Changelog topics of the subtopology's state stores.
     ///
     /// Versions 0+.
     pub state_changelog_topics: Vec<TopicInfo>,
-    /// Topics by which it passes records on to other parts.
+    /// Repartition topics that the subtopology produces to.
     ///
     /// Versions 0+.
     pub repartition_sink_topics: Vec<Str>,
-    /// Topics by which it gets records from other parts.
+    /// Repartition topics that the subtopology consumes from.
     ///
     /// Versions 0+.
     pub repartition_source_topics: Vec<TopicInfo>,
-    /// Topics that need the same number of partitions.
+    /// Sets of topics that must be co-partitioned.
     ///
     /// Versions 0+.
     pub copartition_groups: Vec<CopartitionGroup>,
@@ -328,7 +328,7 @@ pub struct TopicInfo {
     ///
     /// Versions 0+.
     pub partitions: i32,
-    /// Number of replicas of each partition; 0 for the broker's default.
+    /// Replication factor; 0 for the broker's default.
     ///
     /// Versions 0+.
     pub replication_factor: i16,
@@ -365,15 +365,15 @@ impl TopicInfo {
 /// `CopartitionGroup` of [`StreamsGroupHeartbeatRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CopartitionGroup {
-    /// Positions in the list of the same name.
+    /// Indexes into the subtopology's list of the same name.
     ///
     /// Versions 0+.
     pub source_topics: Vec<i16>,
-    /// Positions in the list of the same name.
+    /// Indexes into the subtopology's list of the same name.
     ///
     /// Versions 0+.
     pub source_topic_regex: Vec<i16>,
-    /// Positions in the list of the same name.
+    /// Indexes into the subtopology's list of the same name.
     ///
     /// Versions 0+.
     pub repartition_source_topics: Vec<i16>,
@@ -420,11 +420,11 @@ impl CopartitionGroup {
 /// `TaskIds` of [`StreamsGroupHeartbeatRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskIds {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
-    /// Numbers of partitions, with one task for each.
+    /// Partition indexes, one per task.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,
@@ -480,11 +480,11 @@ impl Endpoint {
 /// `KeyValue` of [`StreamsGroupHeartbeatRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyValue {
-    /// Name of the label.
+    /// Name of the tag.
     ///
     /// Versions 0+.
     pub key: Str,
-    /// Its value.
+    /// Value of the tag.
     ///
     /// Versions 0+.
     pub value: Str,
@@ -510,7 +510,7 @@ impl KeyValue {
 /// `TaskOffset` of [`StreamsGroupHeartbeatRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskOffset {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,

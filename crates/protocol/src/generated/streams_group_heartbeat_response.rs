@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `StreamsGroupHeartbeatResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroupHeartbeatResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -13,7 +13,7 @@ pub struct StreamsGroupHeartbeatResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub error_message: Option<Str>,
@@ -21,7 +21,7 @@ pub struct StreamsGroupHeartbeatResponse {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Epoch that the member has reached.
+    /// The member's current epoch.
     ///
     /// Versions 0+.
     pub member_epoch: i32,
@@ -39,11 +39,11 @@ pub struct StreamsGroupHeartbeatResponse {
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub active_tasks: Option<Vec<TaskIds>>,
-    /// Tasks that only keep a copy of another member's state.
+    /// Tasks that only maintain a replica of an active task's state.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub standby_tasks: Option<Vec<TaskIds>>,
-    /// Tasks that copy state before they become active.
+    /// Tasks that restore state before they become active.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub warmup_tasks: Option<Vec<TaskIds>>,
@@ -212,11 +212,11 @@ impl Status {
 /// `TaskIds` of [`StreamsGroupHeartbeatResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskIds {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,
-    /// Numbers of partitions, with one task for each.
+    /// Partition indexes, one per task.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,
@@ -242,7 +242,7 @@ impl TaskIds {
 /// `EndpointToPartitions` of [`StreamsGroupHeartbeatResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EndpointToPartitions {
-    /// Address at which the application answers queries; null if it has none.
+    /// Endpoint for interactive queries; null if the application has none.
     ///
     /// Versions 0+.
     pub user_endpoint: Endpoint,
@@ -314,7 +314,7 @@ pub struct TopicPartition {
     ///
     /// Versions 0+.
     pub topic: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partitions: Vec<i32>,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `StreamsGroupTopologyDescriptionUpdateRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsGroupTopologyDescriptionUpdateRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
@@ -13,7 +13,7 @@ pub struct StreamsGroupTopologyDescriptionUpdateRequest {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Number of the topology that the member runs.
+    /// Epoch of the topology that the member runs.
     ///
     /// Versions 0+.
     pub topology_epoch: i32,
@@ -50,7 +50,7 @@ impl Message for StreamsGroupTopologyDescriptionUpdateRequest {
 /// `TopologyDescription` of [`StreamsGroupTopologyDescriptionUpdateRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopologyDescription {
-    /// Parts of the topology.
+    /// Subtopologies that make up the topology.
     ///
     /// Versions 0+.
     pub subtopologies: Vec<TopologyDescriptionSubtopology>,
@@ -86,7 +86,7 @@ impl TopologyDescription {
 /// `TopologyDescriptionSubtopology` of [`StreamsGroupTopologyDescriptionUpdateRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopologyDescriptionSubtopology {
-    /// Id of a part of the topology that shares no topic's records with the others.
+    /// Id of the subtopology, an independent part of the topology.
     ///
     /// Versions 0+.
     pub subtopology_id: Str,

@@ -6,11 +6,11 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `SyncGroupRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SyncGroupRequest {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
-    /// The group's generation; a member of an older one is refused.
+    /// Group generation; requests from an older generation are rejected.
     ///
     /// Versions 0+.
     pub generation_id: i32,
@@ -18,19 +18,19 @@ pub struct SyncGroupRequest {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 3+, may be null in 3+, default `null`.
     pub group_instance_id: Option<Str>,
-    /// What kind of group it is: `consumer`, `connect` or another.
+    /// Protocol type of the group, such as `consumer` or `connect`.
     ///
     /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub protocol_type: Option<Str>,
-    /// The protocol that the group has chosen; for consumers it is the name of an assignor.
+    /// The protocol selected for the group; for consumers, an assignor name.
     ///
     /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub protocol_name: Option<Str>,
-    /// An assignment for each member, from the group's leader; else empty.
+    /// Each member's assignment if the sender is the group leader; empty otherwise.
     ///
     /// Versions 0+.
     pub assignments: Vec<SyncGroupRequestAssignment>,
@@ -113,7 +113,7 @@ pub struct SyncGroupRequestAssignment {
     ///
     /// Versions 0+.
     pub member_id: Str,
-    /// What the member is to work on, in the form of the group's protocol.
+    /// The member's assignment, encoded according to the group's protocol.
     ///
     /// Versions 0+.
     pub assignment: Bytes,

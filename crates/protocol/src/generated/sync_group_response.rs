@@ -6,7 +6,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `SyncGroupResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SyncGroupResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 1+, ignorable in other versions.
     pub throttle_time_ms: i32,
@@ -14,15 +14,15 @@ pub struct SyncGroupResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What kind of group it is: `consumer`, `connect` or another.
+    /// Protocol type of the group, such as `consumer` or `connect`.
     ///
     /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub protocol_type: Option<Str>,
-    /// The protocol that the group has chosen; for consumers it is the name of an assignor.
+    /// The protocol selected for the group; for consumers, an assignor name.
     ///
     /// Versions 5+, may be null in 5+, default `null`, ignorable in other versions.
     pub protocol_name: Option<Str>,
-    /// What the receiver is to work on, in the form of the group's protocol.
+    /// The member's assignment, encoded according to the group's protocol.
     ///
     /// Versions 0+.
     pub assignment: Bytes,

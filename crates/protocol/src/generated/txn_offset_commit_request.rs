@@ -6,19 +6,19 @@ use ottla_types::Uuid;
 /// The request `TxnOffsetCommitRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxnOffsetCommitRequest {
-    /// Name of the transactional producer (`transactional.id`), which stays the same after a restart.
+    /// The producer's `transactional.id`, stable across restarts.
     ///
     /// Versions 0+.
     pub transactional_id: Str,
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0+.
     pub group_id: Str,
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,
-    /// Epoch of the producer; requests with an older one are refused.
+    /// Producer epoch; requests with an older epoch are fenced.
     ///
     /// Versions 0+.
     pub producer_epoch: i16,
@@ -30,11 +30,11 @@ pub struct TxnOffsetCommitRequest {
     ///
     /// Versions 3+, default `""`.
     pub member_id: Str,
-    /// Name of a static member (`group.instance.id`), which stays the same after a restart; null for others.
+    /// Instance id of a static member (`group.instance.id`), stable across restarts; null for a dynamic member.
     ///
     /// Versions 3+, may be null in 3+, default `null`.
     pub group_instance_id: Option<Str>,
-    /// Offsets by topic, which count once the transaction is committed.
+    /// Offsets by topic; they take effect when the transaction commits.
     ///
     /// Versions 0+.
     pub topics: Vec<TxnOffsetCommitRequestTopic>,
@@ -130,7 +130,7 @@ pub struct TxnOffsetCommitRequestTopic {
     ///
     /// Versions 0-5, ignorable in other versions.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 6+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -178,19 +178,19 @@ impl TxnOffsetCommitRequestTopic {
 /// `TxnOffsetCommitRequestPartition` of [`TxnOffsetCommitRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxnOffsetCommitRequestPartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
-    /// Offset from which the group continues; -1 in a response if none is stored.
+    /// Offset at which the group resumes consuming; -1 in a response if none is committed.
     ///
     /// Versions 0+.
     pub committed_offset: i64,
-    /// Leader epoch of the last record that was consumed; -1 if not known.
+    /// Leader epoch of the last consumed record; -1 if unknown.
     ///
     /// Versions 2+, default `-1`, ignorable in other versions.
     pub committed_leader_epoch: i32,
-    /// Text that the client stores with the offset.
+    /// Metadata string that the client commits with the offset.
     ///
     /// Versions 0+, may be null in 0+.
     pub committed_metadata: Option<Str>,

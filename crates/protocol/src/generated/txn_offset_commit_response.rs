@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The response `TxnOffsetCommitResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TxnOffsetCommitResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -57,7 +57,7 @@ pub struct TxnOffsetCommitResponseTopic {
     ///
     /// Versions 0-5, ignorable in other versions.
     pub name: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 6+, ignorable in other versions.
     pub topic_id: Uuid,
@@ -105,7 +105,7 @@ impl TxnOffsetCommitResponseTopic {
 /// `TxnOffsetCommitResponsePartition` of [`TxnOffsetCommitResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TxnOffsetCommitResponsePartition {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, wire};
 /// The request `UnregisterControllerRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UnregisterControllerRequest {
-    /// Node that takes requests for the controller; -1 if there is none.
+    /// Id of the node to send controller requests to; -1 if there is none.
     ///
     /// Versions 0+.
     pub controller_id: i32,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The response `UnregisterControllerResponse`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UnregisterControllerResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -13,7 +13,7 @@ pub struct UnregisterControllerResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// What went wrong, for people; null if the code says enough.
+    /// Human-readable error message; null if there is only the error code.
     ///
     /// Versions 0+, may be null in 0+.
     pub error_message: Option<Str>,

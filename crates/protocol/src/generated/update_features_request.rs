@@ -9,7 +9,7 @@ pub struct UpdateFeaturesRequest {
     pub timeout_ms: i32,
     /// Versions 0+.
     pub feature_updates: Vec<FeatureUpdateKey>,
-    /// Whether the request is only checked, and changes nothing.
+    /// Whether to validate the request without applying it.
     ///
     /// Versions 1+, default `false`.
     pub validate_only: bool,

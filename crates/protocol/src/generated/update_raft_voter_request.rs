@@ -6,11 +6,11 @@ use ottla_types::Uuid;
 /// The request `UpdateRaftVoterRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpdateRaftVoterRequest {
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+, may be null in 0+.
     pub cluster_id: Option<Str>,
-    /// Leader epoch that the client knows. A broker that knows another one refuses; -1 skips the check.
+    /// Leader epoch known to the client. The broker rejects the request if its own epoch differs; -1 skips the check.
     ///
     /// Versions 0+.
     pub current_leader_epoch: i32,
@@ -18,7 +18,7 @@ pub struct UpdateRaftVoterRequest {
     ///
     /// Versions 0+.
     pub voter_id: i32,
-    /// Id of the voter's metadata directory; a replaced disk has another one.
+    /// Id of the voter's metadata directory; it changes when the disk is replaced.
     ///
     /// Versions 0+.
     pub voter_directory_id: Uuid,
@@ -110,11 +110,11 @@ impl Listener {
 /// `KRaftVersionFeature` of [`UpdateRaftVoterRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KRaftVersionFeature {
-    /// Lowest level that is supported.
+    /// Lowest supported level.
     ///
     /// Versions 0+.
     pub min_supported_version: i16,
-    /// Highest level that is supported.
+    /// Highest supported level.
     ///
     /// Versions 0+.
     pub max_supported_version: i16,

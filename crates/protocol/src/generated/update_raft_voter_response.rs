@@ -5,7 +5,7 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, Str,
 /// The response `UpdateRaftVoterResponse`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UpdateRaftVoterResponse {
-    /// How long the client should pause because of a quota, in milliseconds.
+    /// How long the client is throttled for exceeding a quota, in milliseconds.
     ///
     /// Versions 0+.
     pub throttle_time_ms: i32,
@@ -13,7 +13,7 @@ pub struct UpdateRaftVoterResponse {
     ///
     /// Versions 0+.
     pub error_code: i16,
-    /// The leader to ask instead; set if this broker does not lead the partition.
+    /// The partition's current leader; set if this broker is not the leader.
     ///
     /// Versions 0+, tag 0 in 0+.
     pub current_leader: CurrentLeader,
@@ -72,7 +72,7 @@ pub struct CurrentLeader {
     ///
     /// Versions 0+, default `-1`.
     pub leader_id: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+, default `-1`.
     pub leader_epoch: i32,

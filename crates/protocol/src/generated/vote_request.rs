@@ -6,7 +6,7 @@ use ottla_types::Uuid;
 /// The request `VoteRequest`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VoteRequest {
-    /// Id of the cluster that the sender means or belongs to.
+    /// Id of the cluster that the sender belongs to or expects to reach.
     ///
     /// Versions 0+, may be null in 0+, default `null`.
     pub cluster_id: Option<Str>,
@@ -88,7 +88,7 @@ impl TopicData {
 /// `PartitionData` of [`VoteRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionData {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,
@@ -100,7 +100,7 @@ pub struct PartitionData {
     pub replica_id: i32,
     /// Versions 1+, ignorable in other versions.
     pub replica_directory_id: Uuid,
-    /// Id of the voter's metadata directory; a replaced disk has another one.
+    /// Id of the voter's metadata directory; it changes when the disk is replaced.
     ///
     /// Versions 1+, ignorable in other versions.
     pub voter_directory_id: Uuid,

@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The request `WriteTxnMarkersRequest`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WriteTxnMarkersRequest {
-    /// Transactions that end.
+    /// Markers to write, one per transaction.
     ///
     /// Versions 0+.
     pub markers: Vec<WritableTxnMarker>,
@@ -37,15 +37,15 @@ impl Message for WriteTxnMarkersRequest {
 /// `WritableTxnMarker` of [`WriteTxnMarkersRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WritableTxnMarker {
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,
-    /// Epoch of the producer; requests with an older one are refused.
+    /// Producer epoch; requests with an older epoch are fenced.
     ///
     /// Versions 0+.
     pub producer_epoch: i16,
-    /// Whether the transaction is committed; else it is aborted.
+    /// True commits the transaction, false aborts it.
     ///
     /// Versions 0+.
     pub transaction_result: bool,
@@ -57,7 +57,7 @@ pub struct WritableTxnMarker {
     ///
     /// Versions 0+.
     pub coordinator_epoch: i32,
-    /// Level of `transaction.version` for this transaction; with 2 the marker has a higher epoch than its records.
+    /// The `transaction.version` level of this transaction; at level 2, the marker has a higher epoch than the records.
     ///
     /// Versions 2+, default `0`, ignorable in other versions.
     pub transaction_version: i8,
@@ -100,7 +100,7 @@ pub struct WritableTxnMarkerTopic {
     ///
     /// Versions 0+.
     pub name: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partition_indexes: Vec<i32>,

@@ -37,7 +37,7 @@ impl Message for WriteTxnMarkersResponse {
 /// `WritableTxnMarkerResult` of [`WriteTxnMarkersResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WritableTxnMarkerResult {
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,
@@ -103,7 +103,7 @@ impl WritableTxnMarkerTopicResult {
 /// `WritableTxnMarkerPartitionResult` of [`WriteTxnMarkersResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WritableTxnMarkerPartitionResult {
-    /// Number of the partition within its topic, from 0.
+    /// Zero-based partition index.
     ///
     /// Versions 0+.
     pub partition_index: i32,

@@ -9,7 +9,7 @@ pub struct KRaftVersionRecord {
     ///
     /// Versions 0+.
     pub version: i16,
-    /// Level of `kraft.version`: 0 static voters, 1 voters that can change.
+    /// Level of `kraft.version`: 0 static quorum, 1 dynamic quorum.
     ///
     /// Versions 0+.
     pub kraft_version: i16,

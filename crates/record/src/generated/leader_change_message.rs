@@ -60,7 +60,7 @@ pub struct Voter {
     ///
     /// Versions 0+.
     pub voter_id: i32,
-    /// Id of the voter's metadata directory; a replaced disk has another one.
+    /// Id of the voter's metadata directory; it changes when the disk is replaced.
     ///
     /// Versions 1+.
     pub voter_directory_id: Uuid,

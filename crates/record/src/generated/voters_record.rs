@@ -10,7 +10,7 @@ pub struct VotersRecord {
     ///
     /// Versions 0+.
     pub version: i16,
-    /// All voters from this record on.
+    /// The voter set that takes effect with this record.
     ///
     /// Versions 0+.
     pub voters: Vec<Voter>,
@@ -45,11 +45,11 @@ pub struct Voter {
     ///
     /// Versions 0+.
     pub voter_id: i32,
-    /// Id of the voter's metadata directory; a replaced disk has another one.
+    /// Id of the voter's metadata directory; it changes when the disk is replaced.
     ///
     /// Versions 0+.
     pub voter_directory_id: Uuid,
-    /// Addresses of its controller listeners.
+    /// Endpoints of the voter's controller listeners.
     ///
     /// Versions 0+.
     pub endpoints: Vec<Endpoint>,
@@ -121,11 +121,11 @@ impl Endpoint {
 /// `KRaftVersionFeature` of [`VotersRecord`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KRaftVersionFeature {
-    /// Lowest level that is supported.
+    /// Lowest supported level.
     ///
     /// Versions 0+.
     pub min_supported_version: i16,
-    /// Highest level that is supported.
+    /// Highest supported level.
     ///
     /// Versions 0+.
     pub max_supported_version: i16,

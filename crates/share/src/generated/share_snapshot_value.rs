@@ -9,7 +9,7 @@ pub struct ShareSnapshotValue {
     pub snapshot_epoch: i32,
     /// Versions 0+.
     pub state_epoch: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

@@ -6,11 +6,11 @@ use ottla_types::Uuid;
 /// The key of a coordinator record `ShareUpdateKey`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareUpdateKey {
-    /// Name of the group (`group.id`).
+    /// Group id (`group.id`).
     ///
     /// Versions 0.
     pub group_id: Str,
-    /// Id of the topic. A topic that is deleted and made again has another one.
+    /// Topic id. A topic that is deleted and recreated gets a new id.
     ///
     /// Versions 0.
     pub topic_id: Uuid,

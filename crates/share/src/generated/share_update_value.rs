@@ -7,7 +7,7 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, wire
 pub struct ShareUpdateValue {
     /// Versions 0+.
     pub snapshot_epoch: i32,
-    /// Number of the partition's leadership, which grows with every election.
+    /// Leader epoch of the partition, bumped on every leader election.
     ///
     /// Versions 0+.
     pub leader_epoch: i32,

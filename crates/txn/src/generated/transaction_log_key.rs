@@ -5,7 +5,7 @@ use ottla_codec::{DecodeError, EncodeError, Message, Reader, Sink, Str, wire};
 /// The key of a coordinator record `TransactionLogKey`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TransactionLogKey {
-    /// Name of the transactional producer (`transactional.id`), which stays the same after a restart.
+    /// The producer's `transactional.id`, stable across restarts.
     ///
     /// Versions 0.
     pub transactional_id: Str,

@@ -5,7 +5,7 @@ use ottla_codec::{Counter, DecodeError, EncodeError, Message, Reader, Sink, Str,
 /// The value of a coordinator record `TransactionLogValue`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactionLogValue {
-    /// Id that InitProducerId gave the producer.
+    /// Producer id, assigned by InitProducerId.
     ///
     /// Versions 0+.
     pub producer_id: i64,
@@ -13,15 +13,15 @@ pub struct TransactionLogValue {
     ///
     /// Versions 1+, tag 0 in 1+, default `-1`.
     pub previous_producer_id: i64,
-    /// Producer id after this transaction, because the epochs of this one are used up; -1 if it stays.
+    /// Producer id to use after this transaction because the epoch is exhausted; -1 if unchanged.
     ///
     /// Versions 1+, tag 1 in 1+, default `-1`.
     pub next_producer_id: i64,
-    /// Epoch of the producer; while a transaction is being ended, the epoch of its markers.
+    /// Producer epoch; while a transaction is completing, the epoch of its markers.
     ///
     /// Versions 0+.
     pub producer_epoch: i16,
-    /// Producer epoch after this transaction, for transactions that another system ends (KIP-939); -1 if there is none.
+    /// Producer epoch to use after this transaction, for two-phase commit (KIP-939); -1 if there is none.
     ///
     /// Versions 1+, tag 3 in 1+, default `-1`.
     pub next_producer_epoch: i16,
@@ -29,23 +29,23 @@ pub struct TransactionLogValue {
     ///
     /// Versions 0+.
     pub transaction_timeout_ms: i32,
-    /// 0 empty, 1 ongoing, 2 about to commit, 3 about to abort, 4 committed, 5 aborted.
+    /// 0 `Empty`, 1 `Ongoing`, 2 `PrepareCommit`, 3 `PrepareAbort`, 4 `CompleteCommit`, 5 `CompleteAbort`.
     ///
     /// Versions 0+.
     pub transaction_status: i8,
-    /// Partitions of the transaction; null if it is empty.
+    /// Partitions in the transaction; null in state `Empty`.
     ///
     /// Versions 0+, may be null in 0+.
     pub transaction_partitions: Option<Vec<PartitionsSchema>>,
-    /// When this record was written, in milliseconds since 1970.
+    /// When this record was written, in Unix milliseconds.
     ///
     /// Versions 0+.
     pub transaction_last_update_timestamp_ms: i64,
-    /// When the transaction began, in milliseconds since 1970; -1 if it is empty.
+    /// When the transaction began, in Unix milliseconds; -1 in state `Empty`.
     ///
     /// Versions 0+.
     pub transaction_start_timestamp_ms: i64,
-    /// Level of `transaction.version` of the client; with 2 each transaction has its own epoch.
+    /// The client's `transaction.version` level; at level 2, every transaction bumps the epoch.
     ///
     /// Versions 1+, tag 2 in 1+, default `0`.
     pub client_transaction_version: i16,
@@ -209,7 +209,7 @@ pub struct PartitionsSchema {
     ///
     /// Versions 0+.
     pub topic: Str,
-    /// Numbers of partitions within the topic.
+    /// Partition indexes within the topic.
     ///
     /// Versions 0+.
     pub partition_ids: Vec<i32>,
