@@ -22,7 +22,7 @@ fn crates_dir() -> PathBuf {
 
 /// Appends the contents of all Rust files under a directory to `all`.
 fn append_sources(dir: &Path, all: &mut String) {
-    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(dir).unwrap().flatten() {
         let path = entry.path();
         if path.is_dir() {
             append_sources(&path, all);
@@ -45,7 +45,8 @@ fn public_fields(text: &str) -> Vec<&str> {
 fn every_field_is_read() {
     let (mut config_sources, mut consumer_sources) = (String::new(), String::new());
     append_sources(&crates_dir().join("config/src/broker"), &mut config_sources);
-    let broker_crates = ["links", "partitions", "coordinators", "controller", "telemetry"];
+    let broker_crates =
+        ["node-context", "partitions", "coordinator-service", "metadata-service", "telemetry"];
     for crate_name in broker_crates.into_iter().chain(["broker", "server", "cli"]) {
         append_sources(&crates_dir().join(crate_name).join("src"), &mut consumer_sources);
     }

@@ -188,7 +188,7 @@ mod tests {
         (0..10).for_each(|_| time.record_time(Duration::from_micros(16)));
         assert_eq!(
             render(&registry, Duration::ZERO),
-            r##"# HELP kafka_network_requestmetrics_totaltimems Milliseconds from the arrival of a request until its answer is handed to the socket.
+            r##"# HELP kafka_network_requestmetrics_totaltimems Time from the arrival of a request until its response is handed to the socket, in milliseconds.
 # TYPE kafka_network_requestmetrics_totaltimems summary
 kafka_network_requestmetrics_totaltimems{request="Fetch",quantile="0.5"} 0.016
 kafka_network_requestmetrics_totaltimems{request="Fetch",quantile="0.75"} 0.016
@@ -198,20 +198,20 @@ kafka_network_requestmetrics_totaltimems{request="Fetch",quantile="0.99"} 0.016
 kafka_network_requestmetrics_totaltimems{request="Fetch",quantile="0.999"} 0.016
 kafka_network_requestmetrics_totaltimems_sum{request="Fetch"} 0.16
 kafka_network_requestmetrics_totaltimems_count{request="Fetch"} 10
-# HELP kafka_server_brokertopicmetrics_messagesin_total Records appended for producers.
+# HELP kafka_server_brokertopicmetrics_messagesin_total Number of records appended by producers.
 # TYPE kafka_server_brokertopicmetrics_messagesin_total counter
 kafka_server_brokertopicmetrics_messagesin_total 3
 kafka_server_brokertopicmetrics_messagesin_total{topic="a\"\\\nb"} 1
 # HELP kafka_server_raftmetrics_current_state Role of this node in the metadata quorum.
 # TYPE kafka_server_raftmetrics_current_state gauge
 kafka_server_raftmetrics_current_state{current_state="leader"} 1
-# HELP kafka_server_replicamanager_leadercount Partitions led by this broker.
+# HELP kafka_server_replicamanager_leadercount Number of partitions led by this broker.
 # TYPE kafka_server_replicamanager_leadercount gauge
 kafka_server_replicamanager_leadercount -2
-# HELP ottla_metrics_dropped_series_total Series that are not shown because their family has too many.
+# HELP ottla_metrics_dropped_series_total Number of series not exported because their metric reached the series limit.
 # TYPE ottla_metrics_dropped_series_total counter
 ottla_metrics_dropped_series_total 1
-# HELP process_cpu_seconds_total Processor time of this process in seconds.
+# HELP process_cpu_seconds_total Total CPU time used by this process, in seconds.
 # TYPE process_cpu_seconds_total counter
 process_cpu_seconds_total 1.5
 "##
@@ -226,10 +226,10 @@ process_cpu_seconds_total 1.5
         registry.state(&table::RAFT_STATE, &[], || "leader".to_owned());
         registry.histogram(&table::REQUEST_BYTES, &[("request", "Fetch")]).record(9);
         let text = Format::OpenMetrics.render(&registry, Duration::ZERO);
-        let expected = r##"# HELP kafka_controller_kafkacontroller_eventqueueoperationsstartedcount Requests received by this controller.
+        let expected = r##"# HELP kafka_controller_kafkacontroller_eventqueueoperationsstartedcount Number of requests received by this controller.
 # TYPE kafka_controller_kafkacontroller_eventqueueoperationsstartedcount unknown
 kafka_controller_kafkacontroller_eventqueueoperationsstartedcount 4
-# HELP kafka_network_requestmetrics_requestbytes Sizes of requests.
+# HELP kafka_network_requestmetrics_requestbytes Request size in bytes.
 # TYPE kafka_network_requestmetrics_requestbytes summary
 kafka_network_requestmetrics_requestbytes{request="Fetch",quantile="0.5"} 9
 kafka_network_requestmetrics_requestbytes{request="Fetch",quantile="0.75"} 9
@@ -239,13 +239,13 @@ kafka_network_requestmetrics_requestbytes{request="Fetch",quantile="0.99"} 9
 kafka_network_requestmetrics_requestbytes{request="Fetch",quantile="0.999"} 9
 kafka_network_requestmetrics_requestbytes_sum{request="Fetch"} 9
 kafka_network_requestmetrics_requestbytes_count{request="Fetch"} 1
-# HELP kafka_server_brokertopicmetrics_messagesin Records appended for producers.
+# HELP kafka_server_brokertopicmetrics_messagesin Number of records appended by producers.
 # TYPE kafka_server_brokertopicmetrics_messagesin counter
 kafka_server_brokertopicmetrics_messagesin_total{topic="a\"b"} 3
 # HELP kafka_server_raftmetrics_current_state Role of this node in the metadata quorum.
 # TYPE kafka_server_raftmetrics_current_state gauge
 kafka_server_raftmetrics_current_state{current_state="leader"} 1
-# HELP ottla_metrics_dropped_series Series that are not shown because their family has too many.
+# HELP ottla_metrics_dropped_series Number of series not exported because their metric reached the series limit.
 # TYPE ottla_metrics_dropped_series counter
 ottla_metrics_dropped_series_total 0
 # EOF

@@ -35,11 +35,13 @@ const LOGGERS: &[&str] = &[
 
 /// Initializes logging; a second call has no effect.
 pub(crate) fn init(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
+    let mut errors = Vec::new();
     let initial = ["OTTLA_LOG", "RUST_LOG"].iter().find_map(|name| {
         let text = std::env::var(name).ok().filter(|text| !text.trim().is_empty())?;
         // The former names of two crates still select them.
         let text = text.replace("ottla_controller", "ottla_metadata_service");
-        Targets::from_str(&text.replace("ottla_coordinators", "ottla_coordinator_service")).ok()
+        let text = text.replace("ottla_coordinators", "ottla_coordinator_service");
+        Targets::from_str(&text).map_err(|error| errors.push((name, error))).ok()
     });
     let initial = initial.or_else(|| Targets::from_str(default).ok()).unwrap_or_default();
     let (filter, handle) = reload::Layer::new(initial.clone());
@@ -53,6 +55,9 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
     };
     // This fails only if logging is already initialized.
     let _ = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
+    for (name, error) in errors {
+        tracing::warn!(%error, "ignoring {name}; expected levels such as `info,ottla_log=debug`");
+    }
     Arc::new(ReloadableLevels { initial, handle, overrides: Mutex::default() })
 }
 

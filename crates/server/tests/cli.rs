@@ -96,7 +96,7 @@ fn topic_commands() {
     assert!(text.contains("retention.ms=60000") && text.contains("RECORDS"), "{text}");
     let alter = ["topic", "alter", "orders", "-p", "4", "-d", "retention.ms"];
     let stderr = node.stderr(&alter);
-    assert_eq!(stderr, "orders: raised to 4 partitions\norders: 1 config changed\n");
+    assert_eq!(stderr, "orders: increased to 4 partitions\norders: 1 config changed\n");
     node.expect_failure(1, &["topic", "alter", "orders", "-p", "2"]);
     node.stdout_with_input(&["produce", "orders", "-p", "0"], "a\nb\nc\n");
     let trim = ["topic", "trim", "orders", "--before", "2", "-p", "0"];

@@ -288,7 +288,7 @@ mod tests {
 
     #[test]
     fn each_rule_reports_a_planted_violation_only_where_it_applies() {
-        let long = "fn f() {}\n".repeat(FILE_LINES_MAX);
+        let long = "fn f() {}\n".repeat(FILE_LINES_MAX - 1);
         let catch_all = "match x {\n    true => 1,\n    other => 2,\n}";
         for (path, exempt_path, body, expected) in [
             (CORE, Some(SHELL), "fn f() { Instant::now(); }", "`Instant::now` in a core"),

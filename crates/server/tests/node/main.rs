@@ -12,6 +12,7 @@
 mod bad_input;
 mod brokers;
 mod cluster;
+mod consume;
 mod containers;
 mod controllers;
 mod descriptors;
