@@ -1,4 +1,4 @@
-name: Records of 1 KiB in batches of 16 KiB
+name: 1 KiB records in 16 KiB batches
 setup: {topics: {bench: {partitions: 1}}}
 client: {batch.size: 16384}
 scenarios:

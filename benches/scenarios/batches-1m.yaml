@@ -1,4 +1,4 @@
-name: Batches of 1 MB
+name: 1 MB batches
 setup: {topics: {bench: {partitions: 1}}}
 client: {batch.size: 1000000}
 scenarios:

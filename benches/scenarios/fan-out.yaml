@@ -1,4 +1,4 @@
-name: Eight consumers that each read all of 50 MB/s
+name: 8 consumers that each read 50 MB/s
 setup: {topics: {bench: {partitions: 1}}}
 client: {linger.ms: 0, batch.size: 131072}
 scenarios:

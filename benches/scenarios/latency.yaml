@@ -1,4 +1,4 @@
-name: 5,000 records a second, from producer to consumer
+name: 5,000 records per second, from producer to consumer
 setup: {topics: {bench: {partitions: 1}}}
 client: {linger.ms: 0}
 scenarios:

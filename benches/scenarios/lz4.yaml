@@ -1,4 +1,4 @@
-name: Batches of 64 KiB, halved by LZ4
+name: 64 KiB batches compressed with LZ4
 setup: {topics: {bench: {partitions: 1}}}
 client: {batch.size: 65536, compression.type: lz4}
 scenarios:

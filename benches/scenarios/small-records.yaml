@@ -1,4 +1,4 @@
-name: Records of 100 bytes on 16 partitions
+name: 100-byte records on 16 partitions
 setup: {topics: {bench: {partitions: 16}}}
 client: {batch.size: 16384}
 scenarios:

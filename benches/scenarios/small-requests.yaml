@@ -1,4 +1,4 @@
-name: One record a request, on 100 connections
+name: One record per request, on 100 connections
 setup: {topics: {bench: {partitions: 1}}}
 client: {linger.ms: 0, batch.size: 0}
 scenarios:

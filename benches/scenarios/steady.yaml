@@ -1,4 +1,4 @@
-name: 20 MB/s in batches of 16 KiB
+name: 20 MB/s in 16 KiB batches
 setup: {topics: {bench: {partitions: 1}}}
 client: {linger.ms: 0}
 scenarios:

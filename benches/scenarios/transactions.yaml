@@ -1,4 +1,4 @@
-name: Transactions of one record
+name: Single-record transactions
 setup: {topics: {bench: {partitions: 1}}}
 client: {linger.ms: 0}
 scenarios:

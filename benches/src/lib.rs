@@ -1,7 +1,7 @@
 //! Shared benchmark helpers that build record batches as a producer sends them.
 //!
-//! `benches/` contains the benchmarks of individual layers, and `src/bin/load` the load generator for entire brokers;
-//! `cargo xtask bench` runs both. The raw data of the comparisons is in `runs/`.
+//! `benches/` contains the benchmarks of individual layers, `scenarios/` the `ottla load` files for entire brokers,
+//! and `runs/` the raw data of the current results. `cargo xtask bench` runs them.
 
 use bytes::Bytes;
 

@@ -80,7 +80,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Run benchmarks: criterion, footprint, or comparisons with Kafka.
+    /// Run benchmarks: criterion, the log alone, overload, or the comparison with Kafka.
     Bench(bench::Arguments),
     /// Fuzz every decoder, and a node over a socket, for longer than the regular tests do.
     Fuzz(conformance::FuzzArguments),

@@ -1,7 +1,7 @@
 //! `cargo xtask bench log`: compares the log crate with raw file I/O, two embedded stores and Kafka's log cleaner.
 //!
 //! The benchmarks are in `benches/benches/log_alone`. This module runs them, has Kafka compact the same records (see
-//! [`cleaner`]), checks the medians against the goals, and writes the raw data, a table and plots to benches/runs.
+//! [`cleaner`]), checks the medians against the goals, and writes the raw data and plots to benches/runs.
 
 mod cleaner;
 mod plot;
@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::compare;
-use super::report::median;
+use super::raw;
+use super::results::Spread;
 use crate::process;
 use crate::workspace::Workspace;
 
@@ -111,7 +111,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     if arguments.short {
         return Ok(());
     }
-    let stem = compare::save(workspace, "log", runs, &table)?;
+    let stem = raw::save(workspace, "log", runs.into())?;
     plot::draw(&stem.with_extension("svg"), &rows)?;
     println!("plots: {}", stem.with_extension("svg").display());
     Ok(())
@@ -133,7 +133,10 @@ fn rows(runs: &[Value]) -> Vec<Row> {
         if rows.iter().any(|r| r.workload == workload && r.contestant == contestant) {
             continue;
         }
-        let value = median(runs, &workload, &contestant, &["value"]).unwrap_or(f64::NAN);
+        let rounds =
+            runs.iter().filter(|it| it["workload"] == workload && it["contestant"] == contestant);
+        let spread = Spread::of(rounds.filter_map(|it| it["value"].as_f64()));
+        let value = spread.map_or(f64::NAN, |it| it.median);
         rows.push(Row { workload, contestant, value, unit: text("unit") });
     }
     // Sorts by workload, in the order in which the workloads ran.

@@ -1,21 +1,19 @@
 //! `cargo xtask bench overload`: drives a node with little memory at three times its capacity, and with stalled
 //! connections.
 //!
-//! The client and its phases are in `benches/src/bin/load/overload.rs`.
+//! The client and its phases are in `benches/src/bin/bench-driver/overload.rs`.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Node, NodeKind, NodeOptions, ResourceUsage};
+use ottla_testkit::{Node, NodeKind, NodeOptions, ResourceUsage, ottla_at};
 use serde_json::{Value, json};
 
-use super::compare::{self, create};
-use super::load::Load;
-use crate::process;
+use super::driver::Driver;
+use super::raw;
 use crate::workspace::Workspace;
 
 /// Options of `cargo xtask bench overload`.
@@ -31,8 +29,8 @@ pub(crate) struct Arguments {
 
 /// Runs the benchmark, writes the raw data and prints the table.
 pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
-    compare::use_release_binary(workspace)?;
-    let client = Load::build(workspace, "overload")?;
+    super::use_release_binary(workspace)?;
+    let driver = Driver::build(workspace)?;
     let options = NodeOptions::default().with("log.retention.check.interval.ms", "1000");
     let mut node = Node::prepare(options)?;
     node.format(NodeKind::Ottla)?;
@@ -50,12 +48,12 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     }
     started?;
     for (topic, partitions) in [("small", "8"), ("large", "4"), ("probe", "1")] {
-        create(node.bootstrap(), topic, partitions)?;
+        ottla_at(node.bootstrap(), &["topic", "create", topic, "--partitions", partitions], "")?;
     }
     limit_retention(&node, "large")?;
     let monitor = UsageMonitor::start(node.process()?.pid());
     let seconds = arguments.seconds.to_string();
-    let run = client.ask(&[node.bootstrap(), &seconds]);
+    let run = driver.run(&["overload", node.bootstrap(), &seconds]);
     let peak = monitor.stop()?;
     let mut run = run.with_context(|| node.tail())?;
     ensure!(node.process()?.exit_status().is_none(), "the node exited\n{}", node.tail());
@@ -64,20 +62,18 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     run["peak_resident_bytes"] = json!(peak.resident);
     run["peak_files"] = json!(peak.files);
     drop(cgroup);
-    let table = table(&run);
-    println!("{table}");
-    compare::save(workspace, "overload", vec![run], &table).map(|_| ())
+    println!("{}", table(&run));
+    raw::save(workspace, "overload", json!([run])).map(drop)
 }
 
 /// Limits retention, because the records that are read back at the end must fit on the disk.
 fn limit_retention(node: &Node, topic: &str) -> Result<()> {
-    let mut command = Command::new(ottla_testkit::ottla_binary()?);
-    command.args(["config", "alter", "topic", topic, "--brokers", node.bootstrap()]);
+    let mut command = vec!["config", "alter", "topic", topic];
     for config in ["retention.bytes=536870912", "segment.bytes=67108864", "file.delete.delay.ms=0"]
     {
-        command.args(["--set", config]);
+        command.extend(["--set", config]);
     }
-    process::output(&mut command).map(|_| ())
+    ottla_at(node.bootstrap(), &command, "").map(drop)
 }
 
 /// A cgroup with a memory limit. It is removed on drop.

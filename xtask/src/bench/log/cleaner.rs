@@ -29,7 +29,7 @@ pub(super) fn run(workspace: &Workspace, log: &Path) -> Result<Value> {
         .with("log.cleaner.threads", "1")
         .with("log.cleaner.backoff.ms", "100")
         .with("log.cleaner.enable", "true");
-    options.jvm = super::compare::KAFKA_FLAGS.split(' ').map(String::from).collect();
+    options.jvm = crate::bench::contestant::KAFKA_FLAGS.split(' ').map(String::from).collect();
     let mut node = Node::prepare(options)?;
     node.format(NodeKind::Kafka)?;
     node.start_as(NodeKind::Kafka)?;

@@ -1,10 +1,10 @@
-//! The floor of `cargo xtask bench floor`: the least that a program must do to serve the same client as a broker.
+//! The baseline of `cargo xtask bench compare`: a server that only stores batches and responds.
 //!
-//! `load floor PORT FOLDER os|fsync [FOLLOWER...]` reads requests, appends their batches to one file, and answers. It
-//! sends them back with `sendfile`. A thread serves each connection, and does all that has arrived with one write. A
-//! follower is another floor that gets the same requests. Nothing is checked, and nothing can be found after a restart.
+//! `bench-driver baseline PORT DIR os|fsync [FOLLOWER...]` appends produced batches to one file, and serves fetches
+//! with `sendfile`. Each connection has its own thread, which stores all buffered requests with one write. A follower
+//! is another baseline server that receives the same requests. Nothing is validated, and nothing survives a restart.
 
-mod answers;
+mod handlers;
 mod store;
 
 use std::io::{Read, Write};
@@ -16,14 +16,14 @@ use ottla_codec::{Message, Part, Reader, Writer};
 use ottla_protocol::{ApiKey, RequestHeader, ResponseHeader};
 use rustix::net::{SendFlags, send};
 
-use answers::Turn;
+use handlers::RequestBatch;
 use store::Store;
 
-pub(crate) fn run(words: &[&str]) -> Result<()> {
-    let [port, folder, durability, followers @ ..] = words else {
-        bail!("load floor PORT FOLDER os|fsync [FOLLOWER...]")
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+    let [port, dir, durability, followers @ ..] = arguments else {
+        bail!("usage: bench-driver baseline PORT DIR os|fsync [FOLLOWER...]")
     };
-    let store = &Store::create(folder.as_ref(), *durability == "fsync")?;
+    let store = &Store::create(dir.as_ref(), *durability == "fsync")?;
     let listener = TcpListener::bind(("127.0.0.1", port.parse()?))?;
     std::thread::scope(|scope| {
         for client in listener.incoming().map_while(Result::ok) {
@@ -41,20 +41,24 @@ fn serve(mut client: TcpStream, store: &Store, followers: &[&str]) -> Result<()>
     let port = client.local_addr()?.port();
     let (mut buffer, mut filled) = (vec![0; 256 << 10], 0);
     loop {
-        // A large request is read up to its end only, so that the next one need not be moved.
-        let wanted = frame_len(buffer.split_at(filled).0).filter(|len| 64 << 10 < *len);
-        buffer.resize(buffer.len().max(wanted.unwrap_or_default()), 0);
-        match client
-            .read(buffer.get_mut(filled..wanted.unwrap_or(256 << 10)).context("no room")?)?
-        {
+        // Stop reading at the end of a large request, so that the next request need not be moved in the buffer.
+        let large_len = frame_len(buffer.split_at(filled).0).filter(|len| 64 << 10 < *len);
+        buffer.resize(buffer.len().max(large_len.unwrap_or_default()), 0);
+        match client.read(
+            buffer.get_mut(filled..large_len.unwrap_or(256 << 10)).context("buffer too small")?,
+        )? {
             0 => return Ok(()),
             read => filled += read,
         }
-        let whole = Bytes::from(buffer);
-        let used =
-            take_turn(whole.slice(..filled), Turn::new(store, port), &mut client, &mut followers)?;
-        // No part of it is in use any more, so this copies nothing.
-        buffer = whole.into();
+        let bytes = Bytes::from(buffer);
+        let used = handle_requests(
+            bytes.slice(..filled),
+            RequestBatch::new(store, port),
+            &mut client,
+            &mut followers,
+        )?;
+        // All slices have been dropped, so this does not copy.
+        buffer = bytes.into();
         if 0 < used {
             buffer.copy_within(used..filled, 0);
             filled -= used;
@@ -66,39 +70,41 @@ fn frame_len(bytes: &[u8]) -> Option<usize> {
     bytes.first_chunk().map(|len| 4 + u32::from_be_bytes(*len) as usize)
 }
 
-/// Answers the whole requests among these bytes; returns their length.
-fn take_turn(
-    arrived: Bytes,
-    mut turn: Turn<'_>,
+/// Handles the complete requests in `received`; returns the number of bytes consumed.
+fn handle_requests(
+    received: Bytes,
+    mut batch: RequestBatch<'_>,
     client: &mut TcpStream,
     followers: &mut [TcpStream],
 ) -> Result<usize> {
-    let (mut rest, mut parts, mut answered) = (arrived.clone(), Vec::new(), 0);
+    let (mut rest, mut parts, mut response_bytes) = (received.clone(), Vec::new(), 0);
     while let Some(len) = frame_len(&rest).filter(|len| *len <= rest.len()) {
         let mut reader = Reader::new(rest.split_to(len).slice(4..));
-        let mut ahead = reader.clone();
+        let mut peek = reader.clone();
         let (api, version) =
-            (ApiKey::from_key(ahead.i16("api")?).context("no API")?, ahead.i16("version")?);
+            (ApiKey::from_key(peek.i16("api")?).context("unknown API key")?, peek.i16("version")?);
         let correlation_id =
             RequestHeader::decode(&mut reader, api.request_header_version(version))?.correlation_id;
         let mut writer = Writer::default();
         ResponseHeader { correlation_id }
             .encode(api.response_header_version(version), &mut writer)?;
-        turn.answer(api, version, &mut reader, &mut writer)?;
-        answered += 4 + ottla_codec::Sink::len(&writer);
+        batch.handle(api, version, &mut reader, &mut writer)?;
+        response_bytes += 4 + ottla_codec::Sink::len(&writer);
         parts.push(writer.into_parts());
     }
-    let used = arrived.slice(..arrived.len() - rest.len());
-    let followers = if turn.changes { followers } else { &mut [] };
-    let written = turn.write()?;
+    let used = received.slice(..received.len() - rest.len());
+    let followers = if batch.must_replicate { followers } else { &mut [] };
+    let written = batch.write()?;
     followers.iter_mut().try_for_each(|follower| follower.write_all(&used))?;
-    turn.store.sync(written)?;
-    followers.iter_mut().try_for_each(|follower| follower.read_exact(&mut vec![0; answered]))?;
-    turn.store.publish(written);
+    batch.store.sync(written)?;
+    followers
+        .iter_mut()
+        .try_for_each(|follower| follower.read_exact(&mut vec![0; response_bytes]))?;
+    batch.store.publish(written);
     let mut out = Vec::new();
-    for answer in parts {
-        out.extend(u32::try_from(answer.iter().map(Part::len).sum::<usize>())?.to_be_bytes());
-        for part in answer {
+    for response in parts {
+        out.extend(u32::try_from(response.iter().map(Part::len).sum::<usize>())?.to_be_bytes());
+        for part in response {
             match part {
                 Part::Bytes(bytes) => out.extend_from_slice(&bytes),
                 Part::File(range) => {

@@ -1,10 +1,8 @@
-//! A client that measures how long ten new members take to share 900 partitions, for `cargo xtask bench
-//! joins`.
+//! Measures how long ten new group members take to be assigned 900 partitions.
 //!
-//! `load joins BOOTSTRAP classic|consumer TIMES` connects ten members, lets them join a new group at the same time, and
-//! measures how long it takes until each has its 90 partitions of topic `joins`. It does so TIMES times, with a new
-//! group each time. One JSON object goes to stdout, times in microseconds. The members send their requests without
-//! the pauses of a client library, so this measures the coordinator alone: a library adds its heartbeat interval.
+//! `bench-driver joins BOOTSTRAP classic|consumer TIMES` makes ten connected members join a new group at once, and
+//! measures the time until each owns 90 partitions of the topic `joins`. It repeats this TIMES times, and prints the
+//! percentiles in microseconds. The members ignore the heartbeat interval, so only the coordinator is measured.
 
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier};
@@ -24,25 +22,25 @@ use ottla_protocol::{
 };
 use ottla_types::ErrorCode;
 
-use crate::client::{find_coordinator, percentiles};
+use crate::client::{percentiles, wait_for_coordinator};
 
 const MEMBERS: usize = 10;
 const PARTITIONS: i32 = 900;
-const EACH: usize = 90;
-const PATIENCE: Duration = Duration::from_secs(120);
+const PARTITIONS_PER_MEMBER: usize = 90;
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause between two heartbeats of a member that has nothing to report.
-const PAUSE: Duration = Duration::from_micros(100);
+const HEARTBEAT_PAUSE: Duration = Duration::from_micros(100);
 
-pub(crate) fn run(words: &[&str]) -> Result<()> {
-    let [bootstrap, protocol, times] = *words else {
-        bail!("load joins BOOTSTRAP classic|consumer TIMES")
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+    let [bootstrap, protocol, times] = *arguments else {
+        bail!("usage: bench-driver joins BOOTSTRAP classic|consumer TIMES")
     };
     let member: fn(&str, &str, &Shared) -> Result<()> = match protocol {
         "classic" => classic,
         "consumer" => consumer,
-        other => bail!("no protocol {other}"),
+        other => bail!("unknown protocol {other}"),
     };
-    find_coordinator(&mut RawClient::connect(bootstrap)?, 0, "joins")?;
+    wait_for_coordinator(&mut RawClient::connect(bootstrap)?, "joins")?;
     let mut nanos = Vec::new();
     for time in 0..times.parse::<u32>()? {
         let group = format!("joins-{protocol}-{}-{time}", std::process::id());
@@ -55,15 +53,18 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
             })
             .collect();
         shared.connected.wait();
-        let begun = Instant::now();
+        let start = Instant::now();
         while shared.settled.load(Ordering::Acquire) < MEMBERS {
-            ensure!(begun.elapsed() < PATIENCE, "the group does not settle");
+            ensure!(
+                start.elapsed() < REBALANCE_TIMEOUT,
+                "timed out waiting for the group to stabilize"
+            );
             if threads.iter().any(thread::JoinHandle::is_finished) {
                 break;
             }
             thread::park_timeout(Duration::from_micros(50));
         }
-        nanos.push(u64::try_from(begun.elapsed().as_nanos())?);
+        nanos.push(u64::try_from(start.elapsed().as_nanos())?);
         shared.leave.store(1, Ordering::Release);
         for thread in threads {
             thread.join().ok().context("a member panicked")??;
@@ -73,11 +74,11 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// State that the members of a group share.
+/// State common to all members of a group.
 struct Shared {
     /// Lets the members join only when all of them are connected.
     connected: Barrier,
-    /// Number of members that have their whole share.
+    /// Number of members that own their final number of partitions.
     settled: AtomicUsize,
     leave: AtomicI32,
 }
@@ -97,9 +98,9 @@ impl Shared {
         client
     }
 
-    /// Notes a change of one member's number of partitions; returns true once the member has to leave.
-    fn note(&self, before: usize, now: usize) -> bool {
-        match (before == EACH, now == EACH) {
+    /// Records a change in one member's partition count; returns true once the member must leave.
+    fn update(&self, before: usize, now: usize) -> bool {
+        match (before == PARTITIONS_PER_MEMBER, now == PARTITIONS_PER_MEMBER) {
             (false, true) => _ = self.settled.fetch_add(1, Ordering::AcqRel),
             (true, false) => _ = self.settled.fetch_sub(1, Ordering::AcqRel),
             _ => {}
@@ -112,7 +113,7 @@ impl Shared {
 fn classic(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
     let mut client = shared.connect(bootstrap)?;
     let mut member_id = Str::default();
-    let mut share = 0;
+    let mut partition_count = 0;
     loop {
         let joined = join(&mut client, group, &member_id)?;
         member_id = joined.member_id.clone();
@@ -126,23 +127,23 @@ fn classic(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
         if synced.error_code != 0 {
             continue;
         }
-        let before = std::mem::replace(&mut share, assigned(synced.assignment)?);
-        let mut leaves = shared.note(before, share);
-        while !leaves {
+        let before = std::mem::replace(&mut partition_count, assigned(synced.assignment)?);
+        let mut must_leave = shared.update(before, partition_count);
+        while !must_leave {
             let request = HeartbeatRequest {
                 group_id: group.into(),
                 generation_id: joined.generation_id,
                 member_id: member_id.clone(),
                 ..Default::default()
             };
-            let answer: HeartbeatResponse = client.call(ApiKey::Heartbeat, 4, &request)?;
-            if answer.error_code != 0 {
+            let response: HeartbeatResponse = client.call(ApiKey::Heartbeat, 4, &request)?;
+            if response.error_code != 0 {
                 break;
             }
-            thread::park_timeout(PAUSE);
-            leaves = shared.note(share, share);
+            thread::park_timeout(HEARTBEAT_PAUSE);
+            must_leave = shared.update(partition_count, partition_count);
         }
-        if leaves {
+        if must_leave {
             let member = leave_group_request::MemberIdentity { member_id, ..Default::default() };
             let request = LeaveGroupRequest {
                 group_id: group.into(),
@@ -207,7 +208,7 @@ fn sync(
     client.call(ApiKey::SyncGroup, 5, &request)
 }
 
-/// Encodes a message as clients do within group metadata: its version comes first.
+/// Encodes a message as in group metadata, prefixed by its version.
 fn versioned(message: &impl Message) -> Result<Bytes> {
     let body = encode_to_bytes(message, 0)?;
     Ok(Bytes::from([&[0, 0][..], &body].concat()))
@@ -228,8 +229,8 @@ fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
     let member_id = Str::from(format!("member-{}-{number}", std::process::id()));
     let mut epoch = 0;
     let mut owned: Vec<consumer_group_heartbeat_request::TopicPartitions> = Vec::new();
-    let mut share = 0;
-    let mut news = true;
+    let mut partition_count = 0;
+    let mut has_new_assignment = true;
     loop {
         let joining = epoch == 0;
         let request = ConsumerGroupHeartbeatRequest {
@@ -238,12 +239,12 @@ fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
             member_epoch: epoch,
             rebalance_timeout_ms: if joining { 60_000 } else { -1 },
             subscribed_topic_names: joining.then(|| vec!["joins".into()]),
-            topic_partitions: news.then(|| owned.clone()),
+            topic_partitions: has_new_assignment.then(|| owned.clone()),
             ..Default::default()
         };
-        let answer: ConsumerGroupHeartbeatResponse =
+        let response: ConsumerGroupHeartbeatResponse =
             client.call(ApiKey::ConsumerGroupHeartbeat, 1, &request)?;
-        match ErrorCode::from_code(answer.error_code) {
+        match ErrorCode::from_code(response.error_code) {
             None | Some(ErrorCode::None) => {}
             Some(error) if error.retriable() => continue,
             Some(error) => bail!("heartbeat: {error}"),
@@ -251,9 +252,9 @@ fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
         if epoch == LEAVE {
             return Ok(());
         }
-        epoch = answer.member_epoch;
-        news = answer.assignment.is_some();
-        if let Some(assignment) = answer.assignment {
+        epoch = response.member_epoch;
+        has_new_assignment = response.assignment.is_some();
+        if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.into_iter();
             owned = topics
                 .map(|topic| consumer_group_heartbeat_request::TopicPartitions {
@@ -263,14 +264,14 @@ fn consumer(bootstrap: &str, group: &str, shared: &Shared) -> Result<()> {
                 .collect();
         }
         let now = owned.iter().map(|topic| topic.partitions.len()).sum();
-        let before = std::mem::replace(&mut share, now);
-        if shared.note(before, now) {
+        let before = std::mem::replace(&mut partition_count, now);
+        if shared.update(before, now) {
             epoch = LEAVE;
-        } else if !news {
-            thread::park_timeout(PAUSE);
+        } else if !has_new_assignment {
+            thread::park_timeout(HEARTBEAT_PAUSE);
         }
     }
 }
 
-/// The member epoch with which a member leaves.
+/// The member epoch with which a member must_leave.
 const LEAVE: i32 = -1;

@@ -1,4 +1,4 @@
-//! The floor's one file, and where each batch is in it. It has one topic at a time.
+//! The baseline server's data file and its in-memory batch index. It holds one topic at a time.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 pub(super) struct Store {
     pub(super) topic: Mutex<Topic>,
-    pub(super) grown: Condvar,
-    /// How much of the file is on the disk, and whether a thread is syncing more; `None` if nothing waits for that.
+    pub(super) appended: Condvar,
+    /// The synced length, and whether an fsync is in progress; `None` with `os` durability.
     synced: Option<Mutex<(u64, bool)>>,
     sync_ended: Condvar,
     path: PathBuf,
@@ -19,24 +19,24 @@ pub(super) struct Store {
 
 pub(super) struct Topic {
     pub(super) file: Arc<File>,
-    pub(super) partitions: Vec<Vec<Stored>>,
-    /// Lengths of the file: as written, and as consumers may see it.
+    pub(super) partitions: Vec<Vec<StoredBatch>>,
+    /// The file length, and the length that consumers may read.
     pub(super) written: u64,
     visible: u64,
 }
 
-pub(super) struct Stored {
+pub(super) struct StoredBatch {
     pub(super) next_offset: i64,
     pub(super) position: u64,
     pub(super) len: usize,
 }
 
 impl Store {
-    pub(super) fn create(folder: &Path, syncs: bool) -> Result<Self> {
-        let path = folder.join(format!("floor-{}", std::process::id()));
+    pub(super) fn create(dir: &Path, syncs: bool) -> Result<Self> {
+        let path = dir.join(format!("baseline-{}", std::process::id()));
         Ok(Self {
             topic: Mutex::new(Topic::create(&path, 0)?),
-            grown: Condvar::new(),
+            appended: Condvar::new(),
             sync_ended: Condvar::new(),
             synced: syncs.then(Mutex::default),
             path,
@@ -50,7 +50,7 @@ impl Store {
         Ok(())
     }
 
-    /// Threads that wait together share a sync.
+    /// Syncs the file up to `end`. Concurrent callers share one fsync.
     pub(super) fn sync(&self, end: u64) -> Result<()> {
         let Some(mut synced) = self.synced.as_ref().map(Mutex::lock) else { return Ok(()) };
         self.sync_ended.wait_while(&mut synced, |(done, is_busy)| *is_busy && *done < end);
@@ -71,7 +71,7 @@ impl Store {
         if 0 < end {
             let mut topic = self.topic.lock();
             topic.visible = topic.visible.max(end);
-            self.grown.notify_all();
+            self.appended.notify_all();
         }
     }
 }
@@ -82,7 +82,7 @@ impl Topic {
         Ok(Self { file: Arc::new(File::create_new(path)?), partitions, written: 0, visible: 0 })
     }
 
-    fn batches(&self, partition: i32) -> &[Stored] {
+    fn batches(&self, partition: i32) -> &[StoredBatch] {
         let all =
             self.partitions.get(partition.unsigned_abs() as usize).map_or(&[][..], Vec::as_slice);
         all.split_at(all.partition_point(|it| it.position < self.visible)).0
@@ -92,10 +92,10 @@ impl Topic {
         self.batches(partition).last().map_or(0, |last| last.next_offset)
     }
 
-    /// At least one batch, if there is one.
+    /// Returns up to `bytes_max` bytes of batches; the first batch may exceed the limit.
     pub(super) fn read(&self, partition: i32, offset: i64, bytes_max: usize) -> Vec<Part> {
         let (all, mut parts, mut bytes) = (self.batches(partition), Vec::new(), 0);
-        for Stored { position, len, .. } in
+        for StoredBatch { position, len, .. } in
             all.iter().skip(all.partition_point(|it| it.next_offset <= offset))
         {
             bytes += len;

@@ -1,4 +1,4 @@
-//! The floor's answers: true ones about records, and to all else whatever lets the client go on.
+//! Request handlers of the baseline server. Produce and Fetch work; other APIs return just enough for the client.
 
 use std::time::{Duration, Instant};
 
@@ -10,21 +10,21 @@ use ottla_record::BatchHeader;
 use ottla_types::Uuid;
 use parking_lot::MutexGuard;
 
-use super::store::{Store, Stored, Topic};
+use super::store::{Store, StoredBatch, Topic};
 
-/// The requests that have arrived together. Those that write hold the topic's lock until their batches are written.
-pub(super) struct Turn<'a> {
+/// Requests that were read together. The topic stays locked from the first Produce until the batches are written.
+pub(super) struct RequestBatch<'a> {
     pub(super) store: &'a Store,
-    /// Whether followers must get them too.
-    pub(super) changes: bool,
+    /// Whether any request changes state, so that followers must receive the requests too.
+    pub(super) must_replicate: bool,
     port: u16,
-    held: Option<MutexGuard<'a, Topic>>,
-    /// Each batch's new first offset, and the rest of it.
+    locked_topic: Option<MutexGuard<'a, Topic>>,
+    /// The assigned base offset and the remaining bytes of each batch.
     batches: Vec<([u8; 8], Bytes)>,
 }
 
 const TOPIC_ID: Uuid = Uuid::from_parts(7, 7);
-const OFFERED: [(ApiKey, i16); 13] = [
+const SUPPORTED_APIS: [(ApiKey, i16); 13] = [
     (ApiKey::ApiVersions, 4),
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
@@ -40,23 +40,23 @@ const OFFERED: [(ApiKey, i16); 13] = [
     (ApiKey::OffsetCommit, 9),
 ];
 
-impl<'a> Turn<'a> {
+impl<'a> RequestBatch<'a> {
     pub(super) fn new(store: &'a Store, port: u16) -> Self {
-        Self { store, changes: false, port, held: None, batches: Vec::new() }
+        Self { store, must_replicate: false, port, locked_topic: None, batches: Vec::new() }
     }
 
     fn topic(&mut self) -> &mut MutexGuard<'a, Topic> {
-        self.held.get_or_insert_with(|| self.store.topic.lock())
+        self.locked_topic.get_or_insert_with(|| self.store.topic.lock())
     }
 
-    pub(super) fn answer(
+    pub(super) fn handle(
         &mut self,
         api: ApiKey,
         version: i16,
         from: &mut Reader,
         to: &mut Writer,
     ) -> Result<()> {
-        self.changes |= matches!(
+        self.must_replicate |= matches!(
             api,
             ApiKey::Produce | ApiKey::EndTxn | ApiKey::CreateTopics | ApiKey::DeleteTopics
         );
@@ -115,14 +115,14 @@ impl<'a> Turn<'a> {
             ApiKey::FindCoordinator => FindCoordinatorResponse::default().encode(version, to),
             ApiKey::OffsetFetch => OffsetFetchResponse::default().encode(version, to),
             ApiKey::OffsetCommit => OffsetCommitResponse::default().encode(version, to),
-            _ => bail!("{} is not offered", api.name()),
+            _ => bail!("{} is not supported", api.name()),
         }?;
         Ok(())
     }
 
-    /// Returns the end of its batches in the file, or 0 without any.
+    /// Writes the pending batches; returns their end position in the file, or 0 if there are none.
     pub(super) fn write(&mut self) -> Result<u64> {
-        let Some(topic) = self.held.take().filter(|_| !self.batches.is_empty()) else {
+        let Some(topic) = self.locked_topic.take().filter(|_| !self.batches.is_empty()) else {
             return Ok(0);
         };
         let parts: Vec<&[u8]> =
@@ -137,7 +137,7 @@ impl<'a> Turn<'a> {
 
     fn produce(&mut self, mut request: ProduceRequest) -> Result<ProduceResponse> {
         let data = request.topic_data.pop().context("no topic")?;
-        let mut answer =
+        let mut response =
             produce_response::TopicProduceResponse { name: data.name, ..Default::default() };
         for produce_request::PartitionProduceData { index, records } in data.partition_data {
             let batch = records.as_ref().and_then(RecordData::as_bytes).context("no batch")?;
@@ -146,20 +146,20 @@ impl<'a> Turn<'a> {
                 topic.partitions.get_mut(usize::try_from(index)?).context("no such partition")?;
             let base_offset = stored.last().map_or(0, |last| last.next_offset);
             let next_offset = base_offset + i64::from(BatchHeader::parse(batch)?.record_count);
-            stored.push(Stored { next_offset, position: topic.written, len: batch.len() });
+            stored.push(StoredBatch { next_offset, position: topic.written, len: batch.len() });
             topic.written += batch.len() as u64;
             self.batches.push((base_offset.to_be_bytes(), batch.slice(8..)));
-            answer.partition_responses.push(produce_response::PartitionProduceResponse {
+            response.partition_responses.push(produce_response::PartitionProduceResponse {
                 index,
                 base_offset,
                 ..Default::default()
             });
         }
-        Ok(ProduceResponse { responses: [answer].into(), ..Default::default() })
+        Ok(ProduceResponse { responses: [response].into(), ..Default::default() })
     }
 
     fn fetch(&mut self, request: &FetchRequest) -> FetchResponse {
-        let (grown, topic) = (&self.store.grown, self.topic());
+        let (appended, topic) = (&self.store.appended, self.topic());
         let is_idle = |topic: &mut Topic| {
             request
                 .topics
@@ -167,7 +167,7 @@ impl<'a> Turn<'a> {
                 .flat_map(|it| &it.partitions)
                 .all(|it| topic.end(it.partition) <= it.fetch_offset)
         };
-        grown.wait_while_until(
+        appended.wait_while_until(
             topic,
             is_idle,
             Instant::now() + Duration::from_millis(request.max_wait_ms.unsigned_abs().into()),
@@ -247,7 +247,7 @@ impl<'a> Turn<'a> {
 }
 
 fn versions() -> ApiVersionsResponse {
-    let api_keys = OFFERED.map(|(api, max_version)| api_versions_response::ApiVersion {
+    let api_keys = SUPPORTED_APIS.map(|(api, max_version)| api_versions_response::ApiVersion {
         api_key: api.key(),
         min_version: 0,
         max_version,

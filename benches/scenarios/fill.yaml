@@ -1,4 +1,4 @@
-name: Batches of 64 KiB
+name: Fills the topic for catch-up.yaml
 setup: {topics: {bench: {partitions: 1}}}
 client: {batch.size: 65536}
 scenarios:

@@ -1,6 +1,6 @@
 //! A client that asks for more than a broker can do, for `cargo xtask bench overload`.
 //!
-//! `load overload BOOTSTRAP SECONDS` runs the phases below on topics `small` (8 partitions), `large` (4) and `probe` (1),
+//! `bench-driver overload BOOTSTRAP SECONDS` runs the phases below on topics `small` (8 partitions), `large` (4) and `probe` (1),
 //! which must exist, and prints one JSON object. During all phases ten further connections, the probe, send 20
 //! requests of one record a second each, and measure the latency from when each request was due: it is what a client
 //! with little load sees.
@@ -39,7 +39,7 @@ const CAPACITY: Duration = Duration::from_secs(20);
 const AFTER: Duration = Duration::from_secs(45);
 
 pub(crate) fn run(words: &[&str]) -> Result<()> {
-    let [bootstrap, seconds] = *words else { bail!("load overload BOOTSTRAP SECONDS") };
+    let [bootstrap, seconds] = *words else { bail!("bench-driver overload BOOTSTRAP SECONDS") };
     let overload = Duration::from_secs(seconds.parse().context("a number of seconds")?);
     let probe = Probe::start(bootstrap)?;
     let quiet = probe.watch(QUIET);

@@ -14,7 +14,7 @@ use ottla_conformance::load::PRODUCE_VERSION;
 use ottla_protocol::ApiKey;
 use serde_json::{Value, json};
 
-use crate::client::read_answer;
+use crate::client::read_response;
 
 /// Requests in flight on each connection, as with Kafka's producer.
 const WINDOW: u32 = 5;
@@ -226,7 +226,7 @@ fn read_all_answers(stream: &TcpStream, window: &Window) -> Result<()> {
         if counts.answered == counts.sent {
             return Ok(());
         }
-        read_answer(stream)?;
+        read_response(stream)?;
         window.update(|counts| counts.answered += 1);
     }
 }

@@ -7,7 +7,7 @@ use ottla_conformance::RawClient;
 use serde_json::{Value, json};
 
 use super::crowd::{Acknowledged, KINDS, Outcome};
-use crate::client::{Side, fetch, for_each_value, offset};
+use crate::client::{LogEnd, fetch, for_each_value, offset};
 
 /// Reads all partitions and checks them.
 pub(crate) fn all(bootstrap: &str, outcomes: &[&Outcome], probes: u64) -> Result<Value> {
@@ -31,7 +31,7 @@ pub(crate) fn all(bootstrap: &str, outcomes: &[&Outcome], probes: u64) -> Result
                 .with_context(|| format!("connection {:x} to {topic}", member.id))?;
         }
     }
-    let probed = offset(&mut client, ("probe", 0), Side::End)?;
+    let probed = offset(&mut client, ("probe", 0), LogEnd::End)?;
     ensure!(u64::try_from(probed)? == probes, "{probed} of {probes} probes are there");
     let acknowledged: u64 = members().map(|member| member.acknowledged).sum();
     Ok(json!({
@@ -72,7 +72,7 @@ fn read(
     place: (&str, i32),
     next: &mut HashMap<u64, Option<u64>>,
 ) -> Result<Partition> {
-    let (start, end) = (offset(client, place, Side::Start)?, offset(client, place, Side::End)?);
+    let (start, end) = (offset(client, place, LogEnd::Start)?, offset(client, place, LogEnd::End)?);
     let mut at = start;
     while at < end {
         let before = at;

@@ -1,0 +1,26 @@
+//! The parts of `cargo xtask bench` that `ottla load` cannot provide: a baseline server, and three special clients.
+//!
+//! `bench-driver NAME ...` runs one of the modules below, each of which documents its arguments. A client prints its
+//! result to stdout as one JSON object.
+
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "the program prints its result")]
+
+mod baseline;
+mod client;
+mod joins;
+mod overload;
+mod queues;
+
+use anyhow::{Result, bail};
+
+fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    match &arguments[..] {
+        ["baseline", rest @ ..] => baseline::run(rest),
+        ["joins", rest @ ..] => joins::run(rest),
+        ["overload", rest @ ..] => overload::run(rest),
+        ["queues", rest @ ..] => queues::run(rest),
+        _ => bail!("usage: bench-driver baseline|joins|overload|queues ..."),
+    }
+}

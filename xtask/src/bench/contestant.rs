@@ -1,0 +1,243 @@
+//! Starts the processes of one contestant, and runs `ottla load` against them.
+
+use std::io::{BufRead, BufReader};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use ottla_testkit::{
+    Node, NodeKind, NodeOptions, Process, TempDir, free_port, ottla_at, ottla_binary, wait_until,
+};
+use serde_json::{Value, json};
+
+use super::driver::Driver;
+use crate::{process, workspace};
+
+pub(super) const OTTLA: &str = "Ottla";
+pub(super) const KAFKA: &str = "Kafka";
+pub(super) const BASELINE: &str = "baseline";
+
+/// The JVM flags of `kafka-server-start.sh`, with its default heap size.
+pub(super) const KAFKA_FLAGS: &str = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent";
+
+/// The limit for a startup or shutdown; Kafka needs minutes with many partitions.
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Kafka, or a build of Ottla.
+#[derive(Clone)]
+pub(super) struct Broker {
+    pub(super) name: &'static str,
+    /// Replaces the default Ottla binary.
+    pub(super) binary: Option<PathBuf>,
+}
+
+impl Broker {
+    pub(super) fn kind(&self) -> NodeKind {
+        if self.name == KAFKA { NodeKind::Kafka } else { NodeKind::Ottla }
+    }
+
+    /// Returns formatted nodes that have not been started. Topics are replicated to all of them.
+    pub(super) fn prepare(&self, count: u32, mut options: NodeOptions) -> Result<Vec<Node>> {
+        options.jvm = KAFKA_FLAGS.split(' ').map(String::from).collect();
+        let options = options
+            .with("default.replication.factor", &count.to_string())
+            .with("min.insync.replicas", &count.min(2).to_string())
+            .with("log.segment.delete.delay.ms", "100")
+            .with("log.initial.task.delay.ms", "100");
+        let mut nodes = Node::prepare_quorum(count, &options)?;
+        for node in &mut nodes {
+            node.use_program(self.binary.clone());
+            node.format(self.kind())?;
+        }
+        Ok(nodes)
+    }
+}
+
+/// Returns the options that set these properties.
+pub(super) fn options(properties: &[(&str, &str)]) -> NodeOptions {
+    properties.iter().fold(NodeOptions::default(), |all, (name, value)| all.with(name, value))
+}
+
+/// The path of a file in benches/scenarios.
+pub(super) fn scenario_path(name: &str) -> PathBuf {
+    workspace::root().join(format!("benches/scenarios/{name}.yaml"))
+}
+
+/// A running broker, cluster or other server.
+pub(super) struct Contestant {
+    pub(super) name: String,
+    pub(super) bootstrap: String,
+    pub(super) nodes: Vec<Node>,
+    /// The bootstrap servers and client flags of `ottla load`, if it must not use `bootstrap`.
+    load_target: Option<Vec<String>>,
+    processes: Vec<Process>,
+    dir: TempDir,
+}
+
+impl Contestant {
+    fn new(name: &str) -> Result<Self> {
+        Ok(Self {
+            name: name.to_owned(),
+            bootstrap: String::new(),
+            nodes: Vec::new(),
+            load_target: None,
+            processes: Vec::new(),
+            dir: TempDir::new("bench")?,
+        })
+    }
+
+    pub(super) fn start(broker: &Broker, count: u32, options: NodeOptions) -> Result<Self> {
+        let mut nodes = broker.prepare(count, options)?;
+        // A node responds only once a majority of the quorum is running.
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = nodes
+                .iter_mut()
+                .map(|node| scope.spawn(|| node.start_with_timeout(broker.kind(), NODE_TIMEOUT)))
+                .collect();
+            threads
+                .into_iter()
+                .try_for_each(|thread| thread.join().ok().context("a thread panicked")?.map(drop))
+        })?;
+        let bootstrap = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+        Ok(Self { bootstrap, nodes, ..Self::new(broker.name)? })
+    }
+
+    /// Starts one node that receives the load on a TLS listener, with the test certificates of crate `tls`.
+    pub(super) fn start_with_tls(broker: &Broker, options: NodeOptions) -> Result<Self> {
+        let stores = workspace::root().join("crates/tls/tests/stores").display().to_string();
+        let mut options = options
+            .with(
+                "listener.security.protocol.map",
+                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
+            )
+            .with("ssl.keystore.location", &format!("{stores}/server.p12"))
+            .with("ssl.keystore.type", "PKCS12")
+            .with("ssl.keystore.password", "secret")
+            .with("ssl.key.password", "secret");
+        options.listeners = vec!["SSL"];
+        let mut contestant = Self::start(broker, 1, options)?;
+        let file = contestant.dir.path().join("client.properties");
+        let trust = format!("ssl.truststore.location={stores}/trust.jks");
+        std::fs::write(
+            &file,
+            format!("security.protocol=SSL\n{trust}\nssl.truststore.password=secret\n"),
+        )?;
+        let listener = contestant.nodes[0].listener("SSL")?.to_owned();
+        contestant.load_target =
+            Some(vec![listener, "--command-config".to_owned(), file.display().to_string()]);
+        Ok(contestant)
+    }
+
+    /// Starts `count` baseline servers; the last one is the leader.
+    pub(super) fn start_baseline(driver: &Driver, count: u32, durability: &str) -> Result<Self> {
+        let (mut baseline, mut followers) = (Self::new(BASELINE)?, Vec::new());
+        for node in 1..=count {
+            let port = free_port()?;
+            let mut command = driver.command(&["baseline", &port.to_string(), ".", durability]);
+            baseline.spawn(command.args(followers.iter().filter(|_| node == count)), port)?;
+            followers.push(baseline.bootstrap.clone());
+        }
+        Ok(baseline)
+    }
+
+    /// Starts the broker of an `--other NAME=COMMAND` option.
+    pub(super) fn start_other(option: &str) -> Result<Self> {
+        let (name, command) = option.split_once('=').context("--other takes NAME=COMMAND")?;
+        let (mut other, port) = (Self::new(name)?, free_port()?);
+        let mut shell = Command::new("sh");
+        other.spawn(
+            shell.arg("-c").arg(format!("exec {command}")).env("PORT", port.to_string()),
+            port,
+        )?;
+        Ok(other)
+    }
+
+    fn spawn(&mut self, command: &mut Command, port: u16) -> Result<()> {
+        let dir = self.dir.path();
+        let process = Process::start(command.current_dir(dir), &dir.join(format!("{port}.out")))?;
+        self.bootstrap = format!("127.0.0.1:{port}");
+        wait_until("the server to listen", NODE_TIMEOUT, || {
+            TcpStream::connect(&self.bootstrap).is_ok()
+        })
+        .with_context(|| process.tail())?;
+        self.processes.push(process);
+        Ok(())
+    }
+
+    /// The CPU time of all its processes so far, in seconds.
+    pub(super) fn cpu_seconds(&self) -> Result<f64> {
+        let nodes = self.nodes.iter().map(Node::usage);
+        let usages = nodes.chain(self.processes.iter().map(Process::usage));
+        usages.map(|usage| Ok(usage?.cpu.as_secs_f64())).sum()
+    }
+
+    /// Deletes the topic `bench`, and waits until the deletion no longer takes CPU time from the next contestant.
+    pub(super) fn delete_topic(&self) -> Result<()> {
+        ottla_at(&self.bootstrap, &["topic", "delete", "bench", "--yes"], "")?;
+        for _ in 0..20 {
+            let before = self.cpu_seconds()?;
+            std::thread::sleep(Duration::from_millis(250));
+            if self.cpu_seconds()? - before < 0.05 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Evicts its large files from the page cache.
+    pub(super) fn evict_files(&self) -> Result<()> {
+        let dirs = self.nodes.iter().map(Node::data_dir).chain([self.dir.path().into()]);
+        let actions =
+            "-type f -size +20M -exec sync {} ; -exec dd if={} iflag=nocache count=0 status=none ;";
+        process::output(Command::new("find").args(dirs).args(actions.split(' '))).map(drop)
+    }
+
+    /// Runs a scenario and returns its summary, with the contestant's CPU seconds during the load as `cpu`.
+    pub(super) fn load(&self, scenario: &str) -> Result<Value> {
+        let default_target = [self.bootstrap.clone()];
+        let target = self.load_target.as_deref().unwrap_or(&default_target);
+        let (mut start, mut end) = (None, None);
+        let mut summary = run_load(target, scenario, |phase| {
+            let sample = if phase == Phase::Load { &mut start } else { &mut end };
+            *sample = Some(self.cpu_seconds()?);
+            Ok(())
+        })?;
+        summary["cpu"] = json!(end.zip(start).map(|(end, start)| end - start));
+        Ok(summary)
+    }
+}
+
+/// A phase of `ottla load run`.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Phase {
+    Load,
+    Verification,
+}
+
+/// Runs a scenario, calls `on_phase` at the start of each phase, and returns the summary. `target` is the bootstrap
+/// servers, followed by any client flags.
+pub(super) fn run_load(
+    target: &[String],
+    scenario: &str,
+    mut on_phase: impl FnMut(Phase) -> Result<()>,
+) -> Result<Value> {
+    let mut command = Command::new("timeout");
+    command.args(["--signal=KILL", "180"]).arg(ottla_binary()?).args(["load", "run", "--json"]);
+    command.arg(scenario_path(scenario)).arg("-b").args(target);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut markers =
+        [("%] ", Phase::Load), ("Verifying", Phase::Verification)].into_iter().peekable();
+    let mut last_line = String::new();
+    for line in BufReader::new(child.stderr.take().context("no stderr")?).lines() {
+        last_line = line?;
+        if let Some((_, phase)) = markers.next_if(|(marker, _)| last_line.contains(marker)) {
+            on_phase(phase)?;
+        }
+    }
+    let output = child.wait_with_output()?;
+    ensure!(output.status.success(), "ottla load exited with {}: {last_line}", output.status);
+    ensure!(markers.next().is_none(), "ottla load did not report the start of each phase");
+    Ok(serde_json::from_slice(&output.stdout)?)
+}

@@ -1,0 +1,42 @@
+//! Builds and runs `bench-driver`, which has the baseline server and the clients that `ottla load` cannot replace.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use crate::process;
+use crate::workspace::Workspace;
+
+const PROGRAM: &str = "bench-driver";
+
+pub(super) struct Driver(PathBuf);
+
+impl Driver {
+    /// Builds the program, unless there is one in the directory of `OTTLA_BIN`.
+    pub(super) fn build(workspace: &Workspace) -> Result<Self> {
+        let prebuilt =
+            std::env::var_os("OTTLA_BIN").map(|ottla| PathBuf::from(ottla).with_file_name(PROGRAM));
+        if let Some(program) = prebuilt.filter(|program| program.is_file()) {
+            return Ok(Self(program));
+        }
+        // Selecting the server too keeps the features of dependencies as they are, so that they are not rebuilt.
+        let packages = ["--package", "ottla-server", "--package", "ottla-benches"];
+        let mut build = process::cargo(&workspace.root, &["build", "--release", "--bin", PROGRAM]);
+        process::run(build.args(packages))?;
+        Ok(Self(workspace.target.join("release").join(PROGRAM)))
+    }
+
+    pub(super) fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.0);
+        command.args(arguments);
+        command
+    }
+
+    /// Runs a client and returns its result.
+    pub(super) fn run(&self, arguments: &[&str]) -> Result<Value> {
+        let output = process::output(&mut self.command(arguments))?;
+        serde_json::from_str(&output).with_context(|| output.clone())
+    }
+}
