@@ -26,7 +26,7 @@ pub(crate) struct OffsetRow {
 }
 
 /// Offsets by partition, each with its line number.
-pub type Offsets = BTreeMap<(String, PartitionIndex), (Offset, usize)>;
+pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), (Offset, usize)>;
 
 /// Parses a file's text.
 ///

@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{Client, ClientError, ClusterMetadata};
 
+use crate::offset_reset::PartitionOffsets;
 use crate::offsets_file::{Offsets, by_group, rows};
 use crate::text_file::{LineError, read_text};
 use crate::unknown_topic;
 
 /// The offsets for each group in a file.
-pub type OffsetsByGroup = BTreeMap<String, Offsets>;
+pub type OffsetsByGroup = BTreeMap<String, PartitionOffsets>;
 
 /// Why a file's offsets cannot be applied.
 #[derive(Debug)]
@@ -55,6 +56,9 @@ pub async fn load(
     let topics: Vec<&str> = topics.collect::<BTreeSet<&str>>().into_iter().collect();
     let metadata = client.metadata(Some(&topics), false).await.map_err(LoadOffsetsError::Client)?;
     if unknown_partition_errors(&plans, &metadata, &[]).is_empty() {
+        let without_lines =
+            |plan: Offsets| plan.into_iter().map(|(key, (at, _))| (key, at)).collect();
+        let plans = plans.into_iter().map(|(group, plan)| (group, without_lines(plan))).collect();
         return Ok((plans, duplicates.iter().map(|error| with_path(error)).collect()));
     }
     let all = client.metadata(None, false).await.map_err(LoadOffsetsError::Client)?.topics;
@@ -70,7 +74,7 @@ pub async fn load(
 /// Errors for lines that refer to unknown topics or partitions, without duplicates. `all` lists the existing topic
 /// names, for suggestions.
 fn unknown_partition_errors(
-    plans: &OffsetsByGroup,
+    plans: &BTreeMap<String, Offsets>,
     metadata: &ClusterMetadata,
     all: &[&str],
 ) -> Vec<LineError> {

@@ -1,12 +1,12 @@
 //! `ottla group`: list, describe, history, delete, reset-offsets, delete-offsets, release, archive.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, Subcommand};
-use ottla_cli_support::Offsets;
 use ottla_cli_support::counted;
+use ottla_cli_support::offset_reset::{self, Leaderless, PartitionOffsets, ResetTarget};
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError};
-use ottla_client::{Admin, OffsetSpec};
+use ottla_client::Admin;
 use ottla_types::{Offset, PartitionIndex, Timestamp};
 use serde::Serialize;
 
@@ -235,26 +235,32 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
     let committed = &offsets.offsets;
     let from_file = match &args.from_file {
         Some(path) => load_offsets_file(admin, path, &args.group, terminal).await?,
-        None => Offsets::new(),
+        None => PartitionOffsets::new(),
     };
-    let partitions = if args.from_file.is_some() {
+    let partitions: Vec<_> = if args.from_file.is_some() {
         from_file.keys().cloned().collect()
     } else if args.topics.is_empty() {
         committed.keys().cloned().collect()
     } else {
-        resolve_partitions(admin, &args.topics).await?
+        resolve_partitions(admin, &args.topics).await?.into_iter().collect()
     };
     if partitions.is_empty() {
         let message = format!("group {} has no offsets", args.group);
         return Err(Failure::new(Exit::NotFound, message)
             .with_hint("Use --topic to specify the topics to set offsets for."));
     }
-    let mut targets = BTreeMap::new();
-    for key in &partitions {
-        let current = committed.get(key).copied();
-        let from_file = from_file.get(key).map(|(offset, _)| *offset);
-        targets.insert(key.clone(), target_offset(admin, args, key, current, from_file).await?);
-    }
+    let target = match *args {
+        ResetArgs { from_file: Some(_), .. } => ResetTarget::Explicit(from_file),
+        ResetArgs { to_earliest: true, .. } => ResetTarget::Earliest,
+        ResetArgs { to_offset: Some(at), .. } => ResetTarget::offset(&partitions, Offset(at)),
+        ResetArgs { to_timestamp: Some(millis), .. } => ResetTarget::Timestamp(Timestamp(millis)),
+        ResetArgs { shift_by: Some(by), .. } => ResetTarget::shift(&partitions, committed, by)
+            .map_err(|(topic, index)| {
+                Failure::usage(format!("cannot shift {topic}-{index}: it has no committed offset"))
+            })?,
+        _ => ResetTarget::Latest,
+    };
+    let (targets, _) = offset_reset::plan(admin, &partitions, target, Leaderless::Wait).await?;
     let moves = targets.iter().map(|((topic, index), to)| OffsetChange {
         topic: topic.clone(),
         partition: index.0,
@@ -285,7 +291,7 @@ async fn load_offsets_file(
     path: &str,
     group: &str,
     terminal: Terminal,
-) -> Result<Offsets, Failure> {
+) -> Result<PartitionOffsets, Failure> {
     match saved_offsets::load(admin.client(), path, &[group.to_owned()], &[group]).await {
         Ok((mut plans, warnings)) => {
             warnings.iter().for_each(|text| terminal.warn(text));
@@ -323,39 +329,6 @@ fn parse_topic_partitions(text: &str) -> Result<(&str, Vec<u32>), Failure> {
     let invalid =
         |_| Failure::usage(format!("invalid partition list {text:?}: expected topic:0,1"));
     Ok((topic, numbers.map_err(invalid)?))
-}
-
-async fn target_offset(
-    admin: &Admin,
-    args: &ResetArgs,
-    (topic, index): &(String, PartitionIndex),
-    current: Option<Offset>,
-    from_file: Option<Offset>,
-) -> Result<Offset, Failure> {
-    let find = |spec| async move {
-        let mut found = admin.list_offsets(topic, &[*index], spec).await?;
-        let at = found.remove(index).transpose()?.and_then(|at| at.offset);
-        Ok::<_, Failure>(at)
-    };
-    let start = find(OffsetSpec::Earliest).await?.unwrap_or(Offset::ZERO);
-    let end = find(OffsetSpec::Latest).await?.unwrap_or(start);
-    let requested = match args {
-        _ if from_file.is_some() => from_file.unwrap_or(end),
-        ResetArgs { to_earliest: true, .. } => start,
-        ResetArgs { to_offset: Some(offset), .. } => Offset(*offset),
-        ResetArgs { to_timestamp: Some(millis), .. } => {
-            find(OffsetSpec::At(Timestamp(*millis))).await?.unwrap_or(end)
-        }
-        ResetArgs { shift_by: Some(by), .. } => {
-            let current = current.ok_or_else(|| {
-                Failure::usage(format!("cannot shift {topic}-{index}: it has no committed offset"))
-            })?;
-            Offset(current.0.saturating_add_signed(*by))
-        }
-        _ => end,
-    };
-    // Clamp to the log's range; outside it, consumers would apply auto.offset.reset.
-    Ok(requested.clamp(start, end.max(start)))
 }
 
 #[cfg(test)]

@@ -359,7 +359,7 @@ impl ApplicationReset<'_> {
             LoadOffsetsError::Client(error) => error.into(),
         })?;
         warnings.iter().for_each(|text| print_error(&format!("Warning: {text}")));
-        Ok(plans.into_values().flatten().map(|(key, (offset, _))| (key, offset)).collect())
+        Ok(plans.into_values().flatten().collect())
     }
 
     async fn list_offsets(&self, kind: &str, spec: OffsetSpec) -> ToolResult<Offsets> {

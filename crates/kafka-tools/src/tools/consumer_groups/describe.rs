@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_cli_support::offset_reset::{self, Leaderless, PartitionOffsets};
 use ottla_client::{Admin, GroupDescription, GroupMember, OffsetSpec};
 use ottla_types::{LeaderEpoch, Offset, PartitionIndex};
 
@@ -93,7 +94,7 @@ async fn offset_rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<
         let end_offsets = lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?;
         for key in partitions {
             let commit = committed.get(&key).map(|commit| (commit.offset, commit.leader_epoch));
-            let end = end_offsets.get(&key).copied().flatten();
+            let end = end_offsets.get(&key).copied();
             let (topic, partition) = key;
             offset_rows.push(OffsetRow {
                 topic,
@@ -107,37 +108,14 @@ async fn offset_rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<
     Ok(offset_rows)
 }
 
-/// Looks up each partition's offset for `spec`; `None` for a partition without a leader.
+/// Looks up each partition's offset for `spec`, omitting partitions without a leader.
 pub(in crate::tools) async fn lookup_offsets(
     admin: &Admin,
     partitions: &Partitions,
     spec: OffsetSpec,
-) -> ToolResult<BTreeMap<(String, PartitionIndex), Option<Offset>>> {
-    let topics: BTreeSet<&String> = partitions.iter().map(|(topic, _)| topic).collect();
-    let mut found = BTreeMap::new();
-    for topic in topics {
-        let metadata =
-            admin.client().refreshed_topic(topic, false).await.map_err(runtime_exception)?;
-        let with_leader = |index: PartitionIndex| {
-            metadata
-                .partitions
-                .iter()
-                .any(|partition| partition.index == index && partition.leader.is_some())
-        };
-        let indexes = partitions.iter().filter(|(name, _)| name == topic).map(|(_, index)| *index);
-        let (with_leader, leaderless): (Vec<_>, Vec<_>) =
-            indexes.partition(|index| with_leader(*index));
-        for index in leaderless {
-            found.insert((topic.clone(), index), None);
-        }
-        let offsets =
-            admin.list_offsets(topic, &with_leader, spec).await.map_err(runtime_exception)?;
-        for (index, offset) in offsets {
-            let offset = offset.map_err(|rejection| runtime_exception(rejection.into()))?;
-            found.insert((topic.clone(), index), offset.offset);
-        }
-    }
-    Ok(found)
+) -> ToolResult<PartitionOffsets> {
+    let found = offset_reset::lookup_offsets(admin, partitions, spec, Leaderless::Skip).await;
+    found.map_err(runtime_exception)
 }
 
 fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {

@@ -1,12 +1,10 @@
 //! `kafka-consumer-groups --reset-offsets`: changes the committed offsets of inactive groups.
 
-use std::collections::BTreeMap;
-
+use ottla_cli_support::offset_reset::{self, Leaderless, PartitionOffsets, ResetTarget};
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError, OffsetsByGroup};
-use ottla_client::{Admin, OffsetSpec};
+use ottla_client::Admin;
 use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
 
-use super::describe::lookup_offsets;
 use super::{
     Partitions, RESET_SCENARIOS, distinct_selected_groups, print_group_error, runtime_exception,
 };
@@ -17,7 +15,7 @@ use crate::joptsimple::Options;
 use crate::output::{print_error, print_line};
 
 /// The new offsets for one group.
-pub(in crate::tools) type ResetPlan = BTreeMap<(String, PartitionIndex), Offset>;
+pub(in crate::tools) type ResetPlan = PartitionOffsets;
 
 /// Plans the new offsets, commits them with `--execute`, and prints them.
 pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
@@ -144,55 +142,50 @@ pub(in crate::tools) async fn plan(
             "Option '[reset-offsets]' requires one of the following scenarios: [{scenarios}]"
         )));
     };
-    match scenario {
+    let number = || options.number::<i64>(scenario).map(Option::unwrap_or_default);
+    let text = || options.value(scenario).map(Option::unwrap_or_default);
+    let target = match scenario {
         "to-offset" => {
-            let target: i64 = options.number("to-offset")?.unwrap_or_default();
-            clamp_to_log_range(admin, partitions.into_iter().map(|key| (key, target)).collect())
-                .await
+            ResetTarget::offset(&partitions, Offset::from_wire(number()?).unwrap_or(Offset::ZERO))
         }
-        "to-earliest" => {
-            Ok(present_offsets(lookup_offsets(admin, &partitions, OffsetSpec::Earliest).await?))
-        }
-        "to-latest" => {
-            Ok(present_offsets(lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?))
-        }
+        "to-earliest" => ResetTarget::Earliest,
+        "to-latest" => ResetTarget::Latest,
         "shift-by" => {
-            let shift: i64 = options.number("shift-by")?.unwrap_or_default();
-            let committed = committed().await?;
-            let mut requested = BTreeMap::new();
-            for key in partitions {
-                let current = committed.get(&key).ok_or_else(|| {
-                    EarlyExit::illegal_argument(format!(
-                        "Cannot shift offset for partition {}-{} since there is no current \
-                         committed offset",
-                        key.0, key.1
-                    ))
-                })?;
-                requested.insert(key, current.to_wire().saturating_add(shift));
-            }
-            clamp_to_log_range(admin, requested).await
+            let by = number()?;
+            ResetTarget::shift(&partitions, &committed().await?, by).map_err(|(topic, index)| {
+                EarlyExit::illegal_argument(format!(
+                    "Cannot shift offset for partition {topic}-{index} since there is no current \
+                     committed offset"
+                ))
+            })?
         }
-        "to-datetime" => {
-            let text = options.value("to-datetime")?.unwrap_or_default();
-            offsets_for_timestamp(admin, &partitions, parse_datetime_ms(text)?).await
-        }
+        "to-datetime" => ResetTarget::Timestamp(Timestamp(parse_datetime_ms(text()?)?)),
         "by-duration" => {
-            let text = options.value("by-duration")?.unwrap_or_default();
-            let ago = parse_duration_ms(text)?;
-            offsets_for_timestamp(admin, &partitions, now().saturating_sub(ago)).await
+            ResetTarget::Timestamp(Timestamp(now().saturating_sub(parse_duration_ms(text()?)?)))
         }
-        _ => {
-            let committed = committed().await?;
-            let (with_commit, without_commit): (Partitions, Partitions) =
-                partitions.into_iter().partition(|key| committed.contains_key(key));
-            let mut plan =
-                present_offsets(lookup_offsets(admin, &without_commit, OffsetSpec::Latest).await?);
-            for key in with_commit {
-                plan.extend(committed.get(&key).map(|current| (key.clone(), *current)));
-            }
-            Ok(plan)
+        _ => ResetTarget::Committed(committed().await?),
+    };
+    plan_for_target(admin, &partitions, target).await
+}
+
+async fn plan_for_target(
+    admin: &Admin,
+    partitions: &Partitions,
+    target: ResetTarget,
+) -> ToolResult<ResetPlan> {
+    let warns_of_fallback = matches!(target, ResetTarget::Timestamp(_));
+    let planned = offset_reset::plan(admin, partitions, target, Leaderless::Skip).await;
+    let (plan, mut empty) = planned.map_err(runtime_exception)?;
+    if warns_of_fallback {
+        sort_in_hash_order(&mut empty, |key| key);
+        for (topic, index) in &empty {
+            print_line(&format!(
+                "\nWarn: Partition {index} from topic {topic} is empty. Falling back to latest known \
+                 offset."
+            ));
         }
     }
+    Ok(plan)
 }
 
 /// The reset scenarios, in the order in which Kafka's tool checks them.
@@ -240,8 +233,8 @@ pub(in crate::tools) async fn plan_from_file(
         print_group_error(&format!("No reset plan for group {group} found."));
         return Ok(ResetPlan::new());
     };
-    let requested = requested.iter().map(|(key, (offset, _))| (key.clone(), offset.to_wire()));
-    clamp_to_log_range(admin, requested.collect()).await
+    let partitions = requested.keys().cloned().collect();
+    plan_for_target(admin, &partitions, ResetTarget::Explicit(requested.clone())).await
 }
 
 /// Rejects partitions that do not exist or have no leader.
@@ -268,53 +261,6 @@ pub(in crate::tools) async fn ensure_partitions_have_leaders(
         return Err(EarlyExit::kafka(ErrorCode::LeaderNotAvailable, text));
     }
     Ok(())
-}
-
-fn present_offsets(offsets: BTreeMap<(String, PartitionIndex), Option<Offset>>) -> ResetPlan {
-    offsets.into_iter().filter_map(|(key, offset)| Some((key, offset?))).collect()
-}
-
-/// Clamps the requested offsets to the range between the log start and log end offsets.
-async fn clamp_to_log_range(
-    admin: &Admin,
-    requested: BTreeMap<(String, PartitionIndex), i64>,
-) -> ToolResult<ResetPlan> {
-    let partitions: Partitions = requested.keys().cloned().collect();
-    let start_offsets =
-        present_offsets(lookup_offsets(admin, &partitions, OffsetSpec::Earliest).await?);
-    let end_offsets =
-        present_offsets(lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?);
-    let bounded = requested.into_iter().filter_map(|(key, target)| {
-        let (low, high) = (start_offsets.get(&key)?.to_wire(), end_offsets.get(&key)?.to_wire());
-        Offset::from_wire(target.min(high).max(low)).map(|offset| (key, offset))
-    });
-    Ok(bounded.collect())
-}
-
-/// The offset of the first record at or after a timestamp, or the latest offset if there is none.
-async fn offsets_for_timestamp(
-    admin: &Admin,
-    partitions: &Partitions,
-    millis: i64,
-) -> ToolResult<ResetPlan> {
-    let spec = OffsetSpec::At(Timestamp(millis));
-    let mut plan = ResetPlan::new();
-    let mut empty = Vec::new();
-    for (key, offset) in lookup_offsets(admin, partitions, spec).await? {
-        match offset {
-            Some(offset) => _ = plan.insert(key, offset),
-            None => empty.push(key),
-        }
-    }
-    sort_in_hash_order(&mut empty, |key| key);
-    for (topic, index) in &empty {
-        print_line(&format!(
-            "\nWarn: Partition {index} from topic {topic} is empty. Falling back to latest known \
-             offset."
-        ));
-    }
-    plan.extend(present_offsets(lookup_offsets(admin, &empty, OffsetSpec::Latest).await?));
-    Ok(plan)
 }
 
 /// Sorts partitions into Java `HashMap` order.

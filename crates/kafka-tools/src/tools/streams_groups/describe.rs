@@ -127,8 +127,8 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -
         ["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"],
     );
     for key in &partitions {
-        let (commit, end) = (committed.get(key), end_offsets.get(key).copied().flatten());
-        let from = commit.map(|it| it.offset).or_else(|| start_offsets.get(key).copied().flatten());
+        let (commit, end) = (committed.get(key), end_offsets.get(key).copied());
+        let from = commit.map(|it| it.offset).or_else(|| start_offsets.get(key).copied());
         let lag = end.map(Offset::to_wire).zip(from).map(|(end, from)| end - from.to_wire());
         let (offset, epoch) =
             (or_dash(commit.map(|it| it.offset)), or_dash(commit.and_then(|it| it.leader_epoch)));

@@ -1,0 +1,120 @@
+//! Plans an offset reset: resolves a target to an offset for each partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::{Admin, ClientError, OffsetSpec};
+use ottla_types::{Offset, PartitionIndex, Timestamp};
+
+type Partition = (String, PartitionIndex);
+
+/// An offset for each partition.
+pub type PartitionOffsets = BTreeMap<Partition, Offset>;
+
+/// The position to reset to.
+#[derive(Debug)]
+pub enum ResetTarget {
+    /// The log start offset.
+    Earliest,
+    /// The latest offset.
+    Latest,
+    /// The first record at or after this time, or the latest offset if there is none.
+    Timestamp(Timestamp),
+    /// These committed offsets, or the latest offset for a partition without one.
+    Committed(PartitionOffsets),
+    /// These offsets, clamped to the log range; outside it, consumers would apply `auto.offset.reset`.
+    Explicit(PartitionOffsets),
+}
+
+impl ResetTarget {
+    /// The same offset in all partitions.
+    pub fn offset(partitions: &[Partition], offset: Offset) -> Self {
+        Self::Explicit(partitions.iter().map(|key| (key.clone(), offset)).collect())
+    }
+
+    /// The committed offsets, shifted by `by`. The error is the first partition without a committed offset.
+    pub fn shift<'a>(
+        partitions: &'a [Partition],
+        committed: &PartitionOffsets,
+        by: i64,
+    ) -> Result<Self, &'a Partition> {
+        let shifted = partitions.iter().map(|key| {
+            let current = committed.get(key).ok_or(key)?;
+            Ok((key.clone(), Offset(current.0.saturating_add_signed(by))))
+        });
+        shifted.collect::<Result<_, _>>().map(Self::Explicit)
+    }
+}
+
+/// How a lookup handles a partition without a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leaderless {
+    /// Omits it from the result.
+    Skip,
+    /// Waits for a leader, and fails on timeout.
+    Wait,
+}
+
+/// Returns the new offsets, and the partitions that fell back to the latest offset.
+pub async fn plan(
+    admin: &Admin,
+    partitions: &[Partition],
+    target: ResetTarget,
+    leaderless: Leaderless,
+) -> Result<(PartitionOffsets, Vec<Partition>), ClientError> {
+    let lookup = |spec| lookup_offsets(admin, partitions, spec, leaderless);
+    let mut offsets = match target {
+        ResetTarget::Earliest => return Ok((lookup(OffsetSpec::Earliest).await?, Vec::new())),
+        ResetTarget::Latest => return Ok((lookup(OffsetSpec::Latest).await?, Vec::new())),
+        ResetTarget::Explicit(requested) => {
+            return Ok((clamp_to_log_range(admin, requested, leaderless).await?, Vec::new()));
+        }
+        ResetTarget::Timestamp(time) => lookup(OffsetSpec::At(time)).await?,
+        ResetTarget::Committed(committed) => {
+            partitions.iter().filter_map(|key| Some((key.clone(), *committed.get(key)?))).collect()
+        }
+    };
+    let missing = BTreeSet::from_iter(partitions.iter().filter(|key| !offsets.contains_key(*key)));
+    let missing: Vec<Partition> = missing.into_iter().cloned().collect();
+    offsets.extend(lookup_offsets(admin, &missing, OffsetSpec::Latest, leaderless).await?);
+    Ok((offsets, missing))
+}
+
+async fn clamp_to_log_range(
+    admin: &Admin,
+    requested: PartitionOffsets,
+    leaderless: Leaderless,
+) -> Result<PartitionOffsets, ClientError> {
+    let partitions = Vec::from_iter(requested.keys().cloned());
+    let starts = lookup_offsets(admin, &partitions, OffsetSpec::Earliest, leaderless).await?;
+    let ends = lookup_offsets(admin, &partitions, OffsetSpec::Latest, leaderless).await?;
+    let clamped = requested.into_iter().filter_map(|(key, offset)| {
+        let offset = offset.min(*ends.get(&key)?).max(*starts.get(&key)?);
+        Some((key, offset))
+    });
+    Ok(clamped.collect())
+}
+
+/// Looks up each partition's offset for `spec`, omitting partitions that have no such offset.
+pub async fn lookup_offsets(
+    admin: &Admin,
+    partitions: &[Partition],
+    spec: OffsetSpec,
+    leaderless: Leaderless,
+) -> Result<PartitionOffsets, ClientError> {
+    let mut by_topic = BTreeMap::<&String, Vec<PartitionIndex>>::new();
+    for (topic, index) in partitions {
+        by_topic.entry(topic).or_default().push(*index);
+    }
+    let mut found = PartitionOffsets::new();
+    for (topic, mut indexes) in by_topic {
+        if leaderless == Leaderless::Skip {
+            let metadata = admin.client().refreshed_topic(topic, false).await?;
+            let all = &metadata.partitions;
+            indexes.retain(|index| all.iter().any(|it| it.index == *index && it.leader.is_some()));
+        }
+        for (index, result) in admin.list_offsets(topic, &indexes, spec).await? {
+            found.extend(result?.offset.map(|offset| ((topic.clone(), index), offset)));
+        }
+    }
+    Ok(found)
+}
