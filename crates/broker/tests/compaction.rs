@@ -26,9 +26,8 @@ use ottla_protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchR
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::*;
 use ottla_record::{BatchBuilder, Batches, Compression, DecompressLimits};
-use ottla_testkit::TempDir;
+use ottla_testkit::{TempDir, http_get};
 use ottla_types::{ErrorCode, Timestamp};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const COMPACTED_TOPIC_CONFIGS: &[(&str, &str)] = &[
@@ -196,12 +195,9 @@ impl TestBroker {
     }
 
     async fn metric(&self, line: &str) -> f64 {
-        let mut socket =
-            tokio::net::TcpStream::connect(self.node.http_address().unwrap()).await.unwrap();
-        let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-        socket.write_all(request.as_bytes()).await.unwrap();
-        let mut response = String::new();
-        socket.read_to_string(&mut response).await.unwrap();
+        let address = self.node.http_address().unwrap().to_string();
+        let get = move || http_get(&address, "/metrics").unwrap();
+        let (_, response) = tokio::task::spawn_blocking(get).await.unwrap();
         let found = response.lines().find_map(|metric_line| metric_line.strip_prefix(line));
         found.unwrap_or_else(|| panic!("{line}: {response}")).trim().parse().unwrap()
     }

@@ -17,7 +17,7 @@ use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::{ApiKey, FetchRequest, ProduceRequest, RequestHeader};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::{CountingAllocator, TempDir};
+use ottla_testkit::{CountingAllocator, TempDir, http_get};
 use ottla_types::{Timestamp, Uuid};
 
 #[global_allocator]
@@ -61,7 +61,8 @@ async fn produce_and_fetch_stay_within_allocation_budget() {
 /// An idle partition's series exist only while `/metrics` is being read, so they use no memory between scrapes.
 async fn assert_scrapes_retain_no_memory(node: &Node) {
     let http = node.http_address().unwrap();
-    let scrape = || async move { tokio::task::spawn_blocking(move || scrape(http)).await.unwrap() };
+    let get = move || http_get(&http.to_string(), "/metrics").unwrap().1;
+    let scrape = || async move { tokio::task::spawn_blocking(get).await.unwrap() };
     // The first scrape allocates the state that all scrapes share.
     scrape().await;
     let mut retained = Vec::new();
@@ -90,15 +91,6 @@ async fn assert_scrapes_retain_no_memory(node: &Node) {
         retained.push(per_partition);
     }
     panic!("scrapes retained {retained:?} bytes per idle partition");
-}
-
-fn scrape(address: SocketAddr) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    text
 }
 
 /// Allocation count and bytes per request, when the request is repeated on one connection.

@@ -22,7 +22,6 @@ use ottla_protocol::*;
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::TempDir;
 use ottla_types::{ErrorCode, Timestamp, Uuid};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -241,13 +240,9 @@ const UNKNOWN_TOPIC: &str = "UnknownTopicOrPartition -";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn http_get(address: SocketAddr, path: &str) -> (u16, String) {
-    let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    socket.read_to_string(&mut response).await.unwrap();
-    let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    let path = path.to_owned();
+    let get = move || ottla_testkit::http_get(&address.to_string(), &path).unwrap();
+    tokio::task::spawn_blocking(get).await.unwrap()
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //!
 //! Secrets are read from files so that they do not appear in the process list.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -9,15 +10,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
-use http_body_util::{BodyExt as _, Full};
-use hyper::header::{AUTHORIZATION, HOST};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use ottla_cli_support::MAX_STARTUP_TIME;
 use ottla_client::HostPort;
-use ottla_net::TlsStream;
+use ottla_net::{HttpConnection, TlsStream};
 use ottla_tls::{ClientTls, StoreType, TlsSettings};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::exit::{Exit, Failure, with_causes};
@@ -60,14 +56,16 @@ impl HttpArgs {
         let scheme = if target.tls.is_some() { "https" } else { "http" };
         let context = format!("failed to fetch {scheme}://{}{path}", target.address);
         let result = tokio::time::timeout(REQUEST_TIMEOUT, target.send(path, post)).await;
-        let (status, body) = match result {
+        let (status, status_text, body) = match result {
             Ok(Ok(response)) => response,
-            Ok(Err(reason)) => return Err(connection_failure(format!("{context}: {reason}"))),
+            Ok(Err(error)) => {
+                return Err(connection_failure(format!("{context}: {}", with_causes(&error))));
+            }
             Err(_) => return Err(connection_failure(format!("{context}: timed out"))),
         };
         match status {
-            _ if status.is_success() => Ok(body),
-            StatusCode::UNAUTHORIZED => {
+            200..300 => Ok(body),
+            401 => {
                 let reason = if target.authorization.is_some() {
                     "authentication failed"
                 } else {
@@ -78,7 +76,7 @@ impl HttpArgs {
                      ottla.http.password.";
                 Err(Failure::new(Exit::Denied, format!("{context}: {reason}")).with_hint(hint))
             }
-            _ => Err(connection_failure(format!("{context}: {status}"))),
+            _ => Err(connection_failure(format!("{context}: {status_text}"))),
         }
     }
 
@@ -130,48 +128,34 @@ fn connection_failure(message: String) -> Failure {
 }
 
 impl Target {
-    async fn send(&self, path: &str, post: Option<String>) -> Result<(StatusCode, Bytes), String> {
-        let method = if post.is_some() { Method::POST } else { Method::GET };
-        let request = Request::builder().method(method).uri(path);
-        let mut request = request.header(HOST, self.address.to_string());
-        if let Some(authorization) = &self.authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        let body = Full::new(Bytes::from(post.unwrap_or_default()));
-        let request = request.body(body).map_err(|error| error.to_string())?;
-        let stream = self.connect().await?;
-        let Some(tls) = &self.tls else { return exchange(stream, request).await };
-        let host = &self.address.host;
-        let stream = TlsStream::connect(stream, tls, host, REQUEST_TIMEOUT).await;
-        exchange(stream.map_err(|error| error.to_string())?, request).await
+    /// Returns the response's status code, status text and body.
+    async fn send(&self, path: &str, post: Option<String>) -> io::Result<(u16, String, Bytes)> {
+        let (stream, authority) = (self.connect().await?, self.address.to_string());
+        let mut connection = match &self.tls {
+            Some(tls) => {
+                let stream = TlsStream::connect(stream, tls, &self.address.host, REQUEST_TIMEOUT);
+                HttpConnection::over(stream.await?, &authority).await?
+            }
+            None => HttpConnection::over(stream, &authority).await?,
+        };
+        let method = if post.is_some() { "POST" } else { "GET" };
+        let header = self.authorization.as_deref().map(|value| ("authorization", value));
+        let body = post.unwrap_or_default().into();
+        let response = connection.send(method, path, header.as_slice(), body).await?;
+        Ok((response.status(), response.status_text(), response.body(usize::MAX).await?))
     }
 
     /// Connects, retrying for a while because the node may still be starting.
-    async fn connect(&self) -> Result<TcpStream, String> {
+    async fn connect(&self) -> io::Result<TcpStream> {
         let started = Instant::now();
         let HostPort { host, port } = &self.address;
         loop {
             match TcpStream::connect((host.as_str(), *port)).await {
-                Ok(stream) => return Ok(stream),
                 Err(_) if started.elapsed() < MAX_STARTUP_TIME => {
                     tokio::time::sleep(RETRY_BACKOFF).await
                 }
-                Err(error) => return Err(error.to_string()),
+                result => return result,
             }
         }
     }
-}
-
-/// Sends one request and reads the response.
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<(StatusCode, Bytes), String> {
-    let to_message = |error: hyper::Error| with_causes(&error);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(to_message)?;
-    tokio::spawn(connection);
-    let response = sender.send_request(request).await.map_err(to_message)?;
-    let status = response.status();
-    Ok((status, response.into_body().collect().await.map_err(to_message)?.to_bytes()))
 }

@@ -9,9 +9,8 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use ottla_net::Endpoint;
 use ottla_sys::{ProcessSignal, send_signal};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 use crate::disk::write_sync_delay;
 use crate::plan::NodeSpec;
@@ -129,16 +128,9 @@ impl NodeProcess {
 
     /// Whether the node's readiness check succeeds.
     pub(crate) async fn is_ready(&self) -> bool {
-        let probe = async {
-            let mut stream = TcpStream::connect(("127.0.0.1", self.spec.http_port)).await?;
-            stream
-                .write_all(b"GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n")
-                .await?;
-            let mut response = String::new();
-            stream.read_to_string(&mut response).await?;
-            Ok::<_, io::Error>(response.split(' ').nth(1) == Some("200"))
-        };
-        matches!(tokio::time::timeout(READY_CHECK_TIMEOUT, probe).await, Ok(Ok(true)))
+        let url = format!("http://127.0.0.1:{}/readyz", self.spec.http_port);
+        let Ok(endpoint) = Endpoint::parse(&url) else { return false };
+        matches!(tokio::time::timeout(READY_CHECK_TIMEOUT, endpoint.get()).await, Ok(Ok(_)))
     }
 
     /// The last part of the node's output.

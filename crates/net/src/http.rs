@@ -1,28 +1,28 @@
-//! Fetches documents such as an identity provider's JWKS, from a file or over HTTP/1.1.
+//! The HTTP/1.1 client. Redirects are not followed, and proxies are not supported.
 //!
-//! Each request uses a new connection, with time and size limits. Redirects are not followed, and proxies are not
-//! supported.
+//! [`Endpoint`] fetches documents such as an identity provider's JWKS, from a file or over a new connection, with time
+//! and size limits. [`HttpConnection`] is for callers that reuse a connection or set their own limits.
 
 use std::fmt;
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Request, Uri, http};
+use hyper::{Request, Response, Uri, http};
 use hyper_util::rt::TokioIo;
 use ottla_tls::ClientTls;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinSet;
 
 use crate::outbound::{ConnectError, connect_any, start_tls};
-use crate::transport::{Transport, split};
+use crate::stream::TlsStream;
 
 /// The default size limit of a document, in bytes.
 const DOCUMENT_MAX: usize = 1 << 20;
@@ -235,13 +235,11 @@ impl Endpoint {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<HttpResponse, FetchError> {
-        let add = |request: http::request::Builder, (name, value): &(&str, &str)| {
-            request.header(*name, *value)
-        };
-        self.exchange(headers.iter().fold(Request::post(self.path()), add), body).await
+        self.exchange(with_headers(Request::post(self.path()), headers), body).await
     }
 
-    fn path(&self) -> &str {
+    /// The path and query of an HTTP endpoint.
+    pub fn path(&self) -> &str {
         match &self.location {
             Location::Http { path, .. } => path,
             Location::File(_) => "/",
@@ -253,7 +251,7 @@ impl Endpoint {
         request: http::request::Builder,
         body: Bytes,
     ) -> Result<HttpResponse, FetchError> {
-        let Location::Http { host, port, authority, is_encrypted, .. } = &self.location else {
+        let Location::Http { authority, .. } = &self.location else {
             return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
         };
         let request = request
@@ -262,36 +260,48 @@ impl Endpoint {
             .header(CACHE_CONTROL, "no-cache")
             .body(Full::new(body))
             .map_err(|error| FetchError::Http(error.to_string()))?;
-        let limit = self.connect_timeout;
-        let timed_out =
-            || ConnectError::TimedOut { host: host.clone(), port: *port, timeout: limit };
-        let stream = tokio::time::timeout(limit, self.connect(host, *port, *is_encrypted)).await;
-        let stream = stream.map_err(|_| timed_out())??;
-        let response = tokio::time::timeout(
-            self.answer_timeout,
-            send_request(stream, request, self.answer_max),
-        )
-        .await;
-        response.unwrap_or(Err(FetchError::TimedOut(self.answer_timeout)))
+        let mut connection = self.connect().await?;
+        let response = async {
+            let response = connection.send_request(request).await?;
+            Ok(HttpResponse {
+                status: response.status(),
+                body: response.body(self.answer_max).await?,
+            })
+        };
+        let response: Result<io::Result<_>, _> =
+            tokio::time::timeout(self.answer_timeout, response).await;
+        let response = response.map_err(|_| FetchError::TimedOut(self.answer_timeout))?;
+        response.map_err(|error| match error.kind() {
+            io::ErrorKind::FileTooLarge => FetchError::TooLong(self.answer_max),
+            _ => FetchError::Http(error.to_string()),
+        })
     }
 
-    async fn connect(
-        &self,
-        host: &str,
-        port: u16,
-        is_encrypted: bool,
-    ) -> Result<Stream, ConnectError> {
-        let stream = connect_any(host, port, self.connect_timeout).await?;
-        if !is_encrypted {
-            return Ok(Stream(Transport::Plain(stream)));
-        }
-        let no_settings = || ConnectError::Insecure {
-            host: host.to_owned(),
-            reason: "TLS is not configured".to_owned(),
+    /// Opens a connection to the endpoint's server, within [`Self::connect_timeout`].
+    ///
+    /// # Errors
+    /// See [`Self::post`].
+    pub async fn connect(&self) -> Result<HttpConnection, FetchError> {
+        let Location::Http { host, port, authority, is_encrypted, .. } = &self.location else {
+            return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
         };
-        let tls = self.tls.as_ref().ok_or_else(no_settings)?;
-        let session = start_tls(&stream, host, tls, self.connect_timeout).await?;
-        Ok(Stream(Transport::Tls(Box::new(split(stream, session, &Arc::default())))))
+        let timeout = self.connect_timeout;
+        let connect = async {
+            let stream = connect_any(host, *port, timeout).await?;
+            if !is_encrypted {
+                return Ok(HttpConnection::over(stream, authority).await);
+            }
+            let tls = self.tls.as_ref().ok_or_else(|| ConnectError::Insecure {
+                host: host.clone(),
+                reason: "TLS is not configured".to_owned(),
+            })?;
+            let session = start_tls(&stream, host, tls, timeout).await?;
+            let stream = TlsStream::from_session(stream, session);
+            Ok::<_, ConnectError>(HttpConnection::over(stream, authority).await)
+        };
+        let timed_out = |_| ConnectError::TimedOut { host: host.clone(), port: *port, timeout };
+        let connection = tokio::time::timeout(timeout, connect).await.map_err(timed_out)??;
+        connection.map_err(|error| FetchError::Http(error.to_string()))
     }
 }
 
@@ -333,75 +343,98 @@ fn read_file(path: &std::path::Path, max: usize) -> Result<Bytes, FetchError> {
     }
 }
 
-async fn send_request(
-    stream: Stream,
-    request: Request<Full<Bytes>>,
-    max: usize,
-) -> Result<HttpResponse, FetchError> {
-    let failed = |error: hyper::Error| FetchError::Http(error.to_string());
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    let response = async {
-        let (head, body) = sender.send_request(request).await.map_err(failed)?.into_parts();
-        let body = Limited::new(body, max).collect().await;
-        let body = body.map_err(|error| match error.downcast::<hyper::Error>() {
-            Ok(error) => failed(*error),
-            Err(_) => FetchError::TooLong(max),
-        })?;
-        Ok(HttpResponse { status: head.status.as_u16(), body: body.to_bytes() })
-    };
-    // Connection errors also surface through the response future.
-    let drive_connection = async {
-        let _ = connection.await;
-        std::future::pending::<()>().await;
-    };
-    tokio::select! {
-        response = response => response,
-        () = drive_connection => Err(FetchError::Http("the connection was closed".to_owned())),
+/// A connection that sends one request at a time, without timeouts. Closed on drop.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct HttpConnection {
+    sender: http1::SendRequest<Full<Bytes>>,
+    authority: String,
+    /// The task that does the I/O. Its errors also surface through the responses.
+    _driver: JoinSet<hyper::Result<()>>,
+}
+
+impl HttpConnection {
+    /// Takes over a connected stream. `authority` is the value of the `Host` header.
+    ///
+    /// # Errors
+    /// Fails if the stream does.
+    pub async fn over(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        authority: &str,
+    ) -> io::Result<Self> {
+        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let (sender, connection) = handshake.map_err(io::Error::other)?;
+        let mut driver = JoinSet::new();
+        driver.spawn(connection);
+        Ok(Self { sender, authority: authority.to_owned(), _driver: driver })
+    }
+
+    /// Waits until the previous response is complete, and returns whether another request can be sent.
+    pub async fn is_reusable(&mut self) -> bool {
+        self.sender.ready().await.is_ok()
+    }
+
+    /// Sends a request with `Host` and these headers, and waits for the response headers.
+    ///
+    /// # Errors
+    /// Fails if the request is malformed, the connection fails, or the server does not speak HTTP.
+    pub async fn send(
+        &mut self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> io::Result<StreamingResponse> {
+        let request = Request::builder().method(method).uri(path).header(HOST, &self.authority);
+        let request = with_headers(request, headers).body(Full::new(body));
+        self.send_request(request.map_err(io::Error::other)?).await
+    }
+
+    async fn send_request(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> io::Result<StreamingResponse> {
+        self.sender.send_request(request).await.map(StreamingResponse).map_err(io::Error::other)
     }
 }
 
-/// Adapts a transport to the I/O traits that hyper needs.
-struct Stream(Transport);
-
-impl AsyncRead for Stream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, into)
-    }
+fn with_headers(
+    request: http::request::Builder,
+    headers: &[(&str, &str)],
+) -> http::request::Builder {
+    headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))
 }
 
-impl AsyncWrite for Stream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        match &mut self.0 {
-            Transport::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Transport::Tls(halves) => {
-                // Encrypt at most one write ahead of the socket.
-                ready!(halves.1.poll_send(cx))?;
-                Poll::Ready(halves.1.encrypt(&[IoSlice::new(bytes)]))
-            }
-        }
+/// A response whose body has not been read yet. Its connection must be kept until then.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct StreamingResponse(Response<Incoming>);
+
+impl StreamingResponse {
+    /// The status code, for example 200.
+    pub fn status(&self) -> u16 {
+        self.0.status().as_u16()
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.0 {
-            Transport::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Transport::Tls(halves) => halves.1.poll_send(cx),
-        }
+    /// The status code with its standard reason phrase, for example `404 Not Found`.
+    pub fn status_text(&self) -> String {
+        self.0.status().to_string()
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.send_close_notify();
-        match &mut self.0 {
-            Transport::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            // The socket is closed on drop.
-            Transport::Tls(_) => Poll::Ready(Ok(())),
+    /// The value of a header, if it is present and ASCII.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.0.headers().get(name)?.to_str().ok()
+    }
+
+    /// Reads the body.
+    ///
+    /// # Errors
+    /// Fails if the connection does, or with [`io::ErrorKind::FileTooLarge`] if the body exceeds `max` bytes.
+    pub async fn body(self, max: usize) -> io::Result<Bytes> {
+        match Limited::new(self.0.into_body(), max).collect().await {
+            Ok(body) => Ok(body.to_bytes()),
+            Err(error) if error.is::<hyper::Error>() => Err(io::Error::other(error)),
+            Err(_) => Err(io::ErrorKind::FileTooLarge.into()),
         }
     }
 }

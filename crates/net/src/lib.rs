@@ -40,7 +40,7 @@ pub use budget::{MemoryBudget, MemoryPermit};
 pub use crl_cache::CRL_FETCHER;
 pub use frame::FrameError;
 pub use handshake::TlsPeer;
-pub use http::{Endpoint, FetchError, HttpResponse, InvalidUrl};
+pub use http::{Endpoint, FetchError, HttpConnection, HttpResponse, InvalidUrl, StreamingResponse};
 pub use listener::{
     BindError, BoundListener, ListenerOptions, canonical, is_near_open_files_max, java_text,
 };

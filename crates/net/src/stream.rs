@@ -57,7 +57,7 @@ impl TlsStream {
         Ok(Self::from_session(stream, session))
     }
 
-    fn from_session(stream: TcpStream, session: rustls::Connection) -> Self {
+    pub(crate) fn from_session(stream: TcpStream, session: rustls::Connection) -> Self {
         let (reader, writer) = split(stream, session, &Arc::default());
         Self { reader, writer }
     }

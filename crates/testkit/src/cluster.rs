@@ -3,8 +3,6 @@
 //! The nodes are children of that process and exit with it. This module requests faults from that process, and queries
 //! the nodes' state with the binary's own commands.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -14,6 +12,7 @@ use serde_json::Value;
 
 use crate::binary::ottla_binary;
 use crate::dev::DevNode;
+use crate::http::{http_exchange, http_get};
 use crate::java::run_with_timeout;
 use crate::temp_dir::TempDir;
 use crate::wait::{wait_for, wait_until};
@@ -129,7 +128,7 @@ impl Cluster {
         let address = self.dev.ready["faults"]
             .as_str()
             .context("the cluster has no fault injection endpoint")?;
-        let (status, body) = http_request(address, "POST", &format!("/{path}"))?;
+        let (status, body) = http_exchange(address, "POST", &format!("/{path}"), "")?;
         ensure!(status == 200, "{path}: {status} {body}");
         Ok(serde_json::from_str(&body)?)
     }
@@ -174,13 +173,13 @@ impl Cluster {
     /// Whether a node reports that it is ready.
     pub fn is_ready(&self, node: u64) -> bool {
         let address = self.node_info(node)["http"].as_str().unwrap_or_default();
-        http_request(address, "GET", "/readyz").is_ok_and(|(status, _)| status == 200)
+        http_get(address, "/readyz").is_ok_and(|(status, _)| status == 200)
     }
 
     /// Fetches a path such as `/metrics` from a node's `ottla.http.listener`, and returns the response body.
     pub fn http_get(&self, node: u64, path: &str) -> Result<String> {
         let address = self.node_info(node)["http"].as_str().unwrap_or_default();
-        let (status, body) = http_request(address, "GET", path)?;
+        let (status, body) = http_get(address, path)?;
         ensure!(status == 200, "{path}: {status} {body}");
         Ok(body)
     }
@@ -289,17 +288,4 @@ impl Drop for Cluster {
             eprintln!("--- node {node}\n{}", String::from_utf8_lossy(tail));
         }
     }
-}
-
-/// Sends an HTTP request without a body, and returns the response status and body.
-fn http_request(address: &str, method: &str, path: &str) -> Result<(u16, String)> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(COMMAND_TIMEOUT))?;
-    write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    let (head, body) =
-        response.split_once("\r\n\r\n").context("incomplete HTTP response header")?;
-    let status = head.split(' ').nth(1).context("HTTP response has no status code")?.parse()?;
-    Ok((status, body.to_owned()))
 }

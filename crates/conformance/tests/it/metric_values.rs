@@ -2,13 +2,11 @@
 //!
 //! Apache Kafka has no such endpoint, so these tests return early when run against it.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Setup, ensure_java};
-use ottla_testkit::{NodeKind, NodeOptions, free_port, wait_until};
+use ottla_testkit::{NodeKind, NodeOptions, free_port, http_get, wait_until};
 use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,13 +16,9 @@ struct MetricsPage(String);
 
 impl MetricsPage {
     fn read(address: &str) -> Result<Self> {
-        let mut stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        write!(stream, "GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        ensure!(response.starts_with("HTTP/1.1 200"), "{response}");
-        Ok(Self(response))
+        let (status, page) = http_get(address, "/metrics")?;
+        ensure!(status == 200, "{status}: {page}");
+        Ok(Self(page))
     }
 
     /// Returns the sum of all series with this name and all of these labels.

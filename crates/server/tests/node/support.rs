@@ -1,12 +1,11 @@
 //! Helpers shared by all modules: running the binary under test and checking its output.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+pub(crate) use ottla_testkit::http_get;
 use ottla_testkit::{
     Cluster, Node, NodeKind, NodeOptions, ProgramOutput, run_with_timeout, use_binary,
 };
@@ -105,18 +104,6 @@ pub(crate) fn check_failure(
         );
     }
     Ok(())
-}
-
-/// Status and body of an HTTP GET.
-pub(crate) fn http_get(address: &str, path: &str) -> Result<(u16, String)> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    let (head, body) = response.split_once("\r\n\r\n").context("no end of the HTTP headers")?;
-    let status = head.split(' ').nth(1).context("no status")?.parse()?;
-    Ok((status, body.to_owned()))
 }
 
 /// The value of a node's metric, selected by name and labels.

@@ -1,13 +1,11 @@
 //! A client for a collector: sends parts, retries them when asked to, and tracks which encodings the collector accepts.
 
+use std::error::Error;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::body::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{Request, header};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use axum::http::StatusCode;
+use ottla_net::{Endpoint, HttpConnection};
 use tokio::time::Instant;
 
 use super::Part;
@@ -15,13 +13,16 @@ use super::response::{self, CollectorResponse};
 
 /// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection that has been idle for longer is not reused.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(90);
 /// Initial retry backoff if the collector specifies no delay; doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum number of response bytes to read.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 pub(super) struct Collector {
-    client: Client<HttpConnector, Full<Bytes>>,
+    /// The connection of the last request, and when it became idle.
+    idle: Option<(HttpConnection, Instant)>,
     uri: String,
     accepts_gzip: bool,
     /// Earliest time for the next push, if the collector has requested a backoff.
@@ -49,8 +50,7 @@ impl PushOutcome {
 
 impl Collector {
     pub(super) fn new(uri: String) -> Self {
-        let client = Client::builder(TokioExecutor::new()).build_http();
-        Self { client, uri, accepts_gzip: true, not_before: Instant::now() }
+        Self { idle: None, uri, accepts_gzip: true, not_before: Instant::now() }
     }
 
     pub(super) fn accepts_gzip(&self) -> bool {
@@ -101,31 +101,38 @@ impl Collector {
         outcome
     }
 
-    async fn send(&self, uri: &str, body: Bytes, is_compressed: bool) -> CollectorResponse {
-        let mut request = Request::post(uri).header(header::CONTENT_TYPE, "application/x-protobuf");
-        if is_compressed {
-            request = request.header(header::CONTENT_ENCODING, "gzip");
-        }
-        let request = match request.body(Full::new(body)) {
-            Ok(request) => request,
+    async fn send(&mut self, uri: &str, body: Bytes, is_compressed: bool) -> CollectorResponse {
+        let endpoint = match Endpoint::parse(uri) {
+            Ok(endpoint) => endpoint,
             Err(error) => return CollectorResponse::Rejected(error.to_string()),
         };
+        let mut headers = vec![("content-type", "application/x-protobuf")];
+        headers.extend(is_compressed.then_some(("content-encoding", "gzip")));
         let exchange = async {
-            let response = self.client.request(request).await.map_err(|error| error.to_string())?;
-            let (head, body) = response.into_parts();
+            let mut connection = match self.take_idle_connection().await {
+                Some(connection) => connection,
+                None => endpoint.connect().await?,
+            };
+            let response = connection.send("POST", endpoint.path(), &headers, body).await?;
+            let status = StatusCode::from_u16(response.status())?;
+            let retry_after = response.header("retry-after").map(str::to_owned);
             // The body may explain the status; it is ignored if it cannot be read.
-            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-            let retry_after = head.headers.get(header::RETRY_AFTER);
-            let retry_after = retry_after.and_then(|value| value.to_str().ok());
+            let body = response.body(MAX_RESPONSE_BYTES).await.unwrap_or_default();
+            self.idle = Some((connection, Instant::now()));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            Ok::<_, String>(response::parse(head.status, retry_after, &body, now))
+            let parsed = response::parse(status, retry_after.as_deref(), &body, now);
+            Ok::<_, Box<dyn Error + Send + Sync>>(parsed)
         };
         match tokio::time::timeout(REQUEST_TIMEOUT, exchange).await {
             Ok(Ok(response)) => response,
-            Ok(Err(reason)) => CollectorResponse::Retry(None, reason),
+            Ok(Err(error)) => CollectorResponse::Retry(None, error.to_string()),
             Err(_) => CollectorResponse::Retry(None, "the request timed out".to_owned()),
         }
+    }
+
+    async fn take_idle_connection(&mut self) -> Option<HttpConnection> {
+        let (mut connection, since) = self.idle.take()?;
+        (since.elapsed() < MAX_IDLE_TIME && connection.is_reusable().await).then_some(connection)
     }
 }
 

@@ -1,13 +1,11 @@
 //! Security as operators see it in Ottla: the audit log, failed authentications, and metadata file permissions.
 
-use std::io::Write as _;
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
-use ottla_testkit::{Node, NodeKind, NodeOptions, free_port, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, free_port, http_get, wait_until};
 
 use super::*;
 
@@ -72,9 +70,7 @@ fn authentications_are_counted_for_each_listener() -> Result<()> {
             RawClient::connect(node.listener("USERS")?)?.authenticate("ada", password).is_ok();
         ensure!(is_accepted == (password == PASSWORD));
     }
-    let mut stream = TcpStream::connect(&http)?;
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-    let page = std::io::read_to_string(stream)?;
+    let (_, page) = http_get(&http, "/metrics")?;
     for (name, count) in [
         ("successful_authentication", 1),
         ("failed_authentication", 2),
