@@ -172,7 +172,8 @@ impl Tool {
         };
         let name = name.strip_suffix(".sh").unwrap_or(name);
         if UNSUPPORTED.contains(&name) {
-            let hint = "Apache Kafka's own works against Ottla as far as its requests are offered.";
+            let hint =
+                "Apache Kafka's own tool works with Ottla if Ottla supports the APIs that it uses.";
             return Err(format!("ottla does not include the tool {name}. {hint}"));
         }
         Ok(TOOLS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool))

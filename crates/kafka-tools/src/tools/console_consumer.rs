@@ -155,7 +155,7 @@ impl ConsumerSettings {
         let reset = offset_reset(options, &properties)?;
         if properties.get("group.protocol").is_some_and(|it| !it.eq_ignore_ascii_case("classic")) {
             return Err(EarlyExit::stderr(
-                "group.protocol: this tool's consumer speaks classic only",
+                "group.protocol: this tool supports only the classic protocol",
             ));
         }
         let start_position = start_position(options)?;
@@ -495,7 +495,9 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
     let limit = if in_time { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
     match tokio::time::timeout(limit, consumer.close(&unread)).await {
         Ok(closed) => closed?,
-        Err(_) => print_error("WARN offsets may not be committed: the coordinator does not answer"),
+        Err(_) => print_error(
+            "WARN offsets may not have been committed: timed out waiting for the group coordinator",
+        ),
     }
     result
 }

@@ -38,16 +38,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         about: "The compression codec: none, gzip, snappy, lz4 or zstd; gzip if no value is given.",
     },
     with_argument("batch-size", "Integer: size", "The batch size in bytes (batch.size)."),
-    with_argument(
-        "message-send-max-retries",
-        "Integer",
-        "How many times a failed batch is retried (retries).",
-    ),
-    with_argument(
-        "retry-backoff-ms",
-        "Long",
-        "How long to wait before a retry (retry.backoff.ms).",
-    ),
+    with_argument("message-send-max-retries", "Integer", "Has no effect."),
+    with_argument("retry-backoff-ms", "Long", "Has no effect."),
     with_argument(
         "timeout",
         "Long: timeout_ms",
@@ -59,24 +51,16 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Integer",
         "How long to wait for a response (request.timeout.ms).",
     ),
-    with_argument(
-        "metadata-expiry-ms",
-        "Long",
-        "How long metadata is cached (metadata.max.age.ms).",
-    ),
+    with_argument("metadata-expiry-ms", "Long", "Has no effect."),
     with_argument("max-block-ms", "Long", "How long a send may block (max.block.ms)."),
-    with_argument(
-        "max-memory-bytes",
-        "Long",
-        "Total bytes for buffering unsent records (buffer.memory).",
-    ),
+    with_argument("max-memory-bytes", "Long", "Has no effect."),
     with_argument("max-partition-memory-bytes", "Integer", "(Deprecated) Use --batch-size."),
     with_argument(
         "line-reader",
         "String: reader_class",
         "The reader class; only Kafka's LineMessageReader is supported.",
     ),
-    with_argument("socket-buffer-size", "Integer: size", "The socket buffer size in bytes."),
+    with_argument("socket-buffer-size", "Integer: size", "Has no effect."),
     with_argument("property", "String: prop", "(Deprecated) Use --reader-property."),
     with_argument("reader-property", "String: prop", "A reader property, such as parse.key=true."),
     with_argument("reader-config", "String: config file", "A file with reader properties."),
@@ -207,7 +191,7 @@ fn merge_options(options: &Options, properties: &mut Properties) -> ToolResult<(
 fn producer_options(properties: &Properties) -> ToolResult<ProducerOptions> {
     if let Some(id) = properties.get("transactional.id") {
         return Err(EarlyExit::illegal_argument(format!(
-            "transactional.id={id} is not available: this tool's producer has no transactions"
+            "cannot use transactional.id={id}: this tool does not support transactions"
         )));
     }
     let mut options = ProducerOptions::default();
@@ -323,7 +307,7 @@ impl RecordSender {
                     Ok(Ok(Ok(_))) => self.stats.delivered += 1,
                     Ok(Err(_)) | Err(_) => {
                         return Err(EarlyExit::stderr(format!(
-                            "no acknowledgement of line {}",
+                            "line {} was not acknowledged",
                             self.line
                         )));
                     }

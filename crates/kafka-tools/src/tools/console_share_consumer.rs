@@ -101,7 +101,9 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         (new_share_consumer(&properties, DEFAULT_ID, &group, topic)?.1, 0);
     let result = consume(&mut member, &options, &formatter, &mut count).await;
     if !matches!(timeout(SHORT_CLOSE_TIMEOUT, member.close()).await, Ok(Ok(()))) {
-        print_error("WARN some records may come again: their acknowledgements were not confirmed");
+        print_error(
+            "WARN some records may be redelivered: their acknowledgements were not confirmed",
+        );
     }
     print_error(&format!("Processed a total of {count} messages"));
     if options.has("enable-systest-events") {

@@ -187,7 +187,7 @@ async fn renew_or_expire(client: &Client, options: &Options, action: &str) -> To
         "Calling {action} token operation with hmac :[hidden] , {action}-time-period :{period}"
     ));
     let hmac = STANDARD.decode(options.value("hmac")?.unwrap_or_default().trim());
-    let hmac = hmac.map_err(|_| EarlyExit::illegal_argument("--hmac is not base64"))?.into();
+    let hmac = hmac.map_err(|_| EarlyExit::illegal_argument("--hmac is not valid base64"))?.into();
     let response = if action == "renew" {
         let request = RenewDelegationTokenRequest { hmac, renew_period_ms: period };
         client.any(&request).await.map(|it| (it.error_code, it.expiry_timestamp_ms))

@@ -28,7 +28,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Print records as well as batches; implied by --print-data-log and the decoders.",
     ),
     with_argument("files", "file1, file2, ...", "REQUIRED: comma-separated log and index files."),
-    flag("index-sanity-check", "Only run the index sanity check that the broker runs at startup."),
+    flag(
+        "index-sanity-check",
+        "Skip dumping and verifying index entries. Checks nothing: any readable index passes.",
+    ),
     OptionSpec {
         name: "key-decoder-class",
         argument: Argument::Optional("String"),
@@ -66,7 +69,7 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     options.require(&["files"]).map_err(EarlyExit::Usage)?;
     if let Some(name) = options.first_present(&["remote-log-metadata-decoder"]) {
         return Err(EarlyExit::stderr(format!(
-            "--{name} is not available: a log of this broker has no such records"
+            "--{name} is not supported: Ottla has no tiered storage"
         )));
     }
     let files = options.value("files").map_err(|text| option_exception(&text))?;
@@ -156,7 +159,10 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
         let Some((_, last)) =
             batch_summaries(&Bytes::copy_from_slice(batch), true).into_iter().next()
         else {
-            return Err(uncaught("java.util.NoSuchElementException", "no batch is there"));
+            return Err(uncaught(
+                "java.util.NoSuchElementException",
+                "no record batch at the indexed position",
+            ));
         };
         if last != offset {
             mismatches.push(format!("  Index offset: {offset}, log offset: {last}"));

@@ -182,7 +182,7 @@ async fn round_trip(
             }
             _ => {
                 return Err(EarlyExit::stderr(format!(
-                    "Other records than the one that was sent have come. Does another client write to {topic}?"
+                    "Received records other than the one that was sent. Is another client producing to {topic}?"
                 )));
             }
         }

@@ -158,7 +158,7 @@ async fn connect_to_node(
         Some(id) => {
             let found = nodes.into_iter().find(|node| node.id == id).ok_or_else(|| {
                 let class = "org.apache.kafka.common.errors.TimeoutException".to_owned();
-                EarlyExit::Exception { class, message: format!("there is no controller {id}") }
+                EarlyExit::Exception { class, message: format!("controller {id} not found") }
             })?;
             Ok(Connection::open(found.address, &client.options().connection).await?)
         }

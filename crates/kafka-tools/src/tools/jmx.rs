@@ -153,7 +153,7 @@ impl<'a> MBeanQuery<'a> {
     async fn read(&self) -> ToolResult<(BTreeMap<String, String>, Vec<&'a str>)> {
         let read_error = |reason: String| {
             EarlyExit::stderr(format!(
-                "Could not read MBeans at {}: {reason}. Host and port of --jmx-url must be the node's ottla.http.listener.",
+                "Could not read MBeans at {}: {reason}. The host and port in --jmx-url must match the node's ottla.http.listener.",
                 self.endpoint
             ))
         };
@@ -163,7 +163,7 @@ impl<'a> MBeanQuery<'a> {
         let response = response.map_err(|error| read_error(error.to_string()))?;
         if response.status == 401 {
             return Err(EarlyExit::stderr(
-                "The node wants its ottla.http.user and password: --jmx-auth-prop USER=PASSWORD",
+                "Authentication failed. Pass the node's ottla.http.user and password as --jmx-auth-prop USER=PASSWORD",
             ));
         }
         let responses: Vec<Value> = serde_json::from_slice(&response.body)

@@ -100,7 +100,9 @@ impl<'a> Shell<'a> {
                     }
                 }
             }
-            _ => print_line(&format!("invalid choice: '{command}'; `help` shows the commands")),
+            _ => {
+                print_line(&format!("invalid choice: '{command}'; run `help` to list the commands"))
+            }
         }
     }
 

@@ -123,7 +123,7 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
         ));
     }
     if setup.throughput == 0.0 {
-        return Err(usage_error("--throughput 0 would never send a record; -1 sets no limit."));
+        return Err(usage_error("--throughput 0 would never send a record; use -1 for no limit."));
     }
     let (interval, mut source) = (
         positive_argument(&args, "reporting-interval")?.unwrap_or(5000),

@@ -89,7 +89,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             if let (true, Err(error)) = (std::mem::replace(was_reachable, fetched.is_ok()), fetched)
             {
                 print_error(&format!(
-                    "The replicas on broker {broker} are not verified for now: {error}"
+                    "Temporarily unable to verify the replicas on broker {broker}: {error}"
                 ));
             }
         }
@@ -160,7 +160,7 @@ async fn starting_points(admin: &Admin, options: &Options) -> ToolResult<Progres
     }
     if partitions.is_empty() {
         return Err(EarlyExit::stderr(
-            "No topics found: there is none, or none matches --topics-include.",
+            "No topics found: the cluster has no topics, or none match --topics-include.",
         ));
     }
     Ok(partitions)

@@ -30,7 +30,10 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
     let log = std::fs::create_dir_all(&dir)
         .and_then(|()| File::options().create(true).append(true).open(&path));
     let log = log.map_err(|error| {
-        EarlyExit::stderr(format!("{}: {error}. LOG_DIR names another folder.", path.display()))
+        EarlyExit::stderr(format!(
+            "{}: {error}. Set LOG_DIR to a writable directory.",
+            path.display()
+        ))
     })?;
     // A separate process group keeps terminal signals away from the server.
     node.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
@@ -62,7 +65,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
         "KILL" | "9" => ProcessSignal::Kill,
         other => {
             return Err(EarlyExit::stderr(format!(
-                "SIGNAL is {other}; a node stops by TERM, INT or KILL"
+                "Unsupported SIGNAL {other}: expected TERM, INT or KILL"
             )));
         }
     };

@@ -168,7 +168,7 @@ impl ApplicationReset<'_> {
         let specified = self.topics_of_kind("internal");
         match specified.iter().find(|name| !all.contains(name)) {
             Some(name) => Err(EarlyExit::illegal_argument(format!(
-                "{name} in --internal-topics is no internal topic of this application; it has {}",
+                "{name} in --internal-topics is not one of this application's internal topics: {}",
                 format_list(all)
             ))),
             None if specified.is_empty() => Ok(("inferred", all)),
@@ -188,7 +188,7 @@ impl ApplicationReset<'_> {
         if !self.options.has("force") {
             return Err(EarlyExit::stderr(format!(
                 "ERROR: Consumer group '{group}' is still active and has following members: {}. Stop all instances of the \
-                 application; --force removes members that are left.",
+                 application, or use --force to remove the remaining members.",
                 format_list(members.iter().map(|member| &member.id))
             )));
         }

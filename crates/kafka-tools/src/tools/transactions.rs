@@ -141,7 +141,8 @@ fn failed_to<E: Into<EarlyExit>>(action: &str) -> impl Fn(E) -> EarlyExit {
 
 fn parse_number<T: FromStr>(args: &ParsedArgs, name: &str) -> ToolResult<Option<T>> {
     let invalid_number = |text| {
-        GRAMMAR.exit(GRAMMAR.usage_error(format!("argument --{name}: '{text}' is no valid number")))
+        GRAMMAR
+            .exit(GRAMMAR.usage_error(format!("argument --{name}: '{text}' is not a valid number")))
     };
     args.value(name).map(|text| text.parse().map_err(|_| invalid_number(text))).transpose()
 }

@@ -55,7 +55,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         .is_some_and(|mode| !["auto", "sync", "async"].contains(&&*mode.to_lowercase()))
     {
         return Err(GRAMMAR.exit(
-            GRAMMAR.usage_error("--acknowledgement-mode is auto, sync or async".to_owned()),
+            GRAMMAR.usage_error("--acknowledgement-mode must be auto, sync or async".to_owned()),
         ));
     }
     let [bootstrap, group, topic] =

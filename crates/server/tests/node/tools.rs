@@ -81,6 +81,6 @@ fn unimplemented_kafka_script_is_not_parsed_as_an_ottla_command() -> Result<()> 
     command.args(["--bootstrap-server", "127.0.0.1:1", "--describe"]);
     let result = run_with_timeout(&mut command, "", TIMEOUT)?;
     ensure!(result.code == Some(1) && result.stdout.is_empty(), "{:?}", result.code);
-    ensure!(result.stderr.contains("Apache Kafka's own works"), "{}", result.stderr);
+    ensure!(result.stderr.contains("Apache Kafka's own tool works"), "{}", result.stderr);
     Ok(())
 }

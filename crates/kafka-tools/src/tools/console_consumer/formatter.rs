@@ -51,7 +51,7 @@ impl Formatter {
             | "GroupMetadataMessageFormatter"
             | "TransactionLogMessageFormatter" => {
                 return Err(EarlyExit::stderr(format!(
-                    "{class} is not available; kafka-dump-log reads Kafka's own topics"
+                    "{class} is not supported; use kafka-dump-log to read internal topics"
                 )));
             }
             _ => return Err(unknown_class()),
@@ -178,8 +178,8 @@ impl Deserializer {
             Some("ShortDeserializer") => Ok(Self::Integer(2)),
             Some("BooleanDeserializer") => Ok(Self::Boolean),
             _ => Err(EarlyExit::stderr(format!(
-                "the deserializer {class} is not available; there are String, Long, Integer, Short \
-                 and Boolean of {DESERIALIZER_PACKAGE}*"
+                "the deserializer {class} is not supported; use the String, Long, Integer, Short \
+                 or Boolean deserializer from {DESERIALIZER_PACKAGE}*"
             ))),
         }
     }

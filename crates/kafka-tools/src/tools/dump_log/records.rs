@@ -140,7 +140,7 @@ pub(super) fn dump(
         let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
         let (offset, epoch) = (number(name.get(..20)), number(name.get(21..31)));
         let (Some(offset), Some(epoch)) = (offset, epoch) else {
-            return Err(uncaught("java.lang.RuntimeException", "this is no name of a snapshot"));
+            return Err(uncaught("java.lang.RuntimeException", "invalid snapshot file name"));
         };
         print_line(&format!("Snapshot end offset: {offset}, epoch: {epoch}"));
     }
@@ -379,7 +379,7 @@ fn decode_metadata_record(value: Bytes) -> Result<String, String> {
     let message = i16::try_from(key).ok().and_then(|key| METADATA_RECORDS.by_key("metadata", key));
     let message = message.ok_or_else(|| format!("Unknown metadata id {key}"))?;
     let version = i16::try_from(version).ok().filter(|version| message.versions.contains(*version));
-    let version = version.ok_or("Unknown version of a record")?;
+    let version = version.ok_or("Unknown record version")?;
     let data = message.read_json(version, &mut reader, JsonStyle::Kafka).map_err(text)?;
     Ok(json!({"type": screaming_snake_case(&message.name), "version": version, "data": data})
         .to_string())

@@ -42,7 +42,7 @@ impl RecordSource {
             ("range" | "random", Some(count)) => Some((count, distribution == "random")),
             _ => {
                 return Err(usage_error(
-                    "--record-key-range goes together with --key-distribution range or random.",
+                    "--key-distribution must be range or random with --record-key-range, and none without it.",
                 ));
             }
         };
