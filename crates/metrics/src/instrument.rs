@@ -1,7 +1,8 @@
 //! Instruments for recording metrics: counters, meters, gauges and histograms.
 //!
-//! Recording costs one or two relaxed atomic additions. It does not lock, read a clock, or allocate after the first
-//! value. Rates and windows are updated only when metrics are read, using the time that the reader passes in.
+//! Recording takes a few relaxed atomic operations, or a mutex for a windowed mean and maximum. It does not read a clock,
+//! or allocate after the first value. Rates and windows are updated only when metrics are read, using the time that
+//! the reader passes in.
 
 use std::{
     cell::Cell,

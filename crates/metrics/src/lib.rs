@@ -1,4 +1,4 @@
-//! Kafka-compatible metrics that cost one atomic addition to record.
+//! Kafka-compatible metrics that are cheap to record.
 //!
 //! A [`Registry`] is an ordinary value, not a global. Instrumented code gets an instrument from it once and keeps the
 //! handle; readers pass in the current time. [`table`] defines the name, unit and description of every Kafka and Ottla

@@ -111,8 +111,8 @@ pub enum OpenError {
     },
     /// Another implementation has written to the directory, and this node is not the only voter.
     #[error(
-        "the metadata log was last written by another implementation ({evidence}); only a single-voter quorum \
-         can take over such a directory"
+        "the metadata log was last written by another implementation, or quorum files were lost ({evidence}); only a \
+         single-voter quorum can take over such a directory"
     )]
     Adopt {
         /// The evidence for the other implementation's writes.

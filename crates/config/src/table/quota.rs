@@ -44,7 +44,7 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("rates are moving averages over 1, 5 and 15 minutes")
         .doc("The duration of each sample for computing rates."),
     string("metrics.recording.level").or("INFO").low()
-        .no_effect("all metrics are always recorded, at the cost of one atomic add each")
+        .no_effect("all metrics are always recorded")
         .doc("The level of detail at which metrics are recorded."),
     int("telemetry.max.bytes").or("1048576").at_least(1).low()
         .doc("The maximum size of a telemetry push that the broker accepts from a client."),
