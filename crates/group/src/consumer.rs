@@ -1,8 +1,7 @@
 //! A consumer group (KIP-848): its members, their target assignment and their current assignment.
 //!
-//! The state is derived entirely from the group's records. Every change goes through [`ConsumerGroup::apply`], whether
-//! it comes from a request or from log replay, and can be undone until its record is committed. The submodules handle
-//! member requests.
+//! Every change goes through [`EditableGroup::apply`], whether it comes from a request or from log replay. The
+//! submodules handle member requests.
 
 pub(crate) mod assignor;
 mod classic;
@@ -21,14 +20,18 @@ use std::sync::Arc;
 
 use ottla_types::{MonoTime, TopicId};
 
-use crate::api::TopicView;
-use crate::names::{Epoch, GroupId, InstanceId, MemberId, Topic};
+use crate::api::{GroupKind, Record, TopicView};
+use crate::editor::EditableGroup;
+use crate::effects::Effects;
+use crate::journal::Op;
+use crate::names::{Epoch, GroupId, InstanceId, MemberId, Now, Topic};
+use crate::registry::Group;
 use member::{CurrentAssignment, Member, Partitions, Subscription};
 use partitions::PartitionMap;
 
-pub(crate) use classic::{ConvertedGroup, convert, member_session_timeout};
+pub(crate) use classic::{ConvertedGroup, convert};
 pub use heartbeat::Refused;
-pub(crate) use heartbeat::{GroupEditor, check_heartbeat};
+pub(crate) use heartbeat::check_heartbeat;
 
 /// Topics that match a regular expression.
 #[derive(Clone, Debug, PartialEq)]
@@ -109,9 +112,12 @@ pub(crate) struct ConsumerGroup {
     view: TopicView,
 }
 
-impl ConsumerGroup {
-    /// Creates an empty group.
-    pub(crate) fn new(id: GroupId) -> Self {
+impl EditableGroup for ConsumerGroup {
+    const KIND: GroupKind = GroupKind::Consumer;
+    type Change = Change;
+    type Undo = Undo;
+
+    fn new(id: GroupId) -> Self {
         Self {
             id,
             epoch: Epoch(1),
@@ -133,9 +139,20 @@ impl ConsumerGroup {
         }
     }
 
-    /// Applies a change and returns the state needed to undo it.
-    pub(crate) fn apply(&mut self, change: Change) -> Option<Undo> {
-        Some(match change {
+    fn into_group(self) -> Group {
+        Group::Consumer(Box::new(self))
+    }
+
+    fn encode(&self, change: &Change) -> Record {
+        records::write(&self.id, change)
+    }
+
+    fn is_group_tombstone(change: &Change) -> bool {
+        matches!(change, Change::GroupTombstone)
+    }
+
+    fn apply(&mut self, change: Change) -> Undo {
+        match change {
             Change::Epoch(epoch, hash) => {
                 let before = Undo::Epoch(self.epoch, self.metadata_hash);
                 (self.epoch, self.metadata_hash) = (epoch, hash);
@@ -166,7 +183,7 @@ impl ConsumerGroup {
             Change::Current(id, current) => {
                 let before = self.members.get(&id).cloned();
                 if before.is_none() && current.is_none() {
-                    return None;
+                    return Undo::Member(id, None);
                 }
                 let current = Arc::new(current.unwrap_or_else(CurrentAssignment::left));
                 let member = Member { current, ..before.clone().unwrap_or_default() };
@@ -180,15 +197,22 @@ impl ConsumerGroup {
             Change::LegacyMetadata(present) => {
                 Undo::LegacyMetadata(std::mem::replace(&mut self.has_legacy_metadata, present))
             }
-            Change::GroupTombstone => return None,
-        })
+            // Removing the group is up to the shard, so the state is unchanged.
+            Change::GroupTombstone => Undo::Epoch(self.epoch, self.metadata_hash),
+        }
     }
 
-    /// Undoes the most recent change that has not been undone yet.
-    pub(crate) fn undo(&mut self, undo: Undo) {
+    fn undo_op(&self, undo: Undo) -> Op {
+        Op::Consumer { group: self.id.clone(), undo }
+    }
+
+    fn undo(&mut self, fx: &mut Effects, now: Now, undo: Undo) {
         match undo {
             Undo::Epoch(epoch, hash) => (self.epoch, self.metadata_hash) = (epoch, hash),
-            Undo::Member(id, member) => self.set_member(&id, member),
+            Undo::Member(id, member) => {
+                self.set_member(&id, member);
+                self.restart_member_timers(fx, now, &id);
+            }
             Undo::TargetEpoch(epoch, at) => {
                 (self.target_epoch, self.target_timestamp) = (epoch, at)
             }
@@ -203,8 +227,24 @@ impl ConsumerGroup {
             }
             Undo::LegacyMetadata(present) => self.has_legacy_metadata = present,
         }
+        // The next heartbeat reschedules the regex resolution and refreshes the topic metadata.
+        self.resolving.clear();
+        self.request_metadata_refresh();
     }
 
+    fn finish_loading(&mut self, fx: &mut Effects, now: Now) {
+        // Rebuild partition ownership from the members' final assignments.
+        self.partition_epochs.clear();
+        let all: Vec<Arc<CurrentAssignment>> =
+            self.members.values().map(|member| member.current.clone()).collect();
+        for current in all {
+            self.claim_partitions(&current);
+        }
+        self.restart_all_timers(fx, now);
+    }
+}
+
+impl ConsumerGroup {
     fn set_member(&mut self, id: &MemberId, after: Option<Member>) {
         let before = match after.clone() {
             Some(member) => self.members.insert(id.clone(), member),
@@ -299,16 +339,6 @@ impl ConsumerGroup {
         }
     }
 
-    /// Rebuilds partition ownership from the members' assignments after loading.
-    pub(crate) fn finish_loading(&mut self) {
-        self.partition_epochs.clear();
-        let all: Vec<Arc<CurrentAssignment>> =
-            self.members.values().map(|member| member.current.clone()).collect();
-        for current in all {
-            self.claim_partitions(&current);
-        }
-    }
-
     /// Whether the target assignment is older than the group epoch.
     pub(crate) fn is_target_stale(&self) -> bool {
         self.target_epoch < self.epoch
@@ -359,7 +389,7 @@ impl ConsumerGroup {
     }
 
     /// Tombstones for all of the group's records, in Kafka's order.
-    pub(crate) fn tombstones(&self) -> Vec<crate::api::Record> {
+    pub(crate) fn tombstones(&self) -> Vec<Record> {
         let mut changes: Vec<Change> = Vec::new();
         let ids = || self.members.keys().cloned();
         changes.extend(ids().map(|id| Change::Current(id, None)));

@@ -45,6 +45,15 @@ impl Effects {
         self.replies.push_back((token, response));
     }
 
+    /// Responds when all uncommitted records are committed.
+    pub(crate) fn reply_when_committed(&mut self, token: Token, response: Response) {
+        if let Some(Completion::Reply { token, response }) =
+            self.journal.after_all(Completion::Reply { token, response })
+        {
+            self.reply(token, response);
+        }
+    }
+
     /// Rejects a join.
     pub(crate) fn reject_join(&mut self, token: Token, member: &MemberId, error: GroupError) {
         let member = member.clone();

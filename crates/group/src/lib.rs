@@ -29,6 +29,7 @@ mod classic;
 mod config;
 mod consumer;
 mod consumer_api;
+mod editor;
 mod effects;
 mod embedded;
 mod error_response;

@@ -2,6 +2,7 @@
 //! committed view, which clients read. As in Kafka, the members of a classic group have only one view, because they are
 //! not written to the log until a rebalance completes.
 
+use std::any::Any;
 use std::collections::{HashMap, VecDeque};
 
 use crate::classic::ClassicGroup;
@@ -32,6 +33,16 @@ impl Group {
             Self::Share(group) => group.state(),
             Self::Streams(group) => group.state(),
         }
+    }
+
+    fn downcast_mut<G: Any>(&mut self) -> Option<&mut G> {
+        let group: &mut dyn Any = match self {
+            Self::Classic(group) => &mut **group,
+            Self::Consumer(group) => &mut **group,
+            Self::Share(group) => &mut **group,
+            Self::Streams(group) => &mut **group,
+        };
+        group.downcast_mut()
     }
 }
 
@@ -75,57 +86,14 @@ impl GroupRegistry {
         self.newest.get_mut(id).map(|slot| &mut slot.group)
     }
 
+    /// The group with this id in the newest view, if it has type `G`.
+    pub(crate) fn get_as<G: Any>(&mut self, id: &str) -> Option<&mut G> {
+        self.get_mut(id)?.downcast_mut()
+    }
+
     /// The group with this id in the newest view, if it is a classic group.
     pub(crate) fn classic_mut(&mut self, id: &str) -> Option<&mut ClassicGroup> {
-        match self.get_mut(id)? {
-            Group::Classic(group) => Some(group),
-            Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => None,
-        }
-    }
-
-    /// The group with this id in the newest view, if it is a consumer group.
-    pub(crate) fn consumer_mut(&mut self, id: &str) -> Option<&mut ConsumerGroup> {
-        match self.get_mut(id)? {
-            Group::Consumer(group) => Some(group),
-            Group::Classic(_) | Group::Share(_) | Group::Streams(_) => None,
-        }
-    }
-
-    /// The group with this id in the newest view, if it is a share group.
-    pub(crate) fn share_mut(&mut self, id: &str) -> Option<&mut ShareGroup> {
-        match self.get_mut(id)? {
-            Group::Share(group) => Some(group),
-            Group::Classic(_) | Group::Consumer(_) | Group::Streams(_) => None,
-        }
-    }
-
-    /// The group with this id in the newest view, if it is a streams group.
-    pub(crate) fn streams_mut(&mut self, id: &str) -> Option<&mut StreamsGroup> {
-        match self.get_mut(id)? {
-            Group::Streams(group) => Some(group),
-            Group::Classic(_) | Group::Consumer(_) | Group::Share(_) => None,
-        }
-    }
-
-    /// All consumer groups in the newest view, sorted by id.
-    pub(crate) fn consumer_groups(&mut self) -> Vec<&mut ConsumerGroup> {
-        let slots = self.newest.values_mut();
-        let mut groups: Vec<&mut ConsumerGroup> = slots
-            .filter_map(|slot| match &mut slot.group {
-                Group::Consumer(group) => Some(&mut **group),
-                Group::Classic(_) | Group::Share(_) | Group::Streams(_) => None,
-            })
-            .collect();
-        groups.sort_by(|one, other| one.id.cmp(&other.id));
-        groups
-    }
-
-    /// All share groups in the newest view, in no particular order.
-    pub(crate) fn share_groups(&mut self) -> impl Iterator<Item = &mut ShareGroup> {
-        self.newest.values_mut().filter_map(|slot| match &mut slot.group {
-            Group::Share(group) => Some(&mut **group),
-            Group::Classic(_) | Group::Consumer(_) | Group::Streams(_) => None,
-        })
+        self.get_as(id)
     }
 
     /// The group with this id in the committed view.
@@ -150,17 +118,13 @@ impl GroupRegistry {
         self.newest.iter().map(|(id, slot)| (id, &slot.group))
     }
 
-    /// All classic groups in the newest view, sorted by id so that runs are reproducible.
-    pub(crate) fn classic_groups(&mut self) -> Vec<&mut ClassicGroup> {
-        let slots = self.newest.values_mut();
-        let mut groups: Vec<&mut ClassicGroup> = slots
-            .filter_map(|slot| match &mut slot.group {
-                Group::Classic(group) => Some(&mut **group),
-                Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => None,
-            })
-            .collect();
-        groups.sort_by(|one, other| one.id.cmp(&other.id));
-        groups
+    /// All groups of type `G` in the newest view, sorted by id so that runs are reproducible.
+    pub(crate) fn all_of<G: Any>(&mut self) -> impl Iterator<Item = &mut G> {
+        let slots = self.newest.iter_mut();
+        let mut groups: Vec<(&GroupId, &mut G)> =
+            slots.filter_map(|(id, slot)| Some((id, slot.group.downcast_mut()?))).collect();
+        groups.sort_by_key(|(id, _)| *id);
+        groups.into_iter().map(|(_, group)| group)
     }
 
     /// All groups, as clients see them.

@@ -1,12 +1,13 @@
 //! One shard: the groups of one partition of `__consumer_offsets`.
 //!
-//! This file checks the shard's phase and dispatches requests to their handlers. [`commit`] handles append results, and
-//! [`load`] replays the log.
+//! This file checks the shard's phase and dispatches requests to their handlers. [`commit`] handles append results,
+//! [`load`] replays the log, and [`edit`] changes consumer, share and streams groups.
 
 mod admin;
 mod classic_members;
 mod commit;
 mod consumer;
+mod edit;
 mod fetch;
 mod load;
 mod machine;
@@ -24,6 +25,7 @@ use ottla_types::{MonoTime, Offset, PartitionIndex};
 use crate::api::{
     CommittedOffset, GroupError, Output, Request, Response, TopicView, TxnOffsetCommit,
 };
+use crate::classic::ClassicGroup;
 use crate::config::GroupConfig;
 use crate::effects::Effects;
 use crate::error_response;
@@ -151,7 +153,7 @@ impl GroupShard {
                     group.on_session_timeout(fx, now, &member);
                 } else {
                     fx.history.record(now, &group, GroupChange::Silent(member.clone()));
-                    self.expire_share_member(&group, &member);
+                    self.expire_share_member(now, &group, &member);
                     self.fence_streams_member(now, &group, &member, None);
                     self.fence_consumers(now, &group, &BTreeSet::from([member]), None);
                 }
@@ -263,7 +265,7 @@ impl GroupShard {
                 self.fx.reply(token, error_response::into_error_response(response, error));
             }
         }
-        for group in self.groups.classic_groups() {
+        for group in self.groups.all_of::<ClassicGroup>() {
             if !matches!(group.state(), State::Dead) {
                 group.reject_all_parked(&mut self.fx, error);
                 group.transition_to(State::Dead, now.wall);

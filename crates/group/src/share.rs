@@ -1,8 +1,8 @@
 //! A share group (KIP-932): its members, and which partitions have state at the share coordinators.
 //!
 //! The group's state consists of its record values. Replay, new changes and rollbacks all go through
-//! [`ShareGroup::apply`]. Partitions need not be revoked before they are assigned to other members, so members adopt
-//! their target assignment immediately.
+//! [`EditableGroup::apply`]. Partitions need not be revoked before they are assigned to other members, so members
+//! adopt their target assignment immediately.
 
 mod assignor;
 mod heartbeat;
@@ -14,8 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{MonoTime, PartitionIndex, TopicId, Uuid};
 
 use crate::api::{
-    ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, PartitionSet, Record,
+    ConsumerAssignment, ConsumerMember, DescribedConsumerGroup, GroupKind, PartitionSet, Record,
 };
+use crate::editor::EditableGroup;
+use crate::effects::Effects;
 use crate::generated::{
     ShareGroupCurrentMemberAssignmentValue as Current, ShareGroupMemberMetadataValue as Member,
     ShareGroupMetadataValue as Metadata, ShareGroupStatePartitionMetadataValue as Partitions,
@@ -23,8 +25,9 @@ use crate::generated::{
     ShareGroupTargetAssignmentMetadataValue as TargetEpoch,
 };
 use crate::journal::Op;
-use crate::names::{Epoch, GroupId, MemberId, Topic};
+use crate::names::{Epoch, GroupId, MemberId, Now, Topic};
 use crate::records::replace_member_value;
+use crate::registry::Group;
 use crate::topics::Topics;
 
 pub(crate) use heartbeat::check_heartbeat;
@@ -61,33 +64,28 @@ pub(crate) enum Change {
     Current(MemberId, Option<Current>),
 }
 
-/// Mutates a group for one request and collects the resulting records and undo operations.
-pub(crate) struct GroupEditor<'a> {
-    pub(crate) group: &'a mut ShareGroup,
-    pub(crate) records: Vec<Record>,
-    pub(crate) ops: Vec<Op>,
-}
+impl EditableGroup for ShareGroup {
+    const KIND: GroupKind = GroupKind::Share;
+    type Change = Change;
+    type Undo = Change;
 
-impl GroupEditor<'_> {
-    fn set(&mut self, change: Change) {
-        self.records.push(records::write(&self.group.id, &change));
-        let undo = Box::new(self.group.apply(change));
-        self.ops.push(Op::Share { group: self.group.id.clone(), undo });
-    }
-
-    fn bump_epoch(&mut self, metadata_hash: i64) {
-        let epoch = self.group.epoch().next().0;
-        self.set(Change::Metadata(Some(Metadata { epoch, metadata_hash })));
-    }
-}
-
-impl ShareGroup {
-    pub(crate) fn new(id: GroupId) -> Self {
+    fn new(id: GroupId) -> Self {
         Self { id, ..Self::default() }
     }
 
-    /// Applies a change and returns its inverse.
-    pub(crate) fn apply(&mut self, change: Change) -> Change {
+    fn into_group(self) -> Group {
+        Group::Share(Box::new(self))
+    }
+
+    fn encode(&self, change: &Change) -> Record {
+        records::write(&self.id, change)
+    }
+
+    fn is_group_tombstone(change: &Change) -> bool {
+        matches!(change, Change::Metadata(None))
+    }
+
+    fn apply(&mut self, change: Change) -> Change {
         use std::mem::replace;
         self.up_to_date_version = None;
         match change {
@@ -105,6 +103,32 @@ impl ShareGroup {
                 replace_member_value(&mut self.current_assignments, &id, new),
             ),
         }
+    }
+
+    fn undo_op(&self, undo: Change) -> Op {
+        Op::Share { group: self.id.clone(), undo: Box::new(undo) }
+    }
+
+    fn undo(&mut self, fx: &mut Effects, now: Now, undo: Change) {
+        if let Change::Member(member, Some(_)) = &undo {
+            self.start_session(fx, now, member);
+        }
+        self.apply(undo);
+        // The request that would have issued the work has failed, so the next heartbeat may retry.
+        self.work_retry_deadline = None;
+    }
+
+    fn finish_loading(&mut self, fx: &mut Effects, now: Now) {
+        self.epoch_at_load = self.epoch();
+        for member in self.members.keys() {
+            self.start_session(fx, now, member);
+        }
+    }
+}
+
+impl ShareGroup {
+    fn start_session(&self, fx: &mut Effects, now: Now, member: &MemberId) {
+        fx.start_session(now, &self.id, member, fx.config.share_times(&self.id).session_timeout);
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

@@ -1,7 +1,8 @@
 //! A streams group (KIP-1071): the topology of a Kafka Streams application, its threads, and their tasks.
 //!
 //! The group's state consists of its record values. Replay, new changes and rollbacks all go through
-//! [`StreamsGroup::apply`]. As in a consumer group, a task is revoked from one member before it is assigned to another.
+//! [`EditableGroup::apply`]. As in a consumer group, a task is revoked from one member before it is assigned to
+//! another.
 
 mod assignor;
 mod describe;
@@ -17,15 +18,18 @@ use std::sync::Arc;
 
 use ottla_types::MonoTime;
 
-use crate::api::{Endpoints, Record, Task, TaskOffsets, TaskRole, Tasks};
+use crate::api::{Endpoints, GroupKind, Record, Task, TaskOffsets, TaskRole, Tasks};
+use crate::editor::EditableGroup;
+use crate::effects::Effects;
 use crate::generated::{
     StreamsGroupMemberMetadataValue as Member, StreamsGroupMetadataValue as Metadata,
     StreamsGroupTargetAssignmentMetadataValue as TargetEpoch,
     StreamsGroupTopologyValue as Topology,
 };
 use crate::journal::Op;
-use crate::names::{Epoch, GroupId, MemberId};
+use crate::names::{Epoch, GroupId, MemberId, Now};
 use crate::records::replace_member_value;
+use crate::registry::Group;
 pub(crate) use heartbeat::{Rejection, check_heartbeat};
 use reconcile::CurrentAssignment;
 use topology::ResolvedTopology;
@@ -66,28 +70,28 @@ pub(crate) enum Change {
     Current(MemberId, Option<CurrentAssignment>),
 }
 
-/// Mutates a group for one request and collects the resulting records and undo operations.
-pub(crate) struct GroupEditor<'a> {
-    pub(crate) group: &'a mut StreamsGroup,
-    pub(crate) records: Vec<Record>,
-    pub(crate) ops: Vec<Op>,
-}
+impl EditableGroup for StreamsGroup {
+    const KIND: GroupKind = GroupKind::Streams;
+    type Change = Change;
+    type Undo = Change;
 
-impl GroupEditor<'_> {
-    fn set(&mut self, change: Change) {
-        self.records.push(records::write(&self.group.id, &change));
-        let undo = Box::new(self.group.apply(change));
-        self.ops.push(Op::Streams { group: self.group.id.clone(), undo });
-    }
-}
-
-impl StreamsGroup {
-    pub(crate) fn new(id: GroupId) -> Self {
+    fn new(id: GroupId) -> Self {
         Self { id, ..Self::default() }
     }
 
-    /// Applies a change and returns its inverse.
-    pub(crate) fn apply(&mut self, change: Change) -> Change {
+    fn into_group(self) -> Group {
+        Group::Streams(Box::new(self))
+    }
+
+    fn encode(&self, change: &Change) -> Record {
+        records::write(&self.id, change)
+    }
+
+    fn is_group_tombstone(change: &Change) -> bool {
+        matches!(change, Change::Metadata(None))
+    }
+
+    fn apply(&mut self, change: Change) -> Change {
         let has_endpoint = |it: Option<&Member>| it.is_some_and(|it| it.user_endpoint.is_some());
         match change {
             Change::Metadata(new) => Change::Metadata(replace(&mut self.metadata, new)),
@@ -120,6 +124,24 @@ impl StreamsGroup {
         }
     }
 
+    fn undo_op(&self, undo: Change) -> Op {
+        Op::Streams { group: self.id.clone(), undo: Box::new(undo) }
+    }
+
+    fn undo(&mut self, fx: &mut Effects, now: Now, undo: Change) {
+        if let Change::Member(member, _) | Change::Current(member, _) = self.apply(undo) {
+            self.restart_member_timers(fx, now, &member);
+        }
+    }
+
+    fn finish_loading(&mut self, fx: &mut Effects, now: Now) {
+        for member in self.members.keys() {
+            self.restart_member_timers(fx, now, member);
+        }
+    }
+}
+
+impl StreamsGroup {
     fn update_task_owners(&mut self, id: &MemberId, old: Option<&CurrentAssignment>) {
         for (_, task) in old.into_iter().flat_map(CurrentAssignment::owned_tasks) {
             let Some(owners) = self.task_owners.get_mut(task) else { continue };

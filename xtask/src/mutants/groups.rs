@@ -105,7 +105,7 @@ pub(crate) const MUTANTS: [Mutant; 22] = [
         name: "a share-partition is assigned before it is initialized",
         file: "group/src/share/heartbeat.rs",
         find: "let initialized = group.initialized();",
-        replace: "let mut initialized = group.initialized();\n        initialized.extend(group.uninitialized(&*topics.image, names));",
+        replace: "let mut initialized = group.initialized();\n        initialized.extend(group.uninitialized(&*self.topics.image, names));",
         test: "it",
     },
     Mutant {
@@ -138,9 +138,9 @@ pub(crate) const MUTANTS: [Mutant; 22] = [
     },
     Mutant {
         name: "a new coordinator starts no streams sessions",
-        file: "group/src/shard/streams.rs",
-        find: ".for_each(|member| group.restart_member_timers(",
-        replace: ".take(0).for_each(|member| group.restart_member_timers(",
+        file: "group/src/streams.rs",
+        find: "for member in self.members.keys() {",
+        replace: "for member in self.members.keys().take(0) {",
         test: "it",
     },
     Mutant {

@@ -7,23 +7,24 @@ use std::time::Duration;
 
 use ottla_types::{PartitionIndex, TopicId};
 
-use super::heartbeat::{GroupEditor, Refused, TargetUpdate, check_group_size, check_instance};
+use super::heartbeat::{Refused, TargetUpdate, check_group_size, check_instance};
 use super::member::{
     AssignedPartitions, ClassicMetadata, CurrentAssignment, Member, MemberState, Partitions,
     Subscription,
 };
 use super::partitions::PartitionCursor;
 use super::{Change, ConsumerGroup};
-use crate::api::{GroupError, JoinGroup, SyncGroup};
+use crate::api::{GroupError, JoinGroup, SyncGroup, TopicView};
 use crate::classic::ClassicGroup;
 use crate::config::GroupConfig;
+use crate::editor::{EditableGroup, GroupEditor};
 use crate::effects::Effects;
 use crate::embedded::{self, ConsumerSubscription, TopicPartitions};
 use crate::names::{Epoch, GroupId, InstanceId, MemberId, Now};
 use crate::state::State;
 use crate::subscription::CONSUMER;
 use crate::timers::{Timer, TimerKey};
-use crate::topics::{TopicMetadata, Topics};
+use crate::topics::Topics;
 
 /// A validated JoinGroup request from a classic member.
 #[derive(Debug)]
@@ -241,51 +242,38 @@ impl ConsumerGroup {
     }
 }
 
-impl GroupEditor<'_> {
+impl GroupEditor<'_, ConsumerGroup> {
     /// Applies a validated join and returns the member epoch.
-    pub(crate) fn join_classic(
-        &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        now: Now,
-        join: ClassicJoin,
-    ) -> Epoch {
+    pub(crate) fn join_classic(&mut self, join: ClassicJoin) -> Epoch {
         let id = &join.member;
         if let Some(instance) =
             join.subscription.instance.clone().filter(|_| join.replaces_static_member)
         {
-            self.replace_static(fx, &instance, id);
+            self.replace_static(&instance, id);
         }
         let rebalance_timeout = from_millis(join.subscription.rebalance_timeout_ms);
         let target_update =
             if join.downgrades { TargetUpdate::Keep } else { TargetUpdate::Recompute };
         let (_, next) = self.update_member(
-            fx,
-            topics,
-            now,
             id,
-            (join.subscription, target_update),
+            join.subscription,
+            target_update,
             Some(&join.owned),
+            &TopicView::default(),
         );
-        fx.timers.cancel(&TimerKey::MemberJoin(self.group.id.clone(), id.clone()));
-        let at = now.mono.after(rebalance_timeout);
-        fx.timers.schedule(at, Timer::MemberSync(self.group.id.clone(), id.clone()));
+        self.fx.timers.cancel(&TimerKey::MemberJoin(self.group.id.clone(), id.clone()));
+        let at = self.now.mono.after(rebalance_timeout);
+        self.fx.timers.schedule(at, Timer::MemberSync(self.group.id.clone(), id.clone()));
         next.epoch
     }
 
     /// Imports the members of a classic group, with their assignments.
-    pub(crate) fn import_classic_members(
-        &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        now: Now,
-        classic: &ConvertedGroup,
-    ) {
+    pub(crate) fn import_classic_members(&mut self, classic: &ConvertedGroup) {
         let ConvertedGroup { epoch, members, .. } = classic;
         for member in members {
             self.apply(member.subscription());
         }
-        let hash = topics.group_hash(self.group.subscribed_topics.keys());
+        let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
         self.apply(Change::Epoch(*epoch, hash));
         for member in members {
             self.apply(Change::Target(member.id.clone(), Some(member.assignment.clone())));
@@ -294,23 +282,23 @@ impl GroupEditor<'_> {
         for member in members {
             self.apply(member.current(*epoch));
             let imported = self.group.member(&member.id);
-            let timeout = imported.map(|member| member_session_timeout(fx, self.group, member));
-            fx.start_session(now, &self.group.id, &member.id, timeout.unwrap_or_default());
+            let timeout =
+                imported.map(|member| member_session_timeout(self.fx, self.group, member));
+            self.fx.start_session(
+                self.now,
+                &self.group.id,
+                &member.id,
+                timeout.unwrap_or_default(),
+            );
         }
     }
 
     /// Completes a rebalance that the classic group had started, by triggering a new target assignment. The join that
     /// upgrades the group usually does this already, except when a static member rejoins with the same subscription. In
     /// that case Kafka leaves the partitions of removed members unassigned.
-    pub(crate) fn resume_classic_rebalance(
-        &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        now: Now,
-        classic: &ConvertedGroup,
-    ) {
+    pub(crate) fn resume_classic_rebalance(&mut self, classic: &ConvertedGroup) {
         if classic.rebalancing && self.group.epoch == classic.epoch {
-            self.refresh_topic_metadata(fx, topics, now, true);
+            self.refresh_topic_metadata(true);
         }
     }
 }
@@ -438,7 +426,7 @@ pub(crate) fn convert(
 }
 
 /// The session timeout of a member.
-pub(crate) fn member_session_timeout(
+pub(super) fn member_session_timeout(
     fx: &Effects,
     group: &ConsumerGroup,
     member: &Member,

@@ -11,17 +11,15 @@ use ottla_types::{PartitionIndex, TopicId};
 use super::classic::member_session_timeout;
 use super::member::{AssignedPartitions, CurrentAssignment, Member, MemberState, Subscription};
 use super::reconcile::Reconciliation;
-use super::{Change, ConsumerGroup, records, regex};
+use super::{Change, ConsumerGroup, regex};
 use crate::api::{
-    ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, GroupError, HeartbeatKind, Record,
-    TopicView,
+    ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, GroupError, HeartbeatKind, TopicView,
 };
 use crate::config::GroupConfig;
+use crate::editor::GroupEditor;
 use crate::effects::Effects;
-use crate::journal::Op;
 use crate::names::{Epoch, InstanceId, MemberId, Now};
 use crate::timers::{Timer, TimerKey};
-use crate::topics::TopicMetadata;
 
 /// How long a topic metadata refresh stays valid if no change is reported: `i32::MAX` milliseconds, as in Kafka.
 const METADATA_REFRESH_INTERVAL: Duration = Duration::from_millis(2_147_483_647);
@@ -209,35 +207,12 @@ pub(super) enum TargetUpdate {
     Keep,
 }
 
-/// Mutates a group and collects the resulting records and undo operations.
-pub(crate) struct GroupEditor<'a> {
-    pub(crate) group: &'a mut ConsumerGroup,
-    pub(crate) records: Vec<Record>,
-    pub(crate) ops: Vec<Op>,
-    /// The topics visible to the requesting member.
-    pub(crate) view: TopicView,
-}
-
-impl<'a> GroupEditor<'a> {
-    pub(crate) fn new(group: &'a mut ConsumerGroup) -> Self {
-        Self { group, records: Vec::new(), ops: Vec::new(), view: TopicView::default() }
-    }
-
-    /// Applies a change and queues its record.
-    pub(super) fn apply(&mut self, change: Change) {
-        self.records.push(records::write(&self.group.id, &change));
-        if let Some(undo) = self.group.apply(change) {
-            self.ops.push(Op::Consumer { group: self.group.id.clone(), undo });
-        }
-    }
-
-    /// Applies a heartbeat that [`check_heartbeat`] has accepted.
+impl GroupEditor<'_, ConsumerGroup> {
+    /// Applies a heartbeat that [`check_heartbeat`] has accepted. `view` holds the topics visible to the member.
     pub(crate) fn handle_heartbeat(
         &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        now: Now,
         heartbeat: &ConsumerGroupHeartbeat,
+        view: &TopicView,
     ) -> ConsumerGroupHeartbeatResponse {
         let leave_response = |epoch| ConsumerGroupHeartbeatResponse {
             member: heartbeat.member.clone(),
@@ -255,33 +230,28 @@ impl<'a> GroupEditor<'a> {
                 }
                 leave_response(Epoch::AWAY)
             }
-            HeartbeatKind::Join | HeartbeatKind::Stay(_) => {
-                self.join_or_stay(fx, topics, now, heartbeat)
-            }
+            HeartbeatKind::Join | HeartbeatKind::Stay(_) => self.join_or_stay(heartbeat, view),
         }
     }
 
     fn join_or_stay(
         &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        now: Now,
         heartbeat: &ConsumerGroupHeartbeat,
+        view: &TopicView,
     ) -> ConsumerGroupHeartbeatResponse {
         let id = &heartbeat.member;
         let joining = heartbeat.beat == HeartbeatKind::Join;
         if joining && let Some(instance) = &heartbeat.instance {
-            self.replace_static(fx, instance, id);
+            self.replace_static(instance, id);
         }
         let before = self.group.member(id).cloned().unwrap_or_default();
         let subscription = updated_subscription(&before.subscription, heartbeat);
         let (before, next) = self.update_member(
-            fx,
-            topics,
-            now,
             id,
-            (subscription, TargetUpdate::Recompute),
+            subscription,
+            TargetUpdate::Recompute,
             heartbeat.owned.as_deref(),
+            view,
         );
         let is_full_request = heartbeat.rebalance_timeout.is_some()
             && (heartbeat.topics.is_some() || heartbeat.regex.is_some())
@@ -291,7 +261,7 @@ impl<'a> GroupEditor<'a> {
         ConsumerGroupHeartbeatResponse {
             member: id.clone(),
             epoch: next.epoch,
-            interval: Some(fx.config.consumer_heartbeat_interval(&self.group.id)),
+            interval: Some(self.fx.config.consumer_heartbeat_interval(&self.group.id)),
             assignment: send_assignment.then(|| to_response_assignment(&next.assigned)),
         }
     }
@@ -300,12 +270,11 @@ impl<'a> GroupEditor<'a> {
     /// member's previous state and its new current assignment.
     pub(super) fn update_member(
         &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        now: Now,
         id: &MemberId,
-        (subscription, target_update): (Subscription, TargetUpdate),
+        subscription: Subscription,
+        target_update: TargetUpdate,
         owned: Option<&[(TopicId, Vec<PartitionIndex>)]>,
+        view: &TopicView,
     ) -> (Member, Arc<CurrentAssignment>) {
         let before = self.group.member(id).cloned().unwrap_or_default();
         let names_changed = subscription.topics != before.subscription.topics;
@@ -329,34 +298,29 @@ impl<'a> GroupEditor<'a> {
                 None => old.is_some(),
             };
         }
-        self.schedule_resolve(fx, topics, now, regex_changed && new_to_group);
+        self.schedule_resolve(regex_changed && new_to_group, view);
         let bump = names_changed || resolved;
-        if bump || self.group.needs_metadata_refresh(now) {
-            self.refresh_topic_metadata(fx, topics, now, bump);
+        if bump || self.group.needs_metadata_refresh(self.now) {
+            self.refresh_topic_metadata(bump);
         }
         if target_update == TargetUpdate::Recompute {
-            self.update_target_assignment(fx, topics, now);
+            self.update_target_assignment();
         }
         let changed = names_changed || regex_changed;
-        let next = self.reconcile(fx, topics, now, id, changed, owned);
+        let next = self.reconcile(id, changed, owned);
         let timeout =
-            self.group.member(id).map(|member| member_session_timeout(fx, self.group, member));
-        fx.start_session(now, &self.group.id, id, timeout.unwrap_or_default());
+            self.group.member(id).map(|member| member_session_timeout(self.fx, self.group, member));
+        self.fx.start_session(self.now, &self.group.id, id, timeout.unwrap_or_default());
         (before, next)
     }
 
     /// Replaces a static member's id; the member keeps its assignment.
-    pub(super) fn replace_static(
-        &mut self,
-        fx: &mut Effects,
-        instance: &InstanceId,
-        id: &MemberId,
-    ) {
+    pub(super) fn replace_static(&mut self, instance: &InstanceId, id: &MemberId) {
         let Some((holder, member)) = self.group.static_member(instance) else { return };
         let (holder, member) = (holder.clone(), member.clone());
         let target = self.group.targets.get(&holder).cloned().unwrap_or_default();
         self.remove_member(&holder);
-        cancel_member_timers(fx, self.group, &holder);
+        cancel_member_timers(self.fx, self.group, &holder);
         let current = CurrentAssignment {
             epoch: Epoch(0),
             previous_epoch: Epoch(0),
@@ -374,18 +338,13 @@ impl<'a> GroupEditor<'a> {
     }
 
     /// Removes members, releasing their target partitions to the remaining members.
-    pub(crate) fn fence(
-        &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        ids: &BTreeSet<MemberId>,
-    ) {
+    pub(crate) fn fence(&mut self, ids: &BTreeSet<MemberId>) {
         let mut regexes = BTreeSet::new();
         for id in ids {
             let Some(member) = self.group.member(id) else { continue };
             regexes.extend(member.subscription.regex().cloned());
             self.remove_member(id);
-            cancel_member_timers(fx, self.group, id);
+            cancel_member_timers(self.fx, self.group, id);
         }
         for regex in regexes {
             if !self.group.regexes.contains_key(&regex) {
@@ -393,39 +352,30 @@ impl<'a> GroupEditor<'a> {
             }
         }
         if !self.records.is_empty() {
-            let hash = topics.group_hash(self.group.subscribed_topics.keys());
+            let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
             self.apply(Change::Epoch(self.group.epoch.next(), hash));
         }
     }
 
     /// Bumps the group epoch if `bump` is set or the topic metadata hash differs from the stored hash.
-    pub(super) fn refresh_topic_metadata(
-        &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        now: Now,
-        bump: bool,
-    ) {
-        let hash = topics.group_hash(self.group.subscribed_topics.keys());
+    pub(super) fn refresh_topic_metadata(&mut self, bump: bool) {
+        let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
         if bump || hash != self.group.metadata_hash {
-            self.bump_epoch(fx, hash);
+            self.bump_epoch(hash);
         }
-        self.group.mark_metadata_refreshed(now);
+        self.group.mark_metadata_refreshed(self.now);
         if self.group.has_legacy_metadata {
             self.apply(Change::LegacyMetadata(false));
         }
     }
 
-    pub(super) fn bump_epoch(&mut self, fx: &mut Effects, hash: i64) {
+    pub(super) fn bump_epoch(&mut self, hash: i64) {
         self.apply(Change::Epoch(self.group.epoch.next(), hash));
-        fx.counters.consumer_rebalances += 1;
+        self.fx.counters.consumer_rebalances += 1;
     }
 
     fn reconcile(
         &mut self,
-        fx: &mut Effects,
-        topics: &TopicMetadata,
-        now: Now,
         id: &MemberId,
         changed: bool,
         owned: Option<&[(TopicId, Vec<PartitionIndex>)]>,
@@ -442,7 +392,7 @@ impl<'a> GroupEditor<'a> {
             target_epoch: group.target_epoch,
             target: group.targets.get(id).unwrap_or(&empty_target),
             subscription_changed: changed,
-            subscribed: group.subscribed_ids(&member.subscription, topics),
+            subscribed: group.subscribed_ids(&member.subscription, self.topics),
             partition_epochs: &group.partition_epochs,
             owned,
         };
@@ -457,9 +407,9 @@ impl<'a> GroupEditor<'a> {
             // Classic members have join and sync timeouts instead.
         } else if next.state == MemberState::Unrevoked {
             let timer = Timer::Rebalance(group.id.clone(), id.clone(), next.epoch);
-            fx.timers.schedule(now.mono.after(timeout), timer);
+            self.fx.timers.schedule(self.now.mono.after(timeout), timer);
         } else {
-            fx.timers.cancel(&TimerKey::Rebalance(group.id.clone(), id.clone()));
+            self.fx.timers.cancel(&TimerKey::Rebalance(group.id.clone(), id.clone()));
         }
         self.apply(Change::Current(id.clone(), Some(next.clone())));
         Arc::new(next)
@@ -467,6 +417,24 @@ impl<'a> GroupEditor<'a> {
 }
 
 impl ConsumerGroup {
+    /// Restarts the timers of all members.
+    pub(crate) fn restart_all_timers(&self, fx: &mut Effects, now: Now) {
+        for id in self.members.keys() {
+            self.restart_member_timers(fx, now, id);
+        }
+    }
+
+    /// Restarts a member's session timer and, if it is revoking partitions, its rebalance timer.
+    pub(super) fn restart_member_timers(&self, fx: &mut Effects, now: Now, id: &MemberId) {
+        let Some(member) = self.member(id) else { return };
+        fx.start_session(now, &self.id, id, member_session_timeout(fx, self, member));
+        if member.subscription.classic.is_none() && member.current.state == MemberState::Unrevoked {
+            let timeout = u64::try_from(member.subscription.rebalance_timeout_ms).unwrap_or(0);
+            let timer = Timer::Rebalance(self.id.clone(), id.clone(), member.current.epoch);
+            fx.timers.schedule(now.mono.after(Duration::from_millis(timeout)), timer);
+        }
+    }
+
     /// Records that the topic metadata was refreshed in the current group epoch.
     pub(super) fn mark_metadata_refreshed(&mut self, now: Now) {
         self.metadata_refresh_deadline =

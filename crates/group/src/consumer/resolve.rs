@@ -4,41 +4,35 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::heartbeat::GroupEditor;
 use super::{Change, ConsumerGroup, ResolvedRegex, regex};
 use crate::api::TopicView;
-use crate::effects::Effects;
-use crate::names::{Now, Topic};
+use crate::editor::GroupEditor;
+use crate::names::Topic;
 use crate::timers::Timer;
 use crate::topics::TopicMetadata;
 
 /// The minimum time between two regex resolutions for one group, in milliseconds.
 const REFRESH_MILLIS_MIN: i64 = 10_000;
 
-impl GroupEditor<'_> {
+impl GroupEditor<'_, ConsumerGroup> {
     /// Schedules regex resolution if needed. The result is a separate change, so the heartbeat response does not wait
     /// for it.
-    pub(super) fn schedule_resolve(
-        &mut self,
-        fx: &mut Effects,
-        topics: &TopicMetadata,
-        now: Now,
-        new_to_group: bool,
-    ) {
+    pub(super) fn schedule_resolve(&mut self, new_to_group: bool, view: &TopicView) {
         let group = &mut *self.group;
         if group.regexes.is_empty() || !group.resolving.is_empty() {
             return;
         }
-        let wall = now.wall.as_millis();
+        let wall = self.now.wall.as_millis();
         let first = group.resolved.values().next();
         let elapsed = first.map(|resolved| wall.saturating_sub(resolved.timestamp));
         if elapsed.is_some_and(|elapsed| elapsed <= REFRESH_MILLIS_MIN) {
             return;
         }
-        let interval = fx.config.consumer_regex_refresh_interval.as_millis();
+        let interval = self.fx.config.consumer_regex_refresh_interval.as_millis();
         let interval = i64::try_from(interval).unwrap_or(i64::MAX);
         let resolved_version = first.map_or(0, |resolved| resolved.version);
-        let created = topics.last_creation_version.and_then(|version| i64::try_from(version).ok());
+        let created =
+            self.topics.last_creation_version.and_then(|version| i64::try_from(version).ok());
         let needed = new_to_group
             || group.regexes.len() != group.resolved.len()
             || created.is_some_and(|created| resolved_version < created)
@@ -46,16 +40,16 @@ impl GroupEditor<'_> {
         if needed {
             group.resolving = group.regexes.keys().cloned().collect();
             // As in Kafka, this member's permissions apply to the expressions of all members.
-            group.view = self.view.clone();
-            fx.timers.schedule(now.mono, Timer::Resolve(group.id.clone()));
+            group.view = view.clone();
+            self.fx.timers.schedule(self.now.mono, Timer::Resolve(group.id.clone()));
         }
     }
 
     /// Resolves the scheduled expressions to topics.
-    pub(crate) fn resolve(&mut self, fx: &mut Effects, topics: &mut TopicMetadata, now: Now) {
+    pub(crate) fn resolve(&mut self) {
         let patterns = std::mem::take(&mut self.group.resolving);
         let view = std::mem::take(&mut self.group.view);
-        let found = resolve_patterns(&patterns, topics, &view);
+        let found = resolve_patterns(&patterns, self.topics, &view);
         let mut bump = false;
         for (regex, names) in found {
             // The last member with this expression may have left in the meantime.
@@ -66,15 +60,15 @@ impl GroupEditor<'_> {
             bump |= before.map_or(!names.is_empty(), |before| before.topics != names);
             let resolved = ResolvedRegex {
                 topics: names,
-                version: i64::try_from(topics.image.version()).unwrap_or(i64::MAX),
-                timestamp: now.wall.as_millis(),
+                version: i64::try_from(self.topics.image.version()).unwrap_or(i64::MAX),
+                timestamp: self.now.wall.as_millis(),
             };
             self.apply(Change::Regex(regex, Some(resolved)));
         }
-        let hash = topics.group_hash(self.group.subscribed_topics.keys());
+        let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
         if bump || hash != self.group.metadata_hash {
-            self.bump_epoch(fx, hash);
-            self.group.mark_metadata_refreshed(now);
+            self.bump_epoch(hash);
+            self.group.mark_metadata_refreshed(self.now);
         }
     }
 }
@@ -93,11 +87,4 @@ fn resolve_patterns(
         found.cloned().collect()
     };
     patterns.iter().map(|pattern| (pattern.clone(), resolve_pattern(pattern))).collect()
-}
-
-impl ConsumerGroup {
-    /// Clears the scheduled resolutions after a change is undone, so that they are rescheduled.
-    pub(crate) fn clear_resolving(&mut self) {
-        self.resolving.clear();
-    }
 }

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{TopicId, java_string_hash};
 
 use super::assignor::{Assignor, GroupSpec, MemberSpec};
-use super::heartbeat::GroupEditor;
 use super::member::{Partitions, Subscription};
 use super::partitions::PartitionSet;
 use super::{Change, ConsumerGroup};
-use crate::effects::Effects;
-use crate::names::{MemberId, Now};
+use crate::editor::GroupEditor;
+use crate::names::MemberId;
 use crate::topics::TopicMetadata;
 
 impl ConsumerGroup {
@@ -95,27 +94,22 @@ impl ConsumerGroup {
     }
 }
 
-impl GroupEditor<'_> {
+impl GroupEditor<'_, ConsumerGroup> {
     /// Computes a new target assignment if the current one is stale and the assignment interval has passed.
-    pub(super) fn update_target_assignment(
-        &mut self,
-        fx: &Effects,
-        topics: &TopicMetadata,
-        now: Now,
-    ) {
+    pub(super) fn update_target_assignment(&mut self) {
         let group = &*self.group;
         if group.epoch <= group.target_epoch {
             return;
         }
-        let interval = fx.config.consumer_assignment_interval(&group.id).as_millis();
+        let interval = self.fx.config.consumer_assignment_interval(&group.id).as_millis();
         let due =
             group.target_timestamp.saturating_add(i64::try_from(interval).unwrap_or(i64::MAX));
-        if group.target_timestamp != 0 && interval != 0 && now.wall.as_millis() < due {
+        if group.target_timestamp != 0 && interval != 0 && self.now.wall.as_millis() < due {
             return;
         }
         let preferred = group.preferred_assignor().and_then(Assignor::named);
-        let assignor = preferred.unwrap_or(fx.config.consumer_assignor);
-        let mut assigned = assignor.assign(&group.spec(topics));
+        let assignor = preferred.unwrap_or(self.fx.config.consumer_assignor);
+        let mut assigned = assignor.assign(&group.spec(self.topics));
         let mut changes: Vec<(MemberId, Partitions)> = Vec::new();
         for id in group.members.keys() {
             let target = assigned.remove(id).unwrap_or_default();
@@ -127,6 +121,6 @@ impl GroupEditor<'_> {
         for (id, target) in changes {
             self.apply(Change::Target(id, Some(target)));
         }
-        self.apply(Change::TargetEpoch(Some((epoch, now.wall.as_millis()))));
+        self.apply(Change::TargetEpoch(Some((epoch, self.now.wall.as_millis()))));
     }
 }

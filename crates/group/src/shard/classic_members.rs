@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use ottla_types::Generation;
 
 use super::GroupShard;
-use super::consumer::restart_member_timers;
 use crate::api::{
     GroupError, JoinGroup, JoinGroupResponse, LeavingMember, LeftMember, Record, Response,
     SyncGroup, SyncGroupResponse,
 };
 use crate::classic::{ClassicGroup, detach_protocols};
 use crate::config::MigrationPolicy;
-use crate::consumer::{ConsumerGroup, GroupEditor};
+use crate::consumer::ConsumerGroup;
+use crate::editor::GroupEditor;
 use crate::history::GroupChange;
 use crate::journal::{Completion, Op};
 use crate::names::{GroupId, MemberId, Now, Token};
@@ -27,8 +27,9 @@ impl GroupShard {
         mut request: JoinGroup,
         token: Token,
     ) -> Result<(), GroupError> {
-        let Self { groups, fx, topics, .. } = self;
-        let group = groups.consumer_mut(&request.group).ok_or(GroupError::UnknownMemberId)?;
+        let mut edit =
+            self.edit::<ConsumerGroup>(now, &request.group).ok_or(GroupError::UnknownMemberId)?;
+        let GroupEditor { group, fx, topics, .. } = &mut edit;
         if fx.config.consumer_migration == MigrationPolicy::Disabled {
             return Err(GroupError::InconsistentGroupProtocol);
         }
@@ -46,17 +47,14 @@ impl GroupShard {
         let (before, is_member) = (group.epoch, group.member(&member).is_some());
         let join = group.check_classic_join(&fx.config, &*topics.image, &request, &member)?;
         let downgrades = join.downgrades;
-        let mut edit = GroupEditor::new(group);
-        let epoch = edit.join_classic(fx, topics, now, join);
-        let GroupEditor { records, ops, .. } = edit;
-        let stale = group.is_target_stale();
+        let epoch = edit.join_classic(join);
         if !is_member {
             let joined = GroupChange::Joined {
                 member: member.clone(),
                 client_id: request.client_id,
                 client_host: request.client_host,
             };
-            fx.history.record(now, &request.group, joined);
+            edit.fx.history.record(now, &request.group, joined);
         }
         let name = request.protocols.first().map(|(name, _)| name.clone());
         let response = Response::JoinGroup(JoinGroupResponse {
@@ -66,17 +64,17 @@ impl GroupShard {
             protocol_name: name,
             ..JoinGroupResponse::default()
         });
-        let downgraded =
-            downgrades.then(|| self.to_classic_group(&request.group, &BTreeSet::new(), now));
-        match downgraded.flatten() {
-            Some(classic) => {
-                let done = vec![Completion::Reply { token, response }];
-                self.downgrade(now, classic, (records, ops, done), stale);
-            }
-            None => {
-                self.record_rebalance_progress(now, &request.group, before);
-                self.append_then_reply(records, ops, token, response);
-            }
+        let reply = Some((token, response));
+        if downgrades
+            && let Some(classic) =
+                ClassicGroup::from_consumer(edit.group, &BTreeSet::new(), &*edit.topics.image, now)
+        {
+            let GroupEditor { group, records, ops, .. } = edit;
+            let stale = group.is_target_stale();
+            self.downgrade(now, classic, (records, ops), reply, stale);
+        } else {
+            edit.finish(reply);
+            self.record_rebalance_progress(now, &request.group, before);
         }
         Ok(())
     }
@@ -89,7 +87,7 @@ impl GroupShard {
         token: Token,
     ) {
         let Self { groups, fx, topics, .. } = self;
-        let Some(group) = groups.consumer_mut(&request.group) else { return };
+        let Some(group) = groups.get_as::<ConsumerGroup>(&request.group) else { return };
         match group.classic_sync(fx, &*topics.image, now, request) {
             Err(error) => fx.reject_sync(token, error),
             Ok(assignment) => {
@@ -99,7 +97,7 @@ impl GroupShard {
                     protocol_name: request.protocol_name.clone(),
                     assignment,
                 });
-                self.reply_when_committed(token, response);
+                self.fx.reply_when_committed(token, response);
             }
         }
     }
@@ -111,7 +109,7 @@ impl GroupShard {
         id: &GroupId,
         leaving: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
-        let Some(group) = self.groups.consumer_mut(id) else { return Vec::new() };
+        let Some(group) = self.groups.get_as::<ConsumerGroup>(id) else { return Vec::new() };
         let mut removed = BTreeSet::new();
         let history = &mut self.fx.history;
         let leave = |leaving_member: LeavingMember| {
@@ -136,38 +134,21 @@ impl GroupShard {
         removed: &BTreeSet<MemberId>,
         reply: Option<(Token, Response)>,
     ) {
-        let Some(Group::Consumer(group)) = self.groups.get(id) else { return };
-        if removed.iter().all(|member| group.member(member).is_none()) {
+        let Some(mut edit) = self.edit::<ConsumerGroup>(now, id) else { return };
+        if removed.iter().all(|member| edit.group.member(member).is_none()) {
             return;
         }
-        let done: Vec<Completion> = reply
-            .map(|(token, response)| Completion::Reply { token, response })
-            .into_iter()
-            .collect();
-        if group.can_downgrade(&self.fx.config, removed)
-            && let Some(classic) = self.to_classic_group(id, removed, now)
+        if edit.group.can_downgrade(&edit.fx.config, removed)
+            && let Some(classic) =
+                ClassicGroup::from_consumer(edit.group, removed, &*edit.topics.image, now)
         {
-            self.downgrade(now, classic, (Vec::new(), Vec::new(), done), true);
+            self.downgrade(now, classic, (Vec::new(), Vec::new()), reply, true);
             return;
         }
-        let Self { groups, fx, topics, .. } = self;
-        let Some(group) = groups.consumer_mut(id) else { return };
-        let epoch = group.epoch;
-        let mut edit = GroupEditor::new(group);
-        edit.fence(fx, topics, removed);
-        let GroupEditor { records, ops, .. } = edit;
-        self.fx.append(records, ops, done);
+        let epoch = edit.group.epoch;
+        edit.fence(removed);
+        edit.finish(reply);
         self.record_rebalance_progress(now, id, epoch);
-    }
-
-    fn to_classic_group(
-        &self,
-        id: &GroupId,
-        removed: &BTreeSet<MemberId>,
-        now: Now,
-    ) -> Option<ClassicGroup> {
-        let Some(Group::Consumer(group)) = self.groups.get(id) else { return None };
-        ClassicGroup::from_consumer(group, removed, &*self.topics.image, now)
     }
 
     /// Replaces a consumer group with a classic group that has the same members.
@@ -175,7 +156,8 @@ impl GroupShard {
         &mut self,
         now: Now,
         classic: ClassicGroup,
-        (mut records, mut ops, done): (Vec<Record>, Vec<Op>, Vec<Completion>),
+        (mut records, mut ops): (Vec<Record>, Vec<Op>),
+        reply: Option<(Token, Response)>,
         rebalance: bool,
     ) {
         let id = classic.id.clone();
@@ -183,7 +165,8 @@ impl GroupShard {
         records.push(records::group_metadata(&classic, &classic.assignments()));
         ops.push(Op::GroupCreated(id.clone()));
         self.groups.create(id.clone(), Group::Classic(Box::new(classic)));
-        self.fx.append(records, ops, done);
+        let done = reply.map(|(token, response)| Completion::Reply { token, response });
+        self.fx.append(records, ops, Vec::from_iter(done));
         let Self { groups, fx, .. } = self;
         if let Some(group) = groups.classic_mut(&id) {
             group.start_all_sessions(fx, now);
@@ -198,12 +181,7 @@ impl GroupShard {
         let Self { groups, fx, .. } = self;
         match groups.get_mut(id) {
             Some(Group::Classic(group)) => group.resume(fx, now),
-            Some(Group::Consumer(group)) => {
-                let members: Vec<MemberId> = group.members().map(|(id, _)| id.clone()).collect();
-                for member in members {
-                    restart_member_timers(fx, now, group, &member);
-                }
-            }
+            Some(Group::Consumer(group)) => group.restart_all_timers(fx, now),
             Some(Group::Share(_) | Group::Streams(_)) | None => {}
         }
     }

@@ -5,10 +5,13 @@ use ottla_types::Offset;
 
 use super::{GroupShard, Phase};
 use crate::api::{AppendFailure, GroupError};
+use crate::consumer::ConsumerGroup;
 use crate::error_response;
 use crate::journal::{Completion, Op};
 use crate::names::{AppendId, Now};
 use crate::registry::Group;
+use crate::share::ShareGroup;
+use crate::streams::StreamsGroup;
 use crate::timers::{Timer, TimerKey};
 
 impl GroupShard {
@@ -93,9 +96,9 @@ impl GroupShard {
 
     fn undo(&mut self, now: Now, op: Op, error: GroupError) {
         match op {
-            Op::Consumer { group, undo } => self.undo_consumer(now, &group, undo),
-            Op::Share { group, undo } => self.undo_share(now, &group, *undo),
-            Op::Streams { group, undo } => self.undo_streams(now, &group, *undo),
+            Op::Consumer { group, undo } => self.undo_change::<ConsumerGroup>(now, &group, undo),
+            Op::Share { group, undo } => self.undo_change::<ShareGroup>(now, &group, *undo),
+            Op::Streams { group, undo } => self.undo_change::<StreamsGroup>(now, &group, *undo),
             Op::Offset { group, topic, partition } => self.offsets.undo(&group, &topic, partition),
             Op::PendingOffset { producer, key, before } => {
                 self.offsets.undo_pending(producer, key, before)

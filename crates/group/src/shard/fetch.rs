@@ -36,7 +36,7 @@ impl GroupShard {
         let response = Response::OffsetFetch(Ok(topics));
         if request.require_stable {
             // The offsets may not be committed yet; the response waits until they are.
-            self.reply_when_committed(token, response);
+            self.fx.reply_when_committed(token, response);
         } else {
             self.fx.reply(token, response);
         }

@@ -5,9 +5,12 @@ use ottla_types::{Offset, ProducerId};
 
 use super::{GroupShard, Phase};
 use crate::classic::ClassicGroup;
+use crate::consumer::ConsumerGroup;
 use crate::names::{GroupId, Now};
 use crate::records::{self, ReplayedRecord};
 use crate::registry::Group;
+use crate::share::ShareGroup;
+use crate::streams::StreamsGroup;
 
 /// A record read from the partition's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,13 +61,13 @@ impl GroupShard {
                 }
             }
             ReplayedRecord::Consumer { group, change } => {
-                self.replay_consumer_change(&group, change)
+                self.replay_change::<ConsumerGroup>(&group, change, record.value.is_none())
             }
             ReplayedRecord::Share { group, change } => {
-                self.replay_share_change(&group, change, record.value.is_none())
+                self.replay_change::<ShareGroup>(&group, change, record.value.is_none())
             }
             ReplayedRecord::Streams { group, change } => {
-                self.replay_streams_change(&group, change, record.value.is_none())
+                self.replay_change::<StreamsGroup>(&group, change, record.value.is_none())
             }
         }
     }
@@ -102,16 +105,16 @@ impl GroupShard {
         self.phase = Phase::Active;
         self.high_watermark = end;
         let Self { groups, fx, .. } = self;
-        for group in groups.classic_groups() {
+        for group in groups.all_of::<ClassicGroup>() {
             group.start_all_sessions(fx, now);
             // The size limit may have been lowered; the last members to rejoin are rejected.
             if fx.config.group_size_max < group.members().len() {
                 group.prepare_rebalance(fx, now);
             }
         }
-        self.finish_loading_consumer_groups(now);
-        self.finish_loading_share_groups(now);
-        self.finish_loading_streams_groups(now);
+        self.finish_loading::<ConsumerGroup>(now);
+        self.finish_loading::<ShareGroup>(now);
+        self.finish_loading::<StreamsGroup>(now);
         self.schedule_retention(now);
         let deleted = std::mem::take(&mut self.deleted_topics);
         self.topics_deleted(&deleted);

@@ -6,6 +6,7 @@ use crate::api::{
     SyncGroup,
 };
 use crate::classic::ClassicGroup;
+use crate::consumer::ConsumerGroup;
 use crate::journal::{Completion, Op};
 use crate::names::{GroupId, MemberId, Now, Token};
 use crate::records;
@@ -146,9 +147,9 @@ impl GroupShard {
     }
 
     pub(super) fn heartbeat(&mut self, now: Now, request: &Heartbeat, token: Token) {
-        if let Some(group) = self.groups.consumer_mut(&request.group) {
+        if let Some(group) = self.groups.get_as::<ConsumerGroup>(&request.group) {
             let result = group.classic_heartbeat(&mut self.fx, now, request);
-            self.reply_when_committed(token, Response::Heartbeat(result));
+            self.fx.reply_when_committed(token, Response::Heartbeat(result));
             return;
         }
         let result = if request.group.is_empty() {
@@ -169,7 +170,7 @@ impl GroupShard {
             response.error = Some(GroupError::InvalidGroupId);
         } else if let Some(group) = self.groups.classic_mut(&request.group) {
             response.members = group.leave(&mut self.fx, now, request.members);
-        } else if self.groups.consumer_mut(&request.group).is_some() {
+        } else if self.groups.get_as::<ConsumerGroup>(&request.group).is_some() {
             response.members =
                 self.classic_leave_consumer_group(now, &request.group, request.members);
         } else {
@@ -184,16 +185,7 @@ impl GroupShard {
         if pushed == self.fx.journal.pushed() {
             self.fx.reply(token, response);
         } else {
-            self.reply_when_committed(token, response);
-        }
-    }
-
-    /// Responds when all uncommitted records are committed.
-    pub(super) fn reply_when_committed(&mut self, token: Token, response: Response) {
-        if let Some(Completion::Reply { token, response }) =
-            self.fx.journal.after_all(Completion::Reply { token, response })
-        {
-            self.fx.reply(token, response);
+            self.fx.reply_when_committed(token, response);
         }
     }
 }

@@ -8,18 +8,18 @@ use ottla_codec::Str;
 use ottla_types::WallTime;
 
 use super::{
-    Change, Current, GroupEditor, Member, ShareGroup, Target, TargetEpoch, assignor, to_wire,
+    Change, Current, Member, Metadata, ShareGroup, Target, TargetEpoch, assignor, to_wire,
 };
 use crate::api::{
     ConsumerGroupHeartbeatResponse, GroupError, PartitionSet, Refused, ShareHeartbeat, StateWork,
 };
 use crate::config::GroupConfig;
-use crate::effects::Effects;
+use crate::editor::GroupEditor;
 use crate::generated::{
     share_group_current_member_assignment_value as current,
     share_group_target_assignment_member_value as target,
 };
-use crate::names::{Epoch, MemberId, Now, Topic};
+use crate::names::{Epoch, MemberId, Topic};
 use crate::records::text;
 use crate::topics::TopicMetadata;
 
@@ -57,18 +57,16 @@ pub(crate) fn check_heartbeat(
     Ok(())
 }
 
-impl GroupEditor<'_> {
+impl GroupEditor<'_, ShareGroup> {
     /// Handles a heartbeat that has passed [`check_heartbeat`].
     pub(crate) fn handle_heartbeat(
         &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        now: Now,
         heartbeat: &ShareHeartbeat,
     ) -> (ConsumerGroupHeartbeatResponse, StateWork) {
-        let (member, times) = (heartbeat.member.clone(), *fx.config.share_times(&self.group.id));
+        let (member, times) =
+            (heartbeat.member.clone(), *self.fx.config.share_times(&self.group.id));
         if heartbeat.epoch == Epoch::LEFT {
-            self.remove(fx, topics, &member);
+            self.remove(&member);
             let response = ConsumerGroupHeartbeatResponse {
                 member,
                 epoch: Epoch::LEFT,
@@ -79,26 +77,26 @@ impl GroupEditor<'_> {
         }
         let (before, subscription_changed) =
             (self.group.assigned_to(&member), self.update_subscription(heartbeat));
-        let (version, mut work) = (Some(topics.image.version()), StateWork::default());
+        let (version, mut work) = (Some(self.topics.image.version()), StateWork::default());
         let mut is_up_to_date = self.group.up_to_date_version == version;
         if !is_up_to_date {
             let names = self.group.subscribed_topics();
-            let hash = topics.group_hash(names.iter());
+            let hash = self.topics.group_hash(names.iter());
             if subscription_changed
                 || hash != self.group.hash()
-                || self.group.has_unassigned(topics, &names)
+                || self.group.has_unassigned(self.topics, &names)
             {
-                fx.share_rebalances += 1;
+                self.fx.share_rebalances += 1;
                 self.bump_epoch(hash);
             }
-            self.assign(topics, now, &names, times.assignment_interval);
-            let missing = self.group.uninitialized(&*topics.image, &names);
+            self.assign(&names, times.assignment_interval);
+            let missing = self.group.uninitialized(&*self.topics.image, &names);
             is_up_to_date =
                 missing.is_empty() && self.group.epoch() <= self.group.assignment_epoch();
             if !missing.is_empty()
-                && self.group.work_retry_deadline.is_none_or(|until| until <= now.mono)
+                && self.group.work_retry_deadline.is_none_or(|until| until <= self.now.mono)
             {
-                work = self.begin_initializing(&fx.config, &*topics.image, now, missing);
+                work = self.begin_initializing(missing);
             }
         }
         // A joining member has no epoch yet, and a member that sends its previous epoch has missed a response.
@@ -107,9 +105,9 @@ impl GroupEditor<'_> {
             .current_assignments
             .get(&member)
             .is_none_or(|it| it.member_epoch != heartbeat.epoch.0);
-        let (epoch, assigned) = self.reconcile(topics, &member);
+        let (epoch, assigned) = self.reconcile(&member);
         self.group.up_to_date_version = version.filter(|_| is_up_to_date);
-        fx.start_session(now, &self.group.id, &member, times.session_timeout);
+        self.fx.start_session(self.now, &self.group.id, &member, times.session_timeout);
         let send_assignment = has_stale_epoch || heartbeat.topics.is_some() || assigned != before;
         let assignment = assigned.into_iter().map(|(id, all)| (id, Vec::from_iter(all)));
         let interval = times.heartbeat_interval.min(if is_up_to_date {
@@ -123,18 +121,19 @@ impl GroupEditor<'_> {
     }
 
     /// Removes a member that has left or whose session has expired.
-    pub(crate) fn remove(
-        &mut self,
-        fx: &mut Effects,
-        topics: &mut TopicMetadata,
-        member: &MemberId,
-    ) {
-        self.set(Change::Current(member.clone(), None));
-        self.set(Change::Target(member.clone(), None));
-        self.set(Change::Member(member.clone(), None));
-        fx.share_rebalances += 1;
-        self.bump_epoch(topics.group_hash(self.group.subscribed_topics().iter()));
-        fx.end_session(&self.group.id, member);
+    pub(crate) fn remove(&mut self, member: &MemberId) {
+        self.apply(Change::Current(member.clone(), None));
+        self.apply(Change::Target(member.clone(), None));
+        self.apply(Change::Member(member.clone(), None));
+        self.fx.share_rebalances += 1;
+        let hash = self.topics.group_hash(self.group.subscribed_topics().iter());
+        self.bump_epoch(hash);
+        self.fx.end_session(&self.group.id, member);
+    }
+
+    pub(super) fn bump_epoch(&mut self, metadata_hash: i64) {
+        let epoch = self.group.epoch().next().0;
+        self.apply(Change::Metadata(Some(Metadata { epoch, metadata_hash })));
     }
 
     /// Stores the member's metadata and returns whether its subscribed topics changed.
@@ -152,31 +151,25 @@ impl GroupEditor<'_> {
         };
         let has_changed = old_names != Some(&new.subscribed_topic_names);
         if old != Some(&new) {
-            self.set(Change::Member(heartbeat.member.clone(), Some(new)));
+            self.apply(Change::Member(heartbeat.member.clone(), Some(new)));
         }
         has_changed
     }
 
     /// Recomputes the target assignment if it is stale and the assignment interval has passed.
-    fn assign(
-        &mut self,
-        topics: &TopicMetadata,
-        now: Now,
-        names: &BTreeSet<Topic>,
-        min_interval: Duration,
-    ) {
+    fn assign(&mut self, names: &BTreeSet<Topic>, min_interval: Duration) {
         let group = &*self.group;
         let last = WallTime::from_millis(
             group.target_epoch.as_ref().map_or(0, |it| it.assignment_timestamp),
         );
         if group.epoch() <= group.assignment_epoch()
-            || (last..last.plus(min_interval)).contains(&now.wall)
+            || (last..last.plus(min_interval)).contains(&self.now.wall)
         {
             return;
         }
         let initialized = group.initialized();
         let shared = names.iter().filter_map(|name| {
-            let id = topics.image.find(name)?.id;
+            let id = self.topics.image.find(name)?.id;
             let is_subscriber = |it: &Member| {
                 it.subscribed_topic_names.iter().any(|it| it.as_str() == name.as_str())
             };
@@ -191,19 +184,23 @@ impl GroupEditor<'_> {
             if before != after || !self.group.targets.contains_key(&id) {
                 let all = to_wire(&after)
                     .map(|(topic_id, partitions)| target::TopicPartition { topic_id, partitions });
-                self.set(Change::Target(id, Some(Target { topic_partitions: all.collect() })));
+                self.apply(Change::Target(id, Some(Target { topic_partitions: all.collect() })));
             }
         }
-        let (assignment_epoch, assignment_timestamp) = (self.group.epoch().0, now.wall.as_millis());
-        self.set(Change::TargetEpoch(Some(TargetEpoch { assignment_epoch, assignment_timestamp })));
+        let (assignment_epoch, assignment_timestamp) =
+            (self.group.epoch().0, self.now.wall.as_millis());
+        self.apply(Change::TargetEpoch(Some(TargetEpoch {
+            assignment_epoch,
+            assignment_timestamp,
+        })));
     }
 
     /// Assigns the member its target partitions for the topics that it still subscribes to.
-    fn reconcile(&mut self, topics: &TopicMetadata, member: &MemberId) -> (Epoch, PartitionSet) {
+    fn reconcile(&mut self, member: &MemberId) -> (Epoch, PartitionSet) {
         let (group, epoch) = (&*self.group, self.group.assignment_epoch());
         let names = group.members.get(member).into_iter().flat_map(|it| &it.subscribed_topic_names);
         let ids: BTreeSet<_> =
-            names.filter_map(|name: &Str| Some(topics.image.find(name)?.id)).collect();
+            names.filter_map(|name: &Str| Some(self.topics.image.find(name)?.id)).collect();
         let mut assigned = group.target_of(member);
         assigned.retain(|id, _| ids.contains(id));
         let old = group
@@ -220,7 +217,7 @@ impl GroupEditor<'_> {
                 state: STABLE,
                 assigned_partitions: all.collect(),
             };
-            self.set(Change::Current(member.clone(), Some(new)));
+            self.apply(Change::Current(member.clone(), Some(new)));
         }
         (epoch, assigned)
     }

@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 
 use ottla_types::{PartitionIndex, TopicId};
 
-use super::{Change, GroupEditor, Partitions, ShareGroup, to_partition_set, to_wire};
+use super::{Change, Partitions, ShareGroup, to_partition_set, to_wire};
 use crate::api::{PartitionSet, StateWork};
-use crate::config::GroupConfig;
+use crate::editor::GroupEditor;
 use crate::generated::share_group_state_partition_metadata_value::{
     TopicInfo, TopicPartitionsInfo,
 };
-use crate::names::{Epoch, Now, Topic};
+use crate::names::{Epoch, Topic};
 use crate::records::text;
 use crate::topics::Topics;
 
@@ -49,16 +49,6 @@ impl ShareGroup {
         self.state_partitions() != StatePartitions::default()
     }
 
-    /// Allows the next heartbeat to retry, because the request that would have issued the work has failed.
-    pub(crate) fn allow_work_retry(&mut self) {
-        self.work_retry_deadline = None;
-    }
-
-    /// Records the group epoch at the end of loading.
-    pub(crate) fn finish_loading(&mut self) {
-        self.epoch_at_load = self.epoch();
-    }
-
     /// The partitions for which an initialization with a state epoch above `epoch` may still be in flight.
     fn superseded(&self, epoch: Epoch, partitions: &PartitionSet) -> PartitionSet {
         let mut superseded = PartitionSet::new();
@@ -81,12 +71,8 @@ impl ShareGroup {
     }
 }
 
-impl GroupEditor<'_> {
-    fn update_state_partitions(
-        &mut self,
-        topics: &dyn Topics,
-        change: impl FnOnce(&mut StatePartitions),
-    ) {
+impl GroupEditor<'_, ShareGroup> {
+    fn update_state_partitions(&mut self, change: impl FnOnce(&mut StatePartitions)) {
         let before = self.group.state_partitions();
         let mut after = before.clone();
         change(&mut after);
@@ -94,7 +80,7 @@ impl GroupEditor<'_> {
             return;
         }
         // The share coordinators clean up deleted topics on their own.
-        let name = |id| topics.name_of(TopicId(id)).map(|name| text(&name));
+        let name = |id| self.topics.image.name_of(TopicId(id)).map(|name| text(&name));
         let with_names = |all: &PartitionSet| {
             Vec::from_iter(to_wire(all).filter_map(|(topic_id, partitions)| {
                 Some(TopicPartitionsInfo { topic_id, topic_name: name(topic_id)?, partitions })
@@ -104,59 +90,41 @@ impl GroupEditor<'_> {
             .deleting
             .iter()
             .filter_map(|id| Some(TopicInfo { topic_id: id.0, topic_name: name(id.0)? }));
-        self.set(Change::Partitions(Some(Partitions {
+        self.apply(Change::Partitions(Some(Partitions {
             initializing_topics: with_names(&after.initializing),
             initialized_topics: with_names(&after.initialized),
             deleting_topics: deleting.collect(),
         })));
     }
 
-    fn issue_work(
-        &mut self,
-        config: &GroupConfig,
-        now: Now,
-        partitions: PartitionSet,
-    ) -> StateWork {
+    fn issue_work(&mut self, partitions: PartitionSet) -> StateWork {
         if !partitions.is_empty() {
             self.group.work_retry_deadline =
-                Some(now.mono.after(config.share_initialize_retry_interval));
+                Some(self.now.mono.after(self.fx.config.share_initialize_retry_interval));
         }
         StateWork { epoch: self.group.epoch(), partitions }
     }
 
-    pub(super) fn begin_initializing(
-        &mut self,
-        config: &GroupConfig,
-        topics: &dyn Topics,
-        now: Now,
-        partitions: PartitionSet,
-    ) -> StateWork {
-        self.update_state_partitions(topics, |state| {
+    pub(super) fn begin_initializing(&mut self, partitions: PartitionSet) -> StateWork {
+        self.update_state_partitions(|state| {
             add(&mut state.initializing, &partitions);
             state.deleting.retain(|id| !partitions.contains_key(id));
         });
         let (epoch, pending) = (self.group.epoch(), &mut self.group.pending_state_epochs);
-        pending.retain(|(id, _), _| topics.name_of(*id).is_some());
+        pending.retain(|(id, _), _| self.topics.image.name_of(*id).is_some());
         pending.extend(flatten(&partitions).map(|key| (key, epoch)));
-        self.issue_work(config, now, partitions)
+        self.issue_work(partitions)
     }
 
     /// Starts reinitializing `partitions` in a new group epoch, which fences leaders that still have the old state.
-    pub(crate) fn reset(
-        &mut self,
-        config: &GroupConfig,
-        topics: &dyn Topics,
-        now: Now,
-        partitions: PartitionSet,
-    ) -> StateWork {
+    pub(crate) fn reset(&mut self, partitions: PartitionSet) -> StateWork {
         self.bump_epoch(self.group.hash());
-        self.begin_initializing(config, topics, now, partitions)
+        self.begin_initializing(partitions)
     }
 
     /// Marks partitions as initialized unless `work` was superseded for them. Returns the superseded partitions.
     pub(crate) fn complete_initialization(
         &mut self,
-        topics: &dyn Topics,
         work: StateWork,
         mut done: PartitionSet,
     ) -> PartitionSet {
@@ -165,22 +133,17 @@ impl GroupEditor<'_> {
         let replaced = self.group.superseded(work.epoch, &requested);
         subtract(&mut requested, &replaced);
         subtract(&mut done, &superseded);
-        self.mark_initialized(topics, &requested, &done);
+        self.mark_initialized(&requested, &done);
         superseded
     }
 
     /// Marks the partitions in `done` as initialized. Failed partitions remain initializing, since they may have state.
-    pub(crate) fn mark_initialized(
-        &mut self,
-        topics: &dyn Topics,
-        requested: &PartitionSet,
-        done: &PartitionSet,
-    ) {
+    pub(crate) fn mark_initialized(&mut self, requested: &PartitionSet, done: &PartitionSet) {
         self.group.work_retry_deadline.take_if(|_| !requested.is_empty());
         for key in flatten(done) {
             self.group.pending_state_epochs.remove(&key);
         }
-        self.update_state_partitions(topics, |state| {
+        self.update_state_partitions(|state| {
             // The group's state may have been deleted in the meantime.
             let mut done = done.clone();
             done.retain(|id, _| state.initializing.contains_key(id));
@@ -189,15 +152,9 @@ impl GroupEditor<'_> {
         });
     }
 
-    pub(crate) fn begin_deleting(
-        &mut self,
-        config: &GroupConfig,
-        topics: &dyn Topics,
-        now: Now,
-        topic_ids: Option<&[TopicId]>,
-    ) -> StateWork {
-        let mut partitions = PartitionSet::new();
-        self.update_state_partitions(topics, |state| {
+    pub(crate) fn begin_deleting(&mut self, topic_ids: Option<&[TopicId]>) -> StateWork {
+        let (mut partitions, topics) = (PartitionSet::new(), self.topics.image.clone());
+        self.update_state_partitions(|state| {
             let tracked =
                 state.initialized.keys().chain(state.initializing.keys()).chain(&state.deleting);
             for id in Vec::from_iter(
@@ -207,18 +164,16 @@ impl GroupEditor<'_> {
                 state.initializing.remove(&id);
                 state.deleting.remove(&id);
                 partitions
-                    .extend(topics.name_of(id).and_then(|name| all_partitions(topics, &name)));
+                    .extend(topics.name_of(id).and_then(|name| all_partitions(&*topics, &name)));
             }
             state.deleting.extend(partitions.keys());
         });
-        self.issue_work(config, now, partitions)
+        self.issue_work(partitions)
     }
 
-    pub(crate) fn mark_deleted(&mut self, topics: &dyn Topics, topic_ids: &[TopicId]) {
+    pub(crate) fn mark_deleted(&mut self, topic_ids: &[TopicId]) {
         self.group.work_retry_deadline = None;
-        self.update_state_partitions(topics, |state| {
-            state.deleting.retain(|id| !topic_ids.contains(id))
-        });
+        self.update_state_partitions(|state| state.deleting.retain(|id| !topic_ids.contains(id)));
     }
 }
 

@@ -10,11 +10,12 @@ use ottla_types::WallTime;
 use super::assignor::{self, StreamThread};
 use super::reconcile::MemberState;
 use super::topology::{ResolvedTopology, topologies_equal, validate};
-use super::{Change, GroupEditor, Member, Metadata, StreamsGroup, TargetEpoch, Topology};
+use super::{Change, Member, Metadata, StreamsGroup, TargetEpoch, Topology};
 use crate::api::{
     GroupError, Refused, StreamsAssignment, StreamsHeartbeat, StreamsResponse, StreamsStatus, Tasks,
 };
 use crate::config::{GroupConfig, StreamsSettings};
+use crate::editor::GroupEditor;
 use crate::effects::Effects;
 use crate::generated::streams_group_metadata_value::LastAssignmentConfig;
 use crate::names::{Epoch, MemberId, Now};
@@ -122,7 +123,7 @@ impl StreamsGroup {
     }
 
     /// Restarts a member's session timer and, if it is revoking tasks, its rebalance timer.
-    pub(crate) fn restart_member_timers(&self, fx: &mut Effects, now: Now, id: &MemberId) {
+    pub(super) fn restart_member_timers(&self, fx: &mut Effects, now: Now, id: &MemberId) {
         let Some(member) = self.members.get(id) else { return };
         fx.start_session(
             now,
@@ -183,25 +184,23 @@ impl StreamsGroup {
     }
 }
 
-impl GroupEditor<'_> {
+impl GroupEditor<'_, StreamsGroup> {
     /// Handles a heartbeat that has passed [`check_heartbeat`].
     pub(crate) fn handle_heartbeat(
         &mut self,
-        fx: &mut Effects,
-        topics: &TopicMetadata,
-        now: Now,
-        (heartbeat, resolved): (&StreamsHeartbeat, Arc<ResolvedTopology>),
+        heartbeat: &StreamsHeartbeat,
+        resolved: Arc<ResolvedTopology>,
     ) -> StreamsAssignment {
-        let (id, settings) = (&heartbeat.member, *fx.config.streams_settings(&self.group.id));
+        let (id, settings) = (&heartbeat.member, *self.fx.config.streams_settings(&self.group.id));
         if self.group.is_empty() {
-            self.group.initial_delay_deadline = Some(now.mono.after(settings.initial_delay));
+            self.group.initial_delay_deadline = Some(self.now.mono.after(settings.initial_delay));
             self.group.shutdown_requested_by = None;
         }
         if heartbeat.shuts_down {
             self.group.shutdown_requested_by.get_or_insert_with(|| id.clone());
         }
         if heartbeat.epoch == Epoch::LEFT {
-            self.remove(fx, id);
+            self.remove(id);
             return StreamsAssignment { epoch: Epoch::LEFT, ..Default::default() };
         }
         heartbeat
@@ -210,7 +209,7 @@ impl GroupEditor<'_> {
             .for_each(|reported| self.group.update_task_offsets(id, reported, &resolved));
         let has_changed = self.update_member(heartbeat) || self.group.has_caught_up(id, &settings);
         if let Some(new) = self.group.new_topology(heartbeat) {
-            self.set(Change::Topology(Some(new.clone())));
+            self.apply(Change::Topology(Some(new.clone())));
         }
         if self
             .group
@@ -220,8 +219,8 @@ impl GroupEditor<'_> {
         {
             self.group.endpoints = None;
         }
-        self.update_epoch(fx, has_changed, &resolved, &settings);
-        let delay = self.assign(now, &resolved, &settings);
+        self.update_epoch(has_changed, &resolved, &settings);
+        let delay = self.assign(&resolved, &settings);
         let next_assignment = self.group.next_assignment(id, heartbeat.owned.as_ref());
         let is_up_to_date = self.group.current_assignments.get(id).is_some_and(|old| {
             let tasks = || next_assignment.as_ref().unwrap_or(old).assigned.keys();
@@ -231,12 +230,12 @@ impl GroupEditor<'_> {
                 && heartbeat.owned.as_ref().is_none_or(|owned| owned.iter().eq(tasks()))
         });
         if next_assignment.is_some() {
-            self.set(Change::Current(id.clone(), next_assignment));
-            self.group.restart_member_timers(fx, now, id);
+            self.apply(Change::Current(id.clone(), next_assignment));
+            self.group.restart_member_timers(self.fx, self.now, id);
         } else {
-            fx.start_session(now, &self.group.id, id, settings.times.session_timeout);
+            self.fx.start_session(self.now, &self.group.id, id, settings.times.session_timeout);
         }
-        let (endpoints_epoch, endpoints) = self.group.endpoints(&*topics.image);
+        let (endpoints_epoch, endpoints) = self.group.endpoints(&*self.topics.image);
         let current = self
             .group
             .current_assignments
@@ -264,18 +263,18 @@ impl GroupEditor<'_> {
     }
 
     /// Removes a member that has left, or whose session timeout or rebalance timeout has expired.
-    pub(crate) fn remove(&mut self, fx: &mut Effects, id: &MemberId) {
-        self.set(Change::Current(id.clone(), None));
-        self.set(Change::Target(id.clone(), None));
-        self.set(Change::Member(id.clone(), None));
-        self.bump_epoch(fx, self.group.metadata.clone().unwrap_or_default());
-        fx.end_session(&self.group.id, id);
-        fx.timers.cancel(&TimerKey::Rebalance(self.group.id.clone(), id.clone()));
+    pub(crate) fn remove(&mut self, id: &MemberId) {
+        self.apply(Change::Current(id.clone(), None));
+        self.apply(Change::Target(id.clone(), None));
+        self.apply(Change::Member(id.clone(), None));
+        self.bump_epoch(self.group.metadata.clone().unwrap_or_default());
+        self.fx.end_session(&self.group.id, id);
+        self.fx.timers.cancel(&TimerKey::Rebalance(self.group.id.clone(), id.clone()));
     }
 
-    fn bump_epoch(&mut self, fx: &mut Effects, metadata: Metadata) {
-        fx.streams_rebalances += 1;
-        self.set(Change::Metadata(Some(Metadata {
+    fn bump_epoch(&mut self, metadata: Metadata) {
+        self.fx.streams_rebalances += 1;
+        self.apply(Change::Metadata(Some(Metadata {
             epoch: self.group.epoch().next().0,
             ..metadata
         })));
@@ -301,7 +300,7 @@ impl GroupEditor<'_> {
         };
         let has_changed = existing != Some(&new);
         if has_changed {
-            self.set(Change::Member(heartbeat.member.clone(), Some(new)));
+            self.apply(Change::Member(heartbeat.member.clone(), Some(new)));
         }
         has_changed
     }
@@ -309,7 +308,6 @@ impl GroupEditor<'_> {
     /// Bumps the group epoch if any input to the assignor has changed.
     fn update_epoch(
         &mut self,
-        fx: &mut Effects,
         has_changed: bool,
         resolved: &ResolvedTopology,
         settings: &StreamsSettings,
@@ -326,14 +324,13 @@ impl GroupEditor<'_> {
             ..self.group.metadata.clone().unwrap_or_default()
         };
         if has_changed || self.group.metadata.as_ref() != Some(&new) {
-            self.bump_epoch(fx, new);
+            self.bump_epoch(new);
         }
     }
 
     /// Recomputes the target assignment if it is stale. If a setting delays the computation, returns its name.
     fn assign(
         &mut self,
-        now: Now,
         resolved: &ResolvedTopology,
         settings: &StreamsSettings,
     ) -> Option<&'static str> {
@@ -341,13 +338,13 @@ impl GroupEditor<'_> {
         if group.epoch() <= group.assignment_epoch() {
             return None;
         }
-        if group.initial_delay_deadline.is_some_and(|until| now.mono < until) {
+        if group.initial_delay_deadline.is_some_and(|until| self.now.mono < until) {
             return Some("initial rebalance delay");
         }
         let last = WallTime::from_millis(
             group.target_epoch.as_ref().map_or(0, |it| it.assignment_timestamp),
         );
-        if (last..last.plus(settings.times.assignment_interval)).contains(&now.wall) {
+        if (last..last.plus(settings.times.assignment_interval)).contains(&self.now.wall) {
             return Some("assignment interval");
         }
         let no_tasks = Tasks::new();
@@ -362,10 +359,14 @@ impl GroupEditor<'_> {
         }
         targets.retain(|id, tasks| group.targets.get(id) != Some(tasks));
         for (id, tasks) in targets {
-            self.set(Change::Target(id, Some(tasks)));
+            self.apply(Change::Target(id, Some(tasks)));
         }
-        let (assignment_epoch, assignment_timestamp) = (self.group.epoch().0, now.wall.as_millis());
-        self.set(Change::TargetEpoch(Some(TargetEpoch { assignment_epoch, assignment_timestamp })));
+        let (assignment_epoch, assignment_timestamp) =
+            (self.group.epoch().0, self.now.wall.as_millis());
+        self.apply(Change::TargetEpoch(Some(TargetEpoch {
+            assignment_epoch,
+            assignment_timestamp,
+        })));
         None
     }
 }
