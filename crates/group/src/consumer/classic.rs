@@ -14,7 +14,7 @@ use super::member::{
 };
 use super::partitions::PartitionCursor;
 use super::{Change, ConsumerGroup};
-use crate::api::{GroupError, JoinGroup, SyncGroup, TopicView};
+use crate::api::{GroupError, JoinGroup, SyncGroup};
 use crate::classic::ClassicGroup;
 use crate::config::GroupConfig;
 use crate::editor::{EditableGroup, GroupEditor};
@@ -254,13 +254,8 @@ impl GroupEditor<'_, ConsumerGroup> {
         let rebalance_timeout = from_millis(join.subscription.rebalance_timeout_ms);
         let target_update =
             if join.downgrades { TargetUpdate::Keep } else { TargetUpdate::Recompute };
-        let (_, next) = self.update_member(
-            id,
-            join.subscription,
-            target_update,
-            Some(&join.owned),
-            &TopicView::default(),
-        );
+        let (_, next) =
+            self.update_member(id, join.subscription, target_update, Some(&join.owned), None);
         self.fx.timers.cancel(&TimerKey::MemberJoin(self.group.id.clone(), id.clone()));
         let at = self.now.mono.after(rebalance_timeout);
         self.fx.timers.schedule(at, Timer::MemberSync(self.group.id.clone(), id.clone()));

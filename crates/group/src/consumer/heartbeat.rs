@@ -251,7 +251,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             subscription,
             TargetUpdate::Recompute,
             heartbeat.owned.as_deref(),
-            view,
+            Some(view),
         );
         let is_full_request = heartbeat.rebalance_timeout.is_some()
             && (heartbeat.topics.is_some() || heartbeat.regex.is_some())
@@ -274,7 +274,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         subscription: Subscription,
         target_update: TargetUpdate,
         owned: Option<&[(TopicId, Vec<PartitionIndex>)]>,
-        view: &TopicView,
+        view: Option<&TopicView>,
     ) -> (Member, Arc<CurrentAssignment>) {
         let before = self.group.member(id).cloned().unwrap_or_default();
         let names_changed = subscription.topics != before.subscription.topics;
@@ -298,7 +298,10 @@ impl GroupEditor<'_, ConsumerGroup> {
                 None => old.is_some(),
             };
         }
-        self.schedule_resolve(regex_changed && new_to_group, view);
+        // A classic member's request carries no topic permissions, so resolution waits for another member's heartbeat.
+        if let Some(view) = view {
+            self.schedule_resolve(regex_changed && new_to_group, view);
+        }
         let bump = names_changed || resolved;
         if bump || self.group.needs_metadata_refresh(self.now) {
             self.refresh_topic_metadata(bump);
