@@ -54,19 +54,19 @@ pub enum Leaderless {
     Wait,
 }
 
-/// Returns the new offsets, and the partitions that fell back to the latest offset.
+/// Returns the new offsets, and the partitions that fell back to the latest offset. Waits for missing leaders, so that no
+/// partition is skipped.
 pub async fn plan(
     admin: &Admin,
     partitions: &[Partition],
     target: ResetTarget,
-    leaderless: Leaderless,
 ) -> Result<(PartitionOffsets, Vec<Partition>), ClientError> {
-    let lookup = |spec| lookup_offsets(admin, partitions, spec, leaderless);
+    let lookup = |spec| lookup_offsets(admin, partitions, spec, Leaderless::Wait);
     let mut offsets = match target {
         ResetTarget::Earliest => return Ok((lookup(OffsetSpec::Earliest).await?, Vec::new())),
         ResetTarget::Latest => return Ok((lookup(OffsetSpec::Latest).await?, Vec::new())),
         ResetTarget::Explicit(requested) => {
-            return Ok((clamp_to_log_range(admin, requested, leaderless).await?, Vec::new()));
+            return Ok((clamp_to_log_range(admin, requested).await?, Vec::new()));
         }
         ResetTarget::Timestamp(time) => lookup(OffsetSpec::At(time)).await?,
         ResetTarget::Committed(committed) => {
@@ -75,18 +75,17 @@ pub async fn plan(
     };
     let missing = BTreeSet::from_iter(partitions.iter().filter(|key| !offsets.contains_key(*key)));
     let missing: Vec<Partition> = missing.into_iter().cloned().collect();
-    offsets.extend(lookup_offsets(admin, &missing, OffsetSpec::Latest, leaderless).await?);
+    offsets.extend(lookup_offsets(admin, &missing, OffsetSpec::Latest, Leaderless::Wait).await?);
     Ok((offsets, missing))
 }
 
 async fn clamp_to_log_range(
     admin: &Admin,
     requested: PartitionOffsets,
-    leaderless: Leaderless,
 ) -> Result<PartitionOffsets, ClientError> {
     let partitions = Vec::from_iter(requested.keys().cloned());
-    let starts = lookup_offsets(admin, &partitions, OffsetSpec::Earliest, leaderless).await?;
-    let ends = lookup_offsets(admin, &partitions, OffsetSpec::Latest, leaderless).await?;
+    let starts = lookup_offsets(admin, &partitions, OffsetSpec::Earliest, Leaderless::Wait).await?;
+    let ends = lookup_offsets(admin, &partitions, OffsetSpec::Latest, Leaderless::Wait).await?;
     let clamped = requested.into_iter().filter_map(|(key, offset)| {
         let offset = offset.min(*ends.get(&key)?).max(*starts.get(&key)?);
         Some((key, offset))

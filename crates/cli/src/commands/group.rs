@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, Subcommand};
 use ottla_cli_support::counted;
-use ottla_cli_support::offset_reset::{self, Leaderless, PartitionOffsets, ResetTarget};
+use ottla_cli_support::offset_reset::{self, PartitionOffsets, ResetTarget};
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError};
 use ottla_client::Admin;
 use ottla_types::{Offset, PartitionIndex, Timestamp};
@@ -260,7 +260,7 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
             })?,
         _ => ResetTarget::Latest,
     };
-    let (targets, _) = offset_reset::plan(admin, &partitions, target, Leaderless::Wait).await?;
+    let (targets, _) = offset_reset::plan(admin, &partitions, target).await?;
     let moves = targets.iter().map(|((topic, index), to)| OffsetChange {
         topic: topic.clone(),
         partition: index.0,

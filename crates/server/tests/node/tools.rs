@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{NodeOptions, Process, Signal, TempDir, run_with_timeout, wait_until};
+use ottla_testkit::{Cluster, NodeOptions, Process, Signal, TempDir, run_with_timeout, wait_until};
 
 use crate::support::{binary, run_ok, running_node};
 
@@ -82,5 +82,29 @@ fn unimplemented_kafka_script_is_not_parsed_as_an_ottla_command() -> Result<()> 
     let result = run_with_timeout(&mut command, "", TIMEOUT)?;
     ensure!(result.code == Some(1) && result.stdout.is_empty(), "{:?}", result.code);
     ensure!(result.stderr.contains("Apache Kafka's own tool works"), "{}", result.stderr);
+    Ok(())
+}
+
+#[test]
+fn offset_reset_from_a_file_changes_nothing_if_a_partition_has_no_leader() -> Result<()> {
+    let cluster = Cluster::start(3, &[])?;
+    cluster.ottla(&["topic", "create", "t", "-p", "3", "-r", "1"], "")?;
+    // Creates `__consumer_offsets` while all its replicas can be placed.
+    cluster.ottla(&["consume", "t", "--group", "other", "--exit-at-end"], "")?;
+    cluster.stop_node(3)?;
+    let bootstrap = cluster.bootstrap_of(1);
+    wait_until("a partition without a leader", TIMEOUT, || {
+        let partitions = cluster.partitions_at(bootstrap, "t").unwrap_or_default();
+        partitions.iter().any(|partition| partition.leader.is_none())
+    })?;
+    let dir = TempDir::new("tools")?;
+    let file = dir.path().join("offsets.csv");
+    std::fs::write(&file, "t,0,0\nt,1,0\nt,2,0\n")?;
+    let mut command = tool_command(&dir, "kafka-consumer-groups.sh")?;
+    command.args(["--bootstrap-server", bootstrap, "--group", "g", "--reset-offsets", "--execute"]);
+    let output = run_with_timeout(command.arg("--from-file").arg(file), "", TIMEOUT)?;
+    ensure!(output.stdout.contains("have no leader"), "{}{}", output.stdout, output.stderr);
+    let groups = run_ok(&["-b", bootstrap, "group", "list"], "")?;
+    ensure!(!groups.lines().any(|line| line.starts_with("g ")), "{groups}");
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `kafka-consumer-groups --reset-offsets`: changes the committed offsets of inactive groups.
 
-use ottla_cli_support::offset_reset::{self, Leaderless, PartitionOffsets, ResetTarget};
+use ottla_cli_support::offset_reset::{self, PartitionOffsets, ResetTarget};
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError, OffsetsByGroup};
 use ottla_client::Admin;
 use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
@@ -174,7 +174,7 @@ async fn plan_for_target(
     target: ResetTarget,
 ) -> ToolResult<ResetPlan> {
     let warns_of_fallback = matches!(target, ResetTarget::Timestamp(_));
-    let planned = offset_reset::plan(admin, partitions, target, Leaderless::Skip).await;
+    let planned = offset_reset::plan(admin, partitions, target).await;
     let (plan, mut empty) = planned.map_err(runtime_exception)?;
     if warns_of_fallback {
         sort_in_hash_order(&mut empty, |key| key);
@@ -234,6 +234,7 @@ pub(in crate::tools) async fn plan_from_file(
         return Ok(ResetPlan::new());
     };
     let partitions = requested.keys().cloned().collect();
+    ensure_partitions_have_leaders(admin, &partitions).await?;
     plan_for_target(admin, &partitions, ResetTarget::Explicit(requested.clone())).await
 }
 
