@@ -1,7 +1,7 @@
 //! `cargo xtask bench compare`: runs the suites that compare Ottla with Apache Kafka.
 //!
-//! In each round the contestants take turns, and their order is reversed in the next round, so that a slow period of
-//! the machine affects all of them.
+//! Except in `failover`, the contestants take turns in each round, and their order is reversed in the next round, so
+//! that a slow period of the machine affects all of them.
 
 use std::path::PathBuf;
 
@@ -103,5 +103,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     }
     let file = raw::save(workspace, "compare", serde_json::to_value(&results)?)?;
     outcome?;
+    let failures: usize = results.suites().flatten().map(|row| row.failures(OTTLA)).sum();
+    ensure!(failures == 0, "{failures} of Ottla's measurements failed; see the errors above");
     if arguments.is_complete() { page::update_docs(&workspace.root, &file) } else { Ok(()) }
 }

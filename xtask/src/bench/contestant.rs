@@ -239,5 +239,41 @@ pub(super) fn run_load(
     let output = child.wait_with_output()?;
     ensure!(output.status.success(), "ottla load exited with {}: {last_line}", output.status);
     ensure!(markers.next().is_none(), "ottla load did not report the start of each phase");
-    Ok(serde_json::from_slice(&output.stdout)?)
+    let summary = serde_json::from_slice(&output.stdout)?;
+    check_complete(&summary)?;
+    Ok(summary)
+}
+
+/// Fails unless every record was acknowledged. Others have no latency sample, which would improve the result.
+fn check_complete(summary: &Value) -> Result<()> {
+    // The default `gracefulStop`; only a run that abandons iterations lasts this long.
+    const GRACEFUL_STOP_MS: f64 = 30_000.0;
+    for (metric, field) in [
+        ("kafka_produce_failed", "passes"),
+        ("kafka_errors", "count"),
+        ("dropped_iterations", "count"),
+    ] {
+        let count = summary["metrics"][metric][field].as_u64().unwrap_or(0);
+        ensure!(count == 0, "{metric} is {count}");
+    }
+    let millis = summary["state"]["testRunDurationMs"].as_f64().context("no duration")?;
+    ensure!(millis < GRACEFUL_STOP_MS, "some iterations did not finish");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_with_unacknowledged_records_is_rejected() {
+        let check = |metrics: Value, millis: u32| {
+            check_complete(&json!({"metrics": metrics, "state": {"testRunDurationMs": millis}}))
+        };
+        assert!(check(json!({"kafka_produce_failed": {"passes": 0, "fails": 9}}), 2000).is_ok());
+        assert!(check(json!({"kafka_produce_failed": {"passes": 1, "fails": 8}}), 2000).is_err());
+        assert!(check(json!({"kafka_errors": {"count": 1}}), 2000).is_err());
+        assert!(check(json!({"dropped_iterations": {"count": 1}}), 2000).is_err());
+        assert!(check(json!({}), 32_000).is_err());
+    }
 }

@@ -30,7 +30,6 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
 fn measure_turn(broker: &Broker, results: &mut Results) -> Result<()> {
     let mut add =
         |scenario, metric, value| results.add([SUITE, scenario, metric], broker.name, Some(value));
-    let is_ottla = broker.kind() == NodeKind::Ottla;
     let http = format!("127.0.0.1:{}", free_port()?);
     let mut nodes = broker.prepare(1, options(&[("ottla.http.listener", &http)]))?;
     let mut node = nodes.pop().context("no node")?;
@@ -61,13 +60,14 @@ fn measure_turn(broker: &Broker, results: &mut Results) -> Result<()> {
     node.start_with_timeout(broker.kind(), NODE_TIMEOUT)?;
     produce_to_every_topic(&node)?;
     add(MANY, "recovery from kill -9, s", start.elapsed().as_secs_f64());
-    // Kafka has no metrics endpoint, and its heap hides the memory of connections.
-    let extras =
-        is_ottla.then(|| anyhow::Ok((connection_bytes(&node)?, scrape_cpu(&node, &http)?)));
-    let extras = extras.transpose()?;
+    std::thread::sleep(SETTLE_TIME);
     add(MANY, "clean shutdown, s", node.stop_with_timeout(NODE_TIMEOUT)?.as_secs_f64());
-    if let Some((bytes, cpu)) = extras {
-        add(MANY, "CPU per scrape, ms", cpu.as_secs_f64() * 1e3);
+
+    // Kafka has no metrics endpoint, and its heap hides the memory of connections.
+    if broker.kind() == NodeKind::Ottla {
+        node.restart()?;
+        let bytes = connection_bytes(&node)?;
+        add(MANY, "CPU per scrape, ms", scrape_cpu(&node, &http)?.as_secs_f64() * 1e3);
         add("5,000 idle connections", "memory per connection, kB", bytes as f64 / 1e3);
     }
     Ok(())

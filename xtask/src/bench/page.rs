@@ -129,7 +129,8 @@ fn escape(text: &str) -> String {
 
 fn html(results: &Results, setup: &str, link: &str) -> String {
     let mut counts = [("Better than Kafka", 0), ("Tie", 0), ("Worse than Kafka", 0)];
-    for verdict in results.suites().flatten().filter_map(|row| row.verdict(KAFKA)) {
+    let broker_rows = results.suites().flatten().filter(|row| row.suite != super::producers::SUITE);
+    for verdict in broker_rows.filter_map(|row| row.verdict(KAFKA)) {
         let index = match verdict {
             Verdict::Better(_) => 0,
             Verdict::Tie => 1,
@@ -138,7 +139,7 @@ fn html(results: &Results, setup: &str, link: &str) -> String {
         counts[index].1 += 1;
     }
     let tiles = counts
-        .map(|(title, count)| format!("<section>{title}<b>{count}</b>results</section>"))
+        .map(|(title, count)| format!("<section>{title}<b>{count}</b>broker results</section>"))
         .concat();
     let suites: String = results.suites().map(suite_html).collect();
     format!(

@@ -1,6 +1,7 @@
 //! The `producers` suite: Ottla's producer, Kafka's and librdkafka's, with the same configs and against the same Ottla
 //! node. Each runs in its own perf tool, and is timed from process start to exit.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -31,10 +32,18 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
         for (millions, bytes) in [(5, 100), (1, 1024)] {
             let (records, scenario) =
                 (millions * 1_000_000, format!("{millions} million {bytes}-byte records"));
+            // With `--record-size`, Kafka's tool would spend its time generating random bytes.
+            let payload = node.nodes[0].dir().join("payload");
+            std::fs::write(&payload, "x".repeat(bytes) + "\n")?;
             for client in &clients {
                 ottla_at(&node.bootstrap, &["topic", "create", "bench", "--partitions", "1"], "")?;
-                let [real, user, system] =
-                    time(&command(client, &node.bootstrap, records, bytes)?)?;
+                let command = command(client, &node.bootstrap, records, &payload, bytes)?;
+                let [real, user, system] = time(&command)?;
+                // Kafka's tool exits with 0 even if sends fail.
+                let last =
+                    ["consume", "bench", "--offset", &(records - 1).to_string(), "--exit-at-end"];
+                let stored = ottla_at(&node.bootstrap, &last, "")?;
+                ensure!(!stored.is_empty(), "{client} did not deliver all records");
                 node.delete_topic()?;
                 let cpu = (user + system) * 1e6 / f64::from(records);
                 results.add([SUITE, &scenario, "client CPU, µs/record"], client, Some(cpu));
@@ -50,10 +59,17 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
     Ok(())
 }
 
-fn command(client: &str, bootstrap: &str, records: u32, bytes: u32) -> Result<Command> {
+fn command(
+    client: &str,
+    bootstrap: &str,
+    records: u32,
+    payload: &Path,
+    bytes: usize,
+) -> Result<Command> {
     let configs = ["enable.idempotence=true", "batch.size=131072", "linger.ms=5"];
     let flags = format!(
-        "--topic bench --num-records {records} --record-size {bytes} --throughput -1 --bootstrap-server {bootstrap} --command-property {}",
+        "--topic bench --num-records {records} --payload-file {} --throughput -1 --bootstrap-server {bootstrap} --command-property {}",
+        payload.display(),
         configs.join(" ")
     );
     let (mut command, arguments) = match client {

@@ -79,7 +79,11 @@ impl Row {
         Spread::of(self.values(contestant).flatten())
     }
 
+    /// Returns `None` unless both contestants were measured, and all their runs succeeded.
     pub(super) fn verdict(&self, other: &str) -> Option<Verdict> {
+        if 0 < self.failures(OTTLA) + self.failures(other) {
+            return None;
+        }
         let (ottla, other) = (self.spread(OTTLA)?, self.spread(other)?);
         let ratio = ottla.median.max(other.median) / ottla.median.min(other.median);
         Some(if ottla.min <= other.max && other.min <= ottla.max {
@@ -155,7 +159,7 @@ mod tests {
 
     #[test]
     fn failed_runs_are_counted_and_give_no_verdict() {
-        let row = row("MB/s", &[Some(1.0), None], &[None, Some(f64::INFINITY)]);
+        let row = row("MB/s", &[Some(1.0), None], &[None, Some(9.0), Some(f64::INFINITY)]);
         assert_eq!((row.failures(OTTLA), row.failures("other")), (1, 2));
         assert_eq!(row.verdict("other"), None);
     }

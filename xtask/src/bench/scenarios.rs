@@ -65,6 +65,7 @@ const FSYNC: Suite = Suite {
         ("small-requests", &[RECORD_CPU, RECORD_RATE]),
         ("transactions", &[RECORD_CPU, RECORD_RATE]),
         ("latency", &[E2E_P50, E2E_P99]),
+        ("small-records", &[WRITE_CPU, RECORD_RATE]),
     ],
 };
 
@@ -155,7 +156,9 @@ pub(super) fn measure(arguments: &Arguments, driver: &Driver, results: &mut Resu
 impl Suite {
     fn start(&self, arguments: &Arguments, driver: &Driver) -> Result<Vec<Contestant>> {
         let start_broker = |broker: &Broker| {
-            let mut options = options(&[("ottla.durability", self.durability)]);
+            // With the default backoff of 20 ms, Kafka's transactions would mostly measure that sleep.
+            let backoff = ("add.partitions.to.txn.retry.backoff.ms", "1");
+            let mut options = options(&[("ottla.durability", self.durability), backoff]);
             if self.kafka_syncs && broker.name == KAFKA {
                 options = options.with("log.flush.interval.messages", "1");
             }
