@@ -116,10 +116,10 @@ fn is_selected(arguments: &Arguments, program: &str) -> bool {
         Some("prometheus") => program.ends_with(" dashboards"),
         Some("identity") => program.ends_with(" tokens"),
         Some("python" | "python-old" | "node" | "go" | "kafka-clients") => {
-            program.ends_with(" matrix") || program.ends_with(" logins")
+            program.ends_with(" matrix") || program.ends_with(" authentication")
         }
         Some("java") => {
-            let others = [" kcat", " matrix", " logins", " dashboards"];
+            let others = [" kcat", " matrix", " authentication", " dashboards"];
             others.iter().all(|other| !program.ends_with(other))
         }
         _ => true,

@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
 /// Runs the test, which ends by printing what the clients observed.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
-    let test = "clients::clients_that_come_and_go_see_no_harm";
+    let test = "clients::client_churn_causes_no_anomalies";
     let cargo = ["test", "--workspace", "--test", "faults"];
     let mut command = process::cargo(&workspace.root, &cargo);
     command.args(["--", "--exact", test, "--nocapture"]);

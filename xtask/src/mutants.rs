@@ -47,7 +47,7 @@ const SUITES: [Suite; 6] = [
         mutants: &cluster::MUTANTS,
         sources: "crates",
         package: "ottla-sim",
-        filters: &["cluster::", "traps::"],
+        filters: &["cluster::", "raft_kafka_differences::"],
     },
     Suite {
         title: "Rare cluster bugs",

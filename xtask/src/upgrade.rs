@@ -58,7 +58,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
                 api::uses(&dir.join("source"), &dir.join("doc"))?,
             )?;
             tests
-                .args(["upgrade::golden::", "upgrade::journal::", "promises::"])
+                .args(["upgrade::golden::", "upgrade::journal::", "released_interface::"])
                 .env("OTTLA_RECORD", baseline_dir);
         } else {
             tests.arg("upgrade::rolling::ottla");

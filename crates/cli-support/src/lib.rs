@@ -23,7 +23,7 @@ mod wait;
 
 pub use controller_file::ControllerFile;
 pub use lookup::{SystemLookup, apply_java_trust_store, checks_revocation};
-pub use messages::{counted, unknown_topic};
+pub use messages::{pluralize, unknown_topic};
 pub use metadata_files::{MetadataFiles, UnusableFile};
 pub use outage::Outage;
 pub use random::random_uuid;

@@ -1,7 +1,7 @@
 //! Helpers for composing messages.
 
 /// Formats a count with a singular or plural noun: `1 config`, `2 configs`.
-pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+pub fn pluralize(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
     let suffix = if count == "1" { "" } else { "s" };
     format!("{count} {noun}{suffix}")

@@ -38,4 +38,4 @@ pub use output::Output;
 pub use plan::Plan;
 pub use run::{Event, RunOptions, run};
 pub use segment::Segment;
-pub use summary::{Ending, Summary};
+pub use summary::{RunOutcome, Summary};

@@ -19,7 +19,7 @@ use crate::dispatch::ScenarioRunner;
 use crate::error::unknown_name_error;
 use crate::plan::Plan;
 use crate::run::RunOptions;
-use crate::summary::{Ending, Summary};
+use crate::summary::{RunOutcome, Summary};
 use lines::{LineOutput, SampleWriter};
 use series::SeriesExporter;
 
@@ -184,14 +184,15 @@ impl Outputs {
         if let Some(sample_writer) = self.sample_writer.take() {
             failures.extend(sample_writer.finish().await);
         }
-        failures.into_iter().for_each(|reason| summary.fail(Ending::Failed, reason));
+        failures.into_iter().for_each(|reason| summary.fail(RunOutcome::Failed, reason));
         for (format, sink) in &mut self.reports {
             let text = match format {
                 OutputFormat::Html => html::page(summary),
                 OutputFormat::Omb => format!("{:#}\n", omb::result(summary)),
                 _ => format!("{:#}\n", summary.json()),
             };
-            sink.write(&text, true).unwrap_or_else(|reason| summary.fail(Ending::Failed, reason));
+            sink.write(&text, true)
+                .unwrap_or_else(|reason| summary.fail(RunOutcome::Failed, reason));
         }
     }
 }

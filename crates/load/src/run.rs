@@ -19,7 +19,7 @@ use crate::metric::Metric;
 use crate::output::{Output, Outputs};
 use crate::plan::{Action, Plan, Scenario};
 use crate::segment::Segment;
-use crate::summary::{Ending, Summary};
+use crate::summary::{RunOutcome, Summary};
 use crate::units::{format_duration, millis};
 use crate::{faults, topics};
 
@@ -207,7 +207,7 @@ impl Run<'_> {
             tokio::select! {
                 Some(end_time) = tasks.join_next() => end = end.max(end_time.unwrap_or_else(|_| shared.clock.now())),
                 _ = ticks.tick() => self.tick(shared.clock.now()),
-                () = &mut interrupt, if self.summary.early_ending.is_none() => self.stop(Ending::Interrupted),
+                () = &mut interrupt, if self.summary.early_ending.is_none() => self.stop(RunOutcome::Interrupted),
             }
         }
         self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
@@ -225,7 +225,7 @@ impl Run<'_> {
                     "a fault was not injected because the load ended before its start time"
                         .to_owned(),
                 ),
-                Err(reason) => self.summary.fail(Ending::Failed, reason),
+                Err(reason) => self.summary.fail(RunOutcome::Failed, reason),
             }
         }
     }
@@ -256,13 +256,13 @@ impl Run<'_> {
                     crossed.name
                 );
                 self.summary.warnings.extend(self.summary.early_ending.is_none().then_some(reason));
-                self.stop(Ending::Crossed);
+                self.stop(RunOutcome::Crossed);
             }
         }
         self.report_progress(now);
     }
 
-    fn stop(&mut self, ending: Ending) {
+    fn stop(&mut self, ending: RunOutcome) {
         self.summary.early_ending.get_or_insert(ending);
         self.scenarios.iter().for_each(|scenario| scenario.stop());
     }
@@ -332,7 +332,7 @@ impl Run<'_> {
         if nothing_acked && self.summary.scenarios.iter().any(|it| 0 < it.complete + it.interrupted)
         {
             self.summary
-                .fail(Ending::Failed, "the cluster did not acknowledge any records".to_owned());
+                .fail(RunOutcome::Failed, "the cluster did not acknowledge any records".to_owned());
         }
     }
 
@@ -358,10 +358,10 @@ impl Run<'_> {
         {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                self.summary.fail(Ending::Failed, format!("teardown failed: {error}"))
+                self.summary.fail(RunOutcome::Failed, format!("teardown failed: {error}"))
             }
             Err(_) => self.summary.fail(
-                Ending::TeardownTimeout,
+                RunOutcome::TeardownTimeout,
                 "the topics were not deleted within `teardownTimeout`".to_owned(),
             ),
         }

@@ -18,7 +18,7 @@ use crate::units::{format_duration, format_number, format_percent, format_size};
 /// The outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Ending {
+pub enum RunOutcome {
     /// All thresholds passed.
     Passed,
     /// At least one threshold was crossed.
@@ -44,8 +44,8 @@ pub struct Summary {
     pub(crate) faults: Vec<Fault>,
     pub(crate) examples: BTreeMap<Check, Vec<String>>,
     pub(crate) warnings: Vec<String>,
-    pub(crate) early_ending: Option<Ending>,
-    failure: Option<Ending>,
+    pub(crate) early_ending: Option<RunOutcome>,
+    failure: Option<RunOutcome>,
 }
 
 /// A summary row: a metric or a submetric.
@@ -80,19 +80,19 @@ impl Summary {
         }
     }
 
-    pub(crate) fn fail(&mut self, ending: Ending, reason: String) {
+    pub(crate) fn fail(&mut self, ending: RunOutcome, reason: String) {
         self.failure.get_or_insert(ending);
         self.warnings.push(reason);
     }
 
     /// The outcome of the run.
-    pub fn ending(&self) -> Ending {
-        let crossed = (!self.crossed().is_empty()).then_some(Ending::Crossed);
-        self.early_ending.or(crossed).or(self.failure).unwrap_or(Ending::Passed)
+    pub fn ending(&self) -> RunOutcome {
+        let crossed = (!self.failed_thresholds().is_empty()).then_some(RunOutcome::Crossed);
+        self.early_ending.or(crossed).or(self.failure).unwrap_or(RunOutcome::Passed)
     }
 
     /// The names of the metrics whose thresholds were crossed.
-    pub fn crossed(&self) -> BTreeSet<&str> {
+    pub fn failed_thresholds(&self) -> BTreeSet<&str> {
         self.thresholds().iter().filter(|it| !it.holds).map(|it| it.name).collect()
     }
 

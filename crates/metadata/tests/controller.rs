@@ -66,7 +66,7 @@ fn periodic_elections() {
 }
 
 #[test]
-fn last_in_sync_replica_loses_power() {
+fn eligible_replica_is_elected_after_last_isr_member_loses_power() {
     check_golden("last_replica", &run(include_str!("testdata/last_replica.script")));
 }
 

@@ -20,7 +20,7 @@ use crate::registry::Registry;
 use crate::snapshot::Series;
 use crate::text::{Format, Kind, TextWriter, labels};
 use config::{Config, RuleConfig};
-use customizer::{Customizer, Extra, ExtraLabels};
+use customizer::{Customizer, ExtraLabels, ParsedExtraMetric};
 use rule::{Rule, RuleMatch, Sample};
 
 /// The rules of a jmx_exporter configuration file, which map MBeans to metrics.
@@ -207,7 +207,7 @@ impl MetricsRules {
         &'a self,
         all: &[&'a Series],
         extra_labels: &ExtraLabels,
-    ) -> Vec<(&'a Series, String, &'a Extra, Sample)> {
+    ) -> Vec<(&'a Series, String, &'a ParsedExtraMetric, Sample)> {
         let mut seen = HashSet::new();
         let mut extras = Vec::new();
         for series in all {

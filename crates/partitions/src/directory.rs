@@ -12,11 +12,11 @@ use tokio::sync::Notify;
 
 use crate::flusher::{Flusher, SyncTarget};
 
-mod full_links;
+mod full_symlink_targets;
 mod open_files;
 mod shortages;
 
-use full_links::FullLinks;
+use full_symlink_targets::FullSymlinkTargets;
 pub(crate) use open_files::FileOwner;
 use open_files::OpenFiles;
 use shortages::Shortages;
@@ -29,7 +29,7 @@ pub struct DirectoryHandle<S: Storage = FsStorage> {
     flusher: Flusher<S>,
     open_files: OpenFiles,
     shortages: Shortages<S>,
-    full_links: FullLinks,
+    full_symlink_targets: FullSymlinkTargets,
     failed: AtomicBool,
     /// Notified when a directory fails or a partition hits a resource shortage.
     alarm: Arc<Notify>,
@@ -48,8 +48,17 @@ impl<S: Storage> DirectoryHandle<S> {
     ) -> io::Result<Self> {
         let flusher = Flusher::start(&index.to_string())?;
         let open_files = OpenFiles::new(max_open_partitions);
-        let (shortages, full_links, failed) = Default::default();
-        Ok(Self { index, path, flusher, open_files, shortages, full_links, failed, alarm })
+        let (shortages, full_symlink_targets, failed) = Default::default();
+        Ok(Self {
+            index,
+            path,
+            flusher,
+            open_files,
+            shortages,
+            full_symlink_targets,
+            failed,
+            alarm,
+        })
     }
 
     /// The partitions that have files open.

@@ -1,85 +1,85 @@
 //! Properties that must hold in every run. Each has its own file with its statement, source and edge cases, and a test
 //! that it detects violations.
 
-mod acknowledged_is_kept;
-mod acknowledged_is_replicated;
-mod acquisition_is_exclusive;
-mod active_task_has_one_owner;
-mod answered_is_known;
-mod committed_offsets_stay;
-mod confirmed_is_not_redelivered;
+mod acknowledged_batch_durability;
+mod acknowledged_metadata_durability;
+mod committed_batch_immutability;
+mod committed_offset_durability;
 mod consistent_committed_data;
-mod copied_once;
-mod delivery_count_is_sound;
-mod equal_states;
-mod every_record_is_finished;
-mod every_task_is_assigned;
-mod fenced_are_out_of_sync;
+mod delivery_count_safety;
+mod exactly_once_copy;
+mod exclusive_acquisition;
 #[cfg(test)]
 mod group_fixtures;
-mod high_watermark_is_sound;
-mod ids_are_unique;
-mod in_sync_have_all;
-mod initialized_before_assigned;
-mod leaders_have_all;
+mod high_watermark_safety;
+mod isr_completeness;
+mod last_stable_offset_safety;
+mod leader_completeness;
+mod log_matching;
+mod log_start_offset_bound;
 mod logs;
-mod logs_match;
 mod majority_reached_high_watermark;
+mod min_isr_replication;
 mod monotonic_epoch;
 mod monotonic_high_watermark;
-mod older_epochs_write_nothing;
-mod one_history;
-mod one_leader_an_epoch;
-mod only_committed_is_read;
-mod only_deleted_is_gone;
-mod only_task_owner_commits;
-mod partition_epochs_grow;
-mod process_owns_task_once;
+mod monotonic_partition_epoch;
+mod no_fenced_broker_in_isr;
+mod no_redelivery_after_ack;
+mod no_unclean_broker_in_isr;
+mod read_committed_isolation;
+mod share_delivery_liveness;
+mod share_initialization_order;
+mod share_start_offset_safety;
+mod single_active_task_owner;
 mod single_leader;
+mod single_leader_per_epoch;
 mod snapshot_at_log_start;
-mod stable_is_sound;
-mod start_offset_skips_nothing;
+mod stale_epoch_fencing;
+mod state_machine_safety;
+mod task_assignment_liveness;
+mod task_commit_fencing;
 mod task_owners;
-mod unclean_is_out_of_sync;
-mod zombies_commit_nothing;
+mod unique_ids;
+mod unique_task_per_process;
+mod zombie_fencing;
 
-pub use acknowledged_is_kept::AcknowledgedIsKept;
-pub use acknowledged_is_replicated::AcknowledgedIsReplicated;
-pub use acquisition_is_exclusive::AcquisitionIsExclusive;
-pub use active_task_has_one_owner::ActiveTaskHasOneOwner;
-pub use answered_is_known::AnsweredIsKnown;
-pub use committed_offsets_stay::CommittedOffsetsStay;
-pub use confirmed_is_not_redelivered::ConfirmedIsNotRedelivered;
+pub use acknowledged_batch_durability::AcknowledgedBatchDurability;
+pub use acknowledged_metadata_durability::AcknowledgedMetadataDurability;
+pub use committed_batch_immutability::CommittedBatchImmutability;
+pub use committed_offset_durability::CommittedOffsetDurability;
 pub use consistent_committed_data::ConsistentCommittedData;
-pub use copied_once::CopiedOnce;
-pub use delivery_count_is_sound::DeliveryCountIsSound;
-pub use equal_states::EqualStates;
-pub use every_record_is_finished::EveryRecordIsFinished;
-pub use every_task_is_assigned::EveryTaskIsAssigned;
-pub use fenced_are_out_of_sync::FencedAreOutOfSync;
-pub use high_watermark_is_sound::HighWatermarkIsSound;
-pub use ids_are_unique::IdsAreUnique;
-pub use in_sync_have_all::InSyncHaveAll;
-pub use initialized_before_assigned::InitializedBeforeAssigned;
-pub use leaders_have_all::LeadersHaveAll;
-pub use logs_match::LogsMatch;
+pub use delivery_count_safety::DeliveryCountSafety;
+pub use exactly_once_copy::ExactlyOnceCopy;
+pub use exclusive_acquisition::ExclusiveAcquisition;
+pub use high_watermark_safety::HighWatermarkSafety;
+pub use isr_completeness::IsrCompleteness;
+pub use last_stable_offset_safety::LastStableOffsetSafety;
+pub use leader_completeness::LeaderCompleteness;
+pub use log_matching::LogMatching;
+pub use log_start_offset_bound::LogStartOffsetBound;
 pub use majority_reached_high_watermark::MajorityReachedHighWatermark;
+pub use min_isr_replication::MinIsrReplication;
 pub use monotonic_epoch::MonotonicEpoch;
 pub use monotonic_high_watermark::MonotonicHighWatermark;
-pub use older_epochs_write_nothing::OlderEpochsWriteNothing;
-pub use one_history::OneHistory;
-pub use one_leader_an_epoch::OneLeaderAnEpoch;
-pub use only_committed_is_read::OnlyCommittedIsRead;
-pub use only_deleted_is_gone::OnlyDeletedIsGone;
-pub use only_task_owner_commits::OnlyTaskOwnerCommits;
-pub use partition_epochs_grow::PartitionEpochsGrow;
-pub use process_owns_task_once::ProcessOwnsTaskOnce;
+pub use monotonic_partition_epoch::MonotonicPartitionEpoch;
+pub use no_fenced_broker_in_isr::NoFencedBrokerInIsr;
+pub use no_redelivery_after_ack::NoRedeliveryAfterAck;
+pub use no_unclean_broker_in_isr::NoUncleanBrokerInIsr;
+pub use read_committed_isolation::ReadCommittedIsolation;
+pub use share_delivery_liveness::ShareDeliveryLiveness;
+pub use share_initialization_order::ShareInitializationOrder;
+pub use share_start_offset_safety::ShareStartOffsetSafety;
+pub use single_active_task_owner::SingleActiveTaskOwner;
 pub use single_leader::SingleLeader;
+pub use single_leader_per_epoch::SingleLeaderPerEpoch;
 pub use snapshot_at_log_start::SnapshotAtLogStart;
-pub use stable_is_sound::StableIsSound;
-pub use start_offset_skips_nothing::StartOffsetSkipsNothing;
-pub use unclean_is_out_of_sync::UncleanIsOutOfSync;
-pub use zombies_commit_nothing::ZombiesCommitNothing;
+pub use stale_epoch_fencing::StaleEpochFencing;
+pub use state_machine_safety::StateMachineSafety;
+pub use task_assignment_liveness::TaskAssignmentLiveness;
+pub use task_commit_fencing::TaskCommitFencing;
+pub use unique_ids::UniqueIds;
+pub use unique_task_per_process::UniqueTaskPerProcess;
+pub use zombie_fencing::ZombieFencing;
 
 use crate::cluster::{ClusterSettings, GroupSettings};
 use crate::event::Event;
@@ -105,33 +105,33 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(MajorityReachedHighWatermark::default()),
         Box::new(SnapshotAtLogStart::default()),
         Box::new(ConsistentCommittedData::default()),
-        Box::new(AcknowledgedIsKept::default()),
-        Box::new(EqualStates::default()),
-        Box::new(AnsweredIsKnown::default()),
-        Box::new(IdsAreUnique::default()),
-        Box::new(PartitionEpochsGrow::default()),
+        Box::new(AcknowledgedBatchDurability::default()),
+        Box::new(StateMachineSafety::default()),
+        Box::new(AcknowledgedMetadataDurability::default()),
+        Box::new(UniqueIds::default()),
+        Box::new(MonotonicPartitionEpoch::default()),
     ]
 }
 
 /// The additional invariants for runs with brokers.
 pub fn broker_invariants(settings: ClusterSettings) -> Vec<Box<dyn Invariant>> {
     let mut invariants: Vec<Box<dyn Invariant>> = vec![
-        Box::new(OneLeaderAnEpoch::default()),
-        Box::new(LogsMatch::default()),
-        Box::new(OneHistory::default()),
-        Box::new(HighWatermarkIsSound::default()),
-        Box::new(AcknowledgedIsReplicated::default()),
-        Box::new(LeadersHaveAll::default()),
-        Box::new(InSyncHaveAll::default()),
-        Box::new(OnlyDeletedIsGone::default()),
-        Box::new(UncleanIsOutOfSync::default()),
-        Box::new(FencedAreOutOfSync),
-        Box::new(CommittedOffsetsStay::default()),
-        Box::new(ZombiesCommitNothing::default()),
-        Box::new(CopiedOnce::default()),
-        Box::new(OnlyCommittedIsRead::default()),
-        Box::new(OlderEpochsWriteNothing::default()),
-        Box::new(StableIsSound::default()),
+        Box::new(SingleLeaderPerEpoch::default()),
+        Box::new(LogMatching::default()),
+        Box::new(CommittedBatchImmutability::default()),
+        Box::new(HighWatermarkSafety::default()),
+        Box::new(MinIsrReplication::default()),
+        Box::new(LeaderCompleteness::default()),
+        Box::new(IsrCompleteness::default()),
+        Box::new(LogStartOffsetBound::default()),
+        Box::new(NoUncleanBrokerInIsr::default()),
+        Box::new(NoFencedBrokerInIsr),
+        Box::new(CommittedOffsetDurability::default()),
+        Box::new(ZombieFencing::default()),
+        Box::new(ExactlyOnceCopy::default()),
+        Box::new(ReadCommittedIsolation::default()),
+        Box::new(StaleEpochFencing::default()),
+        Box::new(LastStableOffsetSafety::default()),
     ];
     invariants.extend(settings.groups.into_iter().flat_map(group_invariants));
     invariants
@@ -140,16 +140,16 @@ pub fn broker_invariants(settings: ClusterSettings) -> Vec<Box<dyn Invariant>> {
 /// The invariants of share groups and streams groups.
 fn group_invariants(settings: GroupSettings) -> Vec<Box<dyn Invariant>> {
     vec![
-        Box::new(InitializedBeforeAssigned::default()),
-        Box::new(AcquisitionIsExclusive::new(settings.share.lock)),
-        Box::new(ConfirmedIsNotRedelivered::default()),
-        Box::new(DeliveryCountIsSound::new(settings.share.deliveries_max)),
-        Box::new(StartOffsetSkipsNothing::new(settings.share)),
-        Box::new(EveryRecordIsFinished::default()),
-        Box::new(ActiveTaskHasOneOwner::default()),
-        Box::new(ProcessOwnsTaskOnce::default()),
-        Box::new(OnlyTaskOwnerCommits::default()),
-        Box::new(EveryTaskIsAssigned::new(settings.standby_replicas)),
+        Box::new(ShareInitializationOrder::default()),
+        Box::new(ExclusiveAcquisition::new(settings.share.lock)),
+        Box::new(NoRedeliveryAfterAck::default()),
+        Box::new(DeliveryCountSafety::new(settings.share.deliveries_max)),
+        Box::new(ShareStartOffsetSafety::new(settings.share)),
+        Box::new(ShareDeliveryLiveness::default()),
+        Box::new(SingleActiveTaskOwner::default()),
+        Box::new(UniqueTaskPerProcess::default()),
+        Box::new(TaskCommitFencing::default()),
+        Box::new(TaskAssignmentLiveness::new(settings.standby_replicas)),
     ]
 }
 

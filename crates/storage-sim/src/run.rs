@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::plan::Plan;
 use crate::scheduler::{self, now, random};
 use crate::world::{Counts, Findings, Stage, World};
-use crate::{faults, invariants, operator, overdue, process, producer};
+use crate::{faults, full_disk_liveness, invariants, operator, process, producer};
 
 /// How long a cluster may take to become healthy once the faults have stopped.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,7 +68,7 @@ fn run_stages(world: &Arc<World>) {
         world.spawn("producer-0".to_owned(), |world| producer::run_producer(world, 0)),
         world.spawn("producer-1".to_owned(), |world| producer::run_producer(world, 1)),
         world.spawn("verifier".to_owned(), |world| invariants::run_verifier(world)),
-        world.spawn("overdue".to_owned(), |world| overdue::run_overdue_checker(world)),
+        world.spawn("overdue".to_owned(), |world| full_disk_liveness::run_overdue_checker(world)),
         world.spawn("faults".to_owned(), faults::run_fault_injector),
     ];
     world.sleep_in_stage(Stage::Faults, world.plan.duration);

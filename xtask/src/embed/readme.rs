@@ -33,7 +33,7 @@ impl Readme {
             .unwrap_or_else(|| ("", format!("use {} as _;\n", name.replace('-', "_"))));
         Ok(Self {
             dependencies,
-            program: wrap_in_main(&unhidden(&example)),
+            program: wrap_in_main(&strip_hidden_line_markers(&example)),
             is_runnable: !fence.contains("no_run"),
         })
     }
@@ -56,10 +56,10 @@ fn relative_link(text: &str) -> Option<&str> {
 }
 
 /// Strips rustdoc's hidden-line markers from an example.
-fn unhidden(example: &str) -> String {
+fn strip_hidden_line_markers(example: &str) -> String {
     let lines = example.lines();
-    let unhidden = lines.map(|l| l.strip_prefix("# ").unwrap_or(if l == "#" { "" } else { l }));
-    unhidden.flat_map(|line| [line, "\n"]).collect()
+    let stripped = lines.map(|l| l.strip_prefix("# ").unwrap_or(if l == "#" { "" } else { l }));
+    stripped.flat_map(|line| [line, "\n"]).collect()
 }
 
 fn wrap_in_main(example: &str) -> String {

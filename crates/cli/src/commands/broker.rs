@@ -1,7 +1,7 @@
 //! `ottla broker`: list, describe, unregister, drain.
 
 use clap::{Args, Subcommand};
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClusterMetadata, Node, PartitionMetadata, TopicPartition};
 use ottla_types::NodeId;
 use serde::Serialize;
@@ -224,7 +224,7 @@ async fn unregister(
     let node = find_broker(admin, id).await?;
     let metadata = admin.client().metadata(None, false).await?;
     let replica_count = Broker::new(&node, &metadata).replicas;
-    let replicas = counted(replica_count, "replica");
+    let replicas = pluralize(replica_count, "replica");
     if args.dry_run {
         let state = if node.fenced { "is down" } else { "is live and must be stopped first" };
         terminal.info(format!("broker {id} {state}; it is assigned {replicas}"));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
-use ottla_cli_support::{SystemLookup, counted};
+use ottla_cli_support::{SystemLookup, pluralize};
 use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigEntry, ConfigResource, ResourceType};
 use ottla_config::settings_of;
 use serde::Serialize;
@@ -268,7 +268,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
         suggest_key(args.kind, &changes, failure)
     })?;
     let would = if args.dry_run { "would be " } else { "" };
-    terminal.info(format!("{resource}: {} {would}changed", counted(changes.len(), "config")));
+    terminal.info(format!("{resource}: {} {would}changed", pluralize(changes.len(), "config")));
     Ok(Exit::Ok)
 }
 

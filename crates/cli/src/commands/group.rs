@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, Subcommand};
-use ottla_cli_support::counted;
 use ottla_cli_support::offset_reset::{self, PartitionOffsets, ResetTarget};
+use ottla_cli_support::pluralize;
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError};
 use ottla_client::Admin;
 use ottla_types::{Offset, PartitionIndex, Timestamp};
@@ -147,8 +147,10 @@ pub(crate) async fn run(
                 return Err(with_suggestion(&topic, topics, Failure::new(Exit::NotFound, message)));
             }
             offsets.delete(&admin, &group, &topic, &indexes).await?;
-            terminal
-                .info(format!("{group}: {} in {topic} deleted", counted(indexes.len(), "offset")));
+            terminal.info(format!(
+                "{group}: {} in {topic} deleted",
+                pluralize(indexes.len(), "offset")
+            ));
             Ok(Exit::Ok)
         }
     }

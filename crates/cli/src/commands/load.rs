@@ -8,7 +8,9 @@ use clap::{Args, Subcommand};
 use indicatif::{MultiProgress, ProgressBar};
 use ottla_cli_support::Signals;
 use ottla_kafka_tools::PerfTool;
-use ottla_load::{Ending, Event, LoadError, Output, Plan, Progress, RunOptions, Segment, Summary};
+use ottla_load::{
+    Event, LoadError, Output, Plan, Progress, RunOptions, RunOutcome, Segment, Summary,
+};
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
@@ -195,16 +197,16 @@ fn report(summary: &Summary, is_stdout_taken: bool, terminal: Terminal) -> Resul
         terminal.info(&results.text);
     }
     match summary.ending() {
-        Ending::Passed => printed.map(|()| Exit::Ok),
-        Ending::Crossed => {
-            let names = Vec::from_iter(summary.crossed()).join(", ");
+        RunOutcome::Passed => printed.map(|()| Exit::Ok),
+        RunOutcome::Crossed => {
+            let names = Vec::from_iter(summary.failed_thresholds()).join(", ");
             Err(Failure::new(
                 Exit::ThresholdCrossed,
                 format!("thresholds on metrics '{names}' have been crossed"),
             ))
         }
-        Ending::Interrupted => Ok(Exit::LoadInterrupted),
-        Ending::TeardownTimeout => Ok(Exit::TeardownTimeout),
+        RunOutcome::Interrupted => Ok(Exit::LoadInterrupted),
+        RunOutcome::TeardownTimeout => Ok(Exit::TeardownTimeout),
         _ => Err(Failure::new(Exit::LoadFailed, "part of the run failed; see the warnings above")),
     }
 }

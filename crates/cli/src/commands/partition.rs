@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, Subcommand};
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_cli_support::throttle;
 use ottla_client::{
     Admin, ClusterMetadata, Election, PartitionMetadata, Reassignment, TopicMetadata,
@@ -316,7 +316,7 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
         .filter(|topic_partition| moving.contains_key(topic_partition))
         .map(|topic_partition| (topic_partition, None))
         .collect();
-    let count = counted(cancellations.len(), "reassignment");
+    let count = pluralize(cancellations.len(), "reassignment");
     if args.dry_run || cancellations.is_empty() {
         terminal.info(format!("{count} would be cancelled"));
         return Ok(Exit::Ok);
@@ -326,7 +326,7 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
         failures.extend(result.err().map(Failure::from));
     }
     let done = cancellations.len() - failures.len();
-    terminal.info(format!("cancelled {}", counted(done, "reassignment")));
+    terminal.info(format!("cancelled {}", pluralize(done, "reassignment")));
     Ok(report_failures(terminal, cancellations.len(), failures))
 }
 
@@ -338,7 +338,7 @@ async fn set_throttle(
     if let ThrottleRate(Some(rate)) = limit {
         let moving = admin.list_reassignments(None).await?;
         throttle::apply(admin, &throttle::moves(&moving, &[], &BTreeMap::new()), rate).await?;
-        let count = counted(moving.len(), "reassignment");
+        let count = pluralize(moving.len(), "reassignment");
         terminal.info(format!("throttled {count} to {rate} bytes per second per broker"));
         return Ok(Exit::Ok);
     }
@@ -351,8 +351,10 @@ async fn set_throttle(
             cleared += 1;
         }
     }
-    terminal
-        .info(format!("removed the throttles from all brokers and {}", counted(cleared, "topic")));
+    terminal.info(format!(
+        "removed the throttles from all brokers and {}",
+        pluralize(cleared, "topic")
+    ));
     Ok(Exit::Ok)
 }
 
@@ -397,7 +399,7 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
     }
     let mut election = Election::Preferred;
     if args.unclean {
-        let count = counted(targets.len(), "partition");
+        let count = pluralize(targets.len(), "partition");
         let question = format!(
             "Run an unclean election for {count}? Records missing from the elected replica will be lost."
         );

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use ottla_cli_support::Signals;
-use ottla_cli_support::{counted, decode_text, wait_until_sent};
+use ottla_cli_support::{decode_text, pluralize, wait_until_sent};
 use ottla_client::{
     Acknowledged, Acks, ClientError, Delivery, OutgoingRecord, Producer, ProducerOptions,
 };
@@ -252,7 +252,7 @@ impl LineProducer {
     }
 
     fn delivered_text(&self) -> String {
-        counted(self.summary.records, "record")
+        pluralize(self.summary.records, "record")
     }
 
     /// The error to report if not all records were delivered: the first failed line, the cause, and the number of

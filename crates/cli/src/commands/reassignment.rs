@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_cli_support::throttle;
 use ottla_client::{Admin, ClientError, ClusterMetadata, TopicPartition};
 use ottla_types::NodeId;
@@ -292,7 +292,7 @@ async fn verify_outcomes(
 pub(super) fn announce_plan(terminal: Terminal, plan: &[PlannedReassignment]) {
     match plan.len() {
         0 => terminal.info("Nothing to reassign."),
-        count => terminal.info(format!("Reassigning {}.", counted(count, "partition"))),
+        count => terminal.info(format!("Reassigning {}.", pluralize(count, "partition"))),
     }
 }
 

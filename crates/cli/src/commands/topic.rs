@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_client::{
     Admin, AlterOp, ConfigAlteration, ConfigResource, NewTopic, OffsetSpec, ResourceType,
     TopicMetadata,
@@ -330,7 +330,7 @@ pub(crate) fn requested_partitions(
 ) -> Result<Vec<PartitionIndex>, Failure> {
     let all: Vec<PartitionIndex> = topic.partitions.iter().map(|it| it.index).collect();
     if let Some(missing) = requested.iter().find(|it| !all.contains(&PartitionIndex(**it))) {
-        let count = counted(all.len(), "partition");
+        let count = pluralize(all.len(), "partition");
         let message = format!("topic {} has no partition {missing}: it has {count}", topic.name);
         return Err(
             Failure::new(Exit::NotFound, message).with_hint("Partitions are numbered from 0.")
@@ -353,7 +353,7 @@ impl Render for Vec<CreateResult> {
         for topic in self {
             let size = topic.partitions.map(|count| {
                 let replicas = topic.replication_factor.unwrap_or(1);
-                format!(", {}, {}", counted(count, "partition"), counted(replicas, "replica"))
+                format!(", {}, {}", pluralize(count, "partition"), pluralize(replicas, "replica"))
             });
             text.line(format!("{} {}{}", topic.name, topic.outcome, size.unwrap_or_default()));
         }
@@ -427,7 +427,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
         terminal.info(format!(
             "{}: {would}increased to {}",
             args.topic,
-            counted(count, "partition")
+            pluralize(count, "partition")
         ));
     }
     if !changes.is_empty() {
@@ -436,7 +436,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
         terminal.info(format!(
             "{}: {} {would}changed",
             args.topic,
-            counted(changes.len(), "config")
+            pluralize(changes.len(), "config")
         ));
     }
     Ok(Exit::Ok)
@@ -486,11 +486,11 @@ async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit
     let targets: BTreeMap<_, _> = indexes.into_iter().map(|index| (index, before)).collect();
     let scope = before.map_or_else(|| "all records".to_owned(), |o| format!("records before {o}"));
     let question =
-        format!("Delete {scope} in {} of {}?", counted(targets.len(), "partition"), args.topic);
+        format!("Delete {scope} in {} of {}?", pluralize(targets.len(), "partition"), args.topic);
     if args.dry_run {
         terminal.info(format!(
             "would delete {scope} in {} of {}",
-            counted(targets.len(), "partition"),
+            pluralize(targets.len(), "partition"),
             args.topic
         ));
         return Ok(Exit::Ok);

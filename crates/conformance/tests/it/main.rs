@@ -4,6 +4,7 @@
 #![allow(clippy::indexing_slicing, reason = "a missing response field should fail the test")]
 
 mod admin;
+mod authentication;
 mod authorization;
 mod client_behaviours;
 mod cluster;
@@ -30,7 +31,6 @@ mod leader_hints;
 mod limits;
 mod load;
 mod log_dirs;
-mod logins;
 mod matrix;
 mod mbeans;
 mod metric_values;
@@ -39,13 +39,13 @@ mod migration;
 mod names;
 mod observers;
 mod produce_consume;
-mod promises;
-mod queues;
 mod quotas;
 mod readme;
+mod released_interface;
 mod rust_client;
 mod secured;
 mod security;
+mod share_groups;
 mod system_calls;
 mod tokens;
 mod tools;

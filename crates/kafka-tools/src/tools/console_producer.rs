@@ -7,7 +7,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use ottla_cli_support::Signals;
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_cli_support::wait_until_sent;
 use ottla_client::{
     Acks, Client, ClientError, Delivery, OutgoingRecord, Producer, ProducerOptions,
@@ -339,7 +339,7 @@ impl RecordSender {
         for mut record in pending {
             stats.try_complete(&mut record);
         }
-        let summary = format!("{} arrived", counted(stats.delivered, "record"));
+        let summary = format!("{} arrived", pluralize(stats.delivered, "record"));
         match result {
             Ok(()) if stats.failed == 0 => Ok(()),
             // Kafka's tool exits with 0 here, which hides lost records from scripts.

@@ -4,7 +4,7 @@ use super::chart::{Chart, tick_interval};
 use super::format_date;
 use crate::aggregate::Stat;
 use crate::metric::{Kind, Metric};
-use crate::summary::{Ending, Summary};
+use crate::summary::{RunOutcome, Summary};
 use crate::units::{format_count, format_duration, format_number, format_size, millis};
 
 const LATENCIES: [(Metric, &str); 5] = [
@@ -25,10 +25,10 @@ pub(super) fn escape_html(text: &str) -> String {
 
 pub(super) fn page(summary: &Summary) -> String {
     let (class, verdict) = match summary.ending() {
-        Ending::Passed => ("good", "Passed"),
-        Ending::Crossed => ("bad", "Thresholds crossed"),
-        Ending::Interrupted => ("bad", "Interrupted"),
-        Ending::TeardownTimeout | Ending::Failed => ("bad", "Failed"),
+        RunOutcome::Passed => ("good", "Passed"),
+        RunOutcome::Crossed => ("bad", "Thresholds crossed"),
+        RunOutcome::Interrupted => ("bad", "Interrupted"),
+        RunOutcome::TeardownTimeout | RunOutcome::Failed => ("bad", "Failed"),
     };
     let (name, brokers) = (escape_html(&summary.plan.name), escape_html(&summary.brokers));
     let (start_time, length) = (

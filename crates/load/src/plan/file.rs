@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_client::{ClientOptions, NewTopic, Settings};
 use serde_json::Value;
 
-use super::scenario::{self, Inherited};
+use super::scenario::{self, ScenarioDefaults};
 use super::tree::{Node, ParseResult};
 use super::{Plan, Scenario};
 use crate::aggregate::Stat;
@@ -28,8 +28,12 @@ pub(super) fn read(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<
     let mut tags = root.child("tags").pairs()?;
     tags.extend(extra_tags.clone());
     let is_checked = root.child("checks").parse_or(true, Node::boolean)?;
-    let inherited =
-        Inherited { client: &client, tags: &tags, is_checked, dir: path.parent().unwrap_or(path) };
+    let inherited = ScenarioDefaults {
+        client: &client,
+        tags: &tags,
+        is_checked,
+        dir: path.parent().unwrap_or(path),
+    };
     let (mut scenarios, mut faults) = (Vec::<Scenario>::new(), Vec::new());
     for (name, node) in root.child("scenarios").entries()? {
         if node.child("action").text().is_ok_and(|action| action.eq_ignore_ascii_case("fault")) {

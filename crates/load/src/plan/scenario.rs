@@ -16,7 +16,7 @@ use crate::segment::Segment;
 use crate::units::{format_count, format_duration, millis};
 
 /// Top-level settings that every scenario inherits.
-pub(super) struct Inherited<'a> {
+pub(super) struct ScenarioDefaults<'a> {
     pub(super) client: &'a BTreeMap<String, String>,
     pub(super) tags: &'a Tags,
     pub(super) is_checked: bool,
@@ -50,7 +50,7 @@ const RATE_MAX: f64 = 1e7;
 pub(super) fn read(
     name: &str,
     node: &Node<'_>,
-    inherited: &Inherited<'_>,
+    inherited: &ScenarioDefaults<'_>,
 ) -> ParseResult<Scenario> {
     node.entries()?;
     let (action_name, action_keys) = node
@@ -322,7 +322,7 @@ fn keys(node: &Node<'_>) -> ParseResult<KeySpace> {
 fn describe(action: &str, records: u64, executor: &Executor, start: Duration) -> String {
     let (length, vus) = (
         format_duration(millis(executor.duration())),
-        ottla_cli_support::counted(executor.vus(Segment::default()).1, "VU"),
+        ottla_cli_support::pluralize(executor.vus(Segment::default()).1, "VU"),
     );
     let up_to =
         |ramps: &[Ramp]| if ramps.iter().all(|it| it.from == it.to) { "" } else { "up to " };

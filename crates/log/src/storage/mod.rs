@@ -21,7 +21,7 @@ pub use index_file::IndexFile;
 pub use ottla_sys::DiskSpace;
 pub use shortage::Shortage;
 #[cfg(feature = "test-support")]
-pub use sim::{CrashMode, Fault, Operation, Rot, SimFile, SimStorage, Site};
+pub use sim::{CorruptionKind, CrashMode, Fault, Operation, SimFile, SimStorage, Site};
 
 /// Maps a "not found" error to `None`.
 ///

@@ -12,12 +12,12 @@ pub(super) struct Customizer {
     domain: String,
     properties: BTreeMap<String, String>,
     labels: Vec<String>,
-    pub(super) extras: Vec<Extra>,
+    pub(super) extras: Vec<ParsedExtraMetric>,
 }
 
 /// A metric with a constant value.
 #[derive(Debug)]
-pub(super) struct Extra {
+pub(super) struct ParsedExtraMetric {
     pub(super) name: String,
     pub(super) description: String,
     /// The value as the string that rule patterns match against.
@@ -41,7 +41,12 @@ impl Customizer {
             domain: config.mbean_filter.domain,
             properties: properties.map(|(name, value)| (name, value.into_string())).collect(),
             labels: config.attributes_as_labels.unwrap_or_default(),
-            extras: config.extra_metrics.unwrap_or_default().into_iter().map(Extra::new).collect(),
+            extras: config
+                .extra_metrics
+                .unwrap_or_default()
+                .into_iter()
+                .map(ParsedExtraMetric::new)
+                .collect(),
         })
     }
 
@@ -56,7 +61,7 @@ impl Customizer {
     }
 }
 
-impl Extra {
+impl ParsedExtraMetric {
     fn new(config: ExtraMetric) -> Self {
         let number = match &config.value {
             YamlScalar::Bool(flag) => Some(f64::from(u8::from(*flag))),

@@ -48,17 +48,19 @@ const MAX_ASSIGNMENTS_PER_REQUEST: usize = 2_250;
 
 /// The placeholder id that a directory's replicas are assigned to while they are starved (cannot write): the
 /// directory's id with every bit inverted.
-pub(super) fn starved(directory: DirectoryId) -> DirectoryId {
+pub(super) fn starved_directory_id(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.bytes().map(|byte| !byte)))
 }
 
-/// The inverse of [`starved`].
-pub(super) use starved as unstarved;
+/// The inverse of [`starved_directory_id`].
+pub(super) use starved_directory_id as original_directory_id;
 
 /// The replicas of a partition whose brokers have reported that they cannot write.
 pub(crate) fn starved_replicas(state: &PartitionState, image: &ClusterImage) -> Box<[NodeId]> {
     let is_starved = |(node, id): &(&NodeId, &DirectoryId)| {
-        image.broker(**node).is_some_and(|broker| broker.directories.contains(&unstarved(**id)))
+        image
+            .broker(**node)
+            .is_some_and(|broker| broker.directories.contains(&original_directory_id(**id)))
     };
     state.replicas.iter().zip(&state.directories).filter(is_starved).map(|it| *it.0).collect()
 }
@@ -138,7 +140,7 @@ impl<S: Storage> LogDirectories<S> {
             && has_writable_isr_peer(state, image, node)
             && (state.leader != Some(node) || self.may_hand_over(partition, state))
         {
-            dir.id.map(starved)
+            dir.id.map(starved_directory_id)
         } else {
             dir.id
         };

@@ -9,7 +9,7 @@ use ottla_sys::threads::{self, Mutex};
 use ottla_types::{DirectoryId, Offset};
 
 use super::LogDirectories;
-use super::assignments::unstarved;
+use super::assignments::original_directory_id;
 use super::data_dir::{DataDir, FoundLog, open_error};
 use super::open::OpenRequest;
 use crate::partition::{Partition, PartitionConfig};
@@ -32,8 +32,9 @@ impl<S: Storage> LogDirectories<S> {
         // A disk failure during a move may leave two logs; the one in the directory known to the controller has all
         // records.
         let assigned = request.state.directory(self.node.id());
-        let assigned_index = assigned
-            .and_then(|id| self.dir_index_of(id).or_else(|| self.dir_index_of(unstarved(id))));
+        let assigned_index = assigned.and_then(|id| {
+            self.dir_index_of(id).or_else(|| self.dir_index_of(original_directory_id(id)))
+        });
         let others = (0..self.dirs.len()).filter(|dir_index| Some(*dir_index) != assigned_index);
         let dirs = assigned_index
             .into_iter()

@@ -10,7 +10,7 @@ use ottla_metadata::{ClusterImage, ImageDelta, LeaderRecovery, PartitionState};
 use ottla_types::{DirectoryId, NodeId, Offset, TopicPartition};
 
 use super::LogDirectories;
-use super::assignments::unstarved;
+use super::assignments::original_directory_id;
 use super::offline::{OfflineReason, is_replaceable};
 use super::open::OpenRequest;
 use crate::partition::{Durability, describe_log};
@@ -52,8 +52,9 @@ impl<S: Storage> LogDirectories<S> {
         if is_lost && log.is_some() && !is_short && !request.is_retry {
             self.mark_restored(request.id);
         }
-        let is_local_dir =
-            |id| self.dir_index_of(id).or_else(|| self.dir_index_of(unstarved(id))).is_some();
+        let is_local_dir = |id| {
+            self.dir_index_of(id).or_else(|| self.dir_index_of(original_directory_id(id))).is_some()
+        };
         let replaced = state.directory(node).is_some_and(|id| id.is_real() && !is_local_dir(id));
         let dir =
             log.and_then(|(dir_index, _)| self.dirs.get(dir_index)).filter(|dir| dir.lost_power);

@@ -7,7 +7,7 @@ use ottla_log::{OpenError, PartitionLog, Shortage, Storage};
 use ottla_metadata::{LeaderRecovery, PartitionState};
 use ottla_types::{DirectoryId, NodeId, TopicPartition};
 
-use super::assignments::starved;
+use super::assignments::starved_directory_id;
 use super::data_dir::FoundLog;
 use super::find::OnDisk;
 use super::open::OpenRequest;
@@ -107,7 +107,7 @@ impl<S: Storage> LogDirectories<S> {
                 // A lost replica stays marked as lost until its log has been checked.
                 let may_report_starved =
                     1 < request.state.replicas.len() && assigned != Some(DirectoryId::LOST);
-                id.map(starved).filter(|_| may_report_starved)
+                id.map(starved_directory_id).filter(|_| may_report_starved)
             }
             _ => Some(DirectoryId::LOST),
         };

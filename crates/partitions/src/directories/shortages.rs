@@ -51,7 +51,9 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Whether any partition is a symbolic link to another file system that is full.
     pub fn has_full_links(&self) -> bool {
-        self.dirs.iter().any(|dir| !dir.is_offline() && !dir.handle.full_links().is_empty())
+        self.dirs
+            .iter()
+            .any(|dir| !dir.is_offline() && !dir.handle.full_symlink_targets().is_empty())
     }
 
     /// Number of partitions that cannot be opened because of a resource shortage.

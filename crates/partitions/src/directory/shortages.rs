@@ -149,11 +149,11 @@ impl<S: Storage> DirectoryHandle<S> {
 
     /// Like [`DirectoryHandle::starved`], but also clears the set if the shortage is over.
     pub(crate) fn take_starved(&self) -> BTreeSet<PartitionId> {
-        let full_links = self.full_links();
+        let full_symlink_targets = self.full_symlink_targets();
         let mut starved = self.shortages.starved.lock();
         match self.shortage() {
             Some(_) => starved.clone(),
-            None => std::mem::replace(&mut *starved, full_links.into_iter().collect()),
+            None => std::mem::replace(&mut *starved, full_symlink_targets.into_iter().collect()),
         }
     }
 

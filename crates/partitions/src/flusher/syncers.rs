@@ -16,13 +16,13 @@ const THREADS: usize = 4;
 struct WorkQueue<S: Storage> {
     /// Partitions that clients may be waiting for.
     urgent: VecDeque<Arc<dyn SyncTarget<S>>>,
-    settling: Option<Settling<S>>,
+    settling: Option<RecyclingJournalFile<S>>,
     closed: bool,
 }
 
 /// A full journal file that is being prepared for reuse, and the partitions with records in it.
 #[derive(Debug)]
-struct Settling<S: Storage> {
+struct RecyclingJournalFile<S: Storage> {
     journal: Arc<Journal<S>>,
     file: JournalFile,
     remaining: Vec<Weak<dyn SyncTarget<S>>>,
@@ -89,7 +89,8 @@ impl<S: Storage> Syncers<S> {
         file: JournalFile,
         remaining: Vec<Weak<dyn SyncTarget<S>>>,
     ) {
-        let settling = Settling { journal, file, remaining, postponed: Vec::new(), running: 0 };
+        let settling =
+            RecyclingJournalFile { journal, file, remaining, postponed: Vec::new(), running: 0 };
         self.shared.work.lock().settling = Some(settling);
         if self.ensure_started() {
             self.shared.work_available.notify_all();

@@ -22,7 +22,7 @@ fn env_number_or(variable: &str, default: u32) -> Result<u32> {
 /// J17: in a healthy cluster no offset is reused, no consumer rewinds, no client gets stuck, and all acknowledged
 /// records are read, however often clients are replaced.
 #[test]
-fn clients_that_come_and_go_see_no_harm() -> Result<()> {
+fn client_churn_causes_no_anomalies() -> Result<()> {
     let duration = Duration::from_secs(env_number_or("OTTLA_HEALTHY_SECONDS", 4)?.into());
     let clients = env_number_or("OTTLA_CLIENTS", 12)?.max(2);
     let cluster = three_nodes_with_topic(6)?;

@@ -3,6 +3,6 @@
 
 mod cluster;
 mod groups;
+mod raft_kafka_differences;
 mod seeds;
 mod transactions;
-mod traps;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_client::{
     Admin, ClientError, ClusterMetadata, ConfigResource, Node, PartitionMetadata,
     QuorumDescription, QuorumReplica, Reassignment, ResourceType, TopicPartition,
@@ -82,8 +82,9 @@ impl Render for Health {
             ));
             text.line(format!("        {}", finding.advice));
         }
-        let (brokers, topics) = (counted(self.brokers, "broker"), counted(self.topics, "topic"));
-        let partitions = counted(self.partitions, "partition");
+        let (brokers, topics) =
+            (pluralize(self.brokers, "broker"), pluralize(self.topics, "topic"));
+        let partitions = pluralize(self.partitions, "partition");
         let moving = match self.moving {
             0 => String::new(),
             moving => format!(", {moving} being reassigned"),
@@ -249,7 +250,7 @@ fn offline(state: &ClusterState) -> Option<Finding> {
     (!offline.is_empty()).then(|| Finding {
         problem: "offline_partitions",
         severity: Severity::Failed,
-        detail: format!("{} without a leader", counted(offline.len(), "partition")),
+        detail: format!("{} without a leader", pluralize(offline.len(), "partition")),
         advice: advice.trim_end().to_owned(),
         affected: names(offline.into_iter().map(|(topic_partition, _)| topic_partition)),
     })
@@ -266,7 +267,7 @@ fn under_min_isr(state: &ClusterState) -> Option<Finding> {
         severity: Severity::Failed,
         detail: format!(
             "{} with fewer in-sync replicas than min.insync.replicas",
-            counted(under.len(), "partition")
+            pluralize(under.len(), "partition")
         ),
         advice: "Produce requests with acks=all fail on these partitions. Repair or start the lagging or stopped \
              brokers listed below."
@@ -290,7 +291,7 @@ fn under_replicated(state: &ClusterState) -> Option<Finding> {
     (!under.is_empty()).then(|| Finding {
         problem: "under_replicated",
         severity: Severity::Warning,
-        detail: format!("{} with out-of-sync replicas", counted(under.len(), "partition")),
+        detail: format!("{} with out-of-sync replicas", pluralize(under.len(), "partition")),
         advice: format!(
             "Check {}: start any broker that is down; otherwise see its log for why it is lagging.",
             ids(&missing)
@@ -304,7 +305,7 @@ fn fenced(state: &ClusterState) -> Option<Finding> {
     (!fenced.is_empty()).then(|| Finding {
         problem: "fenced_brokers",
         severity: Severity::Warning,
-        detail: format!("{} registered but fenced", counted(fenced.len(), "broker")),
+        detail: format!("{} registered but fenced", pluralize(fenced.len(), "broker")),
         advice: "Start the broker. If it is gone for good, reassign its replicas with `ottla broker drain ID` and \
              remove it with `ottla broker unregister ID`."
             .to_owned(),
@@ -327,7 +328,7 @@ fn stuck(state: &ClusterState) -> Option<Finding> {
         severity: Severity::Warning,
         detail: format!(
             "{} being reassigned to a broker that is down",
-            counted(stuck.len(), "partition")
+            pluralize(stuck.len(), "partition")
         ),
         advice: format!(
             "Start {}, or cancel the reassignment with `ottla partition move TOPIC --cancel`.",
@@ -373,13 +374,15 @@ fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Fin
         severity: Severity::Warning,
         detail: match (voters.len(), observers.len()) {
             (voters, 0) => {
-                format!("{} lagging behind the metadata log", counted(voters, "controller"))
+                format!("{} lagging behind the metadata log", pluralize(voters, "controller"))
             }
-            (0, others) => format!("{} lagging behind the metadata log", counted(others, "broker")),
+            (0, others) => {
+                format!("{} lagging behind the metadata log", pluralize(others, "broker"))
+            }
             (voters, others) => format!(
                 "{} and {} lagging behind the metadata log",
-                counted(voters, "controller"),
-                counted(others, "broker")
+                pluralize(voters, "controller"),
+                pluralize(others, "broker")
             ),
         },
         advice,

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_client::{
     Admin, ClientError, ClusterMetadata, ConfigResource, Node, QuorumDescription, ResourceType,
 };
@@ -74,7 +74,7 @@ fn check_cluster_id(
     let id = metadata.cluster_id.as_deref().unwrap_or("unknown");
     let (brokers, topics) = (metadata.brokers.len(), metadata.topics.len());
     let detail =
-        format!("cluster {id}, {}, {}", counted(brokers, "broker"), counted(topics, "topic"));
+        format!("cluster {id}, {}, {}", pluralize(brokers, "broker"), pluralize(topics, "topic"));
     report.add("metadata", Verdict::Ok, detail);
     let local_id = local.and_then(|local| local.cluster_id.as_deref());
     if let Some(local_id) = local_id.filter(|local_id| *local_id != id) {
@@ -181,8 +181,8 @@ async fn check_internal_topics(admin: &Admin, metadata: &ClusterMetadata, report
     let brokers = metadata.brokers.len();
     let detail = format!(
         "{TOPIC} will be created on first use, with {} on {}",
-        counted(replicas, "replica"),
-        counted(brokers, "broker")
+        pluralize(replicas, "replica"),
+        pluralize(brokers, "broker")
     );
     if replicas <= brokers {
         return report.add(CHECK, Verdict::Ok, detail);
@@ -217,8 +217,8 @@ async fn quorum(admin: &Admin, report: &mut Report) {
     let (voters, observers) = (quorum.voters.len(), quorum.observers.len());
     let detail = format!(
         "node {leader} leads {}, {}",
-        counted(voters, "voter"),
-        counted(observers, "observer")
+        pluralize(voters, "voter"),
+        pluralize(observers, "observer")
     );
     report.add("metadata quorum", Verdict::Ok, detail);
     check_clock(&quorum, sent_at, received_at, report);

@@ -1,6 +1,6 @@
 //! Checks that each broker can read the logs of the partitions that it leads.
 
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClientError, ClusterMetadata, Node};
 use ottla_codec::Str;
 use ottla_protocol::list_offsets_request::{
@@ -47,7 +47,7 @@ pub(super) async fn check(
         failed.map(|partition| format!("{}-{}", topic.name, partition.partition_index))
     });
     let Some(first) = failed.next() else { return };
-    let count = counted(1 + failed.count(), "partition");
+    let count = pluralize(1 + failed.count(), "partition");
     report.add_with_advice(
         CHECK,
         Verdict::Failed,

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::nodes::{CURRENT, Nodes, Program, TIMEOUT};
 use super::workload::{OUTPUTS, Workload, committed_records};
-use crate::promises::{recording_target, release_dirs};
+use crate::released_interface::{recording_target, release_dirs};
 
 /// Returns options under which nothing expires, however old the directories are.
 fn options() -> NodeOptions {

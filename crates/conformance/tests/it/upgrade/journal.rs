@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{Node, NodeKind, NodeOptions, ottla_at};
 
-use crate::promises::{recording_target, release_dirs};
+use crate::released_interface::{recording_target, release_dirs};
 
 const ARCHIVE: &str = "journal.tar.gz";
 const PARTITIONS: usize = 8;

@@ -21,7 +21,7 @@ use super::{DirEntry, DiskSpace, Storage, StorageFile};
 pub use crash::CrashMode;
 use disk::{Disk, FileChange, Node, NodeId};
 pub use fault::{Fault, Operation, Site};
-pub use rot::Rot;
+pub use rot::CorruptionKind;
 
 /// An in-memory disk, shared by its clones.
 ///

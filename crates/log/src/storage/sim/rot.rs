@@ -9,7 +9,7 @@ use super::{Random, SimStorage};
 /// A kind of corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Rot {
+pub enum CorruptionKind {
     /// One bit is flipped.
     Flip,
     /// Up to 64 adjacent bytes are zeroed.
@@ -22,7 +22,7 @@ pub enum Rot {
     Cut,
 }
 
-impl Rot {
+impl CorruptionKind {
     /// All kinds.
     pub const ALL: [Self; 5] = [Self::Flip, Self::Zero, Self::Copy, Self::Old, Self::Cut];
 }
@@ -35,7 +35,7 @@ impl SimStorage {
     ///
     /// # Errors
     /// There is no such file.
-    pub fn rot(&self, path: &Path, rot: Rot, seed: u64) -> io::Result<bool> {
+    pub fn rot(&self, path: &Path, rot: CorruptionKind, seed: u64) -> io::Result<bool> {
         let mut disk = self.guard();
         let node = disk.find_file(path)?;
         let file = disk.file(node);
@@ -45,12 +45,12 @@ impl SimStorage {
         let (at, from) = (random.below(len), random.below(len));
         let run_len = random.below(MAX_RUN_LEN).min(len.saturating_sub(at.max(from)));
         match rot {
-            Rot::Flip if len > 0 => content[at] ^= 1 << random.below(8),
-            Rot::Zero => content[at..at + run_len].fill(0),
-            Rot::Copy => content.copy_within(from..from + run_len, at),
-            Rot::Old => content.clone_from(&file.old),
-            Rot::Cut => content.truncate(at),
-            Rot::Flip => {}
+            CorruptionKind::Flip if len > 0 => content[at] ^= 1 << random.below(8),
+            CorruptionKind::Zero => content[at..at + run_len].fill(0),
+            CorruptionKind::Copy => content.copy_within(from..from + run_len, at),
+            CorruptionKind::Old => content.clone_from(&file.old),
+            CorruptionKind::Cut => content.truncate(at),
+            CorruptionKind::Flip => {}
         }
         let changed = content != file.content;
         file.durable.clone_from(&content);

@@ -160,11 +160,11 @@ fn rot_corrupts_files_and_reports_changes() {
     file.sync().unwrap();
     file.write_at(&[&[8; 200]], 0).unwrap();
     file.sync().unwrap();
-    for rot in Rot::ALL {
+    for rot in CorruptionKind::ALL {
         let disk = disk.crash(CrashMode::Everything);
         let before = content(&disk, "d/f").unwrap();
         let changed = disk.rot(Path::new("d/f"), rot, 5).unwrap();
         assert_eq!(changed, content(&disk, "d/f").unwrap() != before, "{rot:?}");
-        assert!(changed || rot == Rot::Copy, "{rot:?}");
+        assert!(changed || rot == CorruptionKind::Copy, "{rot:?}");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_log::storage::{CrashMode, Rot, SimStorage};
+use ottla_log::storage::{CorruptionKind, CrashMode, SimStorage};
 use ottla_log::{LogDirectory, Storage as _};
 use ottla_record::Batches;
 use ottla_types::Offset;
@@ -39,7 +39,7 @@ fn corruption_never_yields_a_wrong_batch_with_a_valid_crc() {
     let mut outcomes = Outcomes::default();
     for file in &files {
         for (rot, seed) in
-            Rot::ALL.iter().flat_map(|rot| (0..POSITIONS).map(move |seed| (rot, seed)))
+            CorruptionKind::ALL.iter().flat_map(|rot| (0..POSITIONS).map(move |seed| (rot, seed)))
         {
             for clean in [true, false] {
                 let disk = disk.crash(CrashMode::Everything);

@@ -1,6 +1,6 @@
 //! Checks whether a cluster can tolerate a node restart, both in general and right now.
 
-use ottla_cli_support::counted;
+use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClientError, QuorumDescription, TopicPartition};
 use ottla_types::Timestamp;
 
@@ -23,7 +23,10 @@ pub(super) async fn expected_downtime(
     let voters = nodes.iter().filter(|node| node.is_voter).count();
     let reasons = [
         (voters < 3).then(|| {
-            format!("a quorum of {} cannot tolerate the loss of one", counted(voters, "controller"))
+            format!(
+                "a quorum of {} cannot tolerate the loss of one",
+                pluralize(voters, "controller")
+            )
         }),
         (!at_risk_topics.is_empty()).then(|| {
             format!(

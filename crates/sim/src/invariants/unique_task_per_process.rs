@@ -1,0 +1,56 @@
+//! UniqueTaskPerProcess: a process owns a task in at most one role (active, standby or warm-up) and on at most one of
+//! its threads, because its threads share a state directory.
+//!
+//! `task_owners.rs` defines ownership.
+//!
+//! Source: KIP-1071, reconciliation; `CurrentAssignmentBuilder` of Kafka's streams groups.
+
+use super::Invariant;
+use super::task_owners::TaskOwners;
+use crate::event::Event;
+use crate::group_event::TaskOwner;
+
+/// Checks that a process owns each task at most once.
+#[derive(Debug, Default)]
+pub struct UniqueTaskPerProcess {
+    owners: TaskOwners,
+}
+
+impl Invariant for UniqueTaskPerProcess {
+    fn name(&self) -> &'static str {
+        "UniqueTaskPerProcess"
+    }
+
+    fn observe(&mut self, event: &Event) -> Result<(), String> {
+        let Some(TaskOwner { process, tasks, .. }) = self.owners.apply(event) else {
+            return Ok(());
+        };
+        for (_, task) in &tasks {
+            let local = self.owners.owners_of(task).filter(|(_, owner)| owner.process == process);
+            let local = Vec::from_iter(local.map(|(role, owner)| (role, &owner.member)));
+            if 1 < local.len() {
+                return Err(format!("process {process} owns {task:?} twice: {local:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_group::TaskRole::{Active, Standby, Warmup};
+
+    use super::super::group_fixtures::assignment;
+    use super::super::testing::feed;
+    use super::*;
+
+    #[test]
+    fn detects_task_in_two_roles_or_threads_of_a_process() {
+        let check = |events: &[Vec<Event>]| feed(UniqueTaskPerProcess::default(), &events.concat());
+        let first = || assignment("a", 0, &[(Active, 0), (Standby, 1)]);
+        assert_eq!(check(&[first(), assignment("b", 1, &[(Standby, 0), (Standby, 1)])]), None);
+        assert!(check(&[first(), assignment("b", 0, &[(Standby, 0)])]).is_some());
+        assert!(check(&[first(), assignment("b", 0, &[(Standby, 1)])]).is_some());
+        assert!(check(&[assignment("a", 0, &[(Active, 0), (Warmup, 0)])]).is_some());
+    }
+}
