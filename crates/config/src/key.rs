@@ -52,7 +52,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Code in DescribeConfigs answers.
+    /// The code used in DescribeConfigs responses.
     pub fn code(self) -> i8 {
         self as i8
     }

@@ -82,7 +82,7 @@ impl Threshold {
         let scenarios: Vec<_> =
             scenarios.iter().enumerate().filter(|(_, it)| is_match(it)).map(|(at, _)| at).collect();
         if scenarios.is_empty() {
-            return Err("no scenario measures this, so it cannot be evaluated".to_owned());
+            return Err("cannot evaluate the threshold: no scenario reports this metric".to_owned());
         }
         Ok(Self { name: name.to_owned(), metric, tags, conditions: Vec::new(), scenarios })
     }

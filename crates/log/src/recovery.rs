@@ -79,8 +79,9 @@ pub struct RecoveryReport {
     pub rebuilt_segments: usize,
     /// Number of leftover files that were removed.
     pub removed_files: usize,
-    /// The recovery point, if after an unclean shutdown the log ends below it, on a batch boundary. Flushed records are
-    /// then missing, which a power failure cannot cause. If the log ended within a batch, it would not be opened.
+    /// Set to the recovery point if, after an unclean shutdown, the log ends on a batch boundary below that offset.
+    /// Flushed records are then missing, which a power failure cannot cause. If the log ended within a batch, it would
+    /// not be opened.
     pub ends_before: Option<Offset>,
 }
 

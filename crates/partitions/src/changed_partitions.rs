@@ -94,7 +94,7 @@ impl SubscribedSessions {
         }
     }
 
-    /// Marks the partition as changed, without waking fetches: the next answer includes the change.
+    /// Marks the partition as changed, without waking fetches: the next fetch response includes the change.
     pub(crate) fn mark_changed(&self) {
         for session in &self.0 {
             if let Some(changed) = session.changed.upgrade() {

@@ -296,8 +296,8 @@ impl<S: Storage> Partition<S> {
         self.with_replica(Replica::unsynced_end)?
     }
 
-    /// The log end offset, if the in-sync followers have all of this leader's records, so that a handover loses
-    /// nothing. Also returned for a failed log, which followers cannot fetch from.
+    /// Returns the log end offset if all in-sync followers have caught up, so that leadership can move without data
+    /// loss. Also returns it for a failed log, which followers cannot fetch from.
     pub(crate) fn replicated_end(&self) -> Option<Offset> {
         self.with_replica(|replica| {
             let end = replica.log().end_offset();

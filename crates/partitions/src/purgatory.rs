@@ -121,7 +121,7 @@ impl Purgatory {
         self.wake_fetches();
     }
 
-    /// Wakes the waiting fetches, because a change is visible to them.
+    /// Wakes all delayed fetches. Call it after a change that they can observe.
     pub(crate) fn wake_fetches(&mut self) {
         self.fetch.drain(..).for_each(|wait| wake(&wait));
     }

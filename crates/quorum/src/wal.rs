@@ -47,7 +47,9 @@ pub enum WalError {
     Header,
     /// A record is corrupt although a later write is complete. The corrupt record must therefore have been synced, so
     /// the disk has lost acknowledged data.
-    #[error("ottla-quorum.wal is corrupt at byte {at}, before a later complete record")]
+    #[error(
+        "ottla-quorum.wal is corrupt at byte {at}; valid records follow, so this is not a torn write"
+    )]
     Damaged {
         /// Position of the corrupt record.
         at: usize,

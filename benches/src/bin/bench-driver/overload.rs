@@ -1,23 +1,23 @@
-//! A client that asks for more than a broker can do, for `cargo xtask bench overload`.
+//! The load generator for `cargo xtask bench overload`, which drives a broker beyond its capacity.
 //!
-//! `bench-driver overload BOOTSTRAP SECONDS` runs the phases below on topics `small` (8 partitions), `large` (4) and `probe` (1),
-//! which must exist, and prints one JSON object. During all phases ten further connections, the probe, send 20
-//! requests of one record a second each, and measure the latency from when each request was due: it is what a client
-//! with little load sees.
+//! `bench-driver overload BOOTSTRAP SECONDS` runs the phases below and prints one JSON object. The topics `small`
+//! (8 partitions), `large` (4) and `probe` (1) must exist. Throughout the run, a latency probe with ten connections
+//! sends 20 single-record requests per second on each. It measures latency from each request's scheduled send time,
+//! and represents a lightly loaded client.
 //!
-//! * quiet: only the probe.
-//! * capacity: 32 connections with records of 100 bytes and 32 with batches of 256 KiB, each with five
-//!   requests in flight, as fast as the broker takes them.
-//! * stalled: 1,000 consumers ask for records and never read, 1,000 connections stop in the middle of a
-//!   request or before it.
-//! * overload: three times as many connections, which offer three times that rate.
-//! * after: only the probe again.
+//! * quiet: only the probe runs.
+//! * capacity: 32 connections produce 100-byte records and 32 produce 256 KiB batches, without a rate limit and with
+//!   five requests in flight each.
+//! * stalled: 1,000 consumers send fetch requests and never read the responses, and 1,000 connections stall before or
+//!   during a request.
+//! * overload: three times as many connections as in the capacity phase offer three times its throughput.
+//! * after: only the probe runs, to measure recovery.
 //!
-//! Everything is acks=all. At the end each acknowledged record must be in its partition, once and in order; of
-//! `large` only the records that retention has not deleted.
+//! All requests use acks=all. At the end, every acknowledged record must be in its partition exactly once and in
+//! order, except for records of `large` that retention has deleted.
 
-mod crowd;
 mod probe;
+mod producers;
 mod verify;
 
 use std::time::Duration;
@@ -30,63 +30,68 @@ use ottla_record::{BatchBuilder, Compression};
 use ottla_types::Timestamp;
 use serde_json::json;
 
-use crowd::Crowd;
 use probe::Probe;
+use producers::Producers;
 
-const QUIET: Duration = Duration::from_secs(15);
-const STALLED: Duration = Duration::from_secs(30);
-const CAPACITY: Duration = Duration::from_secs(20);
-const AFTER: Duration = Duration::from_secs(45);
+const QUIET_DURATION: Duration = Duration::from_secs(15);
+const STALLED_DURATION: Duration = Duration::from_secs(30);
+const CAPACITY_DURATION: Duration = Duration::from_secs(20);
+const RECOVERY_DURATION: Duration = Duration::from_secs(45);
 
-pub(crate) fn run(words: &[&str]) -> Result<()> {
-    let [bootstrap, seconds] = *words else { bail!("bench-driver overload BOOTSTRAP SECONDS") };
-    let overload = Duration::from_secs(seconds.parse().context("a number of seconds")?);
+pub(crate) fn run(args: &[&str]) -> Result<()> {
+    let [bootstrap, seconds] = *args else {
+        bail!("usage: bench-driver overload BOOTSTRAP SECONDS")
+    };
+    let overload_duration =
+        Duration::from_secs(seconds.parse().context("SECONDS must be an integer")?);
     let probe = Probe::start(bootstrap)?;
-    let quiet = probe.watch(QUIET);
+    let quiet = probe.measure(QUIET_DURATION);
     eprintln!("quiet: {quiet}");
-    let crowd = Crowd::start(bootstrap, 32, None)?;
-    let capacity_probe = probe.watch(CAPACITY);
-    let capacity = crowd.stop()?;
+    let producers = Producers::start(bootstrap, 32, None)?;
+    let capacity_probe = probe.measure(CAPACITY_DURATION);
+    let capacity = producers.stop()?;
     eprintln!("capacity: {:?}, probe {capacity_probe}", capacity.rates());
     let stalled = {
-        let held = stuck::connect_stalled(bootstrap, "large", 1000)?;
+        let consumers = stuck::connect_stalled(bootstrap, "large", 1000)?;
         let half_open = stuck::connect_half_open(bootstrap, 1000)?;
-        let seen = probe.watch(STALLED);
+        let latency = probe.measure(STALLED_DURATION);
         eprintln!(
-            "beside {} stalled and half-open connections: {seen}",
-            held.len() + half_open.len()
+            "with {} stalled and half-open connections: {latency}",
+            consumers.len() + half_open.len()
         );
-        seen
+        latency
     };
-    let offered = capacity.rates();
-    let crowd = Crowd::start(bootstrap, 96, Some(offered))?;
-    let overload_probe = probe.watch(overload);
-    let taken = crowd.stop()?;
-    eprintln!("overload: {:?}, probe {overload_probe}", taken.rates());
-    let bound = 2 * quiet.p99.max(1_000);
-    let (after, back) = probe.watch_recovery(AFTER, bound);
-    eprintln!("after: {after}, p99 at most {bound} microseconds after {back:?} s");
-    let probes = probe.stop()?;
-    let verified = verify::all(bootstrap, &[&capacity, &taken], probes)?;
+    let capacity_rates = capacity.rates();
+    let producers = Producers::start(bootstrap, 96, Some(capacity_rates))?;
+    let overload_probe = probe.measure(overload_duration);
+    let overload = producers.stop()?;
+    eprintln!("overload: {:?}, probe {overload_probe}", overload.rates());
+    let recovery_bound_us = 2 * quiet.p99.max(1_000);
+    let (after, recovery_seconds) = probe.measure_recovery(RECOVERY_DURATION, recovery_bound_us);
+    eprintln!(
+        "after: {after}, p99 recovered to {recovery_bound_us} microseconds or less after {recovery_seconds:?} s"
+    );
+    let probe_records = probe.stop()?;
+    let verified = verify::verify_records(bootstrap, &[&capacity, &overload], probe_records)?;
     let result = json!({
         "quiet": quiet.json(),
         "stalled": stalled.json(),
         "capacity": capacity.json(),
         "capacity_probe": capacity_probe.json(),
-        "overload_seconds": overload.as_secs(),
-        "overload": taken.json(),
+        "overload_seconds": overload_duration.as_secs(),
+        "overload": overload.json(),
         "overload_probe": overload_probe.json(),
         "after": after.json(),
-        "back_bound_us": bound,
-        "back_after_seconds": back,
+        "back_bound_us": recovery_bound_us,
+        "back_after_seconds": recovery_seconds,
         "verified": verified,
     });
     println!("{result}");
     Ok(())
 }
 
-/// Makes a produce request of one batch with one record.
-fn request(topic: &str, partition: i32, value: &[u8]) -> Result<ProduceRequest> {
+/// Builds a produce request with a single-record batch.
+fn produce_request(topic: &str, partition: i32, value: &[u8]) -> Result<ProduceRequest> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push_pair(Timestamp(now_millis()), None, Some(value));
     Ok(produce_batch((topic, partition), -1, builder.build()?))

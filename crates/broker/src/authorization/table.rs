@@ -173,7 +173,8 @@ const fn admin_apis(api: ApiKey) -> Option<&'static [Requirement]> {
             needs![DescribeConfigs Cluster FailRequest]
         }
         ApiKey::AlterClientQuotas => needs![AlterConfigs Cluster FailRequest],
-        // A broker lists the nodes for anyone, but not the authorized operations; a controller requires Alter.
+        // On a broker, any client may list the nodes; without Describe, the authorized operations are omitted.
+        // A controller requires Alter.
         ApiKey::DescribeCluster => needs![Describe Cluster Omit],
         ApiKey::DescribeAcls
         | ApiKey::DescribeLogDirs

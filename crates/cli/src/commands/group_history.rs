@@ -68,8 +68,8 @@ pub(super) async fn run(args: HistoryArgs, terminal: Terminal) -> Result<Exit, F
         events.retain(|event| event.group == *group);
     }
     if events.is_empty() {
-        let hint = "Only the group's coordinator has its history, and only since it became coordinator; `ottla group \
-             describe` shows the coordinator.";
+        let hint = "A group's history is kept on its coordinator and restarts when the coordinator changes; \
+             `ottla group describe` shows the coordinator.";
         let subject = args.group.as_deref().unwrap_or("any group");
         let message = format!("this node has no history for {subject}");
         return Err(Failure::new(Exit::NotFound, message).with_hint(hint));

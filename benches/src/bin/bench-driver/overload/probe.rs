@@ -1,4 +1,4 @@
-//! The probe: few requests at a steady rate, whose latency is measured from when they were due.
+//! The latency probe: sends requests at a low, fixed rate and measures latency from their scheduled send time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,109 +13,121 @@ use ottla_protocol::ApiKey;
 use crate::client::{Percentiles, check, wait_for_due};
 
 const CONNECTIONS: u32 = 10;
-const EVERY: Duration = Duration::from_millis(50);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 
-/// When a request was due, in milliseconds since the start, and how long it took, in microseconds.
+/// A request's scheduled send time, in milliseconds since the probe started, and its latency in microseconds.
 type Sample = (u64, u64);
 
 /// Connections that send requests during all phases.
 pub(crate) struct Probe {
-    begun: Instant,
+    started_at: Instant,
     samples: Arc<Mutex<Vec<Sample>>>,
-    done: Arc<AtomicBool>,
+    stopped: Arc<AtomicBool>,
     threads: Vec<JoinHandle<Result<u64>>>,
 }
 
 impl Probe {
     pub(crate) fn start(bootstrap: &str) -> Result<Self> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let samples: Arc<Mutex<Vec<Sample>>> = Arc::default();
-        let done = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::new(AtomicBool::new(false));
         let mut threads = Vec::new();
-        for number in 0..CONNECTIONS {
+        for index in 0..CONNECTIONS {
             let client = RawClient::connect(bootstrap)?;
-            let (samples, done) = (samples.clone(), done.clone());
-            let first = EVERY * number / CONNECTIONS;
-            threads.push(thread::spawn(move || ask(client, first, begun, &samples, &done)));
+            let (samples, stopped) = (samples.clone(), stopped.clone());
+            let initial_delay = REQUEST_INTERVAL * index / CONNECTIONS;
+            threads.push(thread::spawn(move || {
+                run_connection(client, initial_delay, started_at, &samples, &stopped)
+            }));
         }
-        Ok(Self { begun, samples, done, threads })
+        Ok(Self { started_at, samples, stopped, threads })
     }
 
-    /// Measures for a while. Counts the requests that were due and answered in that time.
-    pub(crate) fn watch(&self, time: Duration) -> Percentiles {
-        let from = self.now();
-        self.sleep(time);
-        Percentiles::of(self.between(from, u64::MAX))
+    /// Waits for `duration`, and returns the latencies of the requests that were scheduled and completed within it.
+    pub(crate) fn measure(&self, duration: Duration) -> Percentiles {
+        let from = self.elapsed_ms();
+        self.sleep(duration);
+        Percentiles::of(self.latencies_between(from, u64::MAX))
     }
 
-    /// Measures for a while. Also returns the number of whole seconds after which the p99 of every later second was
-    /// below the bound; `None` if it was not at the end.
-    pub(crate) fn watch_recovery(
+    /// Like [`Self::measure`], but also returns the recovery time: the number of whole seconds after which the p99 of
+    /// every one-second window is at most `bound_us`. It is `None` if latency did not recover.
+    pub(crate) fn measure_recovery(
         &self,
-        time: Duration,
+        duration: Duration,
         bound_us: u64,
     ) -> (Percentiles, Option<u64>) {
-        let from = self.now();
-        self.sleep(time);
-        let last = time.as_secs().saturating_sub(1);
-        let of_second = |second: u64| {
-            Percentiles::of(self.between(from + second * 1000, from + (second + 1) * 1000))
+        let from = self.elapsed_ms();
+        self.sleep(duration);
+        let last = duration.as_secs().saturating_sub(1);
+        let window_latency = |second: u64| {
+            Percentiles::of(
+                self.latencies_between(from + second * 1000, from + (second + 1) * 1000),
+            )
         };
-        let slow = |second: &u64| {
-            let seen = of_second(*second);
-            seen.count == 0 || bound_us < seen.p99
+        let is_slow = |second: &u64| {
+            let latency = window_latency(*second);
+            latency.count == 0 || bound_us < latency.p99
         };
-        let slowest = (0..last).rev().find(slow);
-        let back = slowest.map_or(0, |second| second + 1);
-        (Percentiles::of(self.between(from, u64::MAX)), (back < last).then_some(back))
+        let last_slow = (0..last).rev().find(is_slow);
+        let recovery_seconds = last_slow.map_or(0, |second| second + 1);
+        (
+            Percentiles::of(self.latencies_between(from, u64::MAX)),
+            (recovery_seconds < last).then_some(recovery_seconds),
+        )
     }
 
-    /// Ends the probe; returns how many records were acknowledged.
+    /// Stops the probe and returns the number of acknowledged records.
     pub(crate) fn stop(self) -> Result<u64> {
-        self.done.store(true, Ordering::Release);
+        self.stopped.store(true, Ordering::Release);
         let mut acknowledged = 0;
         for thread in self.threads {
-            acknowledged += thread.join().ok().context("a probe panicked")??;
+            acknowledged += thread.join().ok().context("a probe thread panicked")??;
         }
         Ok(acknowledged)
     }
 
-    fn now(&self) -> u64 {
-        u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX)
+    fn elapsed_ms(&self) -> u64 {
+        u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn sleep(&self, time: Duration) {
-        let until = Instant::now() + time;
-        while let Some(left) = until.checked_duration_since(Instant::now()) {
-            thread::park_timeout(left);
+    fn sleep(&self, duration: Duration) {
+        let deadline = Instant::now() + duration;
+        while let Some(remaining) = deadline.checked_duration_since(Instant::now()) {
+            thread::park_timeout(remaining);
         }
     }
 
-    fn between(&self, from: u64, to: u64) -> Vec<u64> {
+    fn latencies_between(&self, from: u64, to: u64) -> Vec<u64> {
         let samples = self.samples.lock().map(|samples| samples.clone()).unwrap_or_default();
-        samples.iter().filter(|(due, _)| (from..to).contains(due)).map(|(_, took)| *took).collect()
+        samples
+            .iter()
+            .filter(|(due, _)| (from..to).contains(due))
+            .map(|(_, latency_us)| *latency_us)
+            .collect()
     }
 }
 
-fn ask(
+fn run_connection(
     mut client: RawClient,
-    first: Duration,
-    begun: Instant,
+    initial_delay: Duration,
+    started_at: Instant,
     samples: &Mutex<Vec<Sample>>,
-    done: &AtomicBool,
+    stopped: &AtomicBool,
 ) -> Result<u64> {
     let mut acknowledged = 0;
-    let mut due = first;
-    while !done.load(Ordering::Acquire) {
-        wait_for_due(begun, due);
-        let request = super::request("probe", 0, &[b'p'; 100])?;
-        check(&client.call(ApiKey::Produce, PRODUCE_VERSION, &request)?).context("the probe")?;
+    let mut due = initial_delay;
+    while !stopped.load(Ordering::Acquire) {
+        wait_for_due(started_at, due);
+        let request = super::produce_request("probe", 0, &[b'p'; 100])?;
+        check(&client.call(ApiKey::Produce, PRODUCE_VERSION, &request)?)
+            .context("a probe request failed")?;
         acknowledged += 1;
-        let took = u64::try_from(begun.elapsed().saturating_sub(due).as_micros())?;
+        let latency_us = u64::try_from(started_at.elapsed().saturating_sub(due).as_micros())?;
         if let Ok(mut samples) = samples.lock() {
-            samples.push((u64::try_from(due.as_millis())?, took));
+            samples.push((u64::try_from(due.as_millis())?, latency_us));
         }
-        due += EVERY;
+        due += REQUEST_INTERVAL;
     }
     Ok(acknowledged)
 }

@@ -1,4 +1,4 @@
-//! Checks that every acknowledged record is there: once, and in the order of its connection.
+//! Verifies that every acknowledged record is in the log exactly once, in the order that its producer sent it.
 
 use std::collections::HashMap;
 
@@ -6,37 +6,44 @@ use anyhow::{Context, Result, ensure};
 use ottla_conformance::RawClient;
 use serde_json::{Value, json};
 
-use super::crowd::{Acknowledged, KINDS, Outcome};
+use super::producers::{PhaseResult, ProducerStats, WORKLOADS};
 use crate::client::{LogEnd, fetch, for_each_value, offset};
 
-/// Reads all partitions and checks them.
-pub(crate) fn all(bootstrap: &str, outcomes: &[&Outcome], probes: u64) -> Result<Value> {
+/// Reads all partitions and checks for lost, duplicated and reordered records.
+pub(crate) fn verify_records(
+    bootstrap: &str,
+    results: &[&PhaseResult],
+    probe_records: u64,
+) -> Result<Value> {
     let mut client = RawClient::connect(bootstrap)?;
-    let members = || outcomes.iter().flat_map(|outcome| &outcome.members);
-    let (mut there, mut expired) = (0, 0);
-    for (kind, (topic, partitions, _)) in KINDS.into_iter().enumerate() {
-        let mut next: HashMap<u64, Option<u64>> = HashMap::new();
+    let producers = || results.iter().flat_map(|result| &result.producers);
+    let (mut records_read, mut expired) = (0, 0);
+    for (workload, (topic, partitions, _)) in WORKLOADS.into_iter().enumerate() {
+        let mut next_sequence: HashMap<u64, Option<u64>> = HashMap::new();
         for partition in 0..partitions {
             let partition = i32::try_from(partition)?;
-            let read = read(&mut client, (topic, partition), &mut next)?;
-            there += read.records;
-            expired += read.start;
+            let scan = scan_partition(&mut client, (topic, partition), &mut next_sequence)?;
+            records_read += scan.records;
+            expired += scan.start;
             ensure!(
-                read.start == 0 || topic == "large",
-                "{topic}-{partition} has lost its beginning"
+                scan.start == 0 || topic == "large",
+                "{topic}-{partition} has a non-zero log start offset"
             );
         }
-        for member in members().filter(|member| member.kind == kind) {
-            check(member, next.get(&member.id).copied().flatten())
-                .with_context(|| format!("connection {:x} to {topic}", member.id))?;
+        for producer in producers().filter(|producer| producer.workload == workload) {
+            check_producer(producer, next_sequence.get(&producer.id).copied().flatten())
+                .with_context(|| format!("producer {:x} on topic {topic}", producer.id))?;
         }
     }
-    let probed = offset(&mut client, ("probe", 0), LogEnd::End)?;
-    ensure!(u64::try_from(probed)? == probes, "{probed} of {probes} probes are there");
-    let acknowledged: u64 = members().map(|member| member.acknowledged).sum();
+    let probe_end_offset = offset(&mut client, ("probe", 0), LogEnd::End)?;
+    ensure!(
+        u64::try_from(probe_end_offset)? == probe_records,
+        "found {probe_end_offset} probe records, expected {probe_records}"
+    );
+    let acknowledged: u64 = producers().map(|producer| producer.acknowledged).sum();
     Ok(json!({
-        "acknowledged": acknowledged + probes,
-        "read_back": there + u64::try_from(probed)?,
+        "acknowledged": acknowledged + probe_records,
+        "read_back": records_read + u64::try_from(probe_end_offset)?,
         "expired_by_retention": expired,
         "lost": 0,
         "duplicated": 0,
@@ -44,50 +51,66 @@ pub(crate) fn all(bootstrap: &str, outcomes: &[&Outcome], probes: u64) -> Result
     }))
 }
 
-/// Checks one connection. `next` is the number after its last record that was read; `None` if retention has deleted
-/// all.
-fn check(member: &Acknowledged, next: Option<u64>) -> Result<()> {
-    let Some(next) = next else {
-        let expires = KINDS.get(member.kind).is_some_and(|(topic, ..)| *topic == "large");
-        ensure!(expires || member.acknowledged == 0, "nothing of it is there");
+/// Checks one producer's record counts. `next_sequence` is one more than the last sequence number read, or `None` if
+/// none of its records were found, for example because retention deleted them.
+fn check_producer(producer: &ProducerStats, next_sequence: Option<u64>) -> Result<()> {
+    let Some(next_sequence) = next_sequence else {
+        let expires = WORKLOADS.get(producer.workload).is_some_and(|(topic, ..)| *topic == "large");
+        ensure!(expires || producer.acknowledged == 0, "all acknowledged records are missing");
         return Ok(());
     };
     ensure!(
-        (member.acknowledged..=member.sent).contains(&next),
-        "{} were acknowledged of {}, {next} are there",
-        member.acknowledged,
-        member.sent
+        (producer.acknowledged..=producer.sent).contains(&next_sequence),
+        "{} of {} sent records were acknowledged, but {next_sequence} were written",
+        producer.acknowledged,
+        producer.sent
     );
     Ok(())
 }
 
-struct Partition {
+struct PartitionScan {
     start: u64,
     records: u64,
 }
 
-/// Reads a partition; the numbers of each connection must follow each other.
-fn read(
+/// Reads a partition and checks that each producer's sequence numbers are consecutive.
+fn scan_partition(
     client: &mut RawClient,
-    place: (&str, i32),
-    next: &mut HashMap<u64, Option<u64>>,
-) -> Result<Partition> {
-    let (start, end) = (offset(client, place, LogEnd::Start)?, offset(client, place, LogEnd::End)?);
-    let mut at = start;
-    while at < end {
-        let before = at;
-        at = for_each_value(fetch(client, place, at, 8 << 20)?, at, |value| {
-            let (id, rest) = value.split_first_chunk().context("a short record")?;
-            let number = u64::from_be_bytes(*rest.first_chunk().context("a short record")?);
-            let id = u64::from_be_bytes(*id);
-            let known = next.entry(id).or_default();
-            // Retention deletes from the start of a partition, so the first record that is left may have any number.
-            let expected = known.unwrap_or(if start == 0 { 0 } else { number });
-            ensure!(number == expected, "record {number} of {id:x}, not {expected}");
-            *known = Some(number + 1);
-            Ok(())
-        })?;
-        ensure!(before < at, "nothing came at {at} of {end}");
+    topic_partition: (&str, i32),
+    next_sequence: &mut HashMap<u64, Option<u64>>,
+) -> Result<PartitionScan> {
+    let (start, end) = (
+        offset(client, topic_partition, LogEnd::Start)?,
+        offset(client, topic_partition, LogEnd::End)?,
+    );
+    let mut position = start;
+    while position < end {
+        let fetch_offset = position;
+        position = for_each_value(
+            fetch(client, topic_partition, position, 8 << 20)?,
+            position,
+            |value| {
+                let (id, rest) =
+                    value.split_first_chunk().context("the record value is too short")?;
+                let sequence = u64::from_be_bytes(
+                    *rest.first_chunk().context("the record value is too short")?,
+                );
+                let id = u64::from_be_bytes(*id);
+                let tracked = next_sequence.entry(id).or_default();
+                // After retention, a producer's first remaining record may have any sequence number.
+                let expected = tracked.unwrap_or(if start == 0 { 0 } else { sequence });
+                ensure!(
+                    sequence == expected,
+                    "producer {id:x}: found sequence {sequence}, expected {expected}"
+                );
+                *tracked = Some(sequence + 1);
+                Ok(())
+            },
+        )?;
+        ensure!(
+            fetch_offset < position,
+            "the fetch at offset {position} returned no records; the end offset is {end}"
+        );
     }
-    Ok(Partition { start: u64::try_from(start)?, records: u64::try_from(end - start)? })
+    Ok(PartitionScan { start: u64::try_from(start)?, records: u64::try_from(end - start)? })
 }

@@ -160,7 +160,7 @@ fn classify(response: &Option<Vec<u8>>) -> Service {
     }
 }
 
-/// The shortest ClientHello that gets a response from a TLS server, if only an alert (RFC 5246, 7.4.1.2). The random
+/// The shortest ClientHello that a TLS server responds to, at least with an alert (RFC 5246, 7.4.1.2). The random
 /// field is all zeros, since the handshake is never completed.
 fn client_hello() -> Vec<u8> {
     const RANDOM: [u8; 32] = [0; 32];

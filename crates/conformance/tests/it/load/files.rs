@@ -24,7 +24,7 @@ fn invalid_plans_are_explained_before_the_run() -> Result<()> {
         ("", "client: {acks: 2}", "expected 0, 1 or all"),
         ("", "tags:\n\ta: b", "spaces, not tabs"),
         ("", "thresholds: {kafka_e2e_latancy: [avg<1]}", "did you mean `kafka_e2e_latency`?"),
-        ("", "thresholds: {kafka_e2e_latency: [avg<1]}", "no scenario measures this"),
+        ("", "thresholds: {kafka_e2e_latency: [avg<1]}", "no scenario reports this metric"),
         (
             "",
             "thresholds: {iterations: [p(99)<1]}",

@@ -1,4 +1,4 @@
-//! Disks, compaction and damage.
+//! Disks, compaction and corruption.
 
 use ottla_metrics::table::*;
 
