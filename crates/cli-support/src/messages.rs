@@ -1,9 +1,13 @@
 //! Helpers for composing messages.
 
-/// Formats a count with a singular or plural noun: `1 config`, `2 configs`.
+/// Formats a count with a singular or plural noun: `1 config`, `2 configs`, `2 batches`.
 pub fn pluralize(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
-    let suffix = if count == "1" { "" } else { "s" };
+    let suffix = match count.as_str() {
+        "1" => "",
+        _ if noun.ends_with("ch") => "es",
+        _ => "s",
+    };
     format!("{count} {noun}{suffix}")
 }
 

@@ -45,6 +45,18 @@ impl Terminal {
         self.write_raw(render(value, self.format, self.no_header)?.as_bytes())
     }
 
+    /// Prints a table. In text format, an empty table is replaced by `if_empty` on stderr.
+    pub(crate) fn print_rows<R>(&self, rows: Vec<R>, if_empty: &str) -> Result<(), Failure>
+    where
+        Vec<R>: Render,
+    {
+        if rows.is_empty() && matches!(self.format, OutputFormat::Text) {
+            self.info(if_empty);
+            return Ok(());
+        }
+        self.print(&rows)
+    }
+
     /// Writes raw bytes to stdout.
     ///
     /// # Errors
@@ -107,13 +119,25 @@ impl Terminal {
     /// # Errors
     /// Fails if the user declines, or if there is no terminal.
     pub fn confirm(&self, yes: bool, question: &str) -> Result<(), Failure> {
+        self.confirm_with_warning(yes, None, question)
+    }
+
+    /// Like [`Self::confirm`], but first warns about the consequences, even if there is no terminal.
+    pub(crate) fn confirm_with_warning(
+        &self,
+        yes: bool,
+        warning: Option<&str>,
+        question: &str,
+    ) -> Result<(), Failure> {
         if yes {
             return Ok(());
         }
+        if let Some(warning) = warning {
+            self.warn(warning);
+        }
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            let message = format!("{question} Cannot ask for confirmation without a terminal");
-            return Err(Failure::usage(message)
-                .with_hint("Add --yes to confirm, or --dry-run to see what would change."));
+            return Err(Failure::usage("cannot ask for confirmation without a terminal")
+                .with_hint("Add --yes to confirm."));
         }
         eprint!("{question} [y/N] ");
         io::stderr().flush()?;

@@ -228,6 +228,15 @@ impl ClientError {
         }
     }
 
+    /// Whether this connection attempt failed after the TCP connection was established.
+    fn reached_listener(&self) -> bool {
+        match self {
+            Self::Connect(error) => matches!(error, ConnectError::Insecure { .. }),
+            Self::TimedOut { .. } => false,
+            _ => true,
+        }
+    }
+
     /// Returns a hint if one side rejected the other's certificate. Matches on the message, because rustls errors are
     /// stored only as strings.
     fn tls_hint(&self) -> Option<&'static str> {
@@ -262,6 +271,21 @@ impl ClientError {
                 tried.iter().find_map(|(_, error)| error.tls_hint()).map(str::to_owned)
             }
             _ if self.tls_hint().is_some() => self.tls_hint().map(str::to_owned),
+            // An address that accepted the connection says more about the cause than one that is down.
+            Self::NoBroker { tried } if tried.iter().any(|(_, error)| error.reached_listener()) => {
+                let errors = tried.iter().map(|(_, error)| error);
+                let reached = errors.filter(|error| error.reached_listener());
+                // Prefer a broker's rejection to a closed connection.
+                reached.min_by_key(|error| error.is_connection())?.hint()
+            }
+            Self::Connect(ConnectError::Insecure { .. }) => Some(
+                "Check that the listener uses TLS, and check security.protocol and the ssl.* configs in the client \
+                 config (--command-config)."
+                    .to_owned(),
+            ),
+            Self::Login { .. } => Some(
+                "Check the credentials and the sasl.* configs in the client config (--command-config).".to_owned(),
+            ),
             Self::NoBroker { .. } | Self::Connect(_) => Some(
                 "Check that the broker is running and the address is correct. `ottla dev` starts a temporary \
                  broker; -b host:port or OTTLA_BROKERS selects a different one."
@@ -274,8 +298,8 @@ impl ClientError {
             )),
             Self::Call(CallError::Encode(_)) => None,
             Self::Call(_) => Some(
-                "Check that this is a Kafka listener without TLS. A TLS listener or another service closes the \
-                 connection or does not respond; `ottla doctor` detects what is listening at the address."
+                "If the listener uses TLS or SASL, pass a client config with the matching security.protocol \
+                 (--command-config). `ottla doctor` detects what is listening at the address."
                     .to_owned(),
             ),
             Self::Unsupported { theirs: None, api: "Metadata", peer, .. } => Some(format!(
@@ -344,7 +368,11 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
              the ISR."
         }
         ErrorCode::SaslAuthenticationFailed => {
-            "The broker does not send details to clients; see the broker log for the reason."
+            "Check the credentials and sasl.mechanism in the client config (--command-config). The broker log has \
+             the reason."
+        }
+        ErrorCode::UnsupportedSaslMechanism | ErrorCode::IllegalSaslState => {
+            "Check security.protocol and sasl.mechanism in the client config (--command-config)."
         }
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
@@ -392,6 +420,27 @@ mod tests {
             "x: unknown error code 12345 (UNKNOWN_SERVER_ERROR)"
         );
         assert_eq!(Refusal::check(0, None, || "x".to_owned()), Ok(()));
+    }
+
+    #[test]
+    fn hint_for_several_addresses_names_the_security_problem() {
+        let peer = std::net::SocketAddr::from(([127, 0, 0, 1], 9092));
+        let down = || {
+            let timeout = std::time::Duration::from_secs(1);
+            ClientError::from(ConnectError::TimedOut { host: "a".to_owned(), port: 9092, timeout })
+        };
+        let closed = || ClientError::from(CallError::Closed { peer });
+        let code = ErrorCode::SaslAuthenticationFailed;
+        let rejected = Refusal { what: "user ada".to_owned(), code, message: None };
+        let hint = |errors: Vec<ClientError>| {
+            let attempt = |error| (HostPort::new("a", 9092), Box::new(error));
+            ClientError::NoBroker { tried: errors.into_iter().map(attempt).collect() }
+                .hint()
+                .unwrap()
+        };
+        assert!(hint(vec![down(), down()]).contains("the broker is running"));
+        assert!(hint(vec![down(), closed()]).contains("security.protocol (--command-config)"));
+        assert!(hint(vec![down(), closed(), rejected.into()]).contains("Check the credentials"));
     }
 
     #[test]

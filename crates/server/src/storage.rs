@@ -10,7 +10,7 @@ use ottla_cli::{
     StorageFormatter, StorageInfoArgs, Terminal, Text, read_settings,
 };
 use ottla_config::BrokerConfig;
-use ottla_log::{FsStorage, LogDirectory};
+use ottla_log::{DirectoryError, FsStorage, LogDirectory};
 use ottla_metadata::{Bootstrap, features::MetadataVersion};
 use ottla_types::{Uuid, WallTime};
 use serde::Serialize;
@@ -291,6 +291,15 @@ struct InfoOutput {
 impl Render for InfoOutput {
     fn text(&self, text: &mut Text) {
         for directory in &self.directories {
+            // In the JSON output, a locked directory has the state `unusable`.
+            let locked = DirectoryError::Locked(directory.path.clone().into()).to_string();
+            if directory.problem.as_ref() == Some(&locked) {
+                text.line(format!("{}: in use", directory.path));
+                text.line(format!(
+                    "  {locked}; for a running node's cluster id, run `ottla cluster id`"
+                ));
+                continue;
+            }
             text.line(format!("{}: {}", directory.path, directory.state));
             if let (Some(cluster_id), Some(node)) = (&directory.cluster_id, directory.node_id) {
                 let id = directory.directory_id.as_deref().unwrap_or("none");

@@ -185,7 +185,7 @@ pub(crate) async fn run(
             };
             let mut acls = admin(connection)?.describe_acls(&filter).await?;
             acls.sort();
-            terminal.print(&acls.iter().map(AclRow::new).collect::<Vec<_>>())?;
+            terminal.print_rows(acls.iter().map(AclRow::new).collect::<Vec<_>>(), "No ACLs.")?;
         }
         AclCommand::Grant(args) => {
             let created = admin(connection)?.create_acls(&args.acls()?).await?;

@@ -7,7 +7,7 @@ use ottla_types::NodeId;
 use serde::Serialize;
 
 use super::reassignment::{
-    ExecutionMode, PlacementPlanner, PlannedReassignment, announce_plan, execute_throttled,
+    ExecutionMode, PlacementPlanner, PlannedReassignment, execute_throttled,
 };
 use crate::args::ConnectionArgs;
 use crate::connect::admin;
@@ -236,14 +236,17 @@ async fn unregister(
             "Reassign its replicas with `ottla broker drain {id}`, then stop it."
         )));
     }
-    let question = match replica_count {
-        0 => format!("Unregister broker {id}?"),
-        _ => format!(
-            "Unregister broker {id}? It is still assigned {replicas}, which will remain offline; run `ottla \
-             broker drain {id}` to reassign them."
-        ),
-    };
-    terminal.confirm(args.yes, &question)?;
+    let warning = (replica_count > 0).then(|| {
+        format!(
+            "broker {id} is still assigned {replicas}, which will remain offline; run `ottla broker drain {id}` \
+             first"
+        )
+    });
+    terminal.confirm_with_warning(
+        args.yes,
+        warning.as_deref(),
+        &format!("Unregister broker {id}?"),
+    )?;
     admin.unregister_broker(id).await?;
     terminal.info(format!("unregistered broker {id}"));
     Ok(Exit::Ok)
@@ -283,8 +286,6 @@ async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Ex
     }
     if reassignments.is_empty() {
         terminal.info(format!("broker {id} has no replicas"));
-    } else if !args.dry_run {
-        announce_plan(terminal, &reassignments);
     }
     let extent = match (args.dry_run, args.no_wait) {
         (true, _) => ExecutionMode::DryRun,

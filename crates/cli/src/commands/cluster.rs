@@ -191,11 +191,18 @@ async fn set_features(
     let levels =
         requested.iter().map(|text| parse_feature_level(text)).collect::<Result<Vec<_>, _>>()?;
     let levels: Vec<(&str, i16)> = levels.iter().map(|(name, to)| (name.as_str(), *to)).collect();
+    // The current levels only affect the message, so a failure to read them does not prevent the update.
+    let before = admin.describe_features().await.unwrap_or_default();
     admin.update_features(&levels, upgrade_type, dry_run).await?;
     let would = if dry_run { "would be " } else { "" };
     let verb = if upgrade_type == FeatureUpgrade::Upgrade { "raised" } else { "lowered" };
     for (name, level) in levels {
-        terminal.info(format!("{name} {would}{verb} to {level}"));
+        let feature = before.iter().find(|feature| feature.name == name);
+        if feature.is_some_and(|feature| feature.finalized.unwrap_or(0) == level) {
+            terminal.info(format!("{name} is already at level {level}"));
+        } else {
+            terminal.info(format!("{name} {would}{verb} to {level}"));
+        }
     }
     Ok(())
 }

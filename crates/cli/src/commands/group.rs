@@ -182,7 +182,7 @@ async fn list_groups(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure>
         kind: group.kind,
         protocol: group.protocol_type,
     });
-    terminal.print(&rows.collect::<Vec<_>>())?;
+    terminal.print_rows(rows.collect::<Vec<_>>(), "No groups.")?;
     Ok(Exit::Ok)
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_cli_support::pluralize;
 use ottla_client::{Admin, GroupDescription, OffsetSpec, StreamsMember};
 use ottla_types::PartitionIndex;
 use serde::Serialize;
@@ -96,7 +97,7 @@ impl Render for Vec<GroupReport> {
             let idle = group.members.iter().filter(|member| member.partitions == 0).count();
             if 0 < idle {
                 text.blank_line();
-                text.line(format!("{idle} members without a partition"));
+                text.line(format!("{} without a partition", pluralize(idle, "member")));
             }
         }
     }
@@ -302,7 +303,7 @@ TOPIC   PARTITION  COMMITTED  END  LAG  CLIENT  MEMBER
 orders          0          7   17   10  app     app-1
 orders          1          -    3    -  -       -
 
-1 members without a partition
+1 member without a partition
 "
         );
     }

@@ -108,13 +108,17 @@ pub(super) async fn release_or_archive(
             format!("group {group} has not consumed from {topic}-{partition}"),
         ));
     }
-    let question = match archive {
-        true => format!("Archive {record}? It will never be delivered to {group} again."),
-        false => {
-            format!("Redeliver {record} to {group}? A member may still be processing it.")
-        }
+    let (warning, question) = match archive {
+        true => (
+            "the record will never be delivered to this group again",
+            format!("Archive {record} for {group}?"),
+        ),
+        false => (
+            "a member may still be processing the record",
+            format!("Redeliver {record} to {group}?"),
+        ),
     };
-    terminal.confirm(*yes, &question)?;
+    terminal.confirm_with_warning(*yes, Some(warning), &question)?;
     if let Err(error) = admin.overrule_record(group, (topic, index, Offset(*offset)), archive).await
     {
         return Err(match error.code() {

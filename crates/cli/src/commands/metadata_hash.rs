@@ -37,7 +37,7 @@ struct HashReport {
 impl Render for HashReport {
     fn text(&self, text: &mut Text) {
         text.field("hash", &self.hash);
-        text.field("metric", self.metric.to_string());
+        text.field("short hash", format!("{} (the ottla_metadata_hash metric)", self.metric));
         text.field("end offset", self.end_offset.to_string());
         text.field("epoch", self.epoch.to_string());
     }

@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, NodeId};
 use serde::Serialize;
 
 use super::reassignment::{
-    ExecutionMode, PlacementPlanner, PlannedReassignment, announce_plan, execute_throttled,
+    ExecutionMode, PlacementPlanner, PlannedReassignment, execute_throttled,
 };
 use super::report_failures;
 use crate::args::ConnectionArgs;
@@ -195,7 +195,13 @@ async fn list_partitions(
             });
         }
     }
-    terminal.print(&rows)?;
+    let if_empty = match (args.unhealthy, args.moving) {
+        (true, true) => "No offline or under-replicated partitions are being reassigned.",
+        (true, false) => "No offline or under-replicated partitions.",
+        (false, true) => "No reassignments in progress.",
+        (false, false) => "No partitions.",
+    };
+    terminal.print_rows(rows, if_empty)?;
     Ok(Exit::Ok)
 }
 
@@ -301,9 +307,6 @@ async fn move_partitions(
         (_, true) => ExecutionMode::NoWait,
         _ => ExecutionMode::Wait,
     };
-    if !args.dry_run {
-        announce_plan(terminal, &plan);
-    }
     execute_throttled(args.throttle, admin, &plan, mode, terminal).await
 }
 
@@ -316,8 +319,12 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
         .filter(|topic_partition| moving.contains_key(topic_partition))
         .map(|topic_partition| (topic_partition, None))
         .collect();
-    let count = pluralize(cancellations.len(), "reassignment");
-    if args.dry_run || cancellations.is_empty() {
+    if cancellations.is_empty() {
+        terminal.info("No reassignments to cancel.");
+        return Ok(Exit::Ok);
+    }
+    if args.dry_run {
+        let count = pluralize(cancellations.len(), "reassignment");
         terminal.info(format!("{count} would be cancelled"));
         return Ok(Exit::Ok);
     }
@@ -394,16 +401,19 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
             .iter()
             .map(|topic_partition| row(topic_partition, "would be elected"))
             .collect();
-        terminal.print(&rows)?;
+        let if_empty = match args.unclean {
+            true => "No election needed: every partition has a leader.",
+            false => "No election needed: every partition is led by its preferred replica.",
+        };
+        terminal.print_rows(rows, if_empty)?;
         return Ok(Exit::Ok);
     }
     let mut election = Election::Preferred;
     if args.unclean {
         let count = pluralize(targets.len(), "partition");
-        let question = format!(
-            "Run an unclean election for {count}? Records missing from the elected replica will be lost."
-        );
-        terminal.confirm(args.yes, &question)?;
+        let warning = "records missing from the elected replica will be lost";
+        let question = format!("Run an unclean election for {count}?");
+        terminal.confirm_with_warning(args.yes, Some(warning), &question)?;
         election = Election::Unclean;
     }
     let (mut rows, mut failures) = (Vec::new(), Vec::new());

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ottla_cli_support::ControllerFile;
-use ottla_client::{HostPort, QuorumReplica};
-use ottla_types::{NodeId, Uuid};
+use ottla_client::{ClientError, HostPort, QuorumReplica};
+use ottla_types::{ErrorCode, NodeId, Uuid};
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
@@ -60,12 +60,15 @@ struct VoterChange {
     directory: String,
     endpoints: Vec<String>,
     outcome: &'static str,
+    /// The outcome in the text output; scripts rely on the values of `outcome`.
+    #[serde(skip)]
+    summary: &'static str,
 }
 
 impl Render for VoterChange {
     fn text(&self, text: &mut Text) {
-        let Self { id, directory, endpoints, outcome } = self;
-        text.line(format!("controller {id} (directory {directory}) {outcome}"));
+        let Self { id, directory, endpoints, summary, .. } = self;
+        text.line(format!("controller {id} (directory {directory}) {summary}"));
         for endpoint in endpoints {
             text.line(format!("  {endpoint}"));
         }
@@ -151,7 +154,14 @@ async fn add(
     })?;
     if !args.dry_run {
         let added = admin(connection)?.add_voter(file.id, file.directory, &file.endpoints).await;
-        added?;
+        added.map_err(|error| match error.code() {
+            Some(ErrorCode::UnsupportedVersion) => static_quorum_failure(error),
+            Some(ErrorCode::DuplicateVoter) => Failure::from(error).with_hint(format!(
+                "If the controller was reformatted, first remove its old voter: `ottla quorum remove {}`.",
+                file.id
+            )),
+            _ => error.into(),
+        })?;
     }
     let endpoint = |(name, address): &(String, HostPort)| format!("{name}://{address}");
     terminal.print(&VoterChange {
@@ -159,6 +169,11 @@ async fn add(
         directory: file.directory.to_string(),
         endpoints: file.endpoints.iter().map(endpoint).collect(),
         outcome: if args.dry_run { "would get a vote" } else { "votes now" },
+        summary: if args.dry_run {
+            "would be added to the voters"
+        } else {
+            "was added to the voters"
+        },
     })?;
     Ok(Exit::Ok)
 }
@@ -178,15 +193,34 @@ async fn remove(
             .with_hint("Run `ottla quorum describe` to list the voters."));
     };
     if !args.dry_run {
-        admin.remove_voter(NodeId(args.id), directory).await?;
+        // The voters of a static quorum have no directory id, which makes the request invalid.
+        let is_static = quorum.voters.iter().all(|voter| voter.directory == Uuid::ZERO);
+        let removed = admin.remove_voter(NodeId(args.id), directory).await;
+        removed.map_err(|error| match error.code() {
+            Some(ErrorCode::UnsupportedVersion) => static_quorum_failure(error),
+            Some(ErrorCode::InvalidRequest) if is_static => static_quorum_failure(error),
+            _ => error.into(),
+        })?;
     }
     terminal.print(&VoterChange {
         id: args.id,
         directory: directory.to_string(),
         endpoints: Vec::new(),
         outcome: if args.dry_run { "would lose its vote" } else { "has no vote any more" },
+        summary: if args.dry_run {
+            "would be removed from the voters"
+        } else {
+            "was removed from the voters"
+        },
     })?;
     Ok(Exit::Ok)
+}
+
+fn static_quorum_failure(error: ClientError) -> Failure {
+    Failure::from(error).with_hint(
+        "The voters of a static quorum cannot be changed online. Upgrade to a dynamic quorum, which is \
+         irreversible, with `ottla cluster features --upgrade kraft.version=1`.",
+    )
 }
 
 async fn describe(connection: &ConnectionArgs, terminal: Terminal) -> Result<Exit, Failure> {

@@ -1,7 +1,8 @@
 //! `ottla quota`: client quotas and their usage.
 
 use clap::{Args, Subcommand};
-use ottla_client::QuotaType;
+use ottla_client::{ClientError, QuotaType};
+use ottla_types::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::args::{ConnectionArgs, parse_key_value};
@@ -146,7 +147,7 @@ pub(crate) async fn run(
                 let set = move |(quota, limit)| QuotaRow { entity: entity.clone(), quota, limit };
                 entry.values.into_iter().map(set)
             });
-            terminal.print(&quotas.collect::<Vec<_>>())?;
+            terminal.print_rows(quotas.collect::<Vec<_>>(), "No quotas.")?;
         }
         QuotaCommand::Alter(args) => {
             let entity = args.entity();
@@ -171,7 +172,7 @@ pub(crate) async fn run(
                         Failure::from(error).with_hint(hint),
                     )
                 }
-                None => error.into(),
+                None => explain_rejection(error, &args),
             })?;
         }
         QuotaCommand::Top { http } => {
@@ -183,10 +184,37 @@ pub(crate) async fn run(
             usages.sort_by(|one, other| {
                 (other.rate / other.limit).total_cmp(&(one.rate / one.limit))
             });
-            terminal.print(&usages)?;
+            terminal.print_rows(usages, "No client with a quota is active on this node.")?;
         }
     }
     Ok(Exit::Ok)
+}
+
+/// Rewords the controller's errors about IP quotas. They are Kafka's, and do not name the actual mistake.
+fn explain_rejection(error: ClientError, args: &AlterArgs) -> Failure {
+    const IP_QUOTA: &str = "connection_creation_rate";
+    let is_invalid = error.code() == Some(ErrorCode::InvalidRequest);
+    let failure = Failure::from(error);
+    if !is_invalid {
+        return failure;
+    }
+    let is_ip = args.ip.is_some() || args.ip_defaults;
+    let mut keys = args.delete.iter().chain(args.set.iter().map(|(key, _)| key));
+    let misplaced_key = keys.find(|key| (*key == IP_QUOTA) != is_ip);
+    let message = match (&args.ip, misplaced_key) {
+        _ if is_ip && args.entity().len() > 1 => {
+            "an IP quota cannot be combined with a user or client ID".to_owned()
+        }
+        (Some(ip), _) if failure.message.contains("not a valid IP") => {
+            format!("`{ip}` is not an IP address; host names and CIDR ranges are not supported")
+        }
+        (_, Some(key)) if is_ip => {
+            format!("{key} applies to users and client IDs; the only IP quota is {IP_QUOTA}")
+        }
+        (_, Some(key)) => format!("{key} applies only to IP addresses; use --ip or --ip-defaults"),
+        _ => return failure,
+    };
+    Failure { message, ..failure }
 }
 
 fn describe_entity(entity: &[(String, Option<String>)]) -> String {

@@ -135,7 +135,14 @@ impl TableRow for ReassignmentRow {
             self.partition.to_string(),
             list(&self.from),
             list(&self.to),
-            self.state.to_owned(),
+            // Scripts rely on the values in the JSON output; the table uses Kafka's terms.
+            match self.state {
+                "begun" => "in progress",
+                "refused" => "rejected",
+                "given up" => "cancelled",
+                other => other,
+            }
+            .to_owned(),
         ]
     }
 }
@@ -182,7 +189,8 @@ async fn execute(
 ) -> Result<Exit, Failure> {
     let mut states = BTreeMap::new();
     let mut failures = Vec::new();
-    if mode != ExecutionMode::DryRun {
+    if mode != ExecutionMode::DryRun && !plan.is_empty() {
+        terminal.info(format!("Reassigning {}.", pluralize(plan.len(), "partition")));
         for chunk in plan.chunks(MAX_PARTITIONS_PER_REQUEST) {
             let targets: Vec<_> = chunk
                 .iter()
@@ -212,7 +220,7 @@ async fn execute(
         to: entry.to.iter().map(|id| id.0).collect(),
         state: states.get(&entry.partition).copied().unwrap_or("planned"),
     });
-    terminal.print(&rows.collect::<Vec<_>>())?;
+    terminal.print_rows(rows.collect::<Vec<_>>(), "Nothing to reassign.")?;
     Ok(report_failures(terminal, plan.len(), failures))
 }
 
@@ -286,14 +294,6 @@ async fn verify_outcomes(
         failures.push(Failure::new(Exit::Failed, message));
     }
     Ok(failures)
-}
-
-/// Prints the number of reassignments before they start.
-pub(super) fn announce_plan(terminal: Terminal, plan: &[PlannedReassignment]) {
-    match plan.len() {
-        0 => terminal.info("Nothing to reassign."),
-        count => terminal.info(format!("Reassigning {}.", pluralize(count, "partition"))),
-    }
 }
 
 #[cfg(test)]

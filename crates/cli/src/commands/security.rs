@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand};
-use ottla_cli_support::random_uuid;
+use ottla_cli_support::{pluralize, random_uuid};
 use ottla_tls::{Authority, TlsError, Validity, trust_store};
 use ottla_types::{Secret, WallTime};
 use serde::Serialize;
@@ -171,7 +171,8 @@ fn hosts(nodes: Option<u16>, hosts: &[String]) -> Result<Vec<String>, Failure> {
         all if all.len() == count => Ok(all.to_vec()),
         all => {
             let message = format!(
-                "got {count} nodes but {} hosts: specify one host per node, or a single host for all",
+                "got {} but {} hosts: specify one host per node, or a single host for all",
+                pluralize(count, "node"),
                 all.len()
             );
             Err(Failure::usage(message))
@@ -252,7 +253,11 @@ impl Render for InitReport {
         text.line(format!("Created the files for a secure cluster in {directory}."));
         text.field(
             "nodes",
-            format!("{}, with certificates valid for {} days", self.nodes.len(), self.days),
+            format!(
+                "{}, with certificates valid for {}",
+                self.nodes.len(),
+                pluralize(self.days, "day")
+            ),
         );
         text.field("users", users.join(", "));
         text.blank_line();

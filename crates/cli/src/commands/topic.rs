@@ -177,7 +177,7 @@ async fn list_topics(admin: &Admin, internal: bool, terminal: Terminal) -> Resul
         })
         .collect();
     topics.sort_by(|a, b| a.name.cmp(&b.name));
-    terminal.print(&topics)?;
+    terminal.print_rows(topics, "No topics.")?;
     Ok(Exit::Ok)
 }
 

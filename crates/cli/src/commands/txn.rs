@@ -71,7 +71,8 @@ pub(crate) async fn run(
     match command {
         TxnCommand::List => {
             let listed = admin.list_transactions().await?;
-            terminal.print(&listed.into_iter().map(TransactionRow::from).collect::<Vec<_>>())?;
+            let rows: Vec<_> = listed.into_iter().map(TransactionRow::from).collect();
+            terminal.print_rows(rows, "No transactions.")?;
             Ok(Exit::Ok)
         }
         TxnCommand::Describe { ids } => describe(&admin, &ids, terminal).await,

@@ -98,7 +98,9 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let admin = admin(connection)?;
     match command {
-        UserCommand::List => terminal.print(&credentials(&admin, &[]).await?)?,
+        UserCommand::List => {
+            terminal.print_rows(credentials(&admin, &[]).await?, "No SCRAM users.")?
+        }
         UserCommand::Add(AddArgs { user, mechanism, iterations }) => {
             let existing = credentials(&admin, &[&user]).await?;
             let mechanism = mechanism.scram();
@@ -117,12 +119,8 @@ pub(crate) async fn run(
             let login = options(connection)?.connection.login;
             if matches!(&login, Some(Login::Scram { user: current_user, .. }) if *current_user == user)
             {
-                let question = format!(
-                    "You are authenticated as {user} and will be locked out. Delete this user?"
-                );
-                terminal
-                    .confirm(yes, &question)
-                    .map_err(|it| it.with_hint("Add --yes to confirm."))?;
+                let warning = format!("you are authenticated as {user} and will be locked out");
+                terminal.confirm_with_warning(yes, Some(&warning), "Delete this user?")?;
             }
             // A request may alter only one credential per user.
             for (mechanism, _) in mechanisms(&admin, &user).await? {

@@ -88,7 +88,7 @@ fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
     let len = active.metadata()?.len();
     OpenOptions::new().append(true).open(&active)?.write_all(&[0x5a; 100])?;
     let result = ottla(&["log", "verify", &text])?;
-    check_failure("torn", &result, 10, &["1 of 1 partitions are corrupt"])?;
+    check_failure("torn", &result, 10, &["1 of 1 partition is corrupt"])?;
     ensure!(result.stdout.contains("a torn tail of 100 bytes"), "{result:?}");
     let result = ottla(&["log", "repair", "--dry-run", &text])?;
     ensure!(result.code == Some(0) && result.stdout.contains("truncates it"), "{result:?}");

@@ -75,11 +75,11 @@ impl Render for Health {
                 Severity::Warning => "warning ",
                 Severity::Failed => "FAILED  ",
             };
-            text.line(format!(
-                "{severity}{}: {}",
-                finding.detail,
-                abbreviate_list(&finding.affected)
-            ));
+            let affected = match finding.affected.as_slice() {
+                [] => String::new(),
+                names => format!(": {}", abbreviate_list(names)),
+            };
+            text.line(format!("{severity}{}{affected}", finding.detail));
             text.line(format!("        {}", finding.advice));
         }
         let (brokers, topics) =
@@ -206,7 +206,7 @@ fn check_active_controller(quorum: &Result<QuorumDescription, String>) -> Option
     Some(Finding {
         problem: "no_controller",
         severity: Severity::Failed,
-        detail: format!("no active controller ({reason})"),
+        detail: format!("no active controller: {reason}"),
         advice: "Start controllers until a majority are running and can reach each other. Until then, topics cannot \
              be created and leaders cannot be elected; partitions that have a leader still work."
             .to_owned(),
@@ -306,7 +306,7 @@ fn fenced(state: &ClusterState) -> Option<Finding> {
         problem: "fenced_brokers",
         severity: Severity::Warning,
         detail: format!("{} registered but fenced", pluralize(fenced.len(), "broker")),
-        advice: "Start the broker. If it is gone for good, reassign its replicas with `ottla broker drain ID` and \
+        advice: "Start the broker. If it is permanently lost, reassign its replicas with `ottla broker drain ID` and \
              remove it with `ottla broker unregister ID`."
             .to_owned(),
         affected: names(fenced.into_iter().map(|node| node.id)),
@@ -365,7 +365,8 @@ fn lagging(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Fin
                 .to_owned()
         }
         _ => format!(
-            "Start the controllers that are down. {} more may fail before the quorum loses its majority.",
+            "Start the controllers that are down. If one was reformatted, run `ottla quorum remove ID`, then \
+             `ottla quorum add FILE`. {} more may fail before the quorum loses its majority.",
             if remaining == 0 { "No".to_owned() } else { remaining.to_string() }
         ),
     };

@@ -126,15 +126,21 @@ impl Render for UpgradeStatus {
             return text
                 .line(format!("Nothing to change: metadata.version is {}.", or_dash(level)));
         }
+        let is_downgrade = self.changes.iter().any(|change| change.to < change.from);
+        let effect = if is_downgrade { "disables" } else { "enables" };
         let mut table =
-            Table::new(&["feature", "current", "target", "blocked by", "reversible", "enables"]);
+            Table::new(&["feature", "current", "target", "blocked by", "reversible", effect]);
         for LevelChange { feature, from, to, effect, irreversible, waits_for } in &self.changes {
             let reversible = if *irreversible { "no" } else { "yes" };
             table.row([
                 (*feature).to_owned(),
                 format_level(feature, *from),
                 format_level(feature, *to),
-                list(waits_for),
+                if *irreversible && to < from {
+                    "metadata format".to_owned()
+                } else {
+                    list(waits_for)
+                },
                 reversible.to_owned(),
                 effect.clone(),
             ]);

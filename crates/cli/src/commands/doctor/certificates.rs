@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 
+use ottla_cli_support::pluralize;
 use ottla_config::{BrokerConfig, RevocationConfig, Texts, TlsConfig};
 use ottla_node_context::tls_settings;
 use ottla_tls::{RENEWAL_DAYS, ServerTls, TlsError, TlsSettings};
@@ -99,7 +100,7 @@ impl TlsListener<'_> {
         let (listener, days) = (self.listener, certificate.days_left(now));
         let subject = format!("{listener}: the certificate of {}", certificate.name);
         if days < 0 {
-            let detail = format!("{subject} expired {} days ago", -days - 1);
+            let detail = format!("{subject} expired {} ago", pluralize(-days - 1, "day"));
             report.add_with_advice(
                 CHECK,
                 Verdict::Failed,
@@ -118,7 +119,7 @@ impl TlsListener<'_> {
             report.add_with_advice(
                 CHECK,
                 Verdict::Warning,
-                format!("{subject} expires in {days} days"),
+                format!("{subject} expires in {}", pluralize(days, "day")),
                 RENEW_ADVICE,
             );
         } else {

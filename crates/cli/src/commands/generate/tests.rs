@@ -39,12 +39,19 @@ fn each_alert_has_runbook_page() {
 fn alert_list_in_docs_is_up_to_date() {
     let path = docs_dir().join("monitoring.md");
     let page = std::fs::read_to_string(&path).unwrap();
-    let (head, _) = page.split_once("| alert | severity | says |\n|---|---|---|\n").unwrap();
-    let mut expected = format!("{head}| alert | severity | says |\n|---|---|---|\n");
+    let (head, _) = page.split_once("| alert | severity |").unwrap();
+    let mut expected =
+        format!("{head}| alert | severity | meaning | fires when |\n|---|---|---|---|\n");
     for alert in all_alerts() {
         let (name, severity) = (alert.name, rules::severity(alert.severity));
         let text = alert.description;
-        expected += &format!("| [{name}](runbook/{name}.md) | {severity} | {text} |\n");
+        let expression = alert.expression.render().replace('|', "\\|");
+        let condition = match alert.pending_for {
+            "0m" => format!("`{expression}`"),
+            duration => format!("`{expression}` for {duration}"),
+        };
+        expected +=
+            &format!("| [{name}](runbook/{name}.md) | {severity} | {text} | {condition} |\n");
     }
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &expected).unwrap();

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_cli_support::pluralize;
 use ottla_log::{
     Checkpoint, CompactionError, FsStorage, LogConfig, LogError, MapSettings, PartitionLog,
     Problem, RecoveryReport, Remedy, Verified, verify,
@@ -227,12 +228,12 @@ impl Render for RepairReport {
     fn text(&self, text: &mut Text) {
         let Self { partition, end_offset, checked_bytes, rebuilt_segments, .. } = self;
         let checked = format_bytes(*checked_bytes);
+        let rebuilt = pluralize(rebuilt_segments, "segment");
         text.line(format!(
-            "{partition}: checked {checked}, rebuilt the indexes of {rebuilt_segments} segments, log end offset \
-             is {end_offset}"
+            "{partition}: checked {checked}, rebuilt the indexes of {rebuilt}, log end offset is {end_offset}"
         ));
         if self.cut_off_bytes > 0 {
-            text.line(format!("  truncated {} bytes, saved in", self.cut_off_bytes));
+            text.line(format!("  truncated {}, saved in", pluralize(self.cut_off_bytes, "byte")));
         }
         for path in &self.kept_in {
             text.line(format!("    {path}"));

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use ottla_cli_support::pluralize;
 use ottla_log::{DirectoryError, Finding, FsStorage, LogDirectory, Remedy, Verified, verify};
 use serde::Serialize;
 
@@ -44,7 +45,9 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
     if corrupt == 0 {
         return Ok(Exit::Ok);
     }
-    let message = format!("{corrupt} of {} partitions are corrupt", partitions.len());
+    let verb = if corrupt == 1 { "is" } else { "are" };
+    let message =
+        format!("{corrupt} of {} {verb} corrupt", pluralize(partitions.len(), "partition"));
     Err(Failure::new(Exit::Unhealthy, message)
         .with_hint("Run `ottla log repair --dry-run DIR` to see what can be repaired."))
 }
@@ -180,9 +183,8 @@ impl Render for PartitionReport {
         if self.preallocated > 0 {
             size.push_str(&format!(" and {} preallocated", format_bytes(self.preallocated)));
         }
-        text.line(format!(
-            "{partition}: {segments} segments, {batches} batches, {size}: {verdict}"
-        ));
+        let (segments, batches) = (pluralize(segments, "segment"), pluralize(batches, "batch"));
+        text.line(format!("{partition}: {segments}, {batches}, {size}: {verdict}"));
         for FindingRow { file, position, problem, remedy } in &self.findings {
             text.line(format!("  {file}, at byte {position}: {problem} ({remedy})"));
         }

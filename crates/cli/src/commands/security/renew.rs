@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ottla_cli_support::pluralize;
 use ottla_tls::{Authority, CertificateFacts, ServerTls, StoreType, TlsSettings};
 use ottla_types::Secret;
 use serde::Serialize;
@@ -110,9 +111,9 @@ impl Render for RenewReport {
         }
         text.blank_line();
         text.line(format!(
-            "Valid for {} days. Copy each file to the same path on its node's machine; the node reloads it \
+            "Valid for {}. Copy each file to the same path on its node's machine; the node reloads it \
              within a minute.",
-            self.days
+            pluralize(self.days, "day")
         ));
     }
 }
