@@ -312,7 +312,7 @@ type saramaMember struct {
 
 func (s saramaClient) Member(group, topic, protocol string, take func(Record)) (Member, error) {
 	if protocol != "classic" {
-		return nil, Unsupported("knows the classic group protocol only")
+		return nil, Unsupported("classic protocol only")
 	}
 	joined, err := sarama.NewConsumerGroup(s.bootstrap, group, s.config())
 	if err != nil {

@@ -130,7 +130,7 @@ func (s segmentio) Cannot(record Record) error {
 	}
 	for _, text := range texts {
 		if text != nil && *text == "" {
-			return Unsupported("reads what is empty as null")
+			return Unsupported("reads empty fields as null")
 		}
 	}
 	return nil
@@ -235,7 +235,7 @@ type segmentioMember struct {
 
 func (s segmentio) Member(group, topic, protocol string, take func(Record)) (Member, error) {
 	if protocol != "classic" {
-		return nil, Unsupported("knows the classic group protocol only")
+		return nil, Unsupported("classic protocol only")
 	}
 	joined, err := kafka.NewConsumerGroup(kafka.ConsumerGroupConfig{
 		ID: group, Brokers: []string{s.bootstrap}, Topics: []string{topic},

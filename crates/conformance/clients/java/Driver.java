@@ -341,7 +341,7 @@ public final class Driver {
         } else if (ConsumerConfig.configNames().contains("group.protocol")) {
             properties.put("group.protocol", text(arguments, "protocol"));
         } else {
-            throw new Unsupported("knows the classic group protocol only");
+            throw new Unsupported("classic protocol only");
         }
         List<String> values = seen.computeIfAbsent(text(arguments, "group"), g -> Collections.synchronizedList(new ArrayList<>()));
         members.put(text(arguments, "member"), new Member(consumer(properties), topic(arguments), values));

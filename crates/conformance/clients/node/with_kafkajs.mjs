@@ -125,7 +125,7 @@ class Client {
   }
 
   async member(groupId, topic, protocol, take) {
-    if (protocol !== "classic") throw new Unsupported("knows the classic group protocol only");
+    if (protocol !== "classic") throw new Unsupported("classic protocol only");
     const consumer = this.kafka.consumer({ ...quick, groupId, sessionTimeout: 10_000, heartbeatInterval: 500 });
     const state = { assigned: [], error: null };
     consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {

@@ -94,7 +94,7 @@ class Client:
 
     def member(self, group, topic, protocol):
         if protocol != "classic" and not KNOWS_PROTOCOLS:
-            raise self.unsupported("knows the classic group protocol only")
+            raise self.unsupported("classic protocol only")
         settings = {**self.settings, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False}
         if KNOWS_PROTOCOLS:
             settings["group.protocol"] = protocol

@@ -70,7 +70,7 @@ class Client:
 
     def member(self, group, topic, protocol):
         if protocol != "classic":
-            raise self.unsupported("knows the classic group protocol only")
+            raise self.unsupported("classic protocol only")
         settings = {"group_id": group, "auto_offset_reset": "earliest", "enable_auto_commit": False}
         times = {"session_timeout_ms": 10000, "heartbeat_interval_ms": 500}
         return Reader(KafkaConsumer(topic, **self.settings, **settings, **times), patience=5)

@@ -16,8 +16,11 @@ use crate::matrix::{GO, Language, NODE, PYTHON, PYTHON_OLD, is_fetched, java, st
 
 const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// Mechanisms that a library cannot use, even with Apache Kafka 4.3.1: library name, mechanism prefix and reason.
-const UNSUPPORTED: [(&str, &str, &str); 1] =
-    [("librdkafka", "SCRAM", "before 2.6.1 it sends its nonce twice, which Kafka 4.3 refuses too")];
+const UNSUPPORTED: [(&str, &str, &str); 1] = [(
+    "librdkafka",
+    "SCRAM",
+    "before 2.6.1 it sends its nonce twice, which Kafka 4.3 also rejects",
+)];
 /// How long a client may take to report that it cannot connect.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -82,7 +85,7 @@ fn check(language: &Language, library: &str) -> Result<()> {
     let cells = cells.with_context(|| secured.node.tail())?;
     let table = Table {
         first_column: "client over TLS",
-        columns: &[&MECHANISMS[..], &["certificate", "refusals"]].concat(),
+        columns: &[&MECHANISMS[..], &["certificate", "error reporting"]].concat(),
     };
     table.check(library, &cells)
 }

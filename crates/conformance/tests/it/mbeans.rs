@@ -246,12 +246,12 @@ fn mbean_names_and_counts_match_kafka() -> Result<()> {
     let absent = undocumented_differences(
         &from_kafka,
         &from_ottla,
-        &Row::parse_all(&page, "## Not here\n")?,
+        &Row::parse_all(&page, "## Missing MBeans\n")?,
     );
     let added = undocumented_differences(
         &from_ottla,
         &from_kafka,
-        &Row::parse_all(&page, "## Only here\n")?,
+        &Row::parse_all(&page, "## Additional MBeans\n")?,
     );
     ensure!(
         absent.is_empty() && added.is_empty(),
