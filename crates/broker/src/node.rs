@@ -238,6 +238,8 @@ impl Node {
         let publisher_thread = publisher.start(parts.node.clone(), apply)?;
         let (server, lifecycle, mut tasks) = Self::serve(&parts, listeners, static_listeners);
         tasks.push(metadata::retry_partitions(&parts, publisher));
+        let directories = parts.replicas.directories.clone();
+        tasks.push(tokio::spawn(async move { directories.send_leader_checks().await }));
         tasks.extend(metadata_directory.as_ref().map(metadata::maintain_reserve));
         if http.is_some() || parts.node.config.load().otlp.is_some() {
             telemetry::register(&parts.telemetry);

@@ -28,6 +28,7 @@ mod failures;
 mod find;
 mod housekeeping;
 mod incomplete_replicas;
+mod leader_checks;
 mod mover_signal;
 mod moves;
 mod offline;
@@ -41,6 +42,7 @@ pub(crate) use assignments::starved_replicas;
 pub use data_dir::{ConfiguredDirectory, METADATA_TOPIC, OpenedDirectory};
 use data_dir::{DataDir, DataDirSetup};
 use delete::{PendingDeletion, Trash};
+pub use leader_checks::LeaderCheck;
 pub(crate) use moves::MoveProgress;
 pub use moves::{MoveError, MoveView};
 use offline::OfflinePartition;
@@ -125,7 +127,8 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     incomplete: Mutex<BTreeMap<PartitionId, LogCondition>>,
     /// Replicated partitions that have no leader.
     leaderless: Mutex<BTreeSet<PartitionId>>,
-    /// Served partitions whose recovery or repair must be retried.
+    leader_checks: leader_checks::LeaderChecks,
+    /// Partitions whose recovery or repair must be retried.
     retry: Mutex<BTreeSet<PartitionId>>,
     retry_due: Notify,
     deletions: Mutex<Vec<PendingDeletion>>,
@@ -204,6 +207,7 @@ impl<S: Storage> LogDirectories<S> {
             corrupt: Mutex::default(),
             incomplete: Mutex::default(),
             leaderless: Mutex::default(),
+            leader_checks: leader_checks::LeaderChecks::default(),
             retry: Mutex::default(),
             retry_due: Notify::new(),
             deletions: Mutex::default(),

@@ -35,8 +35,8 @@ pub use changed_partitions::{ChangedPartitions, PartitionKey, TopicKey};
 pub use cleaner::{Cleaner, LastPass};
 pub use config::is_internal;
 pub use directories::{
-    Assignment, ConfiguredDirectory, DirectoryView, HostInfo, LogDirectories, METADATA_TOPIC,
-    MoveError, MoveView, OpenedDirectory, Truncation, Truncations,
+    Assignment, ConfiguredDirectory, DirectoryView, HostInfo, LeaderCheck, LogDirectories,
+    METADATA_TOPIC, MoveError, MoveView, OpenedDirectory, Truncation, Truncations,
 };
 pub use directory::DirectoryHandle;
 pub use disk_reads::DiskReads;

@@ -195,7 +195,7 @@ impl<S: Storage> ReplicaManager<S> {
     pub fn must_stay_fenced(&self, image: &ClusterImage) -> bool {
         let can_report = image.metadata_version().is_some_and(|version| version.directories());
         self.startup_aborted.load(Ordering::Acquire)
-            || can_report && self.directories.has_unreported_losses()
+            || can_report && self.directories.has_unreported_losses(image)
     }
 
     fn delete(&self, topic: &TopicImage, index: PartitionIndex) {
@@ -225,9 +225,15 @@ impl<S: Storage> ReplicaManager<S> {
         }
         partition.set_starved_followers(starved);
         self.set_replication(partition, &replication);
+        let awaited_repair = self.directories.awaits_repair(partition.id(), state);
         self.directories.continue_repair(partition, state);
         self.directories.reconcile_with(partition, state, image);
-        self.follow(partition, before, &replication);
+        if self.directories.awaits_repair(partition.id(), state) {
+            self.fetchers.follow(partition, None);
+        } else {
+            // A repaired replica has no fetcher, even if its leader has not changed.
+            self.follow(partition, before.filter(|_| !awaited_repair), &replication);
+        }
     }
 
     fn set_replication(&self, partition: &Partition<S>, replication: &Replication) {

@@ -29,7 +29,10 @@ pub(crate) fn run_follower(world: &World, broker: &Broker, leader: NodeId) {
     let appended = world.with(|state| state.host(leader).appended);
     while broker.process.is_serving() {
         let position = |partition: Arc<Partition<Disk>>| {
-            partition.fetch_position(leader).map(|at| (partition, at))
+            let state = world.with(|state| state.partition(partition.id()));
+            let directories = &broker.replicas.directories;
+            let is_paused = state.is_some_and(|it| directories.awaits_repair(partition.id(), &it));
+            partition.fetch_position(leader).filter(|_| !is_paused).map(|at| (partition, at))
         };
         let mut followed: Vec<_> =
             broker.replicas.partitions.all().into_iter().filter_map(position).collect();
@@ -45,6 +48,23 @@ pub(crate) fn run_follower(world: &World, broker: &Broker, leader: NodeId) {
         });
         if !fetch.is_some_and(|fetch| fetch.run(followed)) {
             appended.wait(FETCH_WAIT);
+        }
+    }
+}
+
+/// Asks the leaders of corrupt replicas whether they serve them, as `send_leader_checks` does over the network.
+pub(crate) fn run_leader_checks(world: &World, broker: &Broker) {
+    let directories = &broker.replicas.directories;
+    while broker.process.is_serving() {
+        let checks =
+            broker.process.wait_for(Duration::from_secs(60), directories.next_leader_checks());
+        for check in checks.into_iter().flatten() {
+            let source = world.broker(check.leader);
+            let source = source.filter(|it| it.is_connected(world) && broker.is_connected(world));
+            let leader = source.and_then(|source| source.replicas.partitions.by_id(check.id));
+            let epoch = check.epoch.to_wire();
+            let is_served = leader.is_some_and(|leader| leader.end_of_epoch(epoch, epoch).is_ok());
+            directories.finish_leader_check(&check, is_served);
         }
     }
 }

@@ -227,6 +227,7 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
         spawn("publisher", Box::new(publish)),
         spawn("housekeeping", Box::new(|_, broker| run_housekeeping(broker))),
         spawn("isr", Box::new(lifecycle::run_isr_changes)),
+        spawn("leader-checks", Box::new(follower::run_leader_checks)),
     ];
     for leader in world.broker_ids().into_iter().filter(|other| *other != process.id) {
         let work =

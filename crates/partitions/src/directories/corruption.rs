@@ -1,8 +1,9 @@
 //! Repairs corruption in served partitions: if another replica is in sync, the corrupt part is re-replicated from it.
 //!
 //! First this replica is reported to the controller as lost (KIP-858), which removes it from leadership and from the
-//! ISR. Once another broker is leader, this one truncates its log to just before the corruption and fetches the rest
-//! again. If no other replica is in sync, the partition is served as is, because its intact records can still be read.
+//! ISR. Once another broker confirms that it is leader, this one truncates its log to just before the corruption and
+//! fetches the rest again. If no other replica is in sync, the partition is served as is, because its intact records
+//! can still be read.
 
 use std::sync::Arc;
 
@@ -10,9 +11,9 @@ use ottla_log::Storage;
 use ottla_metadata::PartitionState;
 use ottla_types::{DirectoryId, Offset};
 
-use super::offline::is_replaceable;
 use super::{Assignment, LogDirectories};
 use crate::partition::Partition;
+use crate::partitions::PartitionId;
 
 impl<S: Storage> LogDirectories<S> {
     /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync.
@@ -25,8 +26,16 @@ impl<S: Storage> LogDirectories<S> {
         if !state.isr.iter().any(|member| *member != node) {
             return;
         }
+        self.forget_leader_check((topic, index));
         self.corrupt.lock().insert((topic, index), from);
         self.assign(Assignment { directory: DirectoryId::LOST, topic, partition: index });
+    }
+
+    /// Whether a replica is marked as lost and has not been truncated yet. It must not fetch, or the leader would add it
+    /// back to the ISR, which prevents the repair.
+    pub fn awaits_repair(&self, id: PartitionId, state: &PartitionState) -> bool {
+        state.directory(self.node.id()) == Some(DirectoryId::LOST)
+            && self.corrupt.lock().contains_key(&id)
     }
 
     /// Continues the repair after the controller has changed the partition's state.
@@ -38,7 +47,9 @@ impl<S: Storage> LogDirectories<S> {
         }
         let Some(from) = self.corrupt.lock().get(&key).copied() else { return };
         match state.leader {
-            Some(_) if !is_replaceable(state, node) => return,
+            Some(_) if !self.may_truncate_corrupt(key, partition.topic_partition(), state) => {
+                return;
+            }
             Some(_) => {
                 // The last batch before the corrupt segment is removed too.
                 let to = Offset(from.0.saturating_sub(1));
@@ -52,7 +63,7 @@ impl<S: Storage> LogDirectories<S> {
                 }
             }
             // There is no new leader, so the corrupt replica keeps serving.
-            None => {}
+            None => self.forget_leader_check(key),
         }
         self.corrupt.lock().remove(&key);
     }

@@ -33,6 +33,7 @@ impl<S: Storage> LogDirectories<S> {
         let id = (topic.id, index);
         self.update_leaderless(id, None);
         self.set_reported_starved(id, false);
+        self.forget_leader_check(id);
         let offline = self.offline.lock().remove(&id);
         if let Some(offline) = offline {
             self.release_checkpoints(&offline.name);

@@ -4,7 +4,7 @@
 //! through the replica's directory assignment (KIP-858), and elects another replica if one is eligible.
 
 use ottla_log::{OpenError, PartitionLog, Shortage, Storage};
-use ottla_metadata::{LeaderRecovery, PartitionState};
+use ottla_metadata::{ClusterImage, LeaderRecovery, PartitionState};
 use ottla_types::{DirectoryId, NodeId, TopicPartition};
 
 use super::assignments::starved_directory_id;
@@ -34,8 +34,8 @@ pub(super) enum OfflineReason<S: Storage> {
     Unreachable,
     /// The topic uses tiered storage.
     Tiered,
-    /// The log is corrupt. Once the replica is neither in sync nor eligible, the corrupt part is quarantined and
-    /// re-replicated from the leader.
+    /// The log is corrupt. Once the replica is neither in sync nor eligible, and the leader has confirmed that it
+    /// serves the partition, the corrupt part is quarantined and re-replicated.
     Corrupt,
     /// The log is missing or too short, so the replica must not lead while another one may have more records.
     Incomplete {
@@ -132,7 +132,20 @@ impl<S: Storage> LogDirectories<S> {
             drop(offline_partitions);
             return Some(self.find_log(request));
         };
-        if !offline.may_open(request.state, self.node.id()) {
+        // A repair that failed, for example on a full disk, needs a new confirmation too.
+        let would_truncate = matches!(offline.reason, OfflineReason::Corrupt)
+            || offline.found.as_ref().is_some_and(|found| found.info.accept_damage);
+        let may_open = offline.may_open(request.state, self.node.id())
+            && (!would_truncate
+                || self.may_truncate_corrupt(request.id, &request.name, request.state));
+        if !may_open {
+            // A reassignment away from this broker and back resets the directory, and the broker would stay fenced.
+            let must_be_lost =
+                matches!(offline.reason, OfflineReason::Corrupt | OfflineReason::Unreachable);
+            let (directory, (topic, partition)) = (DirectoryId::LOST, request.id);
+            if must_be_lost && request.state.directory(self.node.id()) != Some(directory) {
+                self.assign(Assignment { directory, topic, partition });
+            }
             return None;
         }
         // The entry stays until the partition is served, so that clients get the same error meanwhile.
@@ -167,13 +180,17 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Whether any incomplete replica has not yet been marked as lost by the controller. The broker stays fenced until
-    /// it is, so that the replica cannot be elected.
-    pub fn has_unreported_losses(&self) -> bool {
-        let unreported = |it: &OfflinePartition<S>| {
-            matches!(it.reason, OfflineReason::Incomplete { confirmed: false, .. })
-        };
-        self.offline.lock().values().any(unreported)
+    /// Whether the controller has yet to mark any incomplete, corrupt or unreachable replica as lost. The broker stays
+    /// fenced until then, or the replica could be elected although it cannot serve.
+    pub fn has_unreported_losses(&self, image: &ClusterImage) -> bool {
+        self.offline.lock().iter().any(|((topic, index), offline)| match offline.reason {
+            OfflineReason::Incomplete { confirmed, .. } => !confirmed,
+            OfflineReason::Corrupt | OfflineReason::Unreachable => image
+                .topic_by_id(*topic)
+                .and_then(|topic| topic.partitions.get(index)?.directory(self.node.id()))
+                .is_some_and(|directory| directory != DirectoryId::LOST),
+            OfflineReason::Disk | OfflineReason::Shortage | OfflineReason::Tiered => false,
+        })
     }
 
     /// Whether this broker hosts the partition but cannot serve it.

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Node, NodeOptions, ottla_at, wait_until};
 
 use crate::brokers::{formatted_broker, start_all, start_controllers};
-use crate::support::{ottla, run_ok};
+use crate::support::{ottla, run_json, run_ok};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -101,6 +101,9 @@ fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accep
         }
         for broker in &mut stopped.brokers {
             broker.stop()?;
+            // Neither replica may be elected, even briefly, or the other would truncate its log to follow it.
+            let log = std::fs::read_to_string(broker.dir().join("log"))?;
+            ensure!(!log.contains("quarantined"), "{log}");
             std::fs::write(broker.data_dir().join("ottla-boot-id"), boot)?;
         }
     }
@@ -116,4 +119,29 @@ fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accep
     let offsets = stopped.start_and_read_offsets()?;
     ensure!(offsets == "0 1 4 5 6 7 ", "{offsets}");
     Ok(())
+}
+
+#[test]
+fn a_corrupt_replica_is_not_truncated_while_its_leader_is_dead() -> Result<()> {
+    let mut stopped = StoppedCluster::new()?;
+    stopped.start_and_read_offsets()?;
+    let [leader, follower] = &mut stopped.brokers[..] else { unreachable!("two brokers") };
+    follower.stop()?;
+    let segment = follower.data_dir().join("t-0/00000000000000000002.log");
+    let later_segment = segment.with_file_name("00000000000000000004.log");
+    std::fs::remove_file(&segment)?;
+    let leader_id = |bootstrap: &str| {
+        let described = run_json(&["-b", bootstrap, "topic", "describe", "t"]).ok()?;
+        Some(described.get(0).unwrap_or(&described)["partitions"][0]["leader"].as_u64())
+    };
+    wait_until("the other broker to lead", TIMEOUT, || {
+        leader_id(leader.bootstrap()) == Some(Some(11))
+    })?;
+    // The metadata names the dead broker as leader until its session expires.
+    leader.kill9()?;
+    follower.restart()?;
+    wait_until("the session to expire", TIMEOUT, || leader_id(follower.bootstrap()) == Some(None))?;
+    ensure!(later_segment.exists(), "intact records were removed:\n{}", follower.tail());
+    leader.restart()?;
+    wait_until("the repair", TIMEOUT, || segment.exists() && later_segment.exists())
 }
