@@ -366,7 +366,7 @@ impl Authentication {
                     .to_owned(),
             );
         };
-        // Check the protocol, not the enabled mechanisms: a SASL listener without mechanisms must admit nobody.
+        // Check the protocol, not the enabled mechanisms: a SASL listener without mechanisms rejects all clients.
         if protocol(&auth).has_sasl() {
             return AuthState::AwaitingHandshake;
         }

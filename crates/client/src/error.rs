@@ -298,8 +298,8 @@ impl ClientError {
             )),
             Self::Call(CallError::Encode(_)) => None,
             Self::Call(_) => Some(
-                "If the listener uses TLS or SASL, pass a client config with the matching security.protocol \
-                 (--command-config). `ottla doctor` detects what is listening at the address."
+                "Check that this is a Kafka listener. If it uses TLS or SASL, pass a client config with the matching \
+                 security.protocol (--command-config). `ottla doctor` detects what is listening at the address."
                     .to_owned(),
             ),
             Self::Unsupported { theirs: None, api: "Metadata", peer, .. } => Some(format!(

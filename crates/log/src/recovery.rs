@@ -12,6 +12,7 @@
 //! created or removed, unless [`OpenInfo::accept_damage`] is set.
 
 mod check;
+mod epochs;
 mod files;
 mod plan;
 mod producers;
@@ -32,11 +33,11 @@ use crate::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SNAPSHOT_S
 use crate::partition::{LogParts, PartitionLog, has_history};
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
-use crate::walk::{HeaderScanner, find_batch_after};
-use crate::window::ReadWindow;
+use crate::walk::find_batch_after;
 
 use check::CheckResult;
 pub use check::SegmentCheck;
+pub(crate) use epochs::read_epochs;
 pub(crate) use files::remove_segment;
 use files::{DirContents, classify_files};
 pub(crate) use plan::quarantine_path;
@@ -572,25 +573,6 @@ impl<S: Storage> RecoveryPlanner<S> {
             Some(last) => Ok(last.header.next_offset()),
         }
     }
-}
-
-/// Reads the leader epochs from the headers of all batches.
-pub(crate) fn read_epochs<S: Storage>(
-    location: &LogLocation<S>,
-    segments: &mut [Segment<S::File>],
-) -> Result<LeaderEpochs, ReadError> {
-    let mut epochs = LeaderEpochs::default();
-    for segment in segments.iter_mut().filter(|segment| segment.size() > 0) {
-        let file = segment.file(location)?;
-        let mut window = ReadWindow::default();
-        let mut walk = HeaderScanner::new(file, segment.base(), 0, segment.size(), &mut window);
-        while let Some(located) = walk.next()? {
-            if let Some(epoch) = located.header.leader_epoch {
-                epochs.assign(epoch, located.header.base_offset);
-            }
-        }
-    }
-    Ok(epochs)
 }
 
 pub(crate) fn disk_error(path: &Path, source: io::Error) -> OpenError {

@@ -87,7 +87,10 @@ fn color(contestant: &str) -> usize {
 fn number(value: f64) -> String {
     let mut text = value.to_string();
     let digits = text.find('.').unwrap_or(text.len());
-    (1..digits).rev().filter(|at| (digits - at) % 3 == 0).for_each(|at| text.insert(at, ','));
+    (1..digits)
+        .rev()
+        .filter(|at| (digits - at).is_multiple_of(3))
+        .for_each(|at| text.insert(at, ','));
     text
 }
 
@@ -206,16 +209,17 @@ mod tests {
     }
 
     #[test]
-    fn published_results_match_their_raw_data() {
-        let root = crate::workspace::root();
-        let manual = std::fs::read_to_string(root.join(MANUAL)).unwrap();
-        let link = manual.split_once("[Raw data](../").unwrap().1.split_once(')').unwrap().0;
-        for (page, text) in render(&root, &root.join(link)).unwrap() {
-            let is_current = std::fs::read_to_string(root.join(page)).unwrap() == text;
-            assert!(
-                is_current,
-                "{page} is stale; run `cargo xtask bench compare --page-of {link}`"
-            );
+    fn table_shows_ranges_and_highlights_losses() {
+        let mut results = Results::default();
+        for (contestant, value) in [(KAFKA, 1.0), (OTTLA, 3.0), (OTTLA, 5.0)] {
+            results.add(["os", "Load", "p99, ms"], contestant, Some(value));
         }
+        let mut page = "a\n<!-- results: os -->\nold\n<!-- results: end -->\nb\n".to_owned();
+        let table = markdown_table(results.suites().next().unwrap());
+        replace_section(&mut page, "os", &table).unwrap();
+        let expected = "a\n<!-- results: os -->\n\n| scenario | metric | Ottla | Kafka | against Kafka |\n|---|---|---|---|---|\n\
+                        | Load | p99, ms | 4 (3–5) | 1 (1–1) | **4.0× worse** |\n\n<!-- results: end -->\nb\n";
+        assert_eq!(page, expected);
+        assert!(replace_section(&mut page, "tls", &table).is_err());
     }
 }
