@@ -22,7 +22,7 @@ fn crates_dir() -> PathBuf {
 
 /// Appends the contents of all Rust files under a directory to `all`.
 fn append_sources(dir: &Path, all: &mut String) {
-    for entry in fs::read_dir(dir).unwrap().flatten() {
+    for entry in fs::read_dir(dir).expect("the crate directory must exist").flatten() {
         let path = entry.path();
         if path.is_dir() {
             append_sources(&path, all);

@@ -248,11 +248,8 @@ pub(super) fn run_load(
 fn check_complete(summary: &Value) -> Result<()> {
     // The default `gracefulStop`; only a run that abandons iterations lasts this long.
     const GRACEFUL_STOP_MS: f64 = 30_000.0;
-    for (metric, field) in [
-        ("kafka_produce_failed", "passes"),
-        ("kafka_errors", "count"),
-        ("dropped_iterations", "count"),
-    ] {
+    // Dropped iterations are expected: the throughput scenarios end at `maxDuration`.
+    for (metric, field) in [("kafka_produce_failed", "passes"), ("kafka_errors", "count")] {
         let count = summary["metrics"][metric][field].as_u64().unwrap_or(0);
         ensure!(count == 0, "{metric} is {count}");
     }
@@ -273,7 +270,6 @@ mod tests {
         assert!(check(json!({"kafka_produce_failed": {"passes": 0, "fails": 9}}), 2000).is_ok());
         assert!(check(json!({"kafka_produce_failed": {"passes": 1, "fails": 8}}), 2000).is_err());
         assert!(check(json!({"kafka_errors": {"count": 1}}), 2000).is_err());
-        assert!(check(json!({"dropped_iterations": {"count": 1}}), 2000).is_err());
         assert!(check(json!({}), 32_000).is_err());
     }
 }
