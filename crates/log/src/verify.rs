@@ -16,8 +16,8 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp};
 use crate::compact::Pace;
 use crate::epochs::LeaderEpochs;
 use crate::format::{
-    EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX,
-    file_name, offset_in_name,
+    CLEAN_SHUTDOWN_FILE, EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX,
+    TXN_INDEX_SUFFIX, file_name, offset_in_name,
 };
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::producer::decode;
@@ -154,7 +154,9 @@ pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: Pace<'_>) -> io::Result
         files_with_suffix(LOG_SUFFIX).into_iter().map(|(base, entry)| (base, entry.len)).collect();
     let mut verified = Verified::default();
     let epochs = read_epochs(storage, dir, &mut verified)?;
-    let all = SegmentList { files: &logs, next_base: None, epochs: epochs.as_ref() };
+    let epochs_may_lag = storage.read_small(&dir.with_file_name(CLEAN_SHUTDOWN_FILE))?.is_none();
+    let all =
+        SegmentList { files: &logs, next_base: None, epochs: epochs.as_ref(), epochs_may_lag };
     let end = verify_segments(storage, dir, &all, &mut verified, pace)?;
     if verified.stopped {
         return Ok(verified);
@@ -185,6 +187,8 @@ pub(crate) struct SegmentList<'a> {
     /// Base offset of the next segment, if there is one.
     pub(crate) next_base: Option<Offset>,
     pub(crate) epochs: Option<&'a LeaderEpochs>,
+    /// Whether the latest epochs may be missing. A node checkpoints them lazily, and recovery reads them from the batches.
+    pub(crate) epochs_may_lag: bool,
 }
 
 /// Verifies segments in order; returns the end offset of the last one. Segments that were deleted in the meantime are
@@ -200,8 +204,17 @@ pub(crate) fn verify_segments<S: Storage>(
     for (at, (base, len)) in segments.files.iter().enumerate() {
         let later = segments.files.get(at + 1..).unwrap_or_default();
         let next = later.first().map(|(base, _)| *base).or(segments.next_base);
-        let epochs = segments.epochs;
-        let segment = SegmentVerifier { storage, dir, base: *base, len: *len, later, next, epochs };
+        let SegmentList { epochs, epochs_may_lag, .. } = *segments;
+        let segment = SegmentVerifier {
+            storage,
+            dir,
+            base: *base,
+            len: *len,
+            later,
+            next,
+            epochs,
+            epochs_may_lag,
+        };
         match segment.verify(&mut state, verified, pace) {
             Ok(ControlFlow::Continue(())) => verified.segments += 1,
             Ok(ControlFlow::Break(())) => {
@@ -247,6 +260,7 @@ struct SegmentVerifier<'a, S> {
     /// Base offset of the next segment.
     next: Option<Offset>,
     epochs: Option<&'a LeaderEpochs>,
+    epochs_may_lag: bool,
 }
 
 impl<S: Storage> SegmentVerifier<'_, S> {
@@ -322,7 +336,9 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         if before.epoch.is_none_or(|before| before < found) {
             // The leader epoch cache has no entry for offsets below the log start offset.
             let checkpointed = self.epochs.and_then(|epochs| epochs.epoch_at(header.base_offset));
-            if checkpointed.is_some_and(|checkpointed| checkpointed != found) {
+            let is_pending =
+                self.epochs_may_lag && self.epochs.and_then(LeaderEpochs::latest) < Some(found);
+            if !is_pending && checkpointed.is_some_and(|checkpointed| checkpointed != found) {
                 let problem =
                     Problem::Derived("the leader epoch checkpoint does not match the batches");
                 verified.add_finding(self.dir.join(EPOCHS_FILE), 0, problem);

@@ -1,10 +1,15 @@
 //! A single disk error on one of three nodes.
 
 use std::io;
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use ottla_testkit::{Cluster, DiskCall, Random, ReplayHint, cases, fail_disk_call, seed};
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{
+    Cluster, DiskCall, Random, ReplayHint, cases, fail_disk_call, ottla_binary, run_with_timeout,
+    seed,
+};
+use serde_json::Value;
 
 use crate::corruption::data_dir;
 use crate::workload::{Load, Workload};
@@ -26,10 +31,19 @@ const DISK_HEAVY_CONFIGS: [&str; 5] = [
 /// EIO and ENOSPC.
 const ERRORS: [i32; 2] = [5, 28];
 
-/// Runs `ottla log verify` on a stopped node, to check that the segments of a partition do not overlap.
+/// Checks that a node that exited has no corrupt batches or overlapping segments. Recovery rebuilds the other files.
 fn verify_logs(cluster: &Cluster, node: u64) -> Result<()> {
-    let dir = data_dir(cluster, node).display().to_string();
-    cluster.ottla(&["log", "verify", &dir], "").map(drop)
+    let mut verify = Command::new(ottla_binary()?);
+    verify.args(["log", "verify", "-o", "json"]).arg(data_dir(cluster, node));
+    let output = run_with_timeout(&mut verify, "", Duration::from_secs(60))?;
+    let reports: Vec<Value> = serde_json::from_str(&output.stdout).context(output.stderr)?;
+    let mut findings = reports.iter().filter_map(|report| report["findings"].as_array()).flatten();
+    ensure!(
+        findings.all(|it| it["remedy"] == "it will be rebuilt from the batches"),
+        "{}",
+        output.stdout
+    );
+    Ok(())
 }
 
 /// J16: each kind of disk call fails once, with either error, at a random time. The node either continues, or exits and
