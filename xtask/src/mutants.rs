@@ -34,7 +34,14 @@ struct Suite {
     filters: &'static [&'static str],
 }
 
-const SUITES: [Suite; 6] = [
+impl Suite {
+    /// The package's integration test program.
+    fn program(&self) -> &'static str {
+        if self.package == "ottla-server" { "node" } else { "it" }
+    }
+}
+
+const SUITES: [Suite; 7] = [
     Suite {
         title: "Segment log",
         mutants: &MUTANTS,
@@ -54,6 +61,13 @@ const SUITES: [Suite; 6] = [
         mutants: &cluster::RARE,
         sources: "crates",
         package: "ottla-replica",
+        filters: &[],
+    },
+    Suite {
+        title: "Corrupt replicas",
+        mutants: &cluster::REPAIRS,
+        sources: "crates",
+        package: "ottla-server",
         filters: &[],
     },
     Suite {
@@ -196,7 +210,7 @@ fn remove_stale_files(dir: &Path, copied: &BTreeSet<PathBuf>) -> Result<()> {
 
 fn test_command(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Command {
     let mut command = process::cargo(source_copy, &["test", "--quiet", "--package", suite.package]);
-    let program = if test == "lib" { &["--lib"][..] } else { &["--test", "it"] };
+    let program = if test == "lib" { &["--lib"][..] } else { &["--test", suite.program()] };
     command.args(program).env("CARGO_TARGET_DIR", dir.join("target"));
     command
 }
@@ -244,7 +258,7 @@ mod tests {
                 let test = match *test {
                     "lib" => "",
                     "it" => "it",
-                    module => &format!("it/{module}.rs"),
+                    module => &format!("{}/{module}.rs", suite.program()),
                 };
                 text.push_str(&format!("| {name} | `{file}` | `{test_dir}/{test}` |\n"));
             }

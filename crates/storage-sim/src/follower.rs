@@ -29,9 +29,10 @@ pub(crate) fn run_follower(world: &World, broker: &Broker, leader: NodeId) {
     let appended = world.with(|state| state.host(leader).appended);
     while broker.process.is_serving() {
         let position = |partition: Arc<Partition<Disk>>| {
-            let state = world.with(|state| state.partition(partition.id()));
+            let (image, (topic, index)) = (broker.replicas.node.image.load_full(), partition.id());
+            let state = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
             let directories = &broker.replicas.directories;
-            let is_paused = state.is_some_and(|it| directories.awaits_repair(partition.id(), &it));
+            let is_paused = state.is_some_and(|it| directories.awaits_repair(partition.id(), it));
             partition.fetch_position(leader).filter(|_| !is_paused).map(|at| (partition, at))
         };
         let mut followed: Vec<_> =

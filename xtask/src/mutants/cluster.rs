@@ -118,3 +118,12 @@ pub(crate) const RARE: [Mutant; 1] = [Mutant {
     replace: "log.end < log.start && log.end == leader_log_start",
     test: "lib",
 }];
+
+/// The simulations never combine a corrupt replica with a dead leader, so a test with real nodes must detect this.
+pub(crate) const REPAIRS: [Mutant; 1] = [Mutant {
+    name: "a corrupt replica truncates without the leader's confirmation",
+    file: "partitions/src/directories/leader_checks.rs",
+    find: "        if is_served {",
+    replace: "        if is_served || true {",
+    test: "log_sizes",
+}];

@@ -9,7 +9,7 @@ pub(crate) struct Mutant {
     /// A string that occurs exactly once in the file.
     pub(crate) find: &'static str,
     pub(crate) replace: &'static str,
-    /// The tests to run: a module of the `it` test program, `it` for all of that program, or `lib` for the unit tests.
+    /// The tests to run: a module of the integration test program, `it` for all of it, or `lib` for the unit tests.
     pub(crate) test: &'static str,
 }
 

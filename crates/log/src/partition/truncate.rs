@@ -9,10 +9,19 @@ use super::PartitionLog;
 use crate::error::LogError;
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
 use crate::producer::ProducerStateManager;
-use crate::recovery::{ProducerRebuild, rebuild_producers, remove_segment};
+use crate::recovery::{
+    ProducerRebuild, quarantine, quarantine_segment, rebuild_producers, remove_segment,
+};
 use crate::segment::Segment;
 use crate::storage::{Storage, if_exists, sync_dir_entries, sync_file};
 use crate::window::ReadWindow;
+
+/// What happens to the segments that a truncation removes.
+#[derive(Clone, Copy)]
+enum Removal {
+    Delete,
+    Quarantine,
+}
 
 impl<S: Storage> PartitionLog<S> {
     /// Truncates the log to `offset`, or to the start of the batch that contains it, and returns the new log end
@@ -37,8 +46,34 @@ impl<S: Storage> PartitionLog<S> {
             self.epochs.truncate_from_end(self.end);
             return Ok(self.end);
         }
+        self.truncate_within(offset, Removal::Delete)
+    }
+
+    /// Like [`Self::truncate_to`], but keeps the removed records in `.quarantine` files. An offset at or below the
+    /// log start offset empties the log without reading a segment.
+    ///
+    /// # Errors
+    /// As for [`Self::truncate_to`].
+    pub fn quarantine_from(&mut self, offset: Offset, now: WallTime) -> Result<Offset, LogError> {
+        self.reject_if_failed()?;
+        if offset <= self.log_start {
+            return self.restart_at(self.log_start, now, Removal::Quarantine).map(|()| self.end);
+        }
+        if offset >= self.end {
+            return self.truncate_to(offset);
+        }
+        let index = self.segment_of(offset);
+        let Self { segments, location, .. } = self;
+        let segment = segments.get_mut(index).expect("a segment contains the offset");
+        if let Some(first) = segment.locate(location, offset, &mut ReadWindow::default())? {
+            quarantine(location, segment.base(), first.position, segment.size())?;
+        }
+        self.truncate_within(offset, Removal::Quarantine)
+    }
+
+    fn truncate_within(&mut self, offset: Offset, removal: Removal) -> Result<Offset, LogError> {
         self.begin_truncation()?;
-        let truncated = self.truncate_segments(offset);
+        let truncated = self.truncate_segments(offset, removal);
         self.health.end_truncation(truncated.is_ok());
         self.check_invariants();
         truncated.map(|()| self.end)
@@ -56,7 +91,7 @@ impl<S: Storage> PartitionLog<S> {
 
     // The truncation is made durable before anything is appended: otherwise old bytes could reappear after newer ones,
     // as if they continued them.
-    fn truncate_segments(&mut self, offset: Offset) -> Result<(), LogError> {
+    fn truncate_segments(&mut self, offset: Offset, removal: Removal) -> Result<(), LogError> {
         let keep = self.segment_of(offset) + 1;
         let removed_segments = self.segments.split_off(keep);
         let Self { segments, location, .. } = self;
@@ -69,7 +104,7 @@ impl<S: Storage> PartitionLog<S> {
                 None => active.base(),
             },
         };
-        self.remove_all(&removed_segments, |at| at > end)?;
+        self.remove_all(&removed_segments, removal, |at| at > end)?;
         if let Some(located) = first_removed {
             let Self { segments, location, .. } = self;
             let (active, older) =
@@ -110,11 +145,15 @@ impl<S: Storage> PartitionLog<S> {
     fn remove_all(
         &mut self,
         removed_segments: &[Segment<S::File>],
+        removal: Removal,
         snapshots: impl Fn(Offset) -> bool,
     ) -> io::Result<()> {
         self.remove_snapshots(snapshots)?;
         for segment in removed_segments.iter().rev() {
-            remove_segment(&self.location, segment.base())?;
+            match removal {
+                Removal::Delete => remove_segment(&self.location, segment.base())?,
+                Removal::Quarantine => drop(quarantine_segment(&self.location, segment.base())?),
+            }
         }
         sync_dir_entries(&*self.location.storage, &self.location.dir)
     }
@@ -127,13 +166,22 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
     /// all later changes and must be recovered.
     pub fn truncate_fully(&mut self, start: Offset, now: WallTime) -> Result<(), LogError> {
+        self.restart_at(start, now, Removal::Delete)
+    }
+
+    fn restart_at(
+        &mut self,
+        start: Offset,
+        now: WallTime,
+        removal: Removal,
+    ) -> Result<(), LogError> {
         self.reject_if_failed()?;
         if start == self.end && self.active_segment_base() < start {
             self.roll_without_sealing(now)
                 .inspect_err(|error| self.health.fail_unless_shortage(error))?;
         }
         self.begin_truncation()?;
-        let emptied = self.remove_all_records(start, now);
+        let emptied = self.remove_all_records(start, now, removal);
         self.health.end_truncation(emptied.is_ok());
         self.check_invariants();
         emptied?;
@@ -141,7 +189,12 @@ impl<S: Storage> PartitionLog<S> {
         self.flush().map(drop).inspect_err(|_| self.health.fail())
     }
 
-    fn remove_all_records(&mut self, start: Offset, now: WallTime) -> io::Result<()> {
+    fn remove_all_records(
+        &mut self,
+        start: Offset,
+        now: WallTime,
+        removal: Removal,
+    ) -> io::Result<()> {
         self.truncations += 1;
         self.cursors.clear();
         self.dir_unsynced = true;
@@ -157,7 +210,7 @@ impl<S: Storage> PartitionLog<S> {
             }
         } else {
             let removed_segments = std::mem::take(&mut self.segments);
-            let removed = self.remove_all(&removed_segments, |_| true);
+            let removed = self.remove_all(&removed_segments, removal, |_| true);
             self.segments = removed_segments;
             removed?;
             self.segments = vec![Segment::create(&self.location, start, now)?];

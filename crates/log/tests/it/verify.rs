@@ -37,6 +37,34 @@ fn files(storage: &SimStorage, suffix: &str) -> Vec<PathBuf> {
     paths
 }
 
+#[test]
+fn epochs_that_are_not_checkpointed_yet_are_corruption_only_after_a_clean_shutdown() {
+    let (storage, _log) = closed_log();
+    let checkpoint =
+        storage.create(&Path::new(DIR).join("leader-epoch-checkpoint")).expect("creates");
+    checkpoint.write_at(&[b"0\n1\n0 0\n"], 0).expect("writes");
+    assert_eq!(verify_log(&storage).findings, []);
+    storage.create(&Path::new(DIR).with_file_name(".kafka_cleanshutdown")).expect("creates");
+    assert!(verify_log(&storage).has_wrong_epochs());
+}
+
+#[test]
+fn quarantining_from_any_offset_keeps_every_byte() {
+    let total = |storage: &SimStorage| -> u64 {
+        let paths = [files(storage, ".log"), files(storage, ".quarantine")].concat();
+        paths.iter().map(|path| storage.open(path).expect("opens").len().expect("has a size")).sum()
+    };
+    let end = closed_log().1.end_offset();
+    for offset in (0..=end.0).map(Offset) {
+        let (storage, mut log) = closed_log();
+        let before = total(&storage);
+        assert!(log.quarantine_from(offset, at(60)).expect("truncates") <= offset);
+        let storage = storage.crash(CrashMode::Nothing);
+        assert_eq!(total(&storage), before, "from {offset}");
+        assert_eq!(verify_log(&storage).lost_from(), None);
+    }
+}
+
 /// A copy of the disk in which one byte of a file is XORed with `mask`.
 fn with_corrupt_byte(storage: &SimStorage, path: &Path, position: u64, mask: u8) -> SimStorage {
     let storage = storage.crash(CrashMode::Everything);

@@ -1,8 +1,8 @@
 //! Repairs corruption in served partitions: if another replica is in sync, the corrupt part is re-replicated from it.
 //!
 //! First this replica is reported to the controller as lost (KIP-858), which removes it from leadership and from the
-//! ISR. Once another broker confirms that it is leader, this one truncates its log to just before the corruption and
-//! fetches the rest again. If no other replica is in sync, the partition is served as is, because its intact records
+//! ISR. Once another broker confirms that it is leader, this one quarantines its log from just before the
+//! corruption and fetches it again. If no other replica is in sync, the partition is served as is, because its intact records
 //! can still be read.
 
 use std::sync::Arc;
@@ -47,6 +47,8 @@ impl<S: Storage> LogDirectories<S> {
         }
         let Some(from) = self.corrupt.lock().get(&key).copied() else { return };
         match state.leader {
+            // A last fetch has put the replica back in the ISR. Reporting it as lost again removes it.
+            Some(_) if state.isr.contains(&node) => return self.resend_assignment(key, state),
             Some(_) if !self.may_truncate_corrupt(key, partition.topic_partition(), state) => {
                 return;
             }
@@ -62,8 +64,13 @@ impl<S: Storage> LogDirectories<S> {
                     return;
                 }
             }
-            // There is no new leader, so the corrupt replica keeps serving.
-            None => self.forget_leader_check(key),
+            // The replica may be needed as leader. Retrying as soon as another one is back could make two corrupt
+            // replicas resign in turns.
+            None => {
+                self.forget_leader_check(key);
+                let partition = partition.topic_partition();
+                tracing::warn!(%partition, "the partition has no leader; postponing the repair of its corrupt replica until the next scrub");
+            }
         }
         self.corrupt.lock().remove(&key);
     }

@@ -4,22 +4,28 @@
 //! corrupt replica may then hold the only copy of the intact records after the corruption.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use ottla_client::ClientError;
 use ottla_log::Storage;
 use ottla_metadata::PartitionState;
 use ottla_node_context::BrokerLinks;
 use ottla_protocol::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+use ottla_protocol::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
 use ottla_sys::threads::Mutex;
-use ottla_types::{LeaderEpoch, NodeId, TopicPartition};
+use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, TopicPartition};
 use tokio::sync::Notify;
 
 use super::LogDirectories;
 use super::offline::is_replaceable;
 use crate::partitions::PartitionId;
 
-/// A question to a broker: does it serve this partition as leader in this epoch?
+/// Minimum time between two warnings about the same leader.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A pending check that a broker serves a partition as leader in an epoch.
 #[derive(Clone, Debug)]
 pub struct LeaderCheck {
     /// The partition.
@@ -81,30 +87,54 @@ impl<S: Storage> LogDirectories<S> {
     /// Sends the queued checks as OffsetForLeaderEpoch requests, one per leader. Never returns.
     pub async fn send_leader_checks(&self) {
         let links = BrokerLinks::new(self.node.clone(), "leader-check");
+        let mut warned_at = BTreeMap::<NodeId, MonoTime>::new();
         loop {
             let mut checks = self.next_leader_checks().await;
             checks.sort_by_key(|check| check.leader);
             for same_leader in checks.chunk_by(|check, next| check.leader == next.leader) {
                 let Some(leader) = same_leader.first().map(|check| check.leader) else { continue };
                 let response = links.send(leader, &request(self.node.id(), same_leader)).await;
-                let response = response.inspect_err(|error| {
-                    tracing::debug!(%leader, %error, "failed to ask the leader of a corrupt replica");
-                });
-                let topics = response.iter().flat_map(|response| &response.topics);
-                let errors: BTreeMap<(&str, i32), i16> = topics
-                    .flat_map(|topic| {
-                        topic
-                            .partitions
-                            .iter()
-                            .map(|it| ((&*topic.topic, it.partition), it.error_code))
-                    })
-                    .collect();
-                for check in same_leader {
-                    let key = (check.name.topic.as_str(), check.name.partition.to_wire());
-                    self.finish_leader_check(check, errors.get(&key) == Some(&0));
+                let failures = self.finish_leader_checks(same_leader, response.as_ref());
+                let Some((partition, error)) = failures.first() else { continue };
+                let now = self.node.clock.now();
+                if warned_at.get(&leader).is_none_or(|at| WARNING_INTERVAL <= now.since(*at)) {
+                    warned_at.insert(leader, now);
+                    tracing::warn!(
+                        %leader, %partition, partitions = failures.len(), %error,
+                        "the repair of a corrupt replica is waiting for the leader to confirm that it serves the partition"
+                    );
                 }
             }
         }
+    }
+
+    /// Records the results of one request. Returns the unconfirmed partitions, each with the reason.
+    fn finish_leader_checks<'a>(
+        &self,
+        checks: &'a [LeaderCheck],
+        response: Result<&OffsetForLeaderEpochResponse, &ClientError>,
+    ) -> Vec<(&'a TopicPartition, String)> {
+        let mut codes = BTreeMap::new();
+        for topic in response.iter().flat_map(|response| &response.topics) {
+            let results = topic.partitions.iter();
+            codes.extend(results.map(|it| ((&*topic.topic, it.partition), it.error_code)));
+        }
+        let mut failures = Vec::new();
+        for check in checks {
+            let code = codes.get(&(check.name.topic.as_str(), check.name.partition.to_wire()));
+            let error = match (response, code.copied()) {
+                (Err(error), _) => Some(error.to_string()),
+                (Ok(_), None) => Some("the response omits the partition".to_owned()),
+                (Ok(_), Some(0)) => None,
+                (Ok(_), Some(code)) => Some(
+                    ErrorCode::from_code(code)
+                        .map_or_else(|| format!("error code {code}"), |it| it.to_string()),
+                ),
+            };
+            self.finish_leader_check(check, error.is_none());
+            failures.extend(error.map(|error| (&check.name, error)));
+        }
+        failures
     }
 }
 

@@ -173,7 +173,8 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Truncates the log before the corrupt segment that starts at `from`, so that the follower fetches the rest again.
-    /// The last batch of the preceding segment is removed too, so that the corrupt segment is never read.
+    /// The last batch of the preceding segment is removed too, so that the corrupt segment is never read. The removed
+    /// records are quarantined, because the leader's copy of some of them may be corrupt too.
     ///
     /// # Errors
     /// Fails if the log fails or has failed earlier.
@@ -183,12 +184,8 @@ impl<S: Storage> Replica<S> {
         now: WallTime,
     ) -> Result<Truncated, LogError> {
         self.truncation_pending = false;
-        let start = self.log.log_start_offset();
         self.apply_truncation(|log| {
-            match from.0.checked_sub(1).map(Offset).filter(|last| start < *last) {
-                Some(last) => log.truncate_to(last).map(drop),
-                None => log.truncate_fully(start, now),
-            }
+            log.quarantine_from(Offset(from.0.saturating_sub(1)), now).map(drop)
         })
     }
 

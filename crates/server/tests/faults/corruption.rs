@@ -151,5 +151,7 @@ fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
     })?;
     let read = crate::count_records(&cluster)?;
     ensure!(read == 1600, "{read} records");
+    let dir = data_dir(&cluster, leader_id).join(format!("{TOPIC}-0"));
+    ensure!(logs.len() <= matching_files(&dir, ".quarantine")?.len(), "segments were deleted");
     ensure_replicas_equal(cluster)
 }

@@ -142,6 +142,8 @@ fn a_corrupt_replica_is_not_truncated_while_its_leader_is_dead() -> Result<()> {
     follower.restart()?;
     wait_until("the session to expire", TIMEOUT, || leader_id(follower.bootstrap()) == Some(None))?;
     ensure!(later_segment.exists(), "intact records were removed:\n{}", follower.tail());
+    let warning = "the repair of a corrupt replica is waiting for the leader";
+    ensure!(follower.tail().contains(warning), "no warning:\n{}", follower.tail());
     leader.restart()?;
     wait_until("the repair", TIMEOUT, || segment.exists() && later_segment.exists())
 }
