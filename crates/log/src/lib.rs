@@ -61,7 +61,9 @@ pub use recovery::{OpenInfo, RecoveryReport, SegmentCheck, UnrecoveredLog};
 pub use reserve::{Priority, Reserve};
 pub use storage::{FsStorage, IndexFile, Shortage, Storage, StorageFile, delay_syncs};
 pub use txn_index::AbortedTransaction;
-pub use verify::{Finding, Problem, Remedy, Verified, verify};
+pub use verify::{
+    Finding, Problem, Remedy, Verified, unclean_recovery_points, verify, verify_unflushed,
+};
 pub use window::{ReadBuffer, ReadBuffers};
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.

@@ -41,7 +41,7 @@ pub(crate) use epochs::read_epochs;
 pub(crate) use files::remove_segment;
 use files::{DirContents, classify_files};
 use plan::{RecoveryPlan, RecoveryStep};
-pub(crate) use plan::{quarantine, quarantine_path, quarantine_segment};
+pub(crate) use plan::{quarantine, quarantine_path};
 pub(crate) use producers::{ProducerRebuild, rebuild_producers};
 
 /// The inputs for opening a log that are stored outside its directory.

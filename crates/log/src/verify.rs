@@ -13,11 +13,12 @@ use std::path::{Path, PathBuf};
 use ottla_record::{BatchError, BatchHeader};
 use ottla_types::{LeaderEpoch, Offset, Timestamp};
 
+use crate::checkpoint::{Offsets, parse_offsets};
 use crate::compact::Pace;
 use crate::epochs::LeaderEpochs;
 use crate::format::{
-    CLEAN_SHUTDOWN_FILE, EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX,
-    TXN_INDEX_SUFFIX, file_name, offset_in_name,
+    CLEAN_SHUTDOWN_FILE, EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, RECOVERY_POINTS_FILE,
+    SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name, offset_in_name,
 };
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::producer::decode;
@@ -41,6 +42,8 @@ pub struct Verified {
     pub findings: Vec<Finding>,
     /// Whether the caller stopped the verification early.
     pub stopped: bool,
+    /// The offset at which the first corrupt or torn batch starts.
+    pub first_corrupt_offset: Option<Offset>,
 }
 
 impl Verified {
@@ -145,6 +148,36 @@ impl Problem {
 /// # Errors
 /// The disk failed. Corrupt files are findings, not errors.
 pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: Pace<'_>) -> io::Result<Verified> {
+    verify_unflushed(storage, dir, None, pace)
+}
+
+/// The recovery points of a log directory whose node is running or has crashed; `None` after a clean shutdown. A missing
+/// or invalid checkpoint has no entries.
+///
+/// # Errors
+/// The disk failed.
+pub fn unclean_recovery_points<S: Storage>(
+    storage: &S,
+    log_dir: &Path,
+) -> io::Result<Option<Offsets>> {
+    if storage.read_small(&log_dir.join(CLEAN_SHUTDOWN_FILE))?.is_some() {
+        return Ok(None);
+    }
+    let text = storage.read_small(&log_dir.join(RECOVERY_POINTS_FILE))?.unwrap_or_default();
+    Ok(Some(parse_offsets(&String::from_utf8_lossy(&text)).unwrap_or_default()))
+}
+
+/// Like [`verify`], for a log that may not have been closed. Leader epochs that start at or after `recovery_point` need
+/// not be checkpointed yet, because recovery reads them from the batches.
+///
+/// # Errors
+/// As for [`verify`].
+pub fn verify_unflushed<S: Storage>(
+    storage: &S,
+    dir: &Path,
+    recovery_point: Option<Offset>,
+    pace: Pace<'_>,
+) -> io::Result<Verified> {
     let entries = storage.list(dir)?;
     let files_with_suffix = |suffix: &str| -> BTreeMap<Offset, &DirEntry> {
         let files = entries.iter().filter(|entry| !entry.is_dir);
@@ -154,15 +187,15 @@ pub fn verify<S: Storage>(storage: &S, dir: &Path, pace: Pace<'_>) -> io::Result
         files_with_suffix(LOG_SUFFIX).into_iter().map(|(base, entry)| (base, entry.len)).collect();
     let mut verified = Verified::default();
     let epochs = read_epochs(storage, dir, &mut verified)?;
-    let epochs_may_lag = storage.read_small(&dir.with_file_name(CLEAN_SHUTDOWN_FILE))?.is_none();
     let all =
-        SegmentList { files: &logs, next_base: None, epochs: epochs.as_ref(), epochs_may_lag };
+        SegmentList { files: &logs, next_base: None, epochs: epochs.as_ref(), recovery_point };
     let end = verify_segments(storage, dir, &all, &mut verified, pace)?;
     if verified.stopped {
         return Ok(verified);
     }
     for (at, entry) in files_with_suffix(SNAPSHOT_SUFFIX) {
-        let content = storage.read_small(&entry.path)?.unwrap_or_default();
+        // A running node may have deleted it since the listing.
+        let Some(content) = storage.read_small(&entry.path)? else { continue };
         if decode(content.into()).is_err() {
             verified.add_finding(
                 entry.path.clone(),
@@ -187,8 +220,8 @@ pub(crate) struct SegmentList<'a> {
     /// Base offset of the next segment, if there is one.
     pub(crate) next_base: Option<Offset>,
     pub(crate) epochs: Option<&'a LeaderEpochs>,
-    /// Whether the latest epochs may be missing. A node checkpoints them lazily, and recovery reads them from the batches.
-    pub(crate) epochs_may_lag: bool,
+    /// Leader epochs that start at or after this offset are not checked.
+    pub(crate) recovery_point: Option<Offset>,
 }
 
 /// Verifies segments in order; returns the end offset of the last one. Segments that were deleted in the meantime are
@@ -204,7 +237,7 @@ pub(crate) fn verify_segments<S: Storage>(
     for (at, (base, len)) in segments.files.iter().enumerate() {
         let later = segments.files.get(at + 1..).unwrap_or_default();
         let next = later.first().map(|(base, _)| *base).or(segments.next_base);
-        let SegmentList { epochs, epochs_may_lag, .. } = *segments;
+        let SegmentList { epochs, recovery_point, .. } = *segments;
         let segment = SegmentVerifier {
             storage,
             dir,
@@ -213,7 +246,7 @@ pub(crate) fn verify_segments<S: Storage>(
             later,
             next,
             epochs,
-            epochs_may_lag,
+            recovery_point,
         };
         match segment.verify(&mut state, verified, pace) {
             Ok(ControlFlow::Continue(())) => verified.segments += 1,
@@ -260,7 +293,7 @@ struct SegmentVerifier<'a, S> {
     /// Base offset of the next segment.
     next: Option<Offset>,
     epochs: Option<&'a LeaderEpochs>,
-    epochs_may_lag: bool,
+    recovery_point: Option<Offset>,
 }
 
 impl<S: Storage> SegmentVerifier<'_, S> {
@@ -316,6 +349,9 @@ impl<S: Storage> SegmentVerifier<'_, S> {
                 }
             }
         }
+        if !is_intact {
+            verified.first_corrupt_offset.get_or_insert(end);
+        }
         state.end = state.end.max(end);
         indexes.finish(verified, is_intact);
         Ok(ControlFlow::Continue(()))
@@ -336,8 +372,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         if before.epoch.is_none_or(|before| before < found) {
             // The leader epoch cache has no entry for offsets below the log start offset.
             let checkpointed = self.epochs.and_then(|epochs| epochs.epoch_at(header.base_offset));
-            let is_pending =
-                self.epochs_may_lag && self.epochs.and_then(LeaderEpochs::latest) < Some(found);
+            let is_pending = self.recovery_point.is_some_and(|point| point <= header.base_offset);
             if !is_pending && checkpointed.is_some_and(|checkpointed| checkpointed != found) {
                 let problem =
                     Problem::Derived("the leader epoch checkpoint does not match the batches");

@@ -139,6 +139,10 @@ impl<S: Storage> HousekeepingComponents<S> {
     fn run(&self, schedule: &mut Schedule) {
         let now = self.node.clock.now();
         let config = self.node.config.load();
+        // A dynamically lowered interval takes effect without waiting for the old one.
+        schedule.compaction = schedule.compaction.min(now.after(config.cleaner.backoff));
+        schedule.scrub =
+            schedule.scrub.min(now.after(config.logs.initial_task_delay + config.scrub.interval));
         if schedule.retention <= now {
             schedule.retention = now.after(config.logs.retention_check_interval);
             self.directories.delete_expired();

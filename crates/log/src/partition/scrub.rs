@@ -44,7 +44,7 @@ impl<S: Storage> ScrubJob<S> {
     pub fn run(&self, pace: Pace<'_>) -> io::Result<Verified> {
         let mut verified = Verified::default();
         let (next_base, epochs) = (Some(self.next_base), Some(&self.epochs));
-        let all = SegmentList { files: &self.segments, next_base, epochs, epochs_may_lag: false };
+        let all = SegmentList { files: &self.segments, next_base, epochs, recovery_point: None };
         verify_segments(&*self.storage, &self.dir, &all, &mut verified, pace)?;
         Ok(verified)
     }

@@ -1,27 +1,25 @@
 //! Truncation: a follower removes records that its leader does not have (KIP-101), or restarts its
 //! log.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 
 use ottla_types::{Offset, WallTime};
 
 use super::PartitionLog;
 use crate::error::LogError;
-use crate::format::{SNAPSHOT_SUFFIX, file_name};
+use crate::format::{LOG_SUFFIX, SNAPSHOT_SUFFIX, file_name};
 use crate::producer::ProducerStateManager;
 use crate::recovery::{
-    ProducerRebuild, quarantine, quarantine_segment, rebuild_producers, remove_segment,
+    ProducerRebuild, quarantine, quarantine_path, rebuild_producers, remove_segment,
 };
 use crate::segment::Segment;
 use crate::storage::{Storage, if_exists, sync_dir_entries, sync_file};
 use crate::window::ReadWindow;
 
-/// What happens to the segments that a truncation removes.
-#[derive(Clone, Copy)]
-enum Removal {
-    Delete,
-    Quarantine,
-}
+/// The removed segments that a truncation renames instead of deleting: their base offsets and new paths.
+type Kept = BTreeMap<Offset, PathBuf>;
 
 impl<S: Storage> PartitionLog<S> {
     /// Truncates the log to `offset`, or to the start of the batch that contains it, and returns the new log end
@@ -46,7 +44,7 @@ impl<S: Storage> PartitionLog<S> {
             self.epochs.truncate_from_end(self.end);
             return Ok(self.end);
         }
-        self.truncate_within(offset, Removal::Delete)
+        self.truncate_within(offset, &Kept::new())
     }
 
     /// Like [`Self::truncate_to`], but keeps the removed records in `.quarantine` files. An offset at or below the
@@ -57,23 +55,32 @@ impl<S: Storage> PartitionLog<S> {
     pub fn quarantine_from(&mut self, offset: Offset, now: WallTime) -> Result<Offset, LogError> {
         self.reject_if_failed()?;
         if offset <= self.log_start {
-            return self.restart_at(self.log_start, now, Removal::Quarantine).map(|()| self.end);
+            let kept = self.quarantine_paths(0)?;
+            return self.restart_at(self.log_start, now, &kept).map(|()| self.end);
         }
         if offset >= self.end {
             return self.truncate_to(offset);
         }
         let index = self.segment_of(offset);
+        let kept = self.quarantine_paths(index + 1)?;
         let Self { segments, location, .. } = self;
         let segment = segments.get_mut(index).expect("a segment contains the offset");
         if let Some(first) = segment.locate(location, offset, &mut ReadWindow::default())? {
             quarantine(location, segment.base(), first.position, segment.size())?;
         }
-        self.truncate_within(offset, Removal::Quarantine)
+        self.truncate_within(offset, &kept)
     }
 
-    fn truncate_within(&mut self, offset: Offset, removal: Removal) -> Result<Offset, LogError> {
+    // Chosen before the truncation begins, because this needs file descriptors, and a later error fails the log.
+    fn quarantine_paths(&self, first_segment: usize) -> io::Result<Kept> {
+        let (storage, dir) = (&*self.location.storage, &self.location.dir);
+        let segments = self.segments.iter().skip(first_segment).filter(|it| !it.is_empty());
+        segments.map(|it| Ok((it.base(), quarantine_path(storage, dir, it.base(), "0")?))).collect()
+    }
+
+    fn truncate_within(&mut self, offset: Offset, kept: &Kept) -> Result<Offset, LogError> {
         self.begin_truncation()?;
-        let truncated = self.truncate_segments(offset, removal);
+        let truncated = self.truncate_segments(offset, kept);
         self.health.end_truncation(truncated.is_ok());
         self.check_invariants();
         truncated.map(|()| self.end)
@@ -91,7 +98,7 @@ impl<S: Storage> PartitionLog<S> {
 
     // The truncation is made durable before anything is appended: otherwise old bytes could reappear after newer ones,
     // as if they continued them.
-    fn truncate_segments(&mut self, offset: Offset, removal: Removal) -> Result<(), LogError> {
+    fn truncate_segments(&mut self, offset: Offset, kept: &Kept) -> Result<(), LogError> {
         let keep = self.segment_of(offset) + 1;
         let removed_segments = self.segments.split_off(keep);
         let Self { segments, location, .. } = self;
@@ -104,7 +111,7 @@ impl<S: Storage> PartitionLog<S> {
                 None => active.base(),
             },
         };
-        self.remove_all(&removed_segments, removal, |at| at > end)?;
+        self.remove_all(&removed_segments, kept, |at| at > end)?;
         if let Some(located) = first_removed {
             let Self { segments, location, .. } = self;
             let (active, older) =
@@ -145,15 +152,16 @@ impl<S: Storage> PartitionLog<S> {
     fn remove_all(
         &mut self,
         removed_segments: &[Segment<S::File>],
-        removal: Removal,
+        kept: &Kept,
         snapshots: impl Fn(Offset) -> bool,
     ) -> io::Result<()> {
         self.remove_snapshots(snapshots)?;
         for segment in removed_segments.iter().rev() {
-            match removal {
-                Removal::Delete => remove_segment(&self.location, segment.base())?,
-                Removal::Quarantine => drop(quarantine_segment(&self.location, segment.base())?),
+            if let Some(target) = kept.get(&segment.base()) {
+                let path = self.location.dir.join(file_name(segment.base(), LOG_SUFFIX));
+                self.location.storage.rename(&path, target)?;
             }
+            remove_segment(&self.location, segment.base())?;
         }
         sync_dir_entries(&*self.location.storage, &self.location.dir)
     }
@@ -166,22 +174,17 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed, or there is a [`Shortage`](crate::Shortage). If the files were partly modified, the log rejects
     /// all later changes and must be recovered.
     pub fn truncate_fully(&mut self, start: Offset, now: WallTime) -> Result<(), LogError> {
-        self.restart_at(start, now, Removal::Delete)
+        self.restart_at(start, now, &Kept::new())
     }
 
-    fn restart_at(
-        &mut self,
-        start: Offset,
-        now: WallTime,
-        removal: Removal,
-    ) -> Result<(), LogError> {
+    fn restart_at(&mut self, start: Offset, now: WallTime, kept: &Kept) -> Result<(), LogError> {
         self.reject_if_failed()?;
         if start == self.end && self.active_segment_base() < start {
             self.roll_without_sealing(now)
                 .inspect_err(|error| self.health.fail_unless_shortage(error))?;
         }
         self.begin_truncation()?;
-        let emptied = self.remove_all_records(start, now, removal);
+        let emptied = self.remove_all_records(start, now, kept);
         self.health.end_truncation(emptied.is_ok());
         self.check_invariants();
         emptied?;
@@ -189,12 +192,7 @@ impl<S: Storage> PartitionLog<S> {
         self.flush().map(drop).inspect_err(|_| self.health.fail())
     }
 
-    fn remove_all_records(
-        &mut self,
-        start: Offset,
-        now: WallTime,
-        removal: Removal,
-    ) -> io::Result<()> {
+    fn remove_all_records(&mut self, start: Offset, now: WallTime, kept: &Kept) -> io::Result<()> {
         self.truncations += 1;
         self.cursors.clear();
         self.dir_unsynced = true;
@@ -210,7 +208,7 @@ impl<S: Storage> PartitionLog<S> {
             }
         } else {
             let removed_segments = std::mem::take(&mut self.segments);
-            let removed = self.remove_all(&removed_segments, removal, |_| true);
+            let removed = self.remove_all(&removed_segments, kept, |_| true);
             self.segments = removed_segments;
             removed?;
             self.segments = vec![Segment::create(&self.location, start, now)?];

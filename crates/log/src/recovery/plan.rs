@@ -92,11 +92,15 @@ impl RecoveryStep {
                 Ok(())
             }
             Self::QuarantineSegment(base) => {
-                if let Some((path, len)) = quarantine_segment(location, *base)? {
+                let path = dir.join(file_name(*base, LOG_SUFFIX));
+                let len = storage.open(&path)?.len()?;
+                if 0 < len {
+                    let quarantined = quarantine_path(&**storage, dir, *base, "0")?;
+                    storage.rename(&path, &quarantined)?;
                     report.truncated_bytes += len;
-                    report.quarantined.push(path);
+                    report.quarantined.push(quarantined);
                 }
-                Ok(())
+                remove_segment(location, *base)
             }
             Self::Truncate { segment, to } => {
                 let file = storage.open(&dir.join(file_name(*segment, LOG_SUFFIX)))?;
@@ -145,22 +149,6 @@ fn write_indexes<S: Storage>(
     } else {
         segments[at].release(location)
     }
-}
-
-/// Removes a segment. A non-empty log file is renamed to a quarantine file, whose path and size are returned.
-pub(crate) fn quarantine_segment<S: Storage>(
-    location: &LogLocation<S>,
-    base: Offset,
-) -> io::Result<Option<(PathBuf, u64)>> {
-    let LogLocation { storage, dir, .. } = location;
-    let path = dir.join(file_name(base, LOG_SUFFIX));
-    let (len, mut kept) = (storage.open(&path)?.len()?, None);
-    if 0 < len {
-        let quarantined = quarantine_path(&**storage, dir, base, "0")?;
-        storage.rename(&path, &quarantined)?;
-        kept = Some((quarantined, len));
-    }
-    remove_segment(location, base).map(|()| kept)
 }
 
 /// Copies the bytes to a quarantine file and syncs it; returns its path and the number of bytes.

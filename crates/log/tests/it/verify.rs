@@ -38,14 +38,17 @@ fn files(storage: &SimStorage, suffix: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn epochs_that_are_not_checkpointed_yet_are_corruption_only_after_a_clean_shutdown() {
-    let (storage, _log) = closed_log();
+fn missing_epochs_are_corruption_only_below_the_recovery_point() {
+    let (storage, log) = closed_log();
     let checkpoint =
         storage.create(&Path::new(DIR).join("leader-epoch-checkpoint")).expect("creates");
     checkpoint.write_at(&[b"0\n1\n0 0\n"], 0).expect("writes");
-    assert_eq!(verify_log(&storage).findings, []);
-    storage.create(&Path::new(DIR).with_file_name(".kafka_cleanshutdown")).expect("creates");
-    assert!(verify_log(&storage).has_wrong_epochs());
+    let is_wrong = |point| {
+        let mut pace = |_| ControlFlow::Continue(());
+        let verified = ottla_log::verify_unflushed(&*storage, Path::new(DIR), point, &mut pace);
+        verified.expect("reads").has_wrong_epochs()
+    };
+    assert_eq!([Some(Offset(1)), Some(log.end_offset()), None].map(is_wrong), [false, true, true]);
 }
 
 #[test]

@@ -78,7 +78,7 @@ impl<S: Storage> Partition<S> {
         self.lower_cleaned_to(end);
         state.waiting.on_truncated(end);
         let partition = &self.topic_partition;
-        tracing::warn!(%partition, %end, %before, "truncated corrupt records and kept them in .quarantine files; re-replicating from the leader");
+        tracing::warn!(%partition, new_end_offset = %end, old_end_offset = %before, "truncated corrupt records and kept them in .quarantine files; re-replicating from the leader");
         true
     }
 }

@@ -118,6 +118,27 @@ fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
 }
 
 #[test]
+fn corruption_in_a_closed_segment_is_truncated_only_with_accept_damage() -> Result<()> {
+    let mut node = node_with_records(NodeOptions::default())?;
+    node.stop()?;
+    let (dir, text) = partition_dir(&node);
+    let oldest = dir.join("00000000000000000000.log");
+    ensure!(oldest != last_file(&node, "log")?, "the log has only one segment");
+    let mut content = std::fs::read(&oldest)?;
+    let middle = content.len() / 2;
+    content[middle] ^= 1;
+    std::fs::write(&oldest, content)?;
+    check_failure("corruption", &ottla(&["log", "repair", &text])?, 10, &["--accept-damage"])?;
+    let plan = run_json(&["log", "repair", "--dry-run", "--accept-damage", &text])?;
+    let repaired = run_json(&["log", "repair", "--accept-damage", &text])?;
+    ensure!(repaired["end_offset"] == plan["first_corrupt_offset"], "{plan} {repaired}");
+    run_json(&["log", "verify", &text])?;
+    node.restart()?;
+    ensure!(repaired["end_offset"] == consume_all(&node)?.len(), "{repaired}");
+    Ok(())
+}
+
+#[test]
 fn indexes_are_rebuilt_and_a_partition_is_compacted() -> Result<()> {
     let mut node = node_with_records(NodeOptions::default())?;
     node.stop()?;

@@ -57,21 +57,32 @@ pub(crate) struct CompactArgs {
 
 pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let offline = OfflinePartition::open(&args.dir)?;
-    if args.dry_run {
-        let verified = verify_partition(&offline, terminal)?;
+    let verified = verify_partition(&offline, terminal)?;
+    let is_rejected =
+        !args.accept_damage && has_lost_flushed_records(&verified, offline.recovery_point());
+    if args.dry_run || is_rejected {
         terminal.print(&PartitionReport::new(&offline.dir, &verified))?;
-        return match args.accept_damage {
-            true => Ok(Exit::Ok),
-            false if has_lost_flushed_records(&verified, offline.recovery_point()) => {
-                Err(data_loss_error(&offline))
-            }
-            false => offline.check_size().map(|()| Exit::Ok),
+        return match (is_rejected, args.accept_damage) {
+            (true, _) => Err(data_loss_error(&offline)),
+            (false, true) => Ok(Exit::Ok),
+            (false, false) => offline.check_size().map(|()| Exit::Ok),
         };
     }
-    let config = LogConfig::default();
-    let (mut log, report) =
-        offline.recover(offline.recovery_point(), args.accept_damage, config)?;
+    // Recovery reads no segment before the offset at which it starts.
+    let from = verified.lost_from().into_iter().fold(offline.recovery_point(), Offset::min);
+    let (mut log, report) = offline.recover(from, args.accept_damage, LogConfig::default())?;
     let end = offline.close(&mut log)?;
+    if verified.lost_from().is_some() {
+        let verified = verify_partition(&offline, terminal)?;
+        if verified.lost_from().is_some() {
+            terminal.print(&PartitionReport::new(&offline.dir, &verified))?;
+            return Err(Failure::new(
+                Exit::Unhealthy,
+                format!("{} is still corrupt", offline.partition),
+            )
+            .with_hint("Restore the partition from another replica or a backup."));
+        }
+    }
     terminal.print(&RepairReport::new(&offline, end, &report))?;
     Ok(Exit::Ok)
 }

@@ -1,12 +1,17 @@
 //! `ottla log verify`: verifies all batches of partitions, and checks indexes and snapshots against them.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
 use ottla_cli_support::pluralize;
-use ottla_log::{DirectoryError, Finding, FsStorage, LogDirectory, Remedy, Verified, verify};
+use ottla_log::{
+    DirectoryError, Finding, FsStorage, LogDirectory, Offsets, Remedy, Verified,
+    unclean_recovery_points, verify_unflushed,
+};
+use ottla_types::{Offset, TopicPartition};
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
@@ -30,13 +35,15 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
     let total = partitions.iter().map(|(_, bytes)| bytes).sum();
     let bar = terminal.byte_progress(total);
     let (mut corrupt, mut reports) = (0, Vec::new());
+    let mut checkpoints = BTreeMap::new();
     for (dir, _) in &partitions {
         let mut on_progress = |read| {
             bar.inc(read as u64);
             ControlFlow::Continue(())
         };
-        let verified =
-            verify(&FsStorage::default(), dir, &mut on_progress).map_err(|e| io_failure(dir, e))?;
+        let verified = recovery_point(dir, &mut checkpoints)
+            .and_then(|point| verify_unflushed(&FsStorage::default(), dir, point, &mut on_progress))
+            .map_err(|error| io_failure(dir, error))?;
         corrupt += usize::from(!verified.findings.is_empty());
         reports.push(PartitionReport::new(dir, &verified));
     }
@@ -50,6 +57,22 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
         format!("{corrupt} of {} {verb} corrupt", pluralize(partitions.len(), "partition"));
     Err(Failure::new(Exit::Unhealthy, message)
         .with_hint("Run `ottla log repair --dry-run DIR` to see what can be repaired."))
+}
+
+/// A partition's recovery point, unless its node was shut down cleanly. `checkpoints` caches them by log directory.
+fn recovery_point(
+    dir: &Path,
+    checkpoints: &mut BTreeMap<PathBuf, Option<Offsets>>,
+) -> std::io::Result<Option<Offset>> {
+    let dir = std::path::absolute(dir)?;
+    let log_dir = dir.parent().unwrap_or(&dir);
+    if !checkpoints.contains_key(log_dir) {
+        checkpoints
+            .insert(log_dir.to_owned(), unclean_recovery_points(&FsStorage::default(), log_dir)?);
+    }
+    let partition = TopicPartition::parse(&name(&dir));
+    let offsets = checkpoints.get(log_dir).and_then(Option::as_ref);
+    Ok(offsets.map(|all| partition.and_then(|it| all.get(&it).copied()).unwrap_or_default()))
 }
 
 /// The partition directories at or directly under `dir`, each with its total segment size in bytes.
@@ -100,7 +123,7 @@ fn warn_if_locked(parent: Option<&Path>, terminal: Terminal) {
     let locked = LogDirectory::open(Arc::new(FsStorage::default()), parent);
     if let Err(DirectoryError::Locked(_)) = locked {
         terminal.warn(
-            "A running node is using this directory; the tail of a log that is being written may appear corrupt.",
+            "A running node is using this directory; a log that is being written or compacted may appear corrupt.",
         );
     }
 }
@@ -130,6 +153,7 @@ pub(super) struct PartitionReport {
     /// Preallocated bytes after the last batch.
     preallocated: u64,
     findings: Vec<FindingRow>,
+    first_corrupt_offset: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -150,6 +174,7 @@ impl PartitionReport {
             bytes: *bytes,
             preallocated: *reserved,
             findings: findings.iter().map(FindingRow::new).collect(),
+            first_corrupt_offset: verified.first_corrupt_offset.map(|offset| offset.0),
         }
     }
 }
@@ -187,6 +212,9 @@ impl Render for PartitionReport {
         text.line(format!("{partition}: {segments}, {batches}, {size}: {verdict}"));
         for FindingRow { file, position, problem, remedy } in &self.findings {
             text.line(format!("  {file}, at byte {position}: {problem} ({remedy})"));
+        }
+        if let Some(offset) = self.first_corrupt_offset {
+            text.line(format!("  a repair truncates the log at offset {offset}"));
         }
     }
 }
