@@ -232,7 +232,7 @@ impl SnapshotReader {
         Ok(Some(batch).filter(|batch| !batch.header().attributes.is_control()))
     }
 
-    /// Builds the error for a batch that the caller failed to parse and so cannot pass in.
+    /// Wraps the caller's parse error with the current batch number.
     pub fn damaged(&self, source: ControlError) -> SnapshotError {
         SnapshotError::Batch { number: self.batch_index, source }
     }

@@ -327,7 +327,7 @@ mod tests {
         (path, file)
     }
 
-    fn at(map: &MappedFile, at: usize) -> Option<[u8; 4]> {
+    fn read_four_bytes(map: &MappedFile, at: usize) -> Option<[u8; 4]> {
         let mut out = [9; 4];
         map.copy_to(at, &mut out).then_some(out)
     }
@@ -356,17 +356,17 @@ mod tests {
         let (path, file) = file("cut", &[7; 20_000]);
         let map = MappedFile::map(&file, 20_000).unwrap().unwrap();
         file.set_len(5_000).unwrap();
-        assert_eq!(at(&map, 4_000), Some([7; 4]));
-        assert_eq!(at(&map, 16_384), Some([0; 4]), "this read raised SIGBUS");
+        assert_eq!(read_four_bytes(&map, 4_000), Some([7; 4]));
+        assert_eq!(read_four_bytes(&map, 16_384), Some([0; 4]), "this read raised SIGBUS");
         // Read truncated pages from several threads at once.
         std::thread::scope(|scope| {
             for offset in [8_192, 12_288, 8_196, 12_292] {
                 let map = &map;
-                scope.spawn(move || assert_eq!(at(map, offset), Some([0; 4])));
+                scope.spawn(move || assert_eq!(read_four_bytes(map, offset), Some([0; 4])));
             }
         });
         file.set_len(0).unwrap();
-        assert_eq!(at(&map, 0), Some([0; 4]));
+        assert_eq!(read_four_bytes(&map, 0), Some([0; 4]));
         drop(map);
         std::fs::remove_file(path).unwrap();
     }

@@ -156,7 +156,8 @@ async fn run_scenarios(
     (options.segment, options.faults) = (args.execution_segment.unwrap_or_default(), args.faults);
     options.xk6_names = args.xk6_names;
     let is_stdout_taken = options.outputs.iter().any(Output::is_stdout);
-    terminal.info(format!("Running load against {}:", connection.brokers));
+    let verb = if args.dry_run { "Would run" } else { "Running" };
+    terminal.info(format!("{verb} load against {}:", connection.brokers));
     plan.describe()
         .for_each(|(name, description)| terminal.info(format!("  * {name}: {description}")));
     if args.dry_run {

@@ -103,7 +103,7 @@ fn retention_start(group: &Group) -> Option<RetentionStart> {
         return Some(RetentionStart::AtCommit);
     }
     match group.state() {
-        // Old records do not contain the time when the group became empty.
+        // Older GroupMetadata versions have no state timestamp.
         State::Empty => {
             Some(group.state_since.map_or(RetentionStart::AtCommit, RetentionStart::AtEmpty))
         }

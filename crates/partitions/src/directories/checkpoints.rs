@@ -84,7 +84,7 @@ impl Checkpoints {
         self.preserved.retain(|partition| retained.contains(partition));
     }
 
-    /// Whether a file may have an entry for the partition above `limit`, or any entry if `limit` is `None`.
+    /// Whether the partition's checkpointed offset may exceed `limit`. With `None`, whether an entry may exist.
     fn exceeds(
         &self,
         which: Checkpoint,
