@@ -1,6 +1,6 @@
 //! The suites that run files of benches/scenarios with `ottla load`.
 //!
-//! All contestants of a suite keep running while it lasts. Kafka gets one additional round first, to warm up its JIT
+//! All contestants of a suite keep running while it lasts. Kafka gets additional rounds first, to warm up its JIT
 //! compiler. `ottla load` verifies every record, and the CPU time of that is not counted.
 
 use anyhow::{Context, Result};
@@ -50,6 +50,8 @@ struct Suite {
     kafka_syncs: bool,
     /// The baseline has no TLS, and holds only one topic.
     has_baseline: bool,
+    /// Kafka's unmeasured rounds. A suite with few scenarios needs more of them.
+    warm_up_rounds: u32,
     scenarios: &'static [(&'static str, &'static [Metric])],
 }
 
@@ -59,6 +61,7 @@ const FSYNC: Suite = Suite {
     durability: "fsync",
     kafka_syncs: true,
     has_baseline: true,
+    warm_up_rounds: 2,
     scenarios: &[
         ("batches-16k", &[WRITE_CPU, BYTE_RATE]),
         ("batches-1m", &[WRITE_CPU, BYTE_RATE]),
@@ -89,6 +92,7 @@ const OS: Suite = Suite {
 
 const TLS: Suite = Suite {
     name: "tls",
+    warm_up_rounds: 8,
     has_baseline: false,
     scenarios: &[("batches-16k", &[WRITE_CPU, BYTE_RATE]), ("fan-out", &[READ_CPU])],
     ..OS
@@ -96,6 +100,7 @@ const TLS: Suite = Suite {
 
 const BUSY: Suite = Suite {
     name: "busy",
+    warm_up_rounds: 5,
     kafka_syncs: false,
     has_baseline: false,
     scenarios: &[("busy-partitions", &[PRODUCE_P50, PRODUCE_P99])],
@@ -104,6 +109,7 @@ const BUSY: Suite = Suite {
 
 const CLUSTER: Suite = Suite {
     name: "cluster",
+    warm_up_rounds: 12,
     nodes: 3,
     kafka_syncs: false,
     scenarios: &[("steady", &[WRITE_CPU, PRODUCE_P50]), ("batches-1m", &[WRITE_CPU, BYTE_RATE])],
@@ -132,7 +138,7 @@ pub(super) fn measure(arguments: &Arguments, driver: &Driver, results: &mut Resu
         }
         let mut contestants = suite.start(arguments, driver)?;
         for kafka in contestants.iter().filter(|it| it.name == KAFKA) {
-            for (file, _) in &selected {
+            for (file, _) in (0..suite.warm_up_rounds).flat_map(|_| &selected) {
                 run_scenario(kafka, file);
             }
         }
