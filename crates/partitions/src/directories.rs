@@ -13,7 +13,7 @@ use ottla_metadata::controller::LogCondition;
 use ottla_metrics::table;
 use ottla_node_context::NodeContext;
 use ottla_sys::threads::Mutex;
-use ottla_types::{BrokerEpoch, DirectoryId, MonoTime, Offset};
+use ottla_types::{BrokerEpoch, DirectoryId, MonoTime};
 use tokio::sync::Notify;
 
 use crate::partitions::{PartitionId, Partitions};
@@ -38,7 +38,7 @@ mod sizes;
 mod truncation;
 
 pub use assignments::Assignment;
-pub(crate) use assignments::starved_replicas;
+pub(crate) use assignments::{lost_replicas, starved_replicas};
 pub use data_dir::{ConfiguredDirectory, METADATA_TOPIC, OpenedDirectory};
 use data_dir::{DataDir, DataDirSetup};
 use delete::{PendingDeletion, Trash};
@@ -121,8 +121,8 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     dirs: Vec<DataDir<S>>,
     /// Partitions that cannot be served.
     offline: Mutex<BTreeMap<PartitionId, OfflinePartition<S>>>,
-    /// Partitions with corrupt records that are still served, with the start of the corrupt segment.
-    corrupt: Mutex<BTreeMap<PartitionId, Offset>>,
+    /// Served partitions whose corrupt records are being repaired.
+    corrupt: Mutex<BTreeMap<PartitionId, corruption::Repair>>,
     /// Served replicas whose log may be missing committed records. An entry is removed once the partition has a leader.
     incomplete: Mutex<BTreeMap<PartitionId, LogCondition>>,
     /// Replicated partitions that have no leader.
@@ -321,7 +321,8 @@ impl<S: Storage> LogDirectories<S> {
     /// Closes every partition, and writes the clean-shutdown marker to each directory where this succeeded. `unclean`
     /// is a directory in which something else failed to close.
     pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) {
-        let epoch = epoch.filter(|_| !self.has_falsely_eligible_replicas());
+        let epoch = epoch
+            .filter(|_| !self.has_falsely_eligible_replicas() && !self.has_refetching_replicas());
         self.close_moves();
         for dir in &self.dirs {
             dir.handle.close();

@@ -14,7 +14,9 @@ use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, MonoTime, NodeId, Partiti
 use crate::alter_partition::IsrChanges;
 use crate::cleaner::Cleaner;
 use crate::config::{PartitionConfigCache, replication};
-use crate::directories::{ConfiguredDirectory, HostInfo, LogDirectories, starved_replicas};
+use crate::directories::{
+    ConfiguredDirectory, HostInfo, LogDirectories, lost_replicas, starved_replicas,
+};
 use crate::fetcher::ReplicaFetcherManager;
 use crate::housekeeping::{Housekeeping, HousekeepingComponents, HousekeepingTask};
 use crate::partition::Partition;
@@ -223,7 +225,9 @@ impl<S: Storage> ReplicaManager<S> {
         if is_restored && state.leader.is_none() {
             self.directories.resend_assignment(partition.id(), state);
         }
-        partition.set_starved_followers(starved);
+        partition.set_ineligible_followers(
+            starved.iter().copied().chain(lost_replicas(state)).collect(),
+        );
         self.set_replication(partition, &replication);
         let awaited_repair = self.directories.awaits_repair(partition.id(), state);
         self.directories.continue_repair(partition, state);

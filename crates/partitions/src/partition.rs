@@ -108,8 +108,8 @@ struct PartitionInner<S: Storage> {
     waiting: Purgatory,
     /// Set while the log is about to be truncated.
     truncating_to: Option<CheckpointLimits>,
-    /// Followers that cannot write, and so must not join the ISR even if they have all records.
-    starved_followers: Box<[NodeId]>,
+    /// Followers that are lost or cannot write, and so must not join the ISR even if they have all records.
+    ineligible_followers: Box<[NodeId]>,
     /// Number of operations that may have truncated the log's tail.
     truncations: u64,
     /// End offset of the last append that was acknowledged without waiting for the high watermark.
@@ -176,7 +176,7 @@ impl<S: Storage> Partition<S> {
                 replica: Some(replica),
                 waiting: Purgatory::default(),
                 truncating_to: None,
-                starved_followers: Box::default(),
+                ineligible_followers: Box::default(),
                 truncations: 0,
                 early_ack_end: Offset::ZERO,
                 needs_recovery: false,

@@ -64,8 +64,8 @@ pub(crate) fn run_leader_checks(world: &World, broker: &Broker) {
             let source = source.filter(|it| it.is_connected(world) && broker.is_connected(world));
             let leader = source.and_then(|source| source.replicas.partitions.by_id(check.id));
             let epoch = check.epoch.to_wire();
-            let is_served = leader.is_some_and(|leader| leader.end_of_epoch(epoch, epoch).is_ok());
-            directories.finish_leader_check(&check, is_served);
+            let end = leader.and_then(|leader| leader.end_of_epoch(epoch, epoch).ok()?);
+            directories.finish_leader_check(&check, end.map(|(_, end)| end));
         }
     }
 }

@@ -123,7 +123,7 @@ pub(crate) const RARE: [Mutant; 1] = [Mutant {
 pub(crate) const REPAIRS: [Mutant; 1] = [Mutant {
     name: "a corrupt replica truncates without the leader's confirmation",
     file: "partitions/src/directories/leader_checks.rs",
-    find: "        if is_served {",
-    replace: "        if is_served || true {",
+    find: "        if let Some(end) = leader_end {",
+    replace: "        if let Some(end) = leader_end.or(Some(Offset::ZERO)) {",
     test: "log_sizes",
 }];

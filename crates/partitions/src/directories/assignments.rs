@@ -65,6 +65,15 @@ pub(crate) fn starved_replicas(state: &PartitionState, image: &ClusterImage) -> 
     state.replicas.iter().zip(&state.directories).filter(is_starved).map(|it| *it.0).collect()
 }
 
+/// The replicas that must report a directory again before they may join the ISR. One that Kafka's controller has left in
+/// the ELR does that only after joining.
+pub(crate) fn lost_replicas(state: &PartitionState) -> impl Iterator<Item = NodeId> {
+    let is_lost = |node: &NodeId| {
+        state.directory(*node) == Some(DirectoryId::LOST) && !state.elr.contains(node)
+    };
+    state.replicas.iter().copied().filter(is_lost)
+}
+
 /// Whether another replica is in sync and can write.
 fn has_writable_isr_peer(state: &PartitionState, image: &ClusterImage, local_node: NodeId) -> bool {
     let can_write = |node: &NodeId| {

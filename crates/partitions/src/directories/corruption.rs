@@ -4,16 +4,29 @@
 //! ISR. Once another broker confirms that it is leader, this one quarantines its log from just before the
 //! corruption and fetches it again. If no other replica is in sync, the partition is served as is, because its intact records
 //! can still be read.
+//!
+//! The replica stays marked as lost until it has fetched what it dropped. A leader may add it back to the ISR because of
+//! a fetch from before the truncation, and only that mark keeps the controller from electing it then.
 
 use std::sync::Arc;
 
 use ottla_log::Storage;
+use ottla_log::format::QUARANTINE_SUFFIX;
 use ottla_metadata::PartitionState;
-use ottla_types::{DirectoryId, Offset};
+use ottla_types::{DirectoryId, LeaderEpoch, Offset};
 
 use super::{Assignment, LogDirectories};
 use crate::partition::Partition;
 use crate::partitions::PartitionId;
+
+/// The stage of a served replica's repair.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Repair {
+    /// The log is corrupt from this segment base offset onward, and has not been truncated yet.
+    Pending(Offset),
+    /// The log was truncated in leader epoch `epoch`. No earlier fetch has reported an offset above `until`.
+    Refetching { epoch: LeaderEpoch, until: Offset },
+}
 
 impl<S: Storage> LogDirectories<S> {
     /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync.
@@ -26,8 +39,14 @@ impl<S: Storage> LogDirectories<S> {
         if !state.isr.iter().any(|member| *member != node) {
             return;
         }
-        self.forget_leader_check((topic, index));
-        self.corrupt.lock().insert((topic, index), from);
+        let mut corrupt = self.corrupt.lock();
+        let repair = corrupt.entry((topic, index)).or_insert(Repair::Pending(from));
+        match repair {
+            Repair::Pending(first) => *first = from.min(*first),
+            // The finding may predate the truncation. If it does not, the next scrub repeats it.
+            Repair::Refetching { .. } => return,
+        }
+        drop(corrupt);
         self.assign(Assignment { directory: DirectoryId::LOST, topic, partition: index });
     }
 
@@ -35,43 +54,91 @@ impl<S: Storage> LogDirectories<S> {
     /// back to the ISR, which prevents the repair.
     pub fn awaits_repair(&self, id: PartitionId, state: &PartitionState) -> bool {
         state.directory(self.node.id()) == Some(DirectoryId::LOST)
-            && self.corrupt.lock().contains_key(&id)
+            && matches!(self.corrupt.lock().get(&id), Some(Repair::Pending(_)))
     }
 
-    /// Continues the repair after the controller has changed the partition's state.
+    /// Whether any replica may be in the ISR although a repair has removed committed records from it.
+    pub(super) fn has_refetching_replicas(&self) -> bool {
+        self.corrupt.lock().values().any(|repair| matches!(repair, Repair::Refetching { .. }))
+    }
+
+    /// Whether a move must not complete yet: it would report the replica as online, and delete its `.quarantine` files,
+    /// which may hold the only copy of some records until the replica is in sync.
+    pub(super) fn repair_blocks_move(&self, partition: &Partition<S>) -> bool {
+        let (image, id) = (self.node.image.load(), partition.id());
+        let state = image.topic_by_id(id.0).and_then(|topic| topic.partitions.get(&id.1));
+        let may_have_quarantine = || {
+            let log_dir = self.dirs.get(partition.directory())?.online()?;
+            let files = log_dir.storage().list(&partition.with_log(|log| log.dir().to_owned())?);
+            Some(
+                files.map_or(true, |all| all.iter().any(|it| it.name.ends_with(QUARANTINE_SUFFIX))),
+            )
+        };
+        let is_repairing = self.corrupt.lock().contains_key(&id);
+        is_repairing
+            || state.is_some_and(|state| !state.isr.contains(&self.node.id()))
+                && may_have_quarantine() == Some(true)
+    }
+
+    /// Continues the repair after the controller has changed the partition's state, or on a retry.
     pub(crate) fn continue_repair(&self, partition: &Arc<Partition<S>>, state: &PartitionState) {
-        let key = (partition.topic_id(), partition.topic_partition().partition);
-        let node = self.node.id();
-        if state.directory(node) != Some(DirectoryId::LOST) {
-            return;
-        }
-        let Some(from) = self.corrupt.lock().get(&key).copied() else { return };
-        match state.leader {
-            // A last fetch has put the replica back in the ISR. Reporting it as lost again removes it.
-            Some(_) if state.isr.contains(&node) => return self.resend_assignment(key, state),
-            Some(_) if !self.may_truncate_corrupt(key, partition.topic_partition(), state) => {
-                return;
-            }
-            Some(_) => {
-                // The last batch before the corrupt segment is removed too.
-                let to = Offset(from.0.saturating_sub(1));
-                let limits =
-                    partition.announce_truncation(to, Some(to) <= partition.log_start_offset());
-                if !self.prepare_truncation(partition, limits)
-                    || !partition.truncate_corrupt_tail(from, self.node.clock.wall())
-                {
-                    self.retry.lock().insert(key);
-                    return;
-                }
-            }
+        let (id, node) = (partition.id(), self.node.id());
+        let Some(repair) = self.corrupt.lock().get(&id).copied() else { return };
+        let is_lost = state.directory(node) == Some(DirectoryId::LOST);
+        let is_in_isr = state.isr.contains(&node);
+        let name = partition.topic_partition();
+        match repair {
+            Repair::Pending(_) if !is_lost => return,
             // The replica may be needed as leader. Retrying as soon as another one is back could make two corrupt
             // replicas resign in turns.
-            None => {
-                self.forget_leader_check(key);
-                let partition = partition.topic_partition();
-                tracing::warn!(%partition, "the partition has no leader; postponing the repair of its corrupt replica until the next scrub");
+            Repair::Pending(_) if state.leader.is_none() => {
+                self.forget_leader_check(id);
+                self.corrupt.lock().remove(&id);
+                tracing::warn!(partition = %name, "the partition has no leader; postponing the repair of its corrupt replica until the next scrub");
+                return;
+            }
+            Repair::Pending(from) => self.truncate_if_confirmed(partition, state, from),
+            Repair::Refetching { epoch, until } => {
+                let has_refetched = Some(until) <= partition.with_log(|log| log.end_offset());
+                // A new leader epoch voids the earlier fetches, and may have a shorter log.
+                let is_superseded =
+                    epoch != state.leader_epoch && (!is_in_isr || state.leader == Some(node));
+                if has_refetched {
+                    tracing::info!(partition = %name, "re-replicated the corrupt records");
+                }
+                if has_refetched || is_superseded {
+                    self.corrupt.lock().remove(&id);
+                    return;
+                }
+                self.retry.lock().insert(id);
             }
         }
-        self.corrupt.lock().remove(&key);
+        // Reporting the replica as lost again removes it from the ISR.
+        if is_lost && is_in_isr {
+            self.resend_assignment(id, state);
+        }
+    }
+
+    fn truncate_if_confirmed(
+        &self,
+        partition: &Arc<Partition<S>>,
+        state: &PartitionState,
+        from: Offset,
+    ) {
+        let id = partition.id();
+        let Some(leader_end) = self.take_confirmation(id, partition.topic_partition(), state)
+        else {
+            return;
+        };
+        // The last batch before the corrupt segment is removed too.
+        let to = Offset(from.0.saturating_sub(1));
+        let limits = partition.announce_truncation(to, Some(to) <= partition.log_start_offset());
+        if self.prepare_truncation(partition, limits)
+            && partition.truncate_corrupt_tail(from, self.node.clock.wall())
+        {
+            let repair = Repair::Refetching { epoch: state.leader_epoch, until: leader_end };
+            self.corrupt.lock().insert(id, repair);
+        }
+        self.retry.lock().insert(id);
     }
 }

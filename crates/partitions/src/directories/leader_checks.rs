@@ -15,7 +15,7 @@ use ottla_protocol::offset_for_leader_epoch_request::{
 };
 use ottla_protocol::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
 use ottla_sys::threads::Mutex;
-use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, TopicPartition};
+use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicPartition};
 use tokio::sync::Notify;
 
 use super::LogDirectories;
@@ -41,28 +41,27 @@ pub struct LeaderCheck {
 pub(super) struct LeaderChecks {
     pending: Mutex<BTreeMap<PartitionId, LeaderCheck>>,
     ready: Notify,
-    /// The epochs that leaders have confirmed. Each confirmation is used at most once.
-    confirmed: Mutex<BTreeMap<PartitionId, LeaderEpoch>>,
+    /// The epochs that leaders have confirmed, with their log end offsets. Each confirmation is used at most once.
+    confirmed: Mutex<BTreeMap<PartitionId, (LeaderEpoch, Offset)>>,
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Whether a corrupt replica may truncate its log now. If only the leader's confirmation is missing, this queues a
-    /// check, after which the partition is retried.
-    pub(super) fn may_truncate_corrupt(
+    /// The leader's log end offset, if a corrupt replica may truncate its log now. If only the leader's confirmation is
+    /// missing, this queues a check, after which the partition is retried.
+    pub(super) fn take_confirmation(
         &self,
         id: PartitionId,
         name: &TopicPartition,
         state: &PartitionState,
-    ) -> bool {
+    ) -> Option<Offset> {
         let (checks, epoch) = (&self.leader_checks, state.leader_epoch);
-        let confirmed = checks.confirmed.lock().remove(&id);
-        let leader = state.leader.filter(|_| is_replaceable(state, self.node.id()));
-        let Some(leader) = leader else { return false };
-        if confirmed != Some(epoch) {
+        let confirmed = checks.confirmed.lock().remove(&id).filter(|(it, _)| *it == epoch);
+        let leader = state.leader.filter(|_| is_replaceable(state, self.node.id()))?;
+        if confirmed.is_none() {
             checks.pending.lock().insert(id, LeaderCheck { id, leader, epoch, name: name.clone() });
             checks.ready.notify_one();
         }
-        confirmed == Some(epoch)
+        confirmed.map(|(_, leader_end)| leader_end)
     }
 
     /// Discards an unused confirmation.
@@ -76,10 +75,11 @@ impl<S: Storage> LogDirectories<S> {
         std::mem::take(&mut *self.leader_checks.pending.lock()).into_values().collect()
     }
 
-    /// Records the result of a check. The partition is retried within a second, which bounds the rate of checks.
-    pub fn finish_leader_check(&self, check: &LeaderCheck, is_served: bool) {
-        if is_served {
-            self.leader_checks.confirmed.lock().insert(check.id, check.epoch);
+    /// Records the result of a check: the leader's log end offset, if it serves the partition. The partition is retried
+    /// within a second, which bounds the rate of checks.
+    pub fn finish_leader_check(&self, check: &LeaderCheck, leader_end: Option<Offset>) {
+        if let Some(end) = leader_end {
+            self.leader_checks.confirmed.lock().insert(check.id, (check.epoch, end));
         }
         self.retry.lock().insert(check.id);
     }
@@ -114,25 +114,25 @@ impl<S: Storage> LogDirectories<S> {
         checks: &'a [LeaderCheck],
         response: Result<&OffsetForLeaderEpochResponse, &ClientError>,
     ) -> Vec<(&'a TopicPartition, String)> {
-        let mut codes = BTreeMap::new();
+        let mut results = BTreeMap::new();
         for topic in response.iter().flat_map(|response| &response.topics) {
-            let results = topic.partitions.iter();
-            codes.extend(results.map(|it| ((&*topic.topic, it.partition), it.error_code)));
+            results.extend(topic.partitions.iter().map(|it| ((&*topic.topic, it.partition), it)));
         }
         let mut failures = Vec::new();
         for check in checks {
-            let code = codes.get(&(check.name.topic.as_str(), check.name.partition.to_wire()));
-            let error = match (response, code.copied()) {
-                (Err(error), _) => Some(error.to_string()),
-                (Ok(_), None) => Some("the response omits the partition".to_owned()),
-                (Ok(_), Some(0)) => None,
-                (Ok(_), Some(code)) => Some(
-                    ErrorCode::from_code(code)
-                        .map_or_else(|| format!("error code {code}"), |it| it.to_string()),
-                ),
+            let result = results.get(&(check.name.topic.as_str(), check.name.partition.to_wire()));
+            let leader_end = match (response, result) {
+                (Err(error), _) => Err(error.to_string()),
+                (Ok(_), None) => Err("the response omits the partition".to_owned()),
+                (Ok(_), Some(result)) => match ErrorCode::from_code(result.error_code) {
+                    Some(ErrorCode::None) => Offset::from_wire(result.end_offset)
+                        .ok_or_else(|| "the leader has no end offset for its epoch".to_owned()),
+                    Some(code) => Err(code.to_string()),
+                    None => Err(format!("error code {}", result.error_code)),
+                },
             };
-            self.finish_leader_check(check, error.is_none());
-            failures.extend(error.map(|error| (&check.name, error)));
+            self.finish_leader_check(check, leader_end.as_ref().ok().copied());
+            failures.extend(leader_end.err().map(|error| (&check.name, error)));
         }
         failures
     }

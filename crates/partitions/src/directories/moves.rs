@@ -79,6 +79,8 @@ struct MoveState<S: Storage> {
     stage: MoveStage,
     /// Whether the stall due to a resource shortage has been logged.
     stalled: bool,
+    /// Whether the wait for a repair has been logged.
+    awaits_repair: bool,
 }
 
 /// Result of one step.
@@ -277,6 +279,7 @@ impl<S: Storage> LogDirectories<S> {
                 relocation: Some(relocation),
                 stage: MoveStage::Copying,
                 stalled: false,
+                awaits_repair: false,
             }),
         };
         self.moves.active.lock().insert(partition.topic_partition().clone(), Arc::new(entry));
@@ -359,6 +362,12 @@ impl<S: Storage> LogDirectories<S> {
         // At the log end the future log has nearly caught up: it is missing only records appended in the meantime.
         match state.stage {
             _ if !job.reaches_end() => {}
+            _ if self.repair_blocks_move(&entry.partition) => {
+                if !std::mem::replace(&mut state.awaits_repair, true) {
+                    let partition = entry.partition.topic_partition();
+                    tracing::info!(%partition, "the replica move is waiting for the repaired replica to rejoin the ISR");
+                }
+            }
             MoveStage::Copying => {
                 relocation.flush()?;
                 state.stage = self.announce(entry);

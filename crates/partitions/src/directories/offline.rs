@@ -137,7 +137,7 @@ impl<S: Storage> LogDirectories<S> {
             || offline.found.as_ref().is_some_and(|found| found.info.accept_damage);
         let may_open = offline.may_open(request.state, self.node.id())
             && (!would_truncate
-                || self.may_truncate_corrupt(request.id, &request.name, request.state));
+                || self.take_confirmation(request.id, &request.name, request.state).is_some());
         if !may_open {
             // A reassignment away from this broker and back resets the directory, and the broker would stay fenced.
             let must_be_lost =

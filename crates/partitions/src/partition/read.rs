@@ -124,7 +124,7 @@ impl<S: Storage> Partition<S> {
         buffers: &Arc<ReadBuffers>,
     ) -> Result<ReadOutcome, ErrorCode> {
         let mut state = self.state.lock();
-        let PartitionInner { replica, waiting, starved_followers, .. } = &mut *state;
+        let PartitionInner { replica, waiting, ineligible_followers, .. } = &mut *state;
         let replica = match spec.reader {
             Reader::Consumer { may_read_follower: true } => {
                 let replica = usable_replica(replica)?;
@@ -142,7 +142,7 @@ impl<S: Storage> Partition<S> {
         };
         let needs_isr_change = match spec.reader {
             Reader::Replica(node, Some((mut fetched, now))) if diverging.is_none() => {
-                fetched.eligible &= !starved_followers.contains(&node);
+                fetched.eligible &= !ineligible_followers.contains(&node);
                 let has_epoch = spec.current_leader_epoch >= 0;
                 self.record_follower_fetch(replica, waiting, (&fetched, has_epoch), now)?
             }

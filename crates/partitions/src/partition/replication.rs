@@ -44,17 +44,18 @@ impl<S: Storage> Partition<S> {
         changes.isr_wanted
     }
 
-    /// Sets the followers that cannot write, which this leader must keep out of the ISR.
-    pub(crate) fn set_starved_followers(&self, followers: Box<[NodeId]>) {
+    /// Sets the followers that are lost or cannot write, which this leader must keep out of the ISR.
+    pub(crate) fn set_ineligible_followers(&self, followers: Box<[NodeId]>) {
         let mut state = self.state.lock();
-        let PartitionInner { replica: Some(replica), waiting, starved_followers, .. } = &mut *state
+        let PartitionInner { replica: Some(replica), waiting, ineligible_followers, .. } =
+            &mut *state
         else {
             return;
         };
-        for node in followers.iter().filter(|node| !starved_followers.contains(node)) {
+        for node in followers.iter().filter(|node| !ineligible_followers.contains(node)) {
             self.notify_waiters(waiting, &replica.broker_left(*node));
         }
-        *starved_followers = followers;
+        *ineligible_followers = followers;
     }
 
     /// Applies `update_replica` to the replica and wakes the affected requests. Returns true if an ISR change must be

@@ -155,3 +155,46 @@ fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
     ensure!(logs.len() <= matching_files(&dir, ".quarantine")?.len(), "segments were deleted");
     ensure_replicas_equal(cluster)
 }
+
+/// A follower's last fetch before its repair shows it as caught up. If that put it back in the ISR, it could be elected
+/// with a truncated log. The race needs many partitions to show.
+#[test]
+fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<()> {
+    const PARTITIONS: usize = 40;
+    let cluster =
+        crate::start_cluster(3, &["ottla.scrub.interval.ms=500", "log.initial.task.delay.ms=0"])?;
+    let partitions = PARTITIONS.to_string();
+    let create =
+        ["topic", "create", TOPIC, "--partitions", &partitions, "--replication-factor", "3"];
+    cluster.ottla(&[&create[..], &["--config", "internal.segment.bytes=4000"]].concat(), "")?;
+    cluster.wait_in_sync(TOPIC)?;
+    let lines: String = (0..1000).map(|key| format!("{key}:{}\n", "x".repeat(30))).collect();
+    let dir = |partition| data_dir(&cluster, 2).join(format!("{TOPIC}-{partition}"));
+    let segments = |partition| matching_files(&dir(partition), ".log").unwrap_or_default();
+    wait_until("a closed segment in every partition", TIMEOUT, || {
+        cluster.ottla(&["produce", TOPIC, "--key-separator", ":"], &lines).is_ok()
+            && (0..PARTITIONS).all(|partition| 1 < segments(partition).len())
+    })?;
+    cluster.wait_in_sync(TOPIC)?;
+    let log = |node| std::fs::read_to_string(data_dir(&cluster, node).with_file_name("log"));
+    let offsets = [log(1)?.len(), log(3)?.len()];
+    (0..PARTITIONS).try_for_each(|it| change(&segments(it)[0], CorruptionKind::FlipBit))?;
+    let finished = "re-replicated the corrupt records";
+    wait_until("the repairs", TIMEOUT, || {
+        log(2).is_ok_and(|log| PARTITIONS <= log.matches(finished).count())
+    })?;
+    cluster.wait_in_sync(TOPIC)?;
+    let leader_logs = || anyhow::Ok([&log(1)?[offsets[0]..], &log(3)?[offsets[1]..]].concat());
+    wait_until("the ISR expansions", TIMEOUT, || {
+        leader_logs().is_ok_and(|it| PARTITIONS <= it.matches("ISR updated").count())
+    })?;
+    // Each line starts with its timestamp.
+    let (repairs, leaders) = (log(2)?, leader_logs()?);
+    for line in repairs.lines().filter(|line| line.contains(finished)) {
+        let partition = line.rsplit(' ').next().unwrap_or_default();
+        let expansion = format!("ISR updated {partition} ");
+        let first = leaders.lines().filter(|line| line.contains(&expansion)).min();
+        ensure!(first.is_some_and(|first| line < first), "{first:?} precedes {line}");
+    }
+    ensure_replicas_equal(cluster)
+}
