@@ -200,10 +200,13 @@ impl<S: Storage> LogDirectories<S> {
         partition.min_insync_replicas() < state.isr.len() || 2 * fetch_wait <= now.since(since)
     }
 
-    /// Queues an assignment, replacing any pending one for the same replica.
+    /// Queues an assignment, replacing any pending one for the same replica. A replica that is being repaired stays
+    /// lost.
     pub(super) fn assign(&self, assignment: Assignment) {
         let key = (assignment.topic, assignment.partition);
-        self.assignments.pending.lock().insert(key, assignment.directory);
+        let is_repairing = self.corrupt.lock().contains_key(&key);
+        let directory = if is_repairing { DirectoryId::LOST } else { assignment.directory };
+        self.assignments.pending.lock().insert(key, directory);
         self.assignments.ready.notify_one();
     }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use ottla_log::Storage;
 use ottla_log::format::QUARANTINE_SUFFIX;
 use ottla_metadata::PartitionState;
+use ottla_metadata::controller::LogCondition;
 use ottla_types::{DirectoryId, LeaderEpoch, Offset};
 
 use super::{Assignment, LogDirectories};
@@ -38,6 +39,9 @@ impl<S: Storage> LogDirectories<S> {
         let node = self.node.id();
         if !state.isr.iter().any(|member| *member != node) {
             return;
+        }
+        if !self.corrupt.lock().contains_key(&(topic, index)) {
+            self.forget_leader_check((topic, index));
         }
         let mut corrupt = self.corrupt.lock();
         let repair = corrupt.entry((topic, index)).or_insert(Repair::Pending(from));
@@ -105,6 +109,8 @@ impl<S: Storage> LogDirectories<S> {
                     epoch != state.leader_epoch && (!is_in_isr || state.leader == Some(node));
                 if has_refetched {
                     tracing::info!(partition = %name, "re-replicated the corrupt records");
+                } else if state.leader.is_none() {
+                    self.incomplete.lock().insert(id, LogCondition::Incomplete);
                 }
                 if has_refetched || is_superseded {
                     self.corrupt.lock().remove(&id);

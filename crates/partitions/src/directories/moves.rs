@@ -365,7 +365,7 @@ impl<S: Storage> LogDirectories<S> {
             _ if self.repair_blocks_move(&entry.partition) => {
                 if !std::mem::replace(&mut state.awaits_repair, true) {
                     let partition = entry.partition.topic_partition();
-                    tracing::info!(%partition, "the replica move is waiting for the repaired replica to rejoin the ISR");
+                    tracing::warn!(%partition, "the replica move would delete .quarantine files, so it waits until the replica is repaired and in sync; if its disk is full, move those files elsewhere");
                 }
             }
             MoveStage::Copying => {

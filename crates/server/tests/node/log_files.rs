@@ -119,14 +119,18 @@ fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
 
 #[test]
 fn corruption_in_a_closed_segment_is_truncated_only_with_accept_damage() -> Result<()> {
+    repair_oldest_segment(|content| content[content.len() / 2] ^= 1)?;
+    repair_oldest_segment(|content| content.fill(0))
+}
+
+fn repair_oldest_segment(corrupt: fn(&mut [u8])) -> Result<()> {
     let mut node = node_with_records(NodeOptions::default())?;
     node.stop()?;
     let (dir, text) = partition_dir(&node);
     let oldest = dir.join("00000000000000000000.log");
     ensure!(oldest != last_file(&node, "log")?, "the log has only one segment");
     let mut content = std::fs::read(&oldest)?;
-    let middle = content.len() / 2;
-    content[middle] ^= 1;
+    corrupt(&mut content);
     std::fs::write(&oldest, content)?;
     check_failure("corruption", &ottla(&["log", "repair", &text])?, 10, &["--accept-damage"])?;
     let plan = run_json(&["log", "repair", "--dry-run", "--accept-damage", &text])?;

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ottla_cli_support::pluralize;
+use ottla_log::format::{INDEX_SUFFIX, file_name};
+use ottla_log::storage::if_exists;
 use ottla_log::{
     Checkpoint, CompactionError, FsStorage, LogConfig, LogError, MapSettings, PartitionLog,
     Problem, RecoveryReport, Remedy, Verified, verify,
@@ -68,9 +70,12 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
             (false, false) => offline.check_size().map(|()| Exit::Ok),
         };
     }
-    // Recovery reads no segment before the offset at which it starts.
-    let from = verified.lost_from().into_iter().fold(offline.recovery_point(), Offset::min);
-    let (mut log, report) = offline.recover(from, args.accept_damage, LogConfig::default())?;
+    if let Some(base) = verified.lost_from() {
+        // Below the recovery point, recovery reads only the segments that have no index.
+        if_exists(std::fs::remove_file(offline.dir.join(file_name(base, INDEX_SUFFIX))))?;
+    }
+    let (mut log, report) =
+        offline.recover(offline.recovery_point(), args.accept_damage, LogConfig::default())?;
     let end = offline.close(&mut log)?;
     if verified.lost_from().is_some() {
         let verified = verify_partition(&offline, terminal)?;
