@@ -24,7 +24,7 @@ type Kept = BTreeMap<Offset, PathBuf>;
 impl<S: Storage> PartitionLog<S> {
     /// Truncates the log to `offset`, or to the start of the batch that contains it, and returns the new log end
     /// offset. An offset at or above the log end offset removes no record; one below the log start offset removes all,
-    /// and the log continues at `offset`. The removed records cannot reappear after a power failure.
+    /// and the log continues at `offset`. In a compacted log, the new end is that of the last remaining batch. The removed records cannot reappear after a power failure.
     ///
     /// If the caller has checkpointed a recovery point above the new end, it must lower that first: otherwise a torn
     /// write in a later power failure would be reported as corruption.
@@ -104,12 +104,9 @@ impl<S: Storage> PartitionLog<S> {
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         let first_removed = active.locate(location, offset, &mut ReadWindow::default())?;
-        let end = match first_removed {
+        let mut end = match first_removed {
             Some(located) => located.header.base_offset,
-            None => match active.last_batch(location)? {
-                Some(last) => last.header.next_offset(),
-                None => active.base(),
-            },
+            None => active.end_on_disk(location)?,
         };
         self.remove_all(&removed_segments, kept, |at| at > end)?;
         if let Some(located) = first_removed {
@@ -121,6 +118,9 @@ impl<S: Storage> PartitionLog<S> {
                 sync_file(&*segment.file(location)?)?;
             }
             active.truncate(location, located.position, end)?;
+            // Compaction may have left a gap before the removed batch, which recovery could not know about.
+            end = active.end_on_disk(location)?;
+            self.remove_snapshots(|at| at > end)?;
         }
         self.truncations += 1;
         self.cursors.clear();

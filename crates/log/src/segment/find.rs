@@ -162,6 +162,14 @@ impl<F: StorageFile> Segment<F> {
         }
     }
 
+    /// The offset after the last batch, or the base offset if there is none.
+    pub(crate) fn end_on_disk<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> Result<Offset, ReadError> {
+        Ok(self.last_batch(location)?.map_or(self.base, |last| last.header.next_offset()))
+    }
+
     /// The last batch; reads the headers from the last index entry on.
     pub(crate) fn last_batch<S: Storage<File = F>>(
         &mut self,

@@ -108,3 +108,23 @@ fn relative_offset_overflow_rolls_a_new_segment() {
     let (mut log, _) = reopen(&storage, log.config(), false, 1);
     assert_eq!(offsets(&mut log).len(), 3);
 }
+
+#[test]
+fn truncation_in_a_compacted_log_ends_where_recovery_does() {
+    for to in 0..10 {
+        let (storage, mut log) = create(LogConfig { compact: true, ..config() });
+        let batches = [2, 3, 6, 9].map(|base| {
+            let mut batch = BatchBuilder::new(Compression::None)
+                .base_offset(Offset(base))
+                .leader_epoch(LeaderEpoch(1));
+            batch.push_pair(Timestamp(1), Some(b"k"), Some(b"v"));
+            batch.build().unwrap()
+        });
+        log.append_as_follower(batches.concat().into(), LeaderEpoch(1), at(5)).unwrap();
+        log.flush().unwrap();
+        let end = log.truncate_to(Offset(to)).unwrap();
+        assert!(end <= Offset(to), "{end} is after {to}");
+        log.flush().unwrap();
+        assert_eq!(reopen(&storage, log.config(), false, end.0).0.end_offset(), end);
+    }
+}
