@@ -52,7 +52,13 @@ pub(crate) fn check_flushed(world: &World, broker: &Broker, partition: &Partitio
             .by_id(partition.id())
             .is_some_and(|it| std::ptr::eq(&*it, partition))
     };
-    if let Some(problem) = partition.with_log(check).flatten().filter(|_| is_served()) {
+    // Before a repair truncates a log, it lowers the recovery point, and recovery may then stop at a compaction gap.
+    let awaits_repair = world
+        .with(|it| it.partition(partition.id()))
+        .is_some_and(|state| broker.replicas.directories.awaits_repair(partition.id(), &state));
+    if let Some(problem) =
+        partition.with_log(check).flatten().filter(|_| is_served() && !awaits_repair)
+    {
         let name = partition.topic_partition();
         world.report_violation(format_args!("{name} on broker {id} {problem} after a power cut"));
     }

@@ -92,6 +92,7 @@ fn inject(world: &World, kind: FaultKind, id: NodeId) {
         }
         FaultKind::RemoveDirectory => _ = remove_directory(world, id),
         FaultKind::OffloadSegments => _ = offload_segments(world, id),
+        FaultKind::ScrubFinding => _ = report_corruption(world, id),
         FaultKind::ControllerFailover => world.with_controller(|controller| controller.fail_over()),
     }
 }
@@ -122,23 +123,63 @@ fn limit_descriptors(host: &mut Host, limit: Option<usize>) {
     host.apply_limits();
 }
 
-/// Kills a broker and returns the directory of a random replica on it. `fits` filters the candidates by replication
-/// factor and `min.insync.replicas`.
-fn kill_and_choose_replica(
+/// A broker's replicas that are not being reassigned, with their directory names, in random order. `fits` filters them
+/// by replication factor and `min.insync.replicas`.
+fn stable_replicas(
     world: &World,
     id: NodeId,
     fits: impl Fn(usize, &str) -> bool,
-) -> Option<(PartitionId, SimStorage, PathBuf)> {
+) -> Vec<(PartitionId, String)> {
     let (image, mut partitions) = (world.image(), world.partitions());
     random(|random| random.shuffle(&mut partitions));
-    let (partition, name) = partitions.into_iter().find_map(|(partition, state)| {
+    let found = partitions.into_iter().filter_map(|(partition, state)| {
         let name = &image.topic_by_id(partition.0)?.name;
         let min_isr =
             image.config(&ConfigResource::topic(name.as_str()))?.get("min.insync.replicas")?;
         let is_stable = state.adding.is_empty() && state.replicas.contains(&id);
         (is_stable && fits(state.replicas.len(), min_isr))
             .then(|| (partition, format!("{name}-{}", partition.1)))
-    })?;
+    });
+    found.collect()
+}
+
+/// Whether every committed record is on at least two replicas.
+fn is_redundant(replicas: usize, min_isr: &str) -> bool {
+    1 < replicas && min_isr == "2"
+}
+
+/// Starts the repair of a broker's replicas, except where another broker's replica has been removed or repaired.
+fn report_corruption(world: &World, id: NodeId) -> Option<()> {
+    let broker = world.broker(id).filter(|it| it.process.is_serving())?;
+    let _request = broker.process.begin_request()?;
+    for (partition, name) in stable_replicas(world, id, is_redundant) {
+        let Some(replica) = broker.replicas.partitions.by_id(partition) else { continue };
+        let end = replica.stats().log_end;
+        let offset = Offset(random(|random| random.below(end.0 + 1)));
+        let Some(from) = replica.with_log(|log| log.segment_base_of(offset)).flatten() else {
+            continue;
+        };
+        let is_only_loss = world.with(|state| {
+            let history = state.history.partition_mut(partition);
+            let is_only_loss = *history.removed_from.get_or_insert(id) == id;
+            history.is_repaired |= is_only_loss;
+            is_only_loss
+        });
+        if is_only_loss {
+            tracing::warn!(name, %from, "reporting corruption");
+            broker.replicas.directories.start_repair(&replica, from);
+        }
+    }
+    Some(())
+}
+
+/// Kills a broker and returns the directory of one of its [`stable_replicas`].
+fn kill_and_choose_replica(
+    world: &World,
+    id: NodeId,
+    fits: impl Fn(usize, &str) -> bool,
+) -> Option<(PartitionId, SimStorage, PathBuf)> {
+    let (partition, name) = stable_replicas(world, id, fits).into_iter().next()?;
     crash(world, id, false);
     world.with(|state| {
         let history = state.history.partition_mut(partition);
@@ -168,8 +209,7 @@ fn remove_directory(world: &World, id: NodeId) -> Option<()> {
     if random(|random| random.once_in(2)) {
         shut_down_all(world);
     }
-    let (partition, disk, path) =
-        kill_and_choose_replica(world, id, |replicas, min_isr| 1 < replicas && min_isr == "2")?;
+    let (partition, disk, path) = kill_and_choose_replica(world, id, is_redundant)?;
     tracing::warn!(path = %path.display(), "removing");
     world.with(|state| {
         let history = state.history.partition_mut(partition);

@@ -55,8 +55,10 @@ pub(crate) struct PartitionHistory {
     pub(crate) deleted_to: Offset,
     /// The broker from which an external program removed the records below this offset.
     pub(crate) offloaded: Option<(NodeId, Offset)>,
-    /// The broker whose replica was removed.
+    /// The broker whose replica was removed or repaired.
     pub(crate) removed_from: Option<NodeId>,
+    /// Whether that replica was reported as corrupt, so that its broker may truncate it.
+    pub(crate) is_repaired: bool,
     /// Whether only a segment of that replica was shortened.
     pub(crate) is_shortened: bool,
     /// Brokers that found their replica missing while it had no committed records.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_log::{Checkpoint, LogDirectory, PartitionLog, ReadError, Shortage};
 use ottla_metrics::table;
-use ottla_partitions::{Assignment, Partition, Truncation};
+use ottla_partitions::{Assignment, Partition, PartitionId, Truncation};
 use ottla_record::Batches;
 use ottla_types::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicPartition};
 
@@ -116,6 +116,9 @@ pub(crate) fn check_broker(world: &World, broker: &Broker) {
 /// unnoticed.
 pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[Assignment]) {
     let (id, image) = (broker.id(), world.image());
+    for online in assignments.iter().filter(|it| it.directory != DirectoryId::LOST) {
+        check_repaired(world, broker, (online.topic, online.partition));
+    }
     let lost = assignments
         .iter()
         .filter(|it| it.directory == DirectoryId::LOST && broker.process.is_alive());
@@ -141,6 +144,22 @@ pub(crate) fn check_assignments(world: &World, broker: &Broker, assignments: &[A
             world.report_violation(format_args!("broker {id} has lost {name}"));
         }
     }
+}
+
+/// Checks that a repaired replica that is about to become electable has all committed records.
+fn check_repaired(world: &World, broker: &Broker, partition: PartitionId) -> Option<()> {
+    let (id, _request) = (broker.id(), broker.process.begin_request()?);
+    let committed = world.with(|it| {
+        let state = it.partition(partition)?;
+        let is_at_risk = state.isr.contains(&id) && state.directory(id) == Some(DirectoryId::LOST);
+        let history = it.history.partition_mut(partition);
+        (is_at_risk && history.is_repaired).then(|| history.committed_end())
+    })?;
+    let replica = broker.replicas.partitions.by_id(partition)?;
+    let (end, name) = (replica.stats().log_end, replica.topic_partition());
+    (end < committed).then(|| {
+        world.report_violation(format_args!("{name} on broker {id} is in the ISR and ends at {end}, but was committed up to {committed}"));
+    })
 }
 
 /// Checks that every journal entry matches its segment, and that no checkpoint marks records as deleted that are not.
@@ -196,7 +215,10 @@ pub(crate) fn check_fetch_offset(
         // A fetch from a former leader may arrive late.
         let is_latest =
             history.reported_durable.get(&id).is_none_or(|(latest, _)| *latest <= epoch);
-        (is_current && is_latest).then(|| history.reported_durable.insert(id, (epoch, offset)))?
+        let may_truncate = history.is_repaired && history.removed_from == Some(id);
+        let earlier = (is_current && is_latest)
+            .then(|| history.reported_durable.insert(id, (epoch, offset)))?;
+        earlier.filter(|_| !may_truncate)
     });
     if let Some((_, earlier)) = earlier.filter(|(_, earlier)| offset < *earlier) {
         let name = partition.topic_partition();

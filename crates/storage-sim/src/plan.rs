@@ -41,6 +41,9 @@ pub(crate) enum FaultKind {
     /// Another program removes a partition's oldest segments from a stopped broker, as Kafka's tiered storage does.
     OffloadSegments,
     ControllerFailover,
+    /// The scrubber reports segments of a running broker as corrupt. Their bytes stay intact, so only the repair can lose
+    /// records.
+    ScrubFinding,
 }
 
 #[derive(Clone, Debug)]
@@ -95,6 +98,7 @@ impl Plan {
             RemoveDirectory,
             OffloadSegments,
             ControllerFailover,
+            ScrubFinding,
         ];
         Self {
             brokers: *random.choose(&[1, 1, 2, 3, 3]),

@@ -31,7 +31,7 @@ pub(super) enum Repair {
 
 impl<S: Storage> LogDirectories<S> {
     /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync.
-    pub(crate) fn start_repair(&self, partition: &Partition<S>, from: Offset) {
+    pub fn start_repair(&self, partition: &Partition<S>, from: Offset) {
         let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
         let image = self.node.image.load();
         let found = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));

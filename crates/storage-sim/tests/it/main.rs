@@ -4,7 +4,7 @@ use ottla_storage_sim::{Counts, run_seed};
 use ottla_testkit::{ReplayHint, cases, seed};
 
 /// Events that the default seeds must exercise; otherwise they would pass regardless of what the storage code does.
-const REQUIRED_EVENTS: [&str; 25] = [
+const REQUIRED_EVENTS: [&str; 26] = [
     "batches rejected by a shortage",
     "bytes restored from journals",
     "fault CleanRestart",
@@ -19,6 +19,7 @@ const REQUIRED_EVENTS: [&str; 25] = [
     "fault PowerCut",
     "fault PowerCutAll",
     "fault RemoveDirectory",
+    "fault ScrubFinding",
     "operation AddPartition",
     "operation AlterConfig",
     "operation DeleteRecords",

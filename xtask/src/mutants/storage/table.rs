@@ -31,7 +31,7 @@ const CREATE_WITHOUT_CHECKING: Switch = Switch {
     replace: "if !$on { $found }",
 };
 
-pub(crate) const MUTANTS: [StorageMutant; 16] = [
+pub(crate) const MUTANTS: [StorageMutant; 17] = [
     StorageMutant {
         name: "replay overwrites a segment that was compacted or moved",
         switches: &[
@@ -225,6 +225,22 @@ pub(crate) const MUTANTS: [StorageMutant; 16] = [
                       Err(error) if $on && Shortage::of(&error) == Some(Shortage::Descriptors) \
                       => Err(io::Error::other(error.to_string())), other => unless_shortage(other) }",
         }],
+        is_simulated: true,
+    },
+    StorageMutant {
+        name: "a repaired replica can lead before it has its records again",
+        switches: &[
+            Switch {
+                file: "partitions/src/directories/corruption.rs",
+                find: "Some(until) <= partition.with_log(|log| log.end_offset())",
+                replace: "$on || $found",
+            },
+            Switch {
+                file: "partitions/src/directories/assignments.rs",
+                find: "state.replicas.iter().copied().filter(is_lost)",
+                replace: "$found.filter(|_| !$on)",
+            },
+        ],
         is_simulated: true,
     },
     StorageMutant {
