@@ -414,6 +414,8 @@ impl<S: Storage> RecoveryPlanner<S> {
             return Err(OpenError::Corrupt { segment, position, detail, source });
         }
         let base = self.segments[index].base();
+        // Its transaction index may list aborts in the removed part, whose offsets will be reused.
+        self.rebuild_txn_index_from = self.rebuild_txn_index_from.into_iter().chain([base]).min();
         for later in self.segments.split_off(index + 1).iter().rev() {
             self.steps.push(RecoveryStep::QuarantineSegment(later.base()));
         }

@@ -410,7 +410,7 @@ impl<S: Storage> PartitionLog<S> {
         self.roll_at(at, now).map_err(|source| self.write_failed(at, source))
     }
 
-    fn roll_at(&mut self, base: Offset, now: WallTime) -> io::Result<()> {
+    pub(super) fn roll_at(&mut self, base: Offset, now: WallTime) -> io::Result<()> {
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         active.seal(location)?;

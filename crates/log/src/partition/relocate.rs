@@ -295,6 +295,12 @@ impl<S: Storage> Relocation<S> {
             let job = self.plan(source, COPY_MAX, now)?;
             let records = job.read().map_err(source_read_error)?;
             self.append(&job, records, now)?;
+            if job.is_empty() && self.future.end < source.end {
+                // A truncation has left the current log with an empty segment after a compaction gap.
+                let rolled = self.future.roll_at(source.end, now);
+                rolled.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
+                self.future.end = source.end;
+            }
             // The next `plan` reports corrupt records.
             assert!(
                 before < self.future.end || self.deferred_error.is_some(),

@@ -6,13 +6,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{Log, at, client_batch, config, partition, records};
+use crate::common::{Log, at, client_batch, config, create, offsets, partition, records};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
     LogConfig, OpenInfo, PartitionLog, Relocation, Storage, UnrecoveredLog, future_dir_name,
 };
+use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::{Random, ReplayHint, cases, seed};
-use ottla_types::{LeaderEpoch, Offset, Uuid};
+use ottla_types::{LeaderEpoch, Offset, Timestamp, Uuid};
 
 const LOG_DIRS: [&str; 2] = ["a", "b"];
 const STEPS: usize = 40;
@@ -258,4 +259,24 @@ fn move_survives_power_loss_at_every_step() {
     }
     assert!(cases(20_000) < 20_000 || moves > 10, "{images} images, {moves} moves");
     assert!(future_dir_name(&partition(), Uuid([1; 16])).ends_with("-future"));
+}
+
+#[test]
+fn a_log_that_ends_in_a_compaction_gap_can_be_moved() {
+    let (storage, mut log) = create(LogConfig { compact: true, ..config() });
+    // The second batch is so far ahead that it starts a segment at its own offset.
+    let gap_end = Offset(3 << 31);
+    for base in [0, gap_end.0] {
+        let mut batch = BatchBuilder::new(Compression::None)
+            .base_offset(Offset(base))
+            .leader_epoch(LeaderEpoch(1));
+        batch.push_pair(Timestamp(1), Some(b"k"), Some(b"v"));
+        log.append_as_follower(batch.build().unwrap(), LeaderEpoch(1), at(5)).unwrap();
+    }
+    assert_eq!(log.truncate_to(gap_end).unwrap(), gap_end);
+    storage.create_dir(Path::new("b")).unwrap();
+    let relocation =
+        Relocation::begin(&mut log, storage, Path::new("b"), Uuid([1; 16]), at(5)).unwrap();
+    relocation.take_over(&mut log, Uuid([2; 16]), at(5)).map_err(|failed| failed.1).unwrap();
+    assert_eq!((log.end_offset(), offsets(&mut log)), (gap_end, vec![0]));
 }

@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use crate::common::{DIR, Log, PARENT, at, partition, reopen};
 use ottla_log::storage::SimStorage;
-use ottla_log::{AbortedTransaction, LogConfig, PartitionLog, Storage, StorageFile};
+use ottla_log::{
+    AbortedTransaction, LogConfig, OpenInfo, PartitionLog, Storage, StorageFile, UnrecoveredLog,
+};
 use ottla_record::{Batch, Batches, ControlType, DecompressLimits};
 use ottla_types::{Offset, ProducerId};
 
@@ -170,6 +172,29 @@ fn same_batches_produce_the_same_files_as_kafka() {
     for (name, content) in &golden {
         assert_eq!(written.get(name), Some(content), "{name}");
     }
+}
+
+#[test]
+fn accepting_corruption_in_an_old_segment_truncates_its_transaction_index() {
+    let mut files = golden_files();
+    assert!(files.contains_key("00000000000000000004.txnindex"));
+    files.remove("00000000000000000004.index").expect("has an index");
+    files.get_mut("00000000000000000004.log").expect("has a segment")[150] ^= 1;
+    let info = OpenInfo {
+        partition: partition(),
+        topic_id: None,
+        clean: false,
+        recovery_point: Offset(END_OFFSET),
+        log_start: Offset::ZERO,
+        config: config(),
+        accept_damage: true,
+        now: at(0),
+    };
+    let found = UnrecoveredLog::open(Arc::new(disk_with(&files)), DIR.into(), info).expect("opens");
+    let (mut log, _) = found.recover().expect("recovers");
+    assert_eq!(log.segment_count(), 2);
+    let expected = derive_aborted(&batches(&mut log));
+    assert_eq!(log.aborted_between(Offset(0), Offset(END_OFFSET)).expect("reads"), expected);
 }
 
 #[test]
