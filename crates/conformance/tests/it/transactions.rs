@@ -30,7 +30,8 @@ fn consume_values(
 }
 
 fn transact(setup: &mut Setup, topic: &str, id: &str, transactions: Value) -> Result<Value> {
-    let config = json!({"transactional.id": id});
+    // On a busy machine, a few runs of Kafka's tools take longer than the default timeout of an open transaction.
+    let config = json!({"transactional.id": id, "transaction.timeout.ms": "600000"});
     setup.call(
         json!({"do": "transact", "topic": topic, "config": config, "transactions": transactions}),
     )
