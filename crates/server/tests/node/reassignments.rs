@@ -158,6 +158,12 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
             for broker in ["1", "2"] {
                 run(&["config", "alter", "broker", broker, "--set", &rate])?;
             }
+            // A broker that gets the rate and the reassignment in one metadata update may fetch before it applies the rate.
+            let describe = ["config", "describe", "broker", "2"];
+            wait_until("the rate on the follower", TIMEOUT, || {
+                let configs = ottla_testkit::ottla_at(cluster.bootstrap_of(2), &describe, "");
+                configs.is_ok_and(|it| it.contains(&format!("{side}.replication.throttled.rate")))
+            })?;
             run(&["partition", "move", topic, "-r", "2", "--no-wait"])?;
         }
         let has_started = || log_end_offset(&cluster, topic) == Some(batches);
@@ -166,10 +172,8 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
         for _ in 0..5 {
             cluster.ottla(&["produce", "free", "--acks", "all"], "y\n")?;
         }
-        ensure!(
-            log_end_offset(&cluster, topic) == Some(batches),
-            "{side}: the throttled replica fetched more batches"
-        );
+        let end = log_end_offset(&cluster, topic);
+        ensure!(end == Some(batches), "{side}: the throttled replica ends at {end:?}");
         run(&["partition", "throttle", "none"])?;
         ensure!(cluster.wait_in_sync(topic)?[0].replicas.len() == 2, "{side}");
         ensure!(log_end_offset(&cluster, topic) == Some(3.0), "{side}");
