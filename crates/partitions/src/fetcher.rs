@@ -18,7 +18,7 @@ use ottla_protocol::fetch_request::{
 };
 use ottla_protocol::fetch_response::{FetchResponse, PartitionData};
 use ottla_replica::{EpochEnd, FetchPlan, Fetcher, Position};
-use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -203,10 +203,12 @@ impl<S: Storage> FetcherTask<S> {
             // Records from an earlier leader, or from before a crash, may not be durable yet, but the first fetch
             // offset implies that they are.
             wait_until_durable(&self.apply_changes()).await;
-            self.pause_throttled();
+            // One reading of the clock, so that no pause expires between the quota check and the plan.
+            let now = self.node.clock.now();
+            self.pause_throttled(now);
             let (leader, partitions) = (self.leader, &self.partitions);
             let position = |key| partitions.get(&key)?.fetch_position(leader);
-            let plan = self.core.plan(self.node.clock.now(), position);
+            let plan = self.core.plan(now, position);
             let Some(plan) = plan else {
                 self.idle().await;
                 continue;
@@ -262,13 +264,12 @@ impl<S: Storage> FetcherTask<S> {
     }
 
     /// Pauses throttled partitions that are out of sync while the follower quota is exceeded.
-    fn pause_throttled(&mut self) {
-        let now = self.node.clock.now();
+    fn pause_throttled(&mut self, now: MonoTime) {
         let config = self.node.config.load();
         let until = self.throttles.exceeded_until(QuotaSide::Follower, &config.replication, now);
         let Some(until) = until else { return };
         // Check again after a while, because the quota may change.
-        let until = until.min(now.after(config.replication.fetch_backoff));
+        let until = until.min(now.after(config.replication.fetch_backoff.max(INITIAL_BACKOFF)));
         let local_node = self.node.id();
         for (key, partition) in &self.partitions {
             if partition.is_throttled(QuotaSide::Follower, local_node)

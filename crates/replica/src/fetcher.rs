@@ -114,10 +114,11 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
     }
 
-    /// Pauses a partition for a reason other than an error.
+    /// Pauses a partition for a reason other than an error, or extends its pause.
     pub fn hold(&mut self, partition: K, until: MonoTime) {
         if self.followed.contains(&partition) {
-            self.paused.entry(partition).or_insert(until);
+            let paused_until = self.paused.entry(partition).or_insert(until);
+            *paused_until = until.max(*paused_until);
             self.to_forget.insert(partition);
         }
     }
@@ -275,6 +276,17 @@ mod tests {
         assert_eq!(plan(&mut fetcher, 0, 0), None, "there is nothing to fetch");
         assert_eq!(fetcher.poll_timeout(), Some(MonoTime::from_millis(40)));
         assert_eq!(plan(&mut fetcher, 50, 0), Some((0, vec![1, 2], vec![])));
+    }
+
+    #[test]
+    fn holding_a_partition_again_extends_its_pause_and_never_shortens_it() {
+        let mut fetcher = Fetcher::default();
+        fetcher.follow(1);
+        for until in [50, 100, 70] {
+            fetcher.hold(1, MonoTime::from_millis(until));
+        }
+        assert_eq!(plan(&mut fetcher, 99, 0), None);
+        assert_eq!(plan(&mut fetcher, 100, 0), Some((0, vec![1], vec![])));
     }
 
     #[test]

@@ -129,8 +129,9 @@ fn log_end_offset(cluster: &Cluster, topic: &str) -> Option<f64> {
 fn replication_throttle_slows_only_new_replicas() -> Result<()> {
     binary();
     let one_batch = ["replica.fetch.max.bytes=1", "replica.fetch.response.max.bytes=1"];
-    let long_window = ["replication.quota.window.size.seconds=60"];
-    let cluster = Cluster::start(2, &[&one_batch[..], &long_window[..]].concat())?;
+    // The follower checks its quota again after each backoff.
+    let timing = ["replication.quota.window.size.seconds=60", "replica.fetch.backoff.ms=0"];
+    let cluster = Cluster::start(2, &[one_batch, timing].concat())?;
     let run = |args: &[&str]| cluster.ottla(args, "");
     run(&["topic", "create", "free", "-r", "2"])?;
     run(&["partition", "move", "free", "--to", "1,2"])?;
@@ -158,12 +159,6 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
             for broker in ["1", "2"] {
                 run(&["config", "alter", "broker", broker, "--set", &rate])?;
             }
-            // A broker that gets the rate and the reassignment in one metadata update may fetch before it applies the rate.
-            let describe = ["config", "describe", "broker", "2"];
-            wait_until("the rate on the follower", TIMEOUT, || {
-                let configs = ottla_testkit::ottla_at(cluster.bootstrap_of(2), &describe, "");
-                configs.is_ok_and(|it| it.contains(&format!("{side}.replication.throttled.rate")))
-            })?;
             run(&["partition", "move", topic, "-r", "2", "--no-wait"])?;
         }
         let has_started = || log_end_offset(&cluster, topic) == Some(batches);
