@@ -36,6 +36,7 @@ mod reserve;
 mod segment;
 mod txn_index;
 mod verify;
+mod verify_transactions;
 mod walk;
 mod window;
 

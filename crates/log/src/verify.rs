@@ -24,6 +24,7 @@ use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::producer::decode;
 use crate::storage::{DirEntry, Storage};
 use crate::txn_index::AbortedTransaction;
+use crate::verify_transactions::{Abort, TransactionTracker};
 use crate::walk::{VerifyingScanner, find_batch_after, written_end};
 
 /// Result of [`verify`].
@@ -217,7 +218,7 @@ pub fn verify_unflushed<S: Storage>(
 pub(crate) struct SegmentList<'a> {
     /// Base offsets and lengths.
     pub(crate) files: &'a [(Offset, u64)],
-    /// Base offset of the next segment, if there is one.
+    /// Base offset of the active segment, if `files` are the closed and synced segments of a live log.
     pub(crate) next_base: Option<Offset>,
     pub(crate) epochs: Option<&'a LeaderEpochs>,
     /// Leader epochs that start at or after this offset are not checked.
@@ -233,7 +234,7 @@ pub(crate) fn verify_segments<S: Storage>(
     verified: &mut Verified,
     pace: Pace<'_>,
 ) -> io::Result<Offset> {
-    let mut state = ScanState { end: Offset::ZERO, epoch: None };
+    let mut state = ScanState::default();
     for (at, (base, len)) in segments.files.iter().enumerate() {
         let later = segments.files.get(at + 1..).unwrap_or_default();
         let next = later.first().map(|(base, _)| *base).or(segments.next_base);
@@ -245,6 +246,7 @@ pub(crate) fn verify_segments<S: Storage>(
             len: *len,
             later,
             next,
+            is_closed: segments.next_base.is_some(),
             epochs,
             recovery_point,
         };
@@ -254,7 +256,9 @@ pub(crate) fn verify_segments<S: Storage>(
                 verified.stopped = true;
                 break;
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                state.transactions = TransactionTracker::default();
+            }
             Err(error) => return Err(error),
         }
     }
@@ -277,10 +281,12 @@ fn read_epochs<S: Storage>(
     }
 }
 
-/// The log's end offset and leader epoch before the current segment.
+/// The log's state before the current segment.
+#[derive(Default)]
 struct ScanState {
     end: Offset,
     epoch: Option<LeaderEpoch>,
+    transactions: TransactionTracker,
 }
 
 struct SegmentVerifier<'a, S> {
@@ -292,6 +298,8 @@ struct SegmentVerifier<'a, S> {
     later: &'a [(Offset, u64)],
     /// Base offset of the next segment.
     next: Option<Offset>,
+    /// Whether the segment is known to be closed and synced, so that no crash can have torn it.
+    is_closed: bool,
     epochs: Option<&'a LeaderEpochs>,
     recovery_point: Option<Offset>,
 }
@@ -341,6 +349,8 @@ impl<S: Storage> SegmentVerifier<'_, S> {
                     max_timestamp = max_timestamp.max(walk.with_true_time(header).max_timestamp);
                     self.check_epoch(&header, position, state, verified);
                     indexes.check(&header, position, max_timestamp);
+                    let abort = state.transactions.observe(&header, walk.batch());
+                    indexes.check_abort(&header, abort, self.has_complete_indexes());
                     verified.batches += 1;
                     verified.bytes += header.total_len() as u64;
                     if pace(header.total_len()).is_break() {
@@ -351,6 +361,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         }
         if !is_intact {
             verified.first_corrupt_offset.get_or_insert(end);
+            state.transactions = TransactionTracker::default();
         }
         state.end = state.end.max(end);
         indexes.finish(verified, is_intact);
@@ -382,6 +393,11 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         }
     }
 
+    /// Whether the index files were completed, which happens when a closed segment is flushed.
+    fn has_complete_indexes(&self) -> bool {
+        self.next.is_some_and(|next| self.recovery_point.is_none_or(|point| next <= point))
+    }
+
     /// Whether only preallocated zeros follow, and no record is missing.
     fn is_preallocated_tail(
         &self,
@@ -389,7 +405,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         position: u64,
         next: Offset,
     ) -> io::Result<bool> {
-        let follows = self.later.first().is_none_or(|(base, _)| *base == next);
+        let follows = self.next.is_none_or(|base| base == next);
         Ok(follows && written_end(file, position, self.len)? == position)
     }
 
@@ -401,7 +417,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         next: Offset,
         error: BatchError,
     ) -> io::Result<Problem> {
-        if find_batch_after(file, position + 1, self.len, next)?.is_some() {
+        if self.is_closed || find_batch_after(file, position + 1, self.len, next)?.is_some() {
             return Ok(Problem::Batch(error));
         }
         for (base, len) in self.later {
@@ -423,7 +439,6 @@ struct IndexVerifier {
     offsets: IndexEntries<OffsetEntry>,
     times: IndexEntries<TimeEntry>,
     aborted: IndexEntries<AbortedTransaction>,
-    end: Offset,
 }
 
 struct IndexEntries<E> {
@@ -440,7 +455,6 @@ impl IndexVerifier {
             offsets: IndexEntries::read(segment, INDEX_SUFFIX)?,
             times: IndexEntries::read(segment, TIME_INDEX_SUFFIX)?,
             aborted: IndexEntries::read(segment, TXN_INDEX_SUFFIX)?,
-            end: segment.base,
         })
     }
 
@@ -456,7 +470,18 @@ impl IndexVerifier {
         self.times.check_entries(|entry| {
             (entry.offset <= last).then_some(max_timestamp <= entry.timestamp)
         });
-        self.end = header.next_offset();
+    }
+
+    /// Checks the transaction index entries up to this batch; `abort` is set if it is an abort marker.
+    fn check_abort(&mut self, header: &BatchHeader, abort: Option<Abort>, is_complete: bool) {
+        let (last, before) = (header.last_offset(), self.aborted.next);
+        let matches = |txn: &AbortedTransaction| {
+            txn.last_offset == last && abort.as_ref().is_some_and(|abort| abort.matches(txn))
+        };
+        self.aborted.check_entries(|txn| (txn.last_offset <= last).then(|| matches(txn)));
+        if is_complete && self.aborted.next == before && abort.is_some_and(|it| it.has_records()) {
+            self.aborted.first_error.get_or_insert((before, "an aborted transaction is missing"));
+        }
     }
 
     fn finish(mut self, verified: &mut Verified, is_intact: bool) {
@@ -464,9 +489,7 @@ impl IndexVerifier {
             // The remaining entries are wrong, because there are no more batches.
             self.offsets.check_entries(|_| Some(false));
             self.times.check_entries(|_| Some(false));
-            let end = self.end;
-            let fits = |txn: &AbortedTransaction| txn.first_offset <= txn.last_offset;
-            self.aborted.check_entries(|txn| Some(fits(txn) && txn.last_offset < end));
+            self.aborted.check_entries(|_| Some(false));
         }
         let Self { offsets, times, aborted, .. } = self;
         let errors = [offsets.first_error(), times.first_error(), aborted.first_error()];

@@ -229,7 +229,10 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
             Ok(header) => header,
             Err(error) => return Ok(Some(Err(error))),
         };
-        if header.base_offset < self.next_offset || header.last_offset() > self.offset_limit {
+        if header.base_offset < self.next_offset
+            || header.last_offset() > self.offset_limit
+            || self.is_displaced(&header)?
+        {
             return Ok(Some(Err(BatchError::BaseOffset(header.base_offset.to_wire()))));
         }
         self.next_offset = header.next_offset();
@@ -237,6 +240,18 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         self.used += len;
         self.batch_len = len;
         Ok(Some(Ok(header)))
+    }
+
+    // Whether the next batch shows that this one belongs in the gap before it. The checksum does not cover the base
+    // offset, so without this check the intact batches after it would be blamed.
+    fn is_displaced(&mut self, header: &BatchHeader) -> std::io::Result<bool> {
+        if header.base_offset == self.next_offset {
+            return Ok(false);
+        }
+        self.fill(header.total_len() + HEADER_LEN)?;
+        let following = self.buffered().get(header.total_len()..).unwrap_or_default();
+        let expected = self.next_offset.plus(u64::from(header.last_offset_delta) + 1);
+        Ok(BatchHeader::parse(following).is_ok_and(|next| next.base_offset == expected))
     }
 
     fn buffered(&self) -> &[u8] {

@@ -325,8 +325,8 @@ fn handle_failure<S: Storage>(partition: &Partition<S>, error: &CompactionError)
         }
         None if matches!(error, CompactionError::Log(LogError::Failed)) => {}
         None => {
-            tracing::error!(partition = %name, %error, source, "compaction failed; marking the partition as uncleanable until the next restart");
-            partition.set_uncleanable();
+            tracing::error!(partition = %name, %error, source, "compaction failed; marking the partition as uncleanable until the next restart or repair");
+            partition.set_uncleanable(true);
         }
     }
 }

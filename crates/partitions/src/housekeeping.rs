@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_log::{Checkpoint, Storage};
 use ottla_node_context::NodeContext;
 use ottla_sys::threads::Mutex;
-use ottla_types::MonoTime;
+use ottla_types::{MonoTime, Offset};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -182,6 +182,10 @@ impl<S: Storage> HousekeepingComponents<S> {
         for partition in self.partitions.all() {
             if partition.check_followers(now) {
                 self.isr_changes.enqueue(&partition);
+            }
+            if partition.has_wrong_end() {
+                // The log cannot be truncated, but the partition gets another leader.
+                self.directories.start_repair(&partition, Offset::ZERO);
             }
             if let Some(from) = partition.corruption_blocking_follower(now) {
                 let name = partition.topic_partition();

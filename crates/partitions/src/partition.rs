@@ -117,6 +117,8 @@ struct PartitionInner<S: Storage> {
     /// Whether the log failed because of a resource shortage, in which case it can be recovered safely without a
     /// restart.
     needs_recovery: bool,
+    /// Whether the log failed because its last batch does not match the end offset of the clean shutdown.
+    has_wrong_end: bool,
     /// When the log was last seen without unsynced records.
     clean_at: MonoTime,
     files: FileState,
@@ -180,6 +182,7 @@ impl<S: Storage> Partition<S> {
                 truncations: 0,
                 early_ack_end: Offset::ZERO,
                 needs_recovery: false,
+                has_wrong_end: false,
                 clean_at: MonoTime::ZERO,
                 files: FileState::Closed,
             }),

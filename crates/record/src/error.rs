@@ -34,8 +34,8 @@ pub enum BatchError {
     /// The attributes have an unknown codec.
     #[error("unknown compression type id {0}")]
     UnknownCodec(u16),
-    /// The base offset is negative.
-    #[error("base offset {0} is negative")]
+    /// The base offset is negative, or does not fit the adjacent batches.
+    #[error("base offset {0} is negative or out of order")]
     BaseOffset(i64),
     /// The last offset is below the base offset, or too large.
     #[error("invalid last offset delta {0}")]

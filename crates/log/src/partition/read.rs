@@ -86,6 +86,8 @@ impl ReadCursors {
 pub(super) struct SegmentRange<F> {
     /// Kept open from the first access to the last.
     pub(super) file: Arc<F>,
+    /// Index of the segment in the log.
+    pub(super) segment: usize,
     pub(super) position: u64,
     pub(super) len: usize,
     first_offset: Offset,
@@ -274,7 +276,7 @@ impl<S: Storage> PartitionLog<S> {
         self.cursors.put(cursor);
         let len = usize::try_from(end - start.position).unwrap_or(usize::MAX);
         let (position, first_offset) = (start.position, start.header.base_offset);
-        Ok(Some(SegmentRange { file, position, len, first_offset, next_offset }))
+        Ok(Some(SegmentRange { file, segment: index, position, len, first_offset, next_offset }))
     }
 
     /// Aborted transactions with records in `from..end`, ordered by marker offset; a `read_committed` consumer must

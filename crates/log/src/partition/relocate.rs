@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_record::BatchError;
+use ottla_record::{BatchError, Batches};
 use ottla_types::{Offset, TopicPartition, Uuid, WallTime};
 
 use super::read::SegmentRange;
@@ -50,6 +50,8 @@ pub struct Relocation<S: Storage> {
 #[derive(Debug)]
 pub struct CopyJob<S: Storage> {
     range: Option<SegmentRange<S::File>>,
+    /// The offset of whatever follows the range in the current log. No batch in the range may end after it.
+    limit: Offset,
     truncations: u64,
     start: Offset,
     reaches_end: bool,
@@ -205,17 +207,17 @@ impl<S: Storage> Relocation<S> {
                 self.future.truncate_fully(start, now).map_err(RelocateError::Target)?;
             }
         }
-        let range = source.find_range(
-            self.future.end.max(source.log_start),
-            max_bytes,
-            source.end,
-            true,
-            &mut ReadWindow::default(),
-        );
+        let (from, mut window) = (self.future.end.max(source.log_start), ReadWindow::default());
+        let range = source.find_range(from, max_bytes, source.end, true, &mut window);
         let range = range.map_err(source_read_error)?;
+        source.ensure_no_segment_is_skipped(from, range.as_ref()).map_err(source_read_error)?;
+        let limit = match &range {
+            Some(range) => source.offset_after(range).map_err(source_read_error)?,
+            None => source.ensure_no_batch_from(from).map_err(RelocateError::Source)?,
+        };
         let reaches_end = range.as_ref().is_none_or(|range| source.end <= range.next_offset);
         let (truncations, start) = (source.truncations, source.log_start);
-        Ok(CopyJob { range, truncations, start, reaches_end })
+        Ok(CopyJob { range, limit, truncations, start, reaches_end })
     }
 
     /// Appends the records of a job. If the current log was truncated in the meantime, they may be invalid; the next
@@ -229,6 +231,13 @@ impl<S: Storage> Relocation<S> {
         records: Bytes,
         now: WallTime,
     ) -> Result<(), RelocateError> {
+        // The checksum does not cover the base offset. If that is too high, the next job would skip records.
+        let last = Batches::new(records.clone()).map_while(Result::ok).last();
+        if let Some(last) = last.filter(|last| job.limit < last.header().next_offset()) {
+            let error = BatchError::BaseOffset(last.header().base_offset.to_wire());
+            self.deferred_error = Some(Box::new((job.truncations, error)));
+            return Ok(());
+        }
         match self.future.append_with_offsets(records, now) {
             Ok(_) => self.advance_log_start(job.start),
             Err(AppendError::Batch(error)) => {
@@ -411,6 +420,45 @@ impl<S: Storage> PartitionLog<S> {
             self.rename_dir(self.location.dir.with_file_name(self.partition.to_string()))?;
         }
         if self.is_new_dir { self.sync_parent_dir() } else { Ok(()) }
+    }
+
+    /// The base offset of the batch or segment that follows a range, or the log end offset.
+    fn offset_after(&mut self, range: &SegmentRange<S::File>) -> Result<Offset, ReadError> {
+        let segment_end = self.segments.get(range.segment + 1).map_or(self.end, Segment::base);
+        let position = range.position + range.len as u64;
+        let segment = &mut self.segments[range.segment];
+        let next = segment.batch_at(&self.location, position, &mut ReadWindow::default())?;
+        Ok(next.map_or(segment_end, |next| next.header.base_offset.min(segment_end)))
+    }
+
+    /// Fails if a read from `from` has passed over the first batch of a later segment, whose base offset is then too low.
+    fn ensure_no_segment_is_skipped(
+        &mut self,
+        from: Offset,
+        range: Option<&SegmentRange<S::File>>,
+    ) -> Result<(), ReadError> {
+        let first = self.segments.partition_point(|segment| segment.base() < from);
+        let passed =
+            range.map_or(self.segments.len(), |it| it.segment + usize::from(0 < it.position));
+        for segment in self.segments.iter_mut().take(passed).skip(first) {
+            if let Some(batch) = segment.batch_at(&self.location, 0, &mut ReadWindow::default())? {
+                let source = BatchError::BaseOffset(batch.header.base_offset.to_wire());
+                return Err(ReadError::Corrupt { segment: segment.base(), position: 0, source });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the log end offset, after a read from `from` has found nothing. A batch there is corrupt: it ends after
+    /// the log does.
+    fn ensure_no_batch_from(&mut self, from: Offset) -> Result<Offset, LogError> {
+        if from < self.end
+            && let Some((_, located)) = self.locate(from, &mut ReadWindow::default())?
+        {
+            let error = BatchError::BaseOffset(located.header.base_offset.to_wire());
+            return Err(self.corruption_error_at(from, error));
+        }
+        Ok(self.end)
     }
 
     fn corruption_error_at(&mut self, offset: Offset, source: BatchError) -> LogError {

@@ -14,10 +14,10 @@ use super::PartitionLog;
 use crate::compact::Pace;
 use crate::epochs::LeaderEpochs;
 use crate::error::{LogError, OpenError};
-use crate::format::{INDEX_SUFFIX, TIME_INDEX_SUFFIX, offset_in_name};
-use crate::recovery::{SegmentCheck, read_epochs};
+use crate::format::{INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name, offset_in_name};
+use crate::recovery::{ProducerRebuild, SegmentCheck, read_epochs, rebuild_producers};
 use crate::segment::Segment;
-use crate::storage::Storage;
+use crate::storage::{Storage, if_exists, sync_file};
 use crate::verify::{Remedy, SegmentList, Verified, verify_segments};
 
 /// A job that verifies a log's closed and synced segments.
@@ -90,6 +90,11 @@ impl<S: Storage> PartitionLog<S> {
         };
         verified.findings.retain(|finding| {
             let name = finding.path.file_name().unwrap_or_default().to_string_lossy();
+            // A transaction may have begun in an earlier segment that was compacted during the scrub.
+            if let Some(base) = offset_in_name(&name, TXN_INDEX_SUFFIX) {
+                return is_unchanged(base)
+                    && current.range(..base).all(|(it, _)| is_unchanged(*it));
+            }
             // Keep findings for files without an offset in their name; the leader epochs were compared with those in
             // memory.
             base_in_name(&name).is_none_or(is_unchanged)
@@ -130,7 +135,9 @@ impl<S: Storage> PartitionLog<S> {
             .filter_map(|finding| {
                 let name = finding.path.file_name()?.to_string_lossy();
                 let offset_with = |suffix| offset_in_name(&name, suffix);
-                offset_with(INDEX_SUFFIX).or_else(|| offset_with(TIME_INDEX_SUFFIX))
+                [INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX]
+                    .into_iter()
+                    .find_map(offset_with)
             })
             // The index of a corrupt segment cannot be rebuilt from it.
             .filter(|base| lost.is_none_or(|lost| *base < lost))
@@ -139,17 +146,55 @@ impl<S: Storage> PartitionLog<S> {
         for base in bases {
             let Ok(at) = self.segments.binary_search_by_key(&base, Segment::base) else { continue };
             let interval = self.config.index_interval_bytes;
-            let check = SegmentCheck::new(&self.location, self.segments.remove(at), interval);
-            let (mut segment, checked) = check.finish();
+            let old = self.segments.remove(at);
+            let unchanged = Segment::existing(base, old.size(), old.index_bytes(), old.modified());
+            let (mut segment, checked) = SegmentCheck::new(&self.location, old, interval).finish();
+            if checked.as_ref().is_ok_and(|checked| checked.corruption.is_some()) {
+                // The rebuilt segment would end at the corrupt batch, and hide the rest from readers and later scrubs.
+                self.segments.insert(at, unchanged);
+                continue;
+            }
             let sealed = checked.map_err(OpenError::into_io).and_then(|_| {
                 segment.seal(&self.location)?;
                 segment.release(&self.location)
             });
             self.segments.insert(at, segment);
             sealed.inspect_err(|_| self.health.fail())?;
+            let txn_index = self.location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
+            if verified.findings.iter().any(|finding| finding.path == txn_index) {
+                self.rebuild_txn_index(at)?;
+            }
             rebuilt += 1;
         }
         Ok(rebuilt)
+    }
+
+    /// Rebuilds the transaction index of the closed segment at this index, from the last producer snapshot before it.
+    fn rebuild_txn_index(&mut self, at: usize) -> Result<(), LogError> {
+        let Self { segments, location, snapshots, config, .. } = self;
+        let (old, end) = (&segments[at], segments[at + 1].base());
+        let unchanged =
+            Segment::existing(old.base(), old.size(), old.index_bytes(), old.modified());
+        let rebuild = ProducerRebuild {
+            rebuild_txn_index_from: Some(old.base()),
+            without_producers: &[],
+            end,
+            limits: &config.decompress_limits,
+        };
+        let replayed =
+            rebuild_producers(location, &mut segments[..=at], &mut snapshots.clone(), rebuild);
+        let segment = &mut segments[at];
+        if let Err(error) = replayed {
+            *segment = unchanged;
+            return Err(error.into());
+        }
+        segment.set_unsynced(false);
+        let written = segment.release(location).and_then(|()| {
+            let path = location.dir.join(file_name(segment.base(), TXN_INDEX_SUFFIX));
+            if_exists(location.storage.open(&path))?.map_or(Ok(()), |file| sync_file(&file))
+        });
+        self.dir_unsynced = true;
+        Ok(written.inspect_err(|_| self.health.fail())?)
     }
 
     /// Deprecated alias of [`Self::rebuild_indexes`].

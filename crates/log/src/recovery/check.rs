@@ -38,7 +38,7 @@ pub(crate) struct CheckResult {
     /// Offset after the last complete batch.
     pub(super) next: Offset,
     /// The error in the batch after the last complete one, if any.
-    pub(super) corruption: Option<BatchError>,
+    pub(crate) corruption: Option<BatchError>,
     /// Length of the file.
     pub(super) len: u64,
     /// Length of the file without its trailing zeros, which are preallocated space.

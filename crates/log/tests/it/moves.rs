@@ -9,7 +9,8 @@ use std::sync::Arc;
 use crate::common::{Log, at, client_batch, config, create, offsets, partition, records};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
-    LogConfig, OpenInfo, PartitionLog, Relocation, Storage, UnrecoveredLog, future_dir_name,
+    LogConfig, OpenInfo, PartitionLog, Relocation, Storage, StorageFile, UnrecoveredLog,
+    future_dir_name,
 };
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::{Random, ReplayHint, cases, seed};
@@ -279,4 +280,44 @@ fn a_log_that_ends_in_a_compaction_gap_can_be_moved() {
         Relocation::begin(&mut log, storage, Path::new("b"), Uuid([1; 16]), at(5)).unwrap();
     relocation.take_over(&mut log, Uuid([2; 16]), at(5)).map_err(|failed| failed.1).unwrap();
     assert_eq!((log.end_offset(), offsets(&mut log)), (gap_end, vec![0]));
+}
+
+/// The checksum does not cover a batch's base offset, so only its neighbors reveal that it is wrong.
+#[test]
+fn a_move_never_skips_records_because_of_a_corrupt_base_offset() {
+    const BATCHES: u64 = 24;
+    let mut failed = 0;
+    for (corrupt, bit) in (0..BATCHES).flat_map(|batch| (0..8).map(move |bit| (batch, bit))) {
+        for max_bytes in [1, 200, 1 << 20] {
+            let (storage, mut log) = create(LogConfig { segment_bytes: 600, ..config() });
+            for offset in 0..BATCHES {
+                let before = log.size_bytes();
+                log.append(&client_batch(&log, &["v"]), LeaderEpoch(1), at(5)).unwrap();
+                if offset == corrupt {
+                    let base = log.active_segment_base().0;
+                    let file = storage.open(&log.dir().join(format!("{base:020}.log"))).unwrap();
+                    let position = (offset - base) * (log.size_bytes() - before) as u64;
+                    file.write_at(&[&(offset ^ (1 << bit)).to_be_bytes()], position).unwrap();
+                }
+            }
+            let size = log.size_bytes();
+            storage.create_dir(Path::new("b")).unwrap();
+            let copy = || {
+                let (parent, id) = (Path::new("b"), Uuid([1; 16]));
+                let mut moving = Relocation::begin(&mut log, storage, parent, id, at(5)).ok()?;
+                for _ in 0..BATCHES {
+                    let job = moving.plan(&mut log, max_bytes, at(5)).ok()?;
+                    moving.append(&job, job.read().ok()?, at(5)).ok()?;
+                }
+                moving.take_over(&mut log, Uuid([2; 16]), at(5)).ok()
+            };
+            failed += u64::from(copy().is_none());
+            assert_eq!(
+                log.size_bytes(),
+                size,
+                "batch {corrupt}, bit {bit}, {max_bytes} bytes per job"
+            );
+        }
+    }
+    assert_eq!(failed, BATCHES * 8 * 3);
 }

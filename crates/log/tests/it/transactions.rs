@@ -175,6 +175,51 @@ fn same_batches_produce_the_same_files_as_kafka() {
 }
 
 #[test]
+fn scrub_finds_and_rebuilds_any_transaction_index_that_changes_what_consumers_read() {
+    const NAME: &str = "00000000000000000004.txnindex";
+    let intact = golden_files();
+    let mut variants = vec![None, Some(Vec::new())];
+    for (at, bit) in (0..intact[NAME].len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+        let mut content = intact[NAME].clone();
+        content[at] ^= 1 << bit;
+        variants.push(Some(content));
+    }
+    let hidden = |log: &mut Log| -> Vec<bool> {
+        let is_hidden = |batch: &Batch| {
+            let header = batch.header();
+            let all = log.aborted_between(header.base_offset, Offset(END_OFFSET)).expect("reads");
+            let is_own = |txn: &&AbortedTransaction| Some(txn.producer_id) == header.producer_id;
+            !header.attributes.is_control()
+                && all.iter().filter(is_own).any(|txn| txn.first_offset <= header.base_offset)
+        };
+        batches(&mut reopen(&disk_with(&intact), &config(), true, 0).0)
+            .iter()
+            .map(is_hidden)
+            .collect()
+    };
+    let scrub = |log: &Log| {
+        let job = log.prepare_scrub().expect("has closed segments");
+        let verified = job.run(&mut |_| std::ops::ControlFlow::Continue(())).expect("reads");
+        log.complete_scrub(job, verified)
+    };
+    let (mut log, _) = reopen(&disk_with(&intact), &config(), true, 0);
+    assert_eq!(scrub(&log).findings, []);
+    let expected = hidden(&mut log);
+    for variant in variants {
+        let mut files = intact.clone();
+        files.remove(NAME);
+        files.extend(variant.clone().map(|content| (NAME.to_owned(), content)));
+        let disk = disk_with(&files);
+        let (mut log, _) = reopen(&disk, &config(), true, 0);
+        log.flush().expect("flushes");
+        let verified = scrub(&log);
+        log.rebuild_indexes(&verified).expect("rebuilds");
+        assert_eq!(scrub(&log).findings, [], "{variant:?}");
+        assert_eq!(hidden(&mut log), expected, "{variant:?}");
+    }
+}
+
+#[test]
 fn accepting_corruption_in_an_old_segment_truncates_its_transaction_index() {
     let mut files = golden_files();
     assert!(files.contains_key("00000000000000000004.txnindex"));

@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{DIR, Log, apply_retention, at, config, create, timestamped_batch};
+use crate::common::{
+    DIR, Log, apply_retention, at, client_batch, config, create, timestamped_batch,
+};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{FsStorage, LogConfig, Problem, Remedy, Storage, StorageFile, Verified, verify};
 use ottla_types::{LeaderEpoch, Offset};
@@ -264,6 +266,49 @@ fn scrub_reads_inactive_segments_and_ignores_deleted_ones() {
     let read = after.run(&mut throttle).expect("reads");
     assert!(read.segments < inactive_count);
     assert_eq!(log.complete_scrub(after, read).findings, []);
+}
+
+/// A closed and synced segment has no torn tail and no preallocated space, even if it is the newest one.
+#[test]
+fn scrub_reports_a_zeroed_end_of_any_closed_segment_as_lost_records() {
+    let closed = closed_log().1.segment_count() - 1;
+    for (segment, kept) in (0..closed).flat_map(|it| (0..300).map(move |kept| (it, kept))) {
+        let (storage, mut log) = closed_log();
+        let (path, size) = (files(&storage, ".log").swap_remove(segment), log.size_bytes());
+        let index = storage.open(&path.with_extension("index")).expect("opens");
+        index.write_at(&[b"????????"], 0).expect("writes");
+        let scrub = |log: &Log| {
+            let job = log.prepare_scrub().expect("closed segments exist");
+            let verified = job.run(&mut |_| ControlFlow::Continue(())).expect("reads");
+            log.complete_scrub(job, verified)
+        };
+        let index_only = scrub(&log);
+        let file = storage.open(&path).expect("opens");
+        let zeros =
+            vec![0; usize::try_from(file.len().expect("has a size") - kept).expect("small")];
+        file.write_at(&[&zeros], kept).expect("writes");
+        assert_eq!(log.rebuild_indexes(&index_only).expect("reads"), 0);
+        assert_eq!(log.size_bytes(), size);
+        let lost = scrub(&log).lost_from().map(|base| format!("{:020}.log", base.0));
+        assert!(lost.is_some_and(|name| path.ends_with(name)), "{path:?}, {kept} bytes kept");
+    }
+}
+
+/// The checksum does not cover a batch's base offset. The batches after it must not be taken for a torn tail.
+#[test]
+fn a_corrupt_base_offset_is_blamed_on_its_own_batch() {
+    for (corrupt, bit) in (0..7_u64).flat_map(|batch| (0..40).map(move |bit| (batch, bit))) {
+        let (storage, mut log) = create(config());
+        for _ in 0..8 {
+            log.append(&client_batch(&log, &["v"]), LeaderEpoch(0), at(50)).expect("appends");
+        }
+        let file = storage.open(&files(&storage, ".log")[0]).expect("opens");
+        let position = corrupt * log.size_bytes() as u64 / 8;
+        file.write_at(&[&(corrupt ^ (1 << bit)).to_be_bytes()], position).expect("writes");
+        let verified = verify_log(&storage);
+        assert_eq!(verified.first_corrupt_offset, Some(Offset(corrupt)), "bit {bit}");
+        assert_eq!(verified.lost_from(), Some(Offset::ZERO), "batch {corrupt}, bit {bit}");
+    }
 }
 
 #[derive(Clone, Debug)]

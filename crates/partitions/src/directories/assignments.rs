@@ -210,6 +210,11 @@ impl<S: Storage> LogDirectories<S> {
         self.assignments.ready.notify_one();
     }
 
+    /// Whether the controller accepts assignments, which it does from metadata.version 3.7-IV2 (KIP-858).
+    pub(super) fn can_assign(&self) -> bool {
+        self.node.image.load().metadata_version().is_none_or(|version| version.directories())
+    }
+
     /// Completes when there are queued assignments.
     pub async fn assignments_ready(&self) {
         self.assignments.ready.notified().await;

@@ -30,7 +30,8 @@ pub(super) enum Repair {
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync.
+    /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync. That
+    /// needs directory assignments (metadata.version 3.7-IV2).
     pub fn start_repair(&self, partition: &Partition<S>, from: Offset) {
         let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
         let image = self.node.image.load();
@@ -40,6 +41,10 @@ impl<S: Storage> LogDirectories<S> {
         if !state.isr.iter().any(|member| *member != node) {
             return;
         }
+        if !self.can_assign() {
+            return tracing::warn!(partition = %partition.topic_partition(), "cannot repair a corrupt replica automatically below metadata.version 3.7-IV2; upgrade it, or reassign the partition to another broker");
+        }
+        let from = partition.with_log(|log| log.segment_base_of(from)).flatten().unwrap_or(from);
         if !self.corrupt.lock().contains_key(&(topic, index)) {
             self.forget_leader_check((topic, index));
         }
@@ -101,6 +106,7 @@ impl<S: Storage> LogDirectories<S> {
                 tracing::warn!(partition = %name, "the partition has no leader; postponing the repair of its corrupt replica until the next scrub");
                 return;
             }
+            Repair::Pending(_) if partition.has_wrong_end() => {}
             Repair::Pending(from) => self.truncate_if_confirmed(partition, state, from),
             Repair::Refetching { epoch, until } => {
                 let has_refetched = Some(until) <= partition.with_log(|log| log.end_offset());
@@ -136,13 +142,16 @@ impl<S: Storage> LogDirectories<S> {
         else {
             return;
         };
+        // The leader may have compacted away tombstones and transaction markers that apply to the older records.
+        let from = if partition.is_or_was_compacted() { Offset::ZERO } else { from };
         // The last batch before the corrupt segment is removed too.
         let to = Offset(from.0.saturating_sub(1));
         let limits = partition.announce_truncation(to, Some(to) <= partition.log_start_offset());
-        if self.prepare_truncation(partition, limits)
-            && partition.truncate_corrupt_tail(from, self.node.clock.wall())
-        {
-            let repair = Repair::Refetching { epoch: state.leader_epoch, until: leader_end };
+        if self.prepare_truncation(partition, limits) {
+            let repair = match partition.truncate_corrupt_tail(from, self.node.clock.wall()) {
+                Ok(()) => Repair::Refetching { epoch: state.leader_epoch, until: leader_end },
+                Err(retry_from) => Repair::Pending(retry_from),
+            };
             self.corrupt.lock().insert(id, repair);
         }
         self.retry.lock().insert(id);

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_log::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SWAP_SUFFIX};
 use ottla_log::storage::if_exists;
 use ottla_log::{
-    Checkpoint, CleanShutdown, CorruptDetail, DirectoryError, FsStorage, LogDirectory, LogSizes,
-    OpenError, OpenInfo, PartitionDirKind, PartitionLog, Priority, RecoveryReport, SegmentCheck,
-    Shortage, Storage, UnrecoveredLog,
+    Checkpoint, CleanShutdown, CorruptDetail, DirectoryError, FsStorage, LogDirectory, LogError,
+    LogSizes, OpenError, OpenInfo, PartitionDirKind, PartitionLog, Priority, RecoveryReport,
+    SegmentCheck, Shortage, Storage, UnrecoveredLog,
 };
 use ottla_sys::threads::{self, Mutex};
 use ottla_types::{BrokerEpoch, DirectoryId, Offset, TopicId, TopicPartition, Uuid, WallTime};
@@ -337,7 +337,17 @@ impl<S: Storage> DataDir<S> {
         }
         let partition = &found.info.partition;
         match opened {
-            Ok(log) => {
+            Ok(mut log) => {
+                // The leader may have compacted away tombstones and transaction markers that apply to the older records.
+                if let Some(log) = log.as_mut().filter(|_| found.info.config.compact) {
+                    let emptied = log.quarantine_from(Offset::ZERO, found.info.now);
+                    emptied.map_err(|error| match error {
+                        LogError::Disk(source) => {
+                            OpenError::Disk { path: log.dir().into(), source }
+                        }
+                        other => unreachable!("emptying an open log reads no batch: {other}"),
+                    })?;
+                }
                 if let Some(end) = log.as_ref().map(PartitionLog::end_offset) {
                     tracing::warn!(%partition, %end, "truncated the corrupt part of the log; re-replicating from the leader");
                 }

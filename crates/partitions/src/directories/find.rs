@@ -113,7 +113,7 @@ impl<S: Storage> LogDirectories<S> {
         path: &Path,
     ) -> Result<PartitionLog<S>, String> {
         // Compaction is paused during a move, but not while the future log sits in an offline directory.
-        if config.log.compact || partition.cleaned_to().is_some() {
+        if partition.is_or_was_compacted() {
             return Err(
                 "the topic is compacted, so the future log may contain keys that have since been deleted".into()
             );

@@ -387,7 +387,7 @@ impl<S: Storage> LogDirectories<S> {
     /// may still be pending.
     fn announce(&self, entry: &Move<S>) -> MoveStage {
         entry.announced.store(true, Ordering::Release);
-        match self.dirs.get(entry.target).and_then(|dir| dir.id) {
+        match self.dirs.get(entry.target).and_then(|dir| dir.id).filter(|_| self.can_assign()) {
             Some(id) => {
                 self.assign(assignment(&entry.partition, id));
                 MoveStage::Announced

@@ -47,7 +47,7 @@ impl<S: Storage> std::ops::Deref for CompactionClaim<S> {
 impl<S: Storage> Drop for CompactionClaim<S> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.set_uncleanable();
+            self.0.set_uncleanable(true);
         }
         self.0.compaction.busy.store(false, Ordering::Release);
     }
@@ -118,9 +118,14 @@ impl<S: Storage> Partition<S> {
         self.compaction.uncleanable.load(Ordering::Acquire)
     }
 
-    /// Excludes the partition from compaction until the next restart.
-    pub(crate) fn set_uncleanable(&self) {
-        self.compaction.uncleanable.store(true, Ordering::Release);
+    /// Excludes the partition from compaction, or includes it again after a repair.
+    pub(crate) fn set_uncleanable(&self, is_uncleanable: bool) {
+        self.compaction.uncleanable.store(is_uncleanable, Ordering::Release);
+    }
+
+    /// Whether the topic is compacted, or this log has been.
+    pub(crate) fn is_or_was_compacted(&self) -> bool {
+        self.config.load().log.compact || self.cleaned_to().is_some()
     }
 
     /// The part of the log that can be compacted now. Returns `None` if the log is deleted or has failed.

@@ -61,24 +61,29 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Truncates a follower's log before the segment that starts at `from`, so that the rest is re-replicated. Returns
-    /// whether it succeeded. The truncation must have been announced.
-    pub(crate) fn truncate_corrupt_tail(&self, from: Offset, now: WallTime) -> bool {
+    /// Truncates a follower's log before the segment that starts at `from`, so that the rest is re-replicated. The
+    /// truncation must have been announced. On failure, returns the offset to use in the next attempt.
+    pub(crate) fn truncate_corrupt_tail(&self, from: Offset, now: WallTime) -> Result<(), Offset> {
         let mut state = self.state.lock();
         (state.truncating_to, state.truncations) = (None, state.truncations + 1);
-        let Some(replica) = &mut state.replica else { return true };
+        let Some(replica) = &mut state.replica else { return Ok(()) };
         let Truncated { end, before, .. } = match replica.truncate_corrupt_tail(from, now) {
             Ok(truncated) => truncated,
+            // The corruption begins before `from`.
+            Err(LogError::Read(ReadError::Corrupt { segment, .. })) if segment < from => {
+                return Err(segment);
+            }
             Err(error) => {
                 self.handle_log_error(&mut state, &error);
-                return false;
+                return Err(from);
             }
         };
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         self.lower_cleaned_to(end);
+        self.set_uncleanable(false);
         state.waiting.on_truncated(end);
         let partition = &self.topic_partition;
         tracing::warn!(%partition, new_end_offset = %end, old_end_offset = %before, "truncated corrupt records and kept them in .quarantine files; re-replicating from the leader");
-        true
+        Ok(())
     }
 }

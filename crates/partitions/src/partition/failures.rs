@@ -78,8 +78,18 @@ impl<S: Storage> Partition<S> {
                 self.handle_disk_error(state, source);
             }
             AppendError::Disk { source, .. } => self.handle_disk_error(state, source),
+            AppendError::WrongEnd { .. } => {
+                state.has_wrong_end = true;
+                state.waiting.wake_all();
+                tracing::error!(partition = %self.topic_partition, %error, "the log is corrupt, and this replica is offline until the broker restarts");
+            }
             _ => {}
         }
+    }
+
+    /// Whether the log has failed because its last batch is corrupt. Only a restart recovers it.
+    pub(crate) fn has_wrong_end(&self) -> bool {
+        self.state.lock().has_wrong_end
     }
 
     /// Whether the disk has space for records. Internal topics may use the reserve.

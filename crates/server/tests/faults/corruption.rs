@@ -198,3 +198,56 @@ fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<
     }
     ensure_replicas_equal(cluster)
 }
+
+/// The older records of the corrupt replica may be those whose tombstones the leader has already removed.
+#[test]
+fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
+    let configs = ["ottla.scrub.interval.ms=500", "log.initial.task.delay.ms=0"];
+    let cluster = crate::start_cluster(3, &configs)?;
+    let create = format!(
+        "topic create {TOPIC} -p 1 -r 3 --config internal.segment.bytes=4000 --config cleanup.policy=compact \
+         --config min.compaction.lag.ms=3600000"
+    );
+    cluster.ottla(&Vec::from_iter(create.split(' ')), "")?;
+    cluster.wait_in_sync(TOPIC)?;
+    let dir = data_dir(&cluster, 2).join(format!("{TOPIC}-0"));
+    let files = |suffix| matching_files(&dir, suffix).unwrap_or_default();
+    let line = format!("k:{}\n", "x".repeat(3000));
+    wait_until("five segments", TIMEOUT, || {
+        cluster.ottla(&["produce", TOPIC, "--key-separator", ":"], &line).is_ok()
+            && 4 < files(".log").len()
+    })?;
+    change(&files(".log")[3], CorruptionKind::FlipBit)?;
+    let first = dir.join("00000000000000000000-0.quarantine");
+    wait_until("the first segment to be quarantined", TIMEOUT, || first.exists())?;
+    wait_until("the segments to be fetched again", TIMEOUT, || 4 < files(".log").len())?;
+    cluster.wait_in_sync(TOPIC)?;
+    ensure_replicas_equal(cluster)
+}
+
+/// After a clean shutdown, the last batch is not read until the first append.
+#[test]
+fn leader_with_a_corrupt_last_batch_resigns_and_is_repaired_by_a_restart() -> Result<()> {
+    let cluster = crate::start_cluster(3, &["replica.lag.time.max.ms=4000"])?;
+    cluster.ottla(&["topic", "create", TOPIC, "-p", "1", "-r", "3"], "")?;
+    cluster.wait_in_sync(TOPIC)?;
+    cluster.ottla(&["produce", TOPIC], "one\n")?;
+    let leader = first_partition_leader(&cluster)?;
+    cluster.stop_node(leader)?;
+    let log = data_dir(&cluster, leader).join(format!("{TOPIC}-0/00000000000000000000.log"));
+    let mut content = std::fs::read(&log)?;
+    content[7] = 100;
+    std::fs::write(&log, content)?;
+    cluster.start_node(leader)?;
+    cluster.wait_in_sync(TOPIC)?;
+    cluster.ottla(&["partition", "elect", TOPIC], "")?;
+    wait_until("the corrupt replica to lead", TIMEOUT, || {
+        first_partition_leader(&cluster).is_ok_and(|it| it == leader)
+    })?;
+    cluster.ottla(&["produce", TOPIC], "two\n")?;
+    cluster.stop_node(leader)?;
+    cluster.start_node(leader)?;
+    cluster.wait_in_sync(TOPIC)?;
+    ensure!(crate::count_records(&cluster)? == 2);
+    ensure_replicas_equal(cluster)
+}

@@ -39,7 +39,7 @@ fn verify_logs(cluster: &Cluster, node: u64) -> Result<()> {
     let reports: Vec<Value> = serde_json::from_str(&output.stdout).context(output.stderr)?;
     let mut findings = reports.iter().filter_map(|report| report["findings"].as_array()).flatten();
     ensure!(
-        findings.all(|it| it["remedy"] == "it will be rebuilt from the batches"),
+        findings.all(|it| it["remedy"] == "`ottla log index rebuild` rebuilds it from the batches"),
         "{}",
         output.stdout
     );

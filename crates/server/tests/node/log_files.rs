@@ -179,9 +179,11 @@ fn scrubber_detects_corruption_and_intact_records_are_still_served() -> Result<(
     let http = format!("127.0.0.1:{}", ottla_testkit::free_port()?);
     let options = NodeOptions::default()
         .with("ottla.http.listener", &http)
-        .with("log.initial.task.delay.ms", "0")
-        .with("ottla.scrub.interval.ms", "50");
+        .with("log.initial.task.delay.ms", "0");
     let mut node = node_with_records(options)?;
+    // The lowered interval must apply without waiting for the default one.
+    let lower = ["config", "alter", "broker", "--set", "ottla.scrub.interval.ms=50"];
+    run_ok(&[&["-b", node.bootstrap()], &lower[..]].concat(), "")?;
     let metric = |name: &str| -> Option<f64> {
         let (_, text) = http_get(&http, "/metrics").ok()?;
         text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())

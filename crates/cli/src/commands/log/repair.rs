@@ -76,8 +76,10 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
     }
     let (mut log, report) =
         offline.recover(offline.recovery_point(), args.accept_damage, LogConfig::default())?;
+    let has_open_transactions = log.first_unstable_offset(log.end_offset()).is_some();
     let end = offline.close(&mut log)?;
-    if verified.lost_from().is_some() {
+    drop(log);
+    if !verified.findings.is_empty() {
         let verified = verify_partition(&offline, terminal)?;
         if verified.lost_from().is_some() {
             terminal.print(&PartitionReport::new(&offline.dir, &verified))?;
@@ -87,6 +89,18 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
             )
             .with_hint("Restore the partition from another replica or a backup."));
         }
+        // Recovery rebuilds only the indexes after the recovery point.
+        if !verified.findings.is_empty() {
+            let (mut log, _) = offline.recover(Offset::ZERO, false, LogConfig::default())?;
+            offline.close(&mut log)?;
+        }
+    }
+    if args.accept_damage && has_open_transactions && 0 < report.truncated_bytes {
+        terminal.warn(
+            "the log now has open transactions, whose markers may have been truncated. Before their producers \
+             write again, list them with `ottla txn open` and end them with `ottla txn abort`; otherwise the next \
+             commit also commits their records.",
+        );
     }
     terminal.print(&RepairReport::new(&offline, end, &report))?;
     Ok(Exit::Ok)

@@ -187,7 +187,7 @@ impl FindingRow {
             problem: finding.problem.to_string(),
             remedy: match finding.problem.remedy() {
                 Remedy::CutOff => "the next startup truncates it and saves the bytes in a file",
-                Remedy::Rebuild => "it will be rebuilt from the batches",
+                Remedy::Rebuild => "`ottla log index rebuild` rebuilds it from the batches",
                 Remedy::Replica => {
                     "the records are lost on this replica; another replica may have them"
                 }

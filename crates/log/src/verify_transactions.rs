@@ -1,0 +1,64 @@
+//! Compares the transaction index with the transaction markers. The index has no checksum, and a wrong entry exposes
+//! aborted records or hides committed ones.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use ottla_record::{Batch, BatchHeader, DecompressLimits};
+use ottla_types::{Offset, ProducerId};
+
+use crate::partition::read_marker;
+use crate::txn_index::AbortedTransaction;
+
+/// The transactions in the batches seen so far.
+#[derive(Default)]
+pub(crate) struct TransactionTracker(HashMap<ProducerId, ProducerTransactions>);
+
+#[derive(Clone, Copy, Default)]
+struct ProducerTransactions {
+    /// The offset after the producer's last marker.
+    earliest: Offset,
+    /// The first offset of the open transaction that is still in the log.
+    first: Option<Offset>,
+}
+
+/// An abort marker, and what the batches before it show about its transaction.
+pub(crate) struct Abort {
+    producer_id: ProducerId,
+    seen: ProducerTransactions,
+}
+
+impl TransactionTracker {
+    /// Processes the next batch, whose checksum is valid. Returns the abort if it is an abort marker.
+    pub(crate) fn observe(&mut self, header: &BatchHeader, bytes: &[u8]) -> Option<Abort> {
+        let producer_id = header.producer_id.filter(|_| header.attributes.is_transactional())?;
+        let state = self.0.entry(producer_id).or_default();
+        if !header.attributes.is_control() {
+            // Compaction keeps a producer's last batch without its records.
+            if 0 < header.record_count {
+                state.first.get_or_insert(header.base_offset);
+            }
+            return None;
+        }
+        let ended = ProducerTransactions { earliest: header.next_offset(), first: None };
+        let seen = std::mem::replace(state, ended);
+        let batch = Batch::parse(Bytes::copy_from_slice(bytes)).ok()?;
+        let marker = read_marker(&batch, &DecompressLimits::default()).ok()??;
+        marker.aborts.then_some(Abort { producer_id, seen })
+    }
+}
+
+impl Abort {
+    /// Whether the transaction has records that an index entry must hide.
+    pub(crate) fn has_records(&self) -> bool {
+        self.seen.first.is_some()
+    }
+
+    /// Whether the entry hides exactly this transaction's records. Its first offset may have been deleted since.
+    pub(crate) fn matches(&self, entry: &AbortedTransaction) -> bool {
+        let latest = self.seen.first.unwrap_or(entry.last_offset);
+        entry.producer_id == self.producer_id
+            && (self.seen.earliest..=latest).contains(&entry.first_offset)
+            && entry.last_stable_offset <= entry.last_offset.next()
+    }
+}
