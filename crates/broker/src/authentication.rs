@@ -188,6 +188,15 @@ impl ListenerAuth {
         let principal_rules = TlsNameRules::parse(&security.tls.principal_rules);
         let mechanisms: Vec<Mechanism> = mechanisms.collect::<Result<_, _>>()?;
         let modules: BTreeMap<String, Vec<JaasModule>> = modules.collect::<Result<_, _>>()?;
+        for name in mechanisms.iter().map(|mechanism| mechanism.name()) {
+            // The message omits the class, because after a stray quote it may be part of a password.
+            if modules.get(name).is_some_and(|modules| !modules.iter().all(is_built_in)) {
+                let known = LOGIN_MODULES.join(", ");
+                let problem =
+                    format!("{name} has a custom login module; Ottla supports only {known}");
+                return Err(invalid("sasl.jaas.config", &problem));
+            }
+        }
         let module = |mechanism: Mechanism| modules.get(mechanism.name())?.first();
         // Keep the cached JWKS, which must survive an outage of the identity provider.
         let is_same = |old: &&Self| {
@@ -276,6 +285,14 @@ impl ListenerAuth {
         // As in Kafka, token expiry applies even without `connections.max.reauth.ms`.
         configured.into_iter().chain(remaining).min()
     }
+}
+
+/// The class names of the login modules that Kafka ships, without their packages.
+const LOGIN_MODULES: [&str; 4] =
+    ["PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule", "Krb5LoginModule"];
+
+fn is_built_in(module: &JaasModule) -> bool {
+    module.class.rsplit('.').next().is_some_and(|class| LOGIN_MODULES.contains(&class))
 }
 
 /// The authentication setup of each of this node's listeners, by name; `None` for PLAINTEXT.

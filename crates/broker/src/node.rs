@@ -36,7 +36,7 @@ use security::NodeSecurity;
 pub(crate) use certificates::Certificates;
 pub(crate) use listeners::apply_connection_limits;
 pub(crate) use reconfigure::{
-    affects_listeners, apply_security, changed_keys, validate_security,
+    Destination, affects_listeners, apply_security, changed_keys, validate_security,
     wait_until_listener_may_open,
 };
 

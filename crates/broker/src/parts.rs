@@ -76,8 +76,9 @@ pub(crate) struct NodeParts {
     pub(crate) outdated_listeners: Mutex<BTreeSet<String>>,
     /// Listeners that have started accepting connections since startup.
     pub(crate) opened_listeners: Mutex<BTreeSet<String>>,
-    /// Whether outgoing connections still have the static settings, because the stored ones could not be applied at startup.
-    pub(crate) outgoing_awaits_repair: AtomicBool,
+    /// The outgoing connections that still have the static settings, because the stored ones could not be applied at
+    /// startup.
+    pub(crate) outgoing_awaiting_repair: Mutex<BTreeSet<crate::node::Destination>>,
     /// Set when the node shuts down, so that waiting fetches return the data that is available.
     pub(crate) stopping: AtomicBool,
     /// Notified when `stopping` is set.

@@ -40,8 +40,13 @@ pub(crate) fn options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
 /// Reads the TLS and SASL settings from a client properties file.
 fn read_security(path: &Path) -> Result<Security, Failure> {
     let invalid = |error: &dyn std::error::Error| {
-        Failure::usage(format!("{}: {error}", path.display()))
-            .with_hint("This file was specified by --command-config or OTTLA_CLIENT_CONFIG.")
+        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+        let (file, mut text) = (path.display(), error.to_string());
+        if !text.ends_with(&cause) {
+            text += &cause;
+        }
+        Failure::usage(format!("{file}: {text}"))
+            .with_hint(format!("{file} was specified by --command-config or OTTLA_CLIENT_CONFIG."))
     };
     let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
     let entries = ottla_config::properties::read(&bytes).map_err(|error| invalid(&error))?;

@@ -189,7 +189,23 @@ impl Layers {
                 )));
             }
         }
-        Ok((BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))?, texts))
+        let config = BrokerConfig::read(&texts).map_err(|mut errors| {
+            ConfigError::rule(self.hide_resolved_values(&texts, errors.swap_remove(0).to_string()))
+        })?;
+        Ok((config, texts))
+    }
+
+    /// Replaces the values that config providers returned with their references. `resolved` is from [`Self::resolved`].
+    /// Otherwise a client could read a secret from the error for a path that refers to it.
+    pub fn hide_resolved_values(&self, resolved: &Texts, message: String) -> String {
+        let pairs =
+            self.merged.iter().filter_map(|(name, raw)| Some((raw, resolved.get(name)?.trim())));
+        let pairs = pairs.filter(|(raw, value)| raw.trim() != *value && !value.is_empty());
+        pairs.fold(message, |message, (raw, value)| {
+            // Errors show SASL mechanisms in upper case.
+            let parts = message.split(value).map(|part| part.replace(&value.to_uppercase(), raw));
+            Vec::from_iter(parts).join(raw)
+        })
     }
 
     /// The reason a security config has no effect on a node with this configuration, either at all or for some
@@ -253,6 +269,14 @@ impl Layers {
     /// cross-key rule.
     pub fn validate_change(&self, target: Target, configs: &Texts) -> Result<(), ConfigError> {
         validate_names(target, configs)?;
+        // A key that is already stored must not block other changes.
+        for name in configs.keys().filter(|name| !self.merged.contains_key(*name)) {
+            if let Some(intended) = security_checks::intended_listener_key(name) {
+                return Err(ConfigError::rule(format!(
+                    "unknown key {name}; did you mean {intended}?"
+                )));
+            }
+        }
         let layers = self.with_target(target, configs);
         let config = layers.validated_config().map_err(|mut errors| errors.swap_remove(0))?;
         if configs.keys().any(|name| is_listener_config(name))

@@ -60,8 +60,12 @@ pub(crate) fn settings(
         else {
             continue;
         };
-        for module in section.modules.iter().filter(|_| !listener.is_empty()) {
-            for mechanism in mechanisms(module) {
+        // The first custom module applies to all mechanisms, so that any listener that uses SASL rejects it.
+        let custom = section.modules.iter().find(|module| mechanisms(module).is_empty());
+        let custom = custom.map(|module| (module, &ALL_MECHANISMS[..]));
+        let modules = section.modules.iter().map(|module| (module, mechanisms(module)));
+        for (module, mechanisms) in modules.chain(custom).filter(|_| !listener.is_empty()) {
+            for mechanism in mechanisms {
                 let keys = [
                     format!("listener.name.{listener}.{mechanism}.sasl.jaas.config"),
                     format!("listener.name.{listener}.sasl.jaas.config"),
@@ -81,6 +85,9 @@ pub(crate) fn settings(
     }
     Ok(found)
 }
+
+const ALL_MECHANISMS: [&str; 5] =
+    ["plain", "scram-sha-256", "scram-sha-512", "oauthbearer", "gssapi"];
 
 /// The mechanisms that a module supports, in lower case.
 fn mechanisms(module: &str) -> &'static [&'static str] {

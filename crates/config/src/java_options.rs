@@ -10,6 +10,19 @@ const JAAS_FILE: &str = "java.security.auth.login.config";
 const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 const TRUST_STORE: &str = "javax.net.ssl.trustStore";
 const TRUST_STORE_PASSWORD: &str = "javax.net.ssl.trustStorePassword";
+const SUPPORTED: [&str; 4] = [JAAS_FILE, CHECK_REVOCATION, TRUST_STORE, TRUST_STORE_PASSWORD];
+
+/// The environment variables other than `KAFKA_OPTS` whose options reach Kafka's JVM.
+pub(crate) const OTHER_VARIABLES: [&str; 8] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "_JAVA_OPTIONS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_LOG4J_OPTS",
+];
 
 /// Prefixes of the system properties that affect authentication or TLS in a JVM.
 const SECURITY_PREFIXES: [&str; 11] = [
@@ -70,14 +83,20 @@ impl SystemProperties {
         self.0.get(CHECK_REVOCATION).is_some_and(|it| unquoted(it).eq_ignore_ascii_case("true"))
     }
 
+    /// The properties that would have an effect in `KAFKA_OPTS`.
+    pub(crate) fn supported(&self) -> impl Iterator<Item = &'static str> {
+        SUPPORTED.into_iter().filter(|name| self.0.contains_key(*name))
+    }
+
     /// The security properties that have no effect, each with the reason.
     pub(crate) fn ignored(&self) -> impl Iterator<Item = (&str, &'static str)> {
         let names = self.0.keys().map(String::as_str);
         names.filter(|name| SECURITY_PREFIXES.iter().any(|it| name.starts_with(it))).filter_map(
             |name| {
                 let reason = match name {
-                    JAAS_FILE | CHECK_REVOCATION | TRUST_STORE | TRUST_STORE_PASSWORD => {
-                        return None;
+                    _ if SUPPORTED.contains(&name) => return None,
+                    _ if SUPPORTED.iter().any(|it| it.eq_ignore_ascii_case(name)) => {
+                        "property names are case-sensitive, as in javax.net.ssl.trustStore"
                     }
                     // Ottla detects the store type automatically and always uses distribution points.
                     "javax.net.ssl.trustStoreType" | "com.sun.security.enableCRLDP" => return None,

@@ -11,7 +11,7 @@ use crate::{
     env,
     error::ConfigError,
     jaas_file,
-    java_options::SystemProperties,
+    java_options::{OTHER_VARIABLES, SystemProperties},
     key::{Kind, Status},
     properties,
     provider::{Lookup, Providers},
@@ -318,6 +318,14 @@ impl Loader {
             origin: origin(),
             reason: reason.to_owned(),
         }));
+        for variable in OTHER_VARIABLES {
+            let java = SystemProperties::read(&lookup.env(variable).unwrap_or_default(), lookup);
+            self.notices.extend(java.supported().map(|name| Notice::Inert {
+                name: format!("-D{name}"),
+                origin: Origin::Env { variable: variable.to_owned() },
+                reason: "Ottla reads Java options only from KAFKA_OPTS; move it there".to_owned(),
+            }));
+        }
     }
 
     fn resolve_references(&mut self, lookup: &dyn Lookup) {
@@ -417,7 +425,8 @@ impl Loader {
         // The key may be an environment variable name pasted into the file.
         let pasted =
             || env::key_of(name).and_then(|key| table::broker_key(&key)).map(|key| key.name);
-        let nearest = nearest.or_else(pasted);
+        let nearest =
+            nearest.or_else(pasted).or_else(|| security_checks::intended_listener_key(name));
         let is_strict_error = strict && !matches!(origin, Origin::Env { .. });
         if is_strict_error
             || nearest.is_some_and(|intended| self.is_fatal_misspelling(intended, setting))

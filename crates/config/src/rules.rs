@@ -4,7 +4,7 @@
 //! messages, followed by Ottla's own: a configured security feature must be supported.
 
 use crate::{
-    broker::{BrokerConfig, IssuerConfig},
+    broker::{BrokerConfig, ClientAuth, IssuerConfig},
     reader::Reader,
     security_checks,
 };
@@ -323,6 +323,27 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
                     "listener {name} enables GSSAPI, the default of sasl.enabled.mechanisms, but has no JAAS \
                      config for it: set listener.name.{lower}.gssapi.sasl.jaas.config, or enable other \
                      mechanisms instead"
+                )
+            });
+        }
+    }
+    for (name, listener) in secured.iter().filter(|(_, it)| it.protocol.has_tls()) {
+        let (listeners, store) = (&config.listeners, &listener.tls.trust_store);
+        let verifies_peers = listener.tls.client_auth != ClientAuth::None
+            || *name == listeners.inter_broker
+            || listeners.controller_names.contains(name);
+        let prefix = format!("listener.name.{}.", name.to_lowercase());
+        let keys = ["ssl.truststore.location", "ssl.truststore.certificates"];
+        let mut keys = keys.into_iter().flat_map(|key| [format!("{prefix}{key}"), key.to_owned()]);
+        if verifies_peers
+            && store.location.is_none()
+            && store.certificates.is_none()
+            && let Some(key) = keys.find(|key| r.texts().contains_key(key))
+        {
+            r.require(false, || {
+                format!(
+                    "listener {name} has no trust store, because {key} is empty: set it, or remove it to trust \
+                     the default CAs"
                 )
             });
         }

@@ -9,7 +9,7 @@ use crate::{
     key::{Key, Status},
     revocation::RevocationConfig,
     settings::Texts,
-    table,
+    suggest, table,
     value::Value,
 };
 
@@ -17,6 +17,19 @@ use crate::{
 pub fn is_security_config(name: &str) -> bool {
     let key = table::broker_key(table::listener_base(name).unwrap_or(name));
     key.is_some_and(Key::is_of_secure_listeners)
+}
+
+/// The security key that an unknown listener-prefixed key resembles, without the prefix.
+pub(crate) fn intended_listener_key(name: &str) -> Option<&'static str> {
+    let base = table::listener_base(name).filter(|base| table::broker_key(base).is_none())?;
+    let keys =
+        || table::broker_keys().filter(|key| key.is_of_secure_listeners()).map(|key| key.name);
+    let without_mechanism = || base.split_once('.').filter(|(_, rest)| rest.starts_with("sasl."));
+    // An OAUTHBEARER key with another mechanism's prefix is unused, but not misspelt.
+    let nearest = suggest::nearest(base, keys());
+    nearest.or_else(|| {
+        suggest::nearest(without_mechanism()?.1, keys()).filter(|it| !base.ends_with(it))
+    })
 }
 
 /// Finds a listener- or mechanism-specific key that overrides `name`.

@@ -1,8 +1,8 @@
 //! Checks that no security setting is silently ignored.
 
 use ottla_config::{
-    Check, Input, Key, Kind, Layers, Loaded, NoLookup, Rejected, RevocationConfig, Target, Texts,
-    load, table,
+    Check, Input, Key, Kind, Layers, Loaded, Lookup, NoLookup, Rejected, RevocationConfig, Target,
+    Texts, load, table,
 };
 
 const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\n\
@@ -79,6 +79,55 @@ fn a_misspelt_crl_key_is_an_error_in_files_and_dynamic_configs() {
         assert!(load_with(&format!("{name}=a.crl")).is_err(), "{name}");
         assert!(layers.validate_change(Target::Broker, &texts).is_err(), "{name}");
     }
+}
+
+#[test]
+fn a_misspelt_listener_key_is_rejected_in_dynamic_configs_and_reported_in_files() {
+    let layers = Layers::new(load_with("").unwrap().settings.texts());
+    for (name, intended) in [
+        ("listener.name.a.ssl.client.auht", Some("ssl.client.auth")),
+        ("listener.name.a.plain.sasl.jaas.confg", Some("sasl.jaas.config")),
+        ("listener.name.a.plain.sasl.jaas.config", None),
+        ("listener.name.a.key.of.a.plugin", None),
+    ] {
+        let error = layers.validate_change(Target::Broker, &[(name.into(), "x".into())].into());
+        let hint = intended.map(|key| format!("unknown key {name}; did you mean {key}?"));
+        assert_eq!(error.err().map(|it| it.to_string()), hint);
+        let notices = load_with(&format!("{name}=x")).unwrap().notices;
+        let is_hinted =
+            |key| notices.iter().any(|it| it.to_string().contains(&format!("mean {key}")));
+        assert!(intended.is_none_or(is_hinted), "{notices:?}");
+    }
+}
+
+#[test]
+fn an_empty_trust_store_value_does_not_select_the_default_cas() {
+    for (settings, is_valid) in [
+        ("", true),
+        ("ssl.truststore.location=", false),
+        ("ssl.truststore.certificates=", false),
+        ("ssl.truststore.location=t\nlistener.name.a.ssl.truststore.location=", false),
+        ("ssl.truststore.location=\nlistener.name.a.ssl.truststore.location=t", true),
+        ("ssl.truststore.location=t\nssl.truststore.certificates=", true),
+    ] {
+        assert_eq!(load_with(settings).is_ok(), is_valid, "{settings}");
+    }
+}
+
+#[test]
+fn java_security_options_outside_kafka_opts_are_reported() {
+    struct Environment;
+    impl Lookup for Environment {
+        fn env(&self, name: &str) -> Option<String> {
+            (name == "KAFKA_JMX_OPTS").then(|| "-Da=b -Djavax.net.ssl.trustStore=t".to_owned())
+        }
+        fn file(&self, path: &str) -> Result<String, String> {
+            NoLookup.file(path)
+        }
+    }
+    let input = Input { file: Some(("f".to_owned(), NODE.to_owned())), ..Input::default() };
+    let notices = load(&input, &Environment).unwrap().notices;
+    assert_eq!(notices.iter().filter(|it| it.to_string().contains("KAFKA_JMX_OPTS")).count(), 1);
 }
 
 #[test]

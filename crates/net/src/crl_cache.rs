@@ -125,10 +125,14 @@ fn refresh(url: String, cached: &[Crl], timeout: Duration) {
     FETCH_ENDED.notify_all();
 }
 
+pub(crate) fn wall_time() -> WallTime {
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    WallTime::from_millis(0).plus(since_epoch)
+}
+
 /// Returns the fetched CRLs, plus the cached CRLs that they do not supersede.
 fn merge_crls(url: &str, cached: &[Crl], mut fetched: Vec<Crl>) -> Arc<[Crl]> {
-    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let now = WallTime::from_millis(0).plus(since_epoch);
+    let now = wall_time();
     let mut retained = Vec::from_iter(
         cached.iter().filter(|it| it.outlasts(&fetched, now)).take(RETAINED_CRLS_MAX).cloned(),
     );

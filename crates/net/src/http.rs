@@ -21,6 +21,7 @@ use ottla_tls::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
+use crate::crl_cache::wall_time;
 use crate::outbound::{ConnectError, connect_any, start_tls};
 use crate::stream::TlsStream;
 
@@ -277,7 +278,8 @@ impl Endpoint {
         })
     }
 
-    /// Opens a connection to the endpoint's server, within [`Self::connect_timeout`].
+    /// Opens a connection to the endpoint's server, within [`Self::connect_timeout`]. For `https`, the stores and the
+    /// CRL file are reloaded first.
     ///
     /// # Errors
     /// See [`Self::post`].
@@ -285,6 +287,12 @@ impl Endpoint {
         let Location::Http { host, port, authority, is_encrypted, .. } = &self.location else {
             return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
         };
+        if let Some(tls) = self.tls.clone().filter(|_| *is_encrypted) {
+            let reloaded = tokio::task::spawn_blocking(move || tls.reload(wall_time())).await;
+            if let Ok(Err(error)) = reloaded {
+                tracing::warn!(%host, %error, "failed to reload the stores for HTTPS; keeping the previous ones");
+            }
+        }
         let timeout = self.connect_timeout;
         let connect = async {
             let stream = connect_any(host, *port, timeout).await?;
@@ -548,11 +556,16 @@ mod tests {
             (store("trust.jks"), Some("secret".into()));
         endpoint.tls = Some(Arc::new(ClientTls::client(trust).unwrap()));
         assert_eq!(endpoint.get().await.unwrap().len(), 100_000);
+        // The trust store is replaced after it was loaded.
+        let path = std::env::temp_dir().join(format!("ottla-https-{}.pem", std::process::id()));
+        std::fs::copy(store("ca.pem").unwrap(), &path).unwrap();
         let mut other = TlsSettings::default();
-        (other.trust_store, other.trust_store_type) = (store("self-signed.pem"), StoreType::Pem);
+        (other.trust_store, other.trust_store_type) = (Some(path.clone()), StoreType::Pem);
         endpoint.tls = Some(Arc::new(ClientTls::client(other).unwrap()));
+        std::fs::copy(store("self-signed.pem").unwrap(), &path).unwrap();
         let error = endpoint.get().await.unwrap_err();
         assert!(matches!(error, FetchError::Connect(ConnectError::Insecure { .. })), "{error}");
+        std::fs::remove_file(path).unwrap();
         server.join().unwrap();
     }
 }

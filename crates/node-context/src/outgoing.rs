@@ -34,7 +34,7 @@ pub struct ListenerSecurityError {
 #[derive(Debug, thiserror::Error)]
 pub enum SecurityProblem {
     /// Invalid certificates or keys.
-    #[error(transparent)]
+    #[error("{0}{cause}", cause = io_cause(.0))]
     Tls(#[from] TlsError),
     /// Invalid SASL credentials for this node.
     #[error("invalid SASL credentials for this node: {0}")]
@@ -42,6 +42,11 @@ pub enum SecurityProblem {
     /// There is no login module for the mechanism.
     #[error("sasl.jaas.config has no login module for this node to authenticate with {0}")]
     NoLoginModule(String),
+}
+
+/// The reason why a store is unreadable, as a suffix of the message.
+fn io_cause(error: &TlsError) -> String {
+    std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default()
 }
 
 impl OutgoingSecurity {
@@ -53,22 +58,53 @@ impl OutgoingSecurity {
         config: &BrokerConfig,
         texts: &Texts,
     ) -> Result<Self, ListenerSecurityError> {
-        let inter_broker = config.roles.broker.then_some(&config.listeners.inter_broker);
-        let (controllers, config) = (config.listeners.controller_names.first(), &config.security);
-        let for_listener = |listener: Option<&String>, mechanism: &str| {
-            let Some((listener, security)) =
-                listener.and_then(|it| config.listeners.get_key_value(it))
-            else {
-                return Ok(Security::default());
-            };
-            client_security(security, &RevocationConfig::of_listener(texts, listener), mechanism)
-                .map_err(|reason| ListenerSecurityError { listener: listener.clone(), reason })
-        };
         Ok(Self {
-            brokers: for_listener(inter_broker, &config.inter_broker_mechanism)?,
-            controllers: for_listener(controllers, &config.controller_mechanism)?,
+            brokers: Self::to_brokers(config, texts)?,
+            controllers: Self::to_controllers(config, texts)?,
         })
     }
+
+    /// Reads only [`Self::brokers`].
+    ///
+    /// # Errors
+    /// See [`Self::from_config`].
+    pub fn to_brokers(
+        config: &BrokerConfig,
+        texts: &Texts,
+    ) -> Result<Security, ListenerSecurityError> {
+        let listener = config.roles.broker.then_some(&config.listeners.inter_broker);
+        let security =
+            to_listener(config, texts, listener, &config.security.inter_broker_mechanism)?;
+        security.tls.iter().for_each(|tls| tls.set_inter_broker());
+        Ok(security)
+    }
+
+    /// Reads only [`Self::controllers`].
+    ///
+    /// # Errors
+    /// See [`Self::from_config`].
+    pub fn to_controllers(
+        config: &BrokerConfig,
+        texts: &Texts,
+    ) -> Result<Security, ListenerSecurityError> {
+        let listener = config.listeners.controller_names.first();
+        to_listener(config, texts, listener, &config.security.controller_mechanism)
+    }
+}
+
+fn to_listener(
+    config: &BrokerConfig,
+    texts: &Texts,
+    listener: Option<&String>,
+    mechanism: &str,
+) -> Result<Security, ListenerSecurityError> {
+    let Some((listener, security)) =
+        listener.and_then(|it| config.security.listeners.get_key_value(it))
+    else {
+        return Ok(Security::default());
+    };
+    client_security(security, &RevocationConfig::of_listener(texts, listener), mechanism)
+        .map_err(|reason| ListenerSecurityError { listener: listener.clone(), reason })
 }
 
 fn client_security(

@@ -6,7 +6,6 @@ use openssl::x509::X509;
 use ottla_types::WallTime;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::UnixTime;
 use rustls::server::{Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
@@ -15,13 +14,13 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
-use crate::default_trust;
-use crate::error::{TlsError, handshake_error_text};
+use crate::error::TlsError;
 use crate::revocation::Revocation;
 use crate::settings::{ClientAuth, TlsSettings};
 use crate::store::{Identity, Stores};
-use crate::trust::{Role, TrustManager};
+use crate::trust::TrustManager;
 use crate::verifier::{ClientVerifier, ServerVerifier};
+use crate::{default_trust, peers};
 
 impl TlsSettings {
     /// Reads the stores and builds the configuration for a listener.
@@ -47,25 +46,7 @@ impl TlsSettings {
     /// Fails like [`Self::server_config`], and also if the certificate has expired or the trust store does not trust
     /// it.
     pub fn check_own_certificate(&self, now: WallTime) -> Result<(), TlsError> {
-        let stores = Stores::load(self)?;
-        let Some(identity) = &stores.identity else { return Ok(()) };
-        // Skip the distribution points: an unreachable CRL server must not prevent a node from starting.
-        let revocation = Revocation { file: stores.crls.clone(), fetcher: None };
-        let revocation =
-            if self.crl_fetcher.is_some() { Revocation::default() } else { revocation };
-        let trust = TrustManager::new(trusted_certificates(&stores)?, revocation);
-        let millis = u64::try_from(now.as_millis()).unwrap_or_default();
-        let at = UnixTime::since_unix_epoch(std::time::Duration::from_millis(millis));
-        for key in &identity.keys {
-            let Some((leaf, intermediates)) = key.cert.split_first() else { continue };
-            if let Err(error) = trust.verify(leaf, intermediates, Role::Server, at) {
-                identity.check_expiry(now)?;
-                let error = handshake_error_text(&error.into());
-                let reason = format!("the trust store does not accept its certificate: {error}");
-                return Err(TlsError::Malformed { place: identity.place.clone(), reason });
-            }
-        }
-        Ok(())
+        peers::check_own(self, &Stores::load(self)?, now)
     }
 
     /// The names in `ssl.cipher.suites` that are ignored because the suites are obsolete or unknown. Existing Kafka
@@ -169,7 +150,7 @@ fn build_trust(settings: &TlsSettings, stores: &Stores) -> Result<TrustManager, 
 }
 
 /// The configured trusted certificates, or the default ones.
-fn trusted_certificates(stores: &Stores) -> Result<Vec<X509>, TlsError> {
+pub(crate) fn trusted_certificates(stores: &Stores) -> Result<Vec<X509>, TlsError> {
     stores.trusted.clone().map_or_else(default_trust::certificates, Ok)
 }
 

@@ -20,6 +20,7 @@ mod issue;
 mod jks;
 mod name;
 mod pbe;
+mod peers;
 mod pem;
 mod pkcs12;
 mod reload;

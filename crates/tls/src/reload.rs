@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_types::WallTime;
@@ -17,7 +18,7 @@ use crate::crl::Crl;
 use crate::error::TlsError;
 use crate::settings::TlsSettings;
 use crate::store::{self, Identity, Stores};
-use crate::trust;
+use crate::{peers, trust};
 
 /// The current configuration of a listener.
 pub type ServerTls = Reloadable<ServerConfig>;
@@ -31,6 +32,7 @@ pub struct Reloadable<C> {
     configs: ArcSwap<Configs<C>>,
     loaded: Mutex<(TlsSettings, Stores)>,
     build: Build<C>,
+    is_inter_broker: AtomicBool,
 }
 
 struct Configs<C> {
@@ -79,7 +81,18 @@ impl<C> Reloadable<C> {
     fn new(settings: TlsSettings, build: Build<C>) -> Result<Self, TlsError> {
         let stores = Stores::load(&settings)?;
         let configs = ArcSwap::from_pointee(build(&settings, &stores)?);
-        Ok(Self { configs, loaded: Mutex::new((settings, stores)), build })
+        Ok(Self {
+            configs,
+            loaded: Mutex::new((settings, stores)),
+            build,
+            is_inter_broker: false.into(),
+        })
+    }
+
+    /// Declares that the peers are brokers with the same stores. From now on, a new key store or trust store must pass
+    /// [`TlsSettings::check_own_certificate`].
+    pub fn set_inter_broker(&self) {
+        self.is_inter_broker.store(true, Ordering::Release);
     }
 
     /// The configuration for a new connection.
@@ -188,6 +201,19 @@ impl<C> Reloadable<C> {
         Ok(self.prepare(&self.loaded.lock(), settings, &stores, now)?.is_some())
     }
 
+    /// Checks that a broker with these settings could connect to one that still has the stores in use, and vice versa.
+    ///
+    /// # Errors
+    /// Fails if a store is unusable, or if either trust store rejects the other broker's certificate.
+    pub fn check_rolling_change(
+        &self,
+        settings: &TlsSettings,
+        now: WallTime,
+    ) -> Result<(), TlsError> {
+        let stores = Stores::load(settings)?;
+        peers::check_mixed(settings, &self.loaded.lock().1, &stores, now)
+    }
+
     /// Builds the new configurations; returns `None` if nothing has changed.
     fn prepare(
         &self,
@@ -196,19 +222,20 @@ impl<C> Reloadable<C> {
         stores: &Stores,
         now: WallTime,
     ) -> Result<Option<Configs<C>>, TlsError> {
-        let is_unchanged = loaded.0 == *settings
-            && loaded.1.trusted == stores.trusted
+        let has_same_stores = loaded.1.trusted == stores.trusted
             && loaded.1.default_trusted == stores.default_trusted
-            && loaded.1.crls == stores.crls
             && loaded.1.identity.as_ref().map(|i| &i.entries)
                 == stores.identity.as_ref().map(|i| &i.entries);
-        if is_unchanged {
+        if has_same_stores && loaded.0 == *settings && loaded.1.crls == stores.crls {
             return Ok(None);
         }
         check_compatible(settings, &loaded.1, stores)?;
         check_new_crls(settings, &loaded.1, stores, now)?;
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
+        }
+        if !has_same_stores && self.is_inter_broker.load(Ordering::Acquire) {
+            peers::check_own(settings, stores, now)?;
         }
         (self.build)(settings, stores).map(Some)
     }
@@ -245,6 +272,12 @@ fn check_compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Resul
     if old.trusted.is_none() && new.trusted.is_some() {
         return setting_error("a trust store cannot be added to a running listener that has none");
     }
+    // Kafka allows this, but it cannot be undone without a restart.
+    if old.trusted.is_some() && new.trusted.is_none() {
+        return setting_error(
+            "the trust store cannot be removed from a running listener, which would then trust the default CAs",
+        );
+    }
     match (&old.identity, &new.identity) {
         (None, None) => Ok(()),
         (None, Some(_)) => {
@@ -280,8 +313,14 @@ fn check_same_identity(
         }
         let names = alternative_names(after).zip(alternative_names(before));
         if !settings.allow_san_changes && !names.is_some_and(|(new, old)| new.is_superset(&old)) {
-            let reason = "it lacks subject alternative names that the certificate in use has, and ssl.allow.san.changes is false";
-            return reject(reason.to_owned());
+            let [old, new] = [before, after].map(|leaf| {
+                let facts = leaf.to_der().ok().and_then(|der| certificate_facts(&der));
+                facts.map(|it| it.hosts.join(", ")).unwrap_or_default()
+            });
+            return reject(format!(
+                "it lacks subject alternative names that the certificate in use has (hosts [{new}] instead of \
+                 [{old}]), and ssl.allow.san.changes is false"
+            ));
         }
     }
     Ok(())

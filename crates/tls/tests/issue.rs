@@ -50,6 +50,33 @@ fn issued_certificate_is_trusted_and_valid_for_its_hosts() {
 }
 
 #[test]
+fn inter_broker_stores_change_only_if_brokers_can_still_connect() {
+    let [old, new] = ["old", "new"].map(|name| Authority::new(name, valid_for_days(100)).unwrap());
+    let stores = |issuer: &Authority, trusted: &[&Authority]| {
+        let issued = issuer.issue("node", &["a".to_owned()], valid_for_days(40)).unwrap();
+        let trusted = String::from_iter(trusted.iter().map(|it| &*it.files().certificate));
+        let mut settings = settings(issuer, &issued);
+        settings.trust_certificates = Some(trusted.as_str().into());
+        settings
+    };
+    let tls = ServerTls::server(stores(&old, &[&old])).unwrap();
+    tls.set_inter_broker();
+    assert!(tls.replace(stores(&new, &[&old]), NOW).is_err());
+    let mut without_trust = stores(&old, &[&old]);
+    without_trust.trust_certificates = None;
+    let error = tls.replace(without_trust, NOW).unwrap_err().to_string();
+    assert!(error.contains("the trust store cannot be removed"), "{error}");
+    let last = stores(&new, &[&new]);
+    assert!(tls.check_rolling_change(&last, NOW.plus(41 * DAY)).is_ok(), "the old one has expired");
+    for step in [stores(&old, &[&old, &new]), stores(&new, &[&old, &new])] {
+        assert!(tls.check_rolling_change(&last, NOW).is_err());
+        tls.check_rolling_change(&step, NOW).unwrap();
+        assert!(tls.replace(step, NOW).unwrap());
+    }
+    tls.check_rolling_change(&last, NOW).unwrap();
+}
+
+#[test]
 fn ca_can_be_reopened_from_its_pem_files() {
     let first = Authority::new("CA", valid_for_days(100)).unwrap();
     let Issued { certificate, key } = first.files();

@@ -51,7 +51,12 @@ pub(super) fn load_all(
 ) -> Result<Certificates, ListenerSecurityError> {
     listener_settings(config, texts)
         .map(|(name, settings)| match settings.and_then(|settings| load(name, settings)) {
-            Ok(tls) => Ok((name.to_owned(), tls)),
+            Ok(tls) => {
+                if config.roles.broker && name == config.listeners.inter_broker {
+                    tls.set_inter_broker();
+                }
+                Ok((name.to_owned(), tls))
+            }
             Err(error) => {
                 Err(ListenerSecurityError { listener: name.to_owned(), reason: error.into() })
             }
@@ -86,14 +91,14 @@ pub(super) fn apply(parts: &NodeParts, config: &BrokerConfig, texts: &Texts) -> 
             Some(tls) if tls.has_settings(&settings) => tls.reload(now),
             Some(tls) => {
                 warn_about_ignored_suites(listener, &settings);
+                // A change sent directly to a controller has not been validated.
+                if config.roles.broker && listener == config.listeners.inter_broker {
+                    settings.check_own_certificate(now)?;
+                }
                 // Dynamic settings were validated against the stores in use at the time, which may differ from the
                 // static ones.
                 if !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener) {
                     return tls.reset(settings).map(|()| true);
-                }
-                // A change sent directly to a controller has not been validated.
-                if listener == config.listeners.inter_broker {
-                    settings.check_own_certificate(now)?;
                 }
                 tls.replace(settings, now)
             }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ottla_client::Security;
 use ottla_config::{
     BrokerConfig, Layers, RevocationConfig, Texts, is_listener_config, is_security_config,
 };
@@ -25,6 +26,31 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// case.
 const OUTGOING: &str = "outgoing";
 
+/// The nodes that outgoing connections go to. Each kind has the settings of its own listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Destination {
+    Brokers,
+    Controllers,
+}
+
+impl Destination {
+    const ALL: [Self; 2] = [Self::Brokers, Self::Controllers];
+
+    fn listener(self, config: &BrokerConfig) -> Option<&String> {
+        match self {
+            Self::Brokers => Some(&config.listeners.inter_broker),
+            Self::Controllers => config.listeners.controller_names.first(),
+        }
+    }
+
+    fn security(self, outgoing: &mut OutgoingSecurity) -> &mut Security {
+        match self {
+            Self::Brokers => &mut outgoing.brokers,
+            Self::Controllers => &mut outgoing.controllers,
+        }
+    }
+}
+
 /// Checks that the node could apply these configs now; `request_keys` are the keys in the request. This reads files and
 /// binds ports, so the caller must be authorized.
 pub(crate) fn validate_security(
@@ -42,24 +68,19 @@ pub(crate) fn validate_security(
     };
     run_blocking(|| {
         let (config, texts) = resolve_config(parts, layers)?;
-        reject_ineffective_configs(parts, layers, &config)?;
-        validate_certificates(parts, &config, &texts, &is_affected)?;
-        parts.authentication.build_listeners(&config)?;
-        let listeners = &config.listeners;
-        if listeners
-            .controller_names
-            .iter()
-            .chain([&listeners.inter_broker])
-            .any(|it| is_affected(it))
-        {
-            outgoing_security(
-                parts,
-                &config,
-                &texts,
-                !parts.outgoing_awaits_repair.load(Ordering::Acquire),
-            )?;
-        }
-        dynamic_listeners::check_addresses(parts, &config)
+        let validate = || {
+            reject_ineffective_configs(parts, layers, &config)?;
+            validate_certificates(parts, &config, &texts, &is_affected)?;
+            parts.authentication.build_listeners(&config)?;
+            for destination in Destination::ALL {
+                if destination.listener(&config).is_some_and(|it| is_affected(it)) {
+                    let is_running = !parts.outgoing_awaiting_repair.lock().contains(&destination);
+                    outgoing_security(parts, destination, &config, &texts, is_running)?;
+                }
+            }
+            dynamic_listeners::check_addresses(parts, &config)
+        };
+        validate().map_err(|error| layers.hide_resolved_values(&texts, error))
     })
 }
 
@@ -110,6 +131,10 @@ fn validate_certificates(
             // As in Kafka: other brokers use the same trust store, and must accept this broker's certificate.
             if tls.check_replacement(&settings, now)? && listener == config.listeners.inter_broker {
                 settings.check_own_certificate(now)?;
+                // A closed listener has its static stores, which other brokers may no longer use.
+                if parts.opened_listeners.lock().contains(listener) {
+                    tls.check_rolling_change(&settings, now)?;
+                }
             }
             Ok(())
         };
@@ -137,24 +162,30 @@ pub(crate) fn apply_security(parts: &NodeParts) {
 
 /// Returns the listeners whose certificates could not be applied. Fails if all secured listeners are affected.
 fn try_to_apply(parts: &NodeParts) -> Result<BTreeSet<String>, String> {
-    let awaits_repair = &parts.outgoing_awaits_repair;
-    let is_running = has_caught_up(parts) && !awaits_repair.load(Ordering::Acquire);
-    awaits_repair.store(!is_running, Ordering::Release);
+    let awaiting = &parts.outgoing_awaiting_repair;
+    if !has_caught_up(parts) {
+        awaiting.lock().extend(Destination::ALL);
+    }
     let (config, texts) = resolve_config(parts, &parts.node.layers.load())?;
     let mut outdated = certificates::apply(parts, &config, &texts);
-    match outgoing_security(parts, &config, &texts, is_running) {
-        Ok(outgoing) => {
-            parts.node.outgoing.store(Arc::new(outgoing));
-            awaits_repair.store(false, Ordering::Release);
-        }
-        Err(error) => {
-            tracing::error!(
-                error,
-                "failed to apply security settings to outgoing connections; keeping the previous ones"
-            );
-            outdated.insert(OUTGOING.to_owned());
+    let mut outgoing = OutgoingSecurity::clone(&parts.node.outgoing.load());
+    for destination in Destination::ALL {
+        let is_running = !awaiting.lock().contains(&destination);
+        match outgoing_security(parts, destination, &config, &texts, is_running) {
+            Ok(security) => {
+                *destination.security(&mut outgoing) = security;
+                awaiting.lock().remove(&destination);
+            }
+            Err(error) => {
+                tracing::error!(
+                    error,
+                    "failed to apply security settings to outgoing connections; keeping the previous ones"
+                );
+                outdated.insert(OUTGOING.to_owned());
+            }
         }
     }
+    parts.node.outgoing.store(Arc::new(outgoing));
     parts.authentication.replace(parts.authentication.build_listeners(&config)?);
     Ok(outdated)
 }
@@ -198,20 +229,17 @@ fn retry_if_outdated(parts: &NodeParts, listener: &str) -> bool {
 /// listeners. Until the node `is_running`, dynamic settings replace the static ones without that validation.
 fn outgoing_security(
     parts: &NodeParts,
+    destination: Destination,
     config: &BrokerConfig,
     texts: &Texts,
     is_running: bool,
-) -> Result<OutgoingSecurity, String> {
-    let (current, listeners) = (parts.node.outgoing.load(), &config.listeners);
-    let targets = [
-        (&current.brokers, Some(&listeners.inter_broker)),
-        (&current.controllers, listeners.controller_names.first()),
-    ];
-    for (current, listener) in targets {
-        let security = listener.and_then(|it| config.security.listeners.get_key_value(it));
-        let Some((tls, (listener, security))) = current.tls.as_ref().zip(security) else {
-            continue;
-        };
+) -> Result<Security, String> {
+    let mut current = OutgoingSecurity::clone(&parts.node.outgoing.load());
+    let security =
+        destination.listener(config).and_then(|it| config.security.listeners.get_key_value(it));
+    if let Some((tls, (listener, security))) =
+        destination.security(&mut current).tls.as_ref().zip(security)
+    {
         let check = || {
             let settings =
                 tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))?;
@@ -219,14 +247,18 @@ fn outgoing_security(
             if is_changed && !is_running {
                 return Ok(());
             }
-            if is_changed && *listener == listeners.inter_broker {
+            if is_changed && destination == Destination::Brokers {
                 settings.check_own_certificate(now)?;
             }
             tls.check_replacement(&settings, now).map(drop)
         };
         check().map_err(|error| format!("listener {listener}: {}", with_cause(&error)))?;
     }
-    OutgoingSecurity::from_config(config, texts).map_err(|error| error.to_string())
+    let security = match destination {
+        Destination::Brokers => OutgoingSecurity::to_brokers(config, texts),
+        Destination::Controllers => OutgoingSecurity::to_controllers(config, texts),
+    };
+    security.map_err(|error| error.to_string())
 }
 
 fn resolve_config(parts: &NodeParts, layers: &Layers) -> Result<(BrokerConfig, Texts), String> {

@@ -73,6 +73,11 @@ fn unusable_key_store_is_rejected() -> Result<()> {
     ] {
         ensure!(alter_broker_configs(&mut admin, 1, &[(key, &store)])?.is_some(), "{key}={store}");
     }
+    let (keys, trusted) =
+        (issue(&path("other"), &other_ca, "localhost")?, trust(path("other-ca"), &[&other_ca])?);
+    let both = [(KEY_STORE, &*keys), (TRUST_STORE, &*trusted)];
+    ensure!(alter_broker_configs(&mut admin, 1, &both)?.is_some(), "a new CA in one step");
+    ensure!(alter_broker_configs(&mut admin, 1, &[(TRUST_STORE, "")])?.is_some(), "an empty path");
     let renewed = issue(&path("renewed"), &trusted_ca, "localhost")?;
     ensure!(alter_broker_configs(&mut admin, 1, &[(KEY_STORE, &renewed)])?.is_none());
     Ok(())
@@ -140,6 +145,89 @@ fn ottla_gives_outgoing_connections_the_stores_that_the_listener_takes() -> Resu
         .is_none()
     );
     wait_until("the rejection", TIMEOUT, || is_logged("security settings to outgoing connections"))
+}
+
+/// Any config change reloads the stores, as the periodic check does.
+#[test]
+fn ottla_does_not_reload_an_inter_broker_certificate_that_brokers_would_reject() -> Result<()> {
+    let dir = TempDir::new("stores")?;
+    let (path, own) = (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
+    let key_store = issue(&path("node"), &own, "localhost")?;
+    let options = inter_broker_tls_options(&key_store, &trust(path("trust"), &[&own])?);
+    let node = Node::start(NodeKind::Ottla, options)?;
+    issue(&path("node"), &Authority::new("other", validity()?)?, "localhost")?;
+    ensure!(
+        alter_broker_configs(&mut admin(&node)?, 1, &[("log.cleaner.threads", "1")])?.is_none()
+    );
+    wait_until("both rejections", TIMEOUT, || {
+        ["failed to reload TLS certificates", "to outgoing connections; keeping"]
+            .iter()
+            .all(|text| node.tail().contains(text))
+    })
+}
+
+#[test]
+fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
+    let dir = TempDir::new("stores")?;
+    let (path, own) = (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
+    let key_store = issue(&path("node"), &own, "localhost")?;
+    let options = inter_broker_tls_options(&key_store, &trust(path("trust"), &[&own])?);
+    let node = Node::start(NodeKind::Ottla, super::settings::with_file_provider(options))?;
+    std::fs::write(path("secrets"), format!("word={PASSWORD}"))?;
+    let reference = format!("${{file:{}:word}}", path("secrets").display());
+    for key in [KEY_STORE, "listener.name.inner.ssl.keystore.type"] {
+        let error = alter_broker_configs(&mut admin(&node)?, 1, &[(key, &reference)])?;
+        ensure!(
+            error.as_ref().is_some_and(|it| !it.to_lowercase().contains(PASSWORD)),
+            "{error:?}"
+        );
+    }
+    Ok(())
+}
+
+/// The static key store for controllers works, and the dynamic one is missing at startup.
+#[test]
+fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -> Result<()> {
+    let dir = TempDir::new("stores")?;
+    let path = |name: &str| dir.path().join(name);
+    let (own, removed) =
+        (Authority::new("own", validity()?)?, Authority::new("removed", validity()?)?);
+    let (key_store, own_trust) =
+        (issue(&path("node"), &own, "localhost")?, trust(path("trust"), &[&own])?);
+    let options = |key_store: &str, trust_store: &str| {
+        inter_broker_tls_options(key_store, &own_trust)
+            .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL,INNER:SSL")
+            .with("ssl.endpoint.identification.algorithm", " ")
+            .with(TRUST_STORE, trust_store)
+    };
+    let first = Node::start(NodeKind::Ottla, options(&key_store, &own_trust))?;
+    let (static_keys, static_trust) =
+        (issue(&path("static"), &own, "localhost")?, trust(path("static-trust"), &[&own])?);
+    let options = options(&key_store, &static_trust).with(KEY_STORE, &static_keys);
+    let mut node = Node::start_broker(NodeKind::Ottla, &first, options.with("node.id", "2"))?;
+    let missing = issue(&path("missing"), &own, "localhost")?;
+    let configs = [
+        (KEY_STORE, &*key_store),
+        (TRUST_STORE, &*own_trust),
+        ("listener.name.controller.ssl.keystore.location", &*missing),
+    ];
+    ensure!(alter_broker_configs(&mut admin(&node)?, 2, &configs)?.is_none());
+    node.stop()?;
+    std::fs::remove_file(&missing)?;
+    issue(&path("static"), &removed, "localhost")?;
+    trust(path("static-trust"), &[&removed])?;
+    node.restart()?;
+    let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 2}], "timeoutMs": 20000}
+  until topics[0].errorCode = 0"#;
+    let mut producer = admin(&first)?;
+    run_script(&mut producer, create)?;
+    wait_until("a replicated record", TIMEOUT, || produce(&mut producer).is_ok_and(|it| 0 < it))?;
+    let response = run_script(&mut producer, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
+    let partitions = response["topics"][0]["partitions"].as_array().context("partitions")?;
+    ensure!(
+        partitions.iter().all(|it| it["isrNodes"].as_array().is_some_and(|isr| isr.len() == 2))
+    );
+    Ok(())
 }
 
 fn are_all_in_sync(node: &Node) -> Result<bool> {

@@ -47,6 +47,7 @@ fn ottla_applies_dynamic_sasl_configs_immediately() -> Result<()> {
     for (config, expected) in [
         ((USERS_JAAS, "a.PlainLoginModule"), "sasl.jaas.config"),
         ((USERS_JAAS, "a.PlainLoginModule required user_ada=\"${env:HOME}\";"), "is not declared"),
+        ((USERS_JAAS, "a.CustomLoginModule required user_ada=a;"), "custom login module"),
         ((mechanisms, "NONE"), "NONE"),
         (
             ("listener.name.USERS.plain.sasl.jaas.config", "a.PlainLoginModule required;"),
@@ -99,7 +100,7 @@ fn ottla_resolves_references_again_when_a_controller_gets_an_unchanged_value() -
     wait_until("the new password", TIMEOUT, || user(&node, "eve").is_err())
 }
 
-fn with_file_provider(options: NodeOptions) -> NodeOptions {
+pub(super) fn with_file_provider(options: NodeOptions) -> NodeOptions {
     let class = "org.apache.kafka.common.config.provider.FileConfigProvider";
     options.with("config.providers", "file").with("config.providers.file.class", class)
 }
