@@ -217,17 +217,11 @@ fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -
     issue(&path("static"), &removed, "localhost")?;
     trust(path("static-trust"), &[&removed])?;
     node.restart()?;
-    let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 2}], "timeoutMs": 20000}
+    let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 2, "configs": [{"name": "min.insync.replicas", "value": "2"}]}], "timeoutMs": 20000}
   until topics[0].errorCode = 0"#;
     let mut producer = admin(&first)?;
     run_script(&mut producer, create)?;
-    wait_until("a replicated record", TIMEOUT, || produce(&mut producer).is_ok_and(|it| 0 < it))?;
-    let response = run_script(&mut producer, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
-    let partitions = response["topics"][0]["partitions"].as_array().context("partitions")?;
-    ensure!(
-        partitions.iter().all(|it| it["isrNodes"].as_array().is_some_and(|isr| isr.len() == 2))
-    );
-    Ok(())
+    wait_until("a replicated record", TIMEOUT, || produce(&mut producer).is_ok_and(|it| 0 < it))
 }
 
 fn are_all_in_sync(node: &Node) -> Result<bool> {
