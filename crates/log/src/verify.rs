@@ -350,7 +350,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
                     self.check_epoch(&header, position, state, verified);
                     indexes.check(&header, position, max_timestamp);
                     let abort = state.transactions.observe(&header, walk.batch());
-                    indexes.check_abort(&header, abort, self.has_complete_indexes());
+                    indexes.check_abort(&header, abort, self.next, self.has_complete_indexes());
                     verified.batches += 1;
                     verified.bytes += header.total_len() as u64;
                     if pace(header.total_len()).is_break() {
@@ -473,10 +473,19 @@ impl IndexVerifier {
     }
 
     /// Checks the transaction index entries up to this batch; `abort` is set if it is an abort marker.
-    fn check_abort(&mut self, header: &BatchHeader, abort: Option<Abort>, is_complete: bool) {
+    fn check_abort(
+        &mut self,
+        header: &BatchHeader,
+        abort: Option<Abort>,
+        next_base: Option<Offset>,
+        is_complete: bool,
+    ) {
         let (last, before) = (header.last_offset(), self.aborted.next);
         let matches = |txn: &AbortedTransaction| {
-            txn.last_offset == last && abort.as_ref().is_some_and(|abort| abort.matches(txn))
+            // A Kafka follower computes the last stable offset after the whole fetch, so it may be beyond the marker.
+            txn.last_offset == last
+                && next_base.is_none_or(|base| txn.last_stable_offset <= base)
+                && abort.as_ref().is_some_and(|abort| abort.matches(txn))
         };
         self.aborted.check_entries(|txn| (txn.last_offset <= last).then(|| matches(txn)));
         if is_complete && self.aborted.next == before && abort.is_some_and(|it| it.has_records()) {

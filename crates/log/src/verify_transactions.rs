@@ -59,6 +59,5 @@ impl Abort {
         let latest = self.seen.first.unwrap_or(entry.last_offset);
         entry.producer_id == self.producer_id
             && (self.seen.earliest..=latest).contains(&entry.first_offset)
-            && entry.last_stable_offset <= entry.last_offset.next()
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_log::{Checkpoint, Storage};
 use ottla_node_context::NodeContext;
 use ottla_sys::threads::Mutex;
-use ottla_types::{MonoTime, Offset};
+use ottla_types::MonoTime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -183,9 +183,8 @@ impl<S: Storage> HousekeepingComponents<S> {
             if partition.check_followers(now) {
                 self.isr_changes.enqueue(&partition);
             }
-            if partition.has_wrong_end() {
-                // The log cannot be truncated, but the partition gets another leader.
-                self.directories.start_repair(&partition, Offset::ZERO);
+            if let Some(from) = partition.corrupt_active_segment() {
+                self.directories.start_repair(&partition, from);
             }
             if let Some(from) = partition.corruption_blocking_follower(now) {
                 let name = partition.topic_partition();

@@ -199,7 +199,10 @@ impl<S: Storage> PartitionLog<S> {
             Err(ReadError::Disk(source)) => AppendError::Disk { at: end, source },
             Err(_) => AppendError::WrongEnd { end, found: active.base() },
         };
-        self.health.fail();
+        match error {
+            AppendError::WrongEnd { .. } => self.health.set_wrong_end(),
+            _ => self.health.fail(),
+        }
         Err(error)
     }
 

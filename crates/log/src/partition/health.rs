@@ -4,7 +4,7 @@ use std::error::Error;
 
 use crate::storage::Shortage;
 
-/// A log's health. A failure is permanent: only recovery, which creates a new log, clears it.
+/// A log's health. Except for a wrong end, a failure is permanent: only recovery, which creates a new log, clears it.
 #[derive(Debug, Default)]
 pub(super) struct LogHealth(State);
 
@@ -14,6 +14,8 @@ enum State {
     Open,
     /// A truncation is in progress. If it is interrupted, even by a panic, the files are in an unknown state.
     Truncating,
+    /// The last batch does not match the end offset of the clean shutdown. No write has failed.
+    WrongEnd,
     /// The end of the log is unknown, or its disk is gone.
     Failed,
 }
@@ -27,6 +29,17 @@ impl LogHealth {
     /// Makes the log reject all later changes.
     pub(super) fn fail(&mut self) {
         self.0 = State::Failed;
+    }
+
+    /// Makes the log reject all changes until [`Self::clear_wrong_end`].
+    pub(super) fn set_wrong_end(&mut self) {
+        self.0 = State::WrongEnd;
+    }
+
+    pub(super) fn clear_wrong_end(&mut self) {
+        if self.0 == State::WrongEnd {
+            self.0 = State::Open;
+        }
     }
 
     /// Fails the log unless `error` is a resource shortage. For operations that change nothing on a shortage.
@@ -44,7 +57,7 @@ impl LogHealth {
     pub(super) fn end_truncation(&mut self, succeeded: bool) {
         self.0 = match self.0 {
             State::Truncating if succeeded => State::Open,
-            State::Open | State::Truncating | State::Failed => State::Failed,
+            State::Open | State::Truncating | State::WrongEnd | State::Failed => State::Failed,
         };
     }
 }

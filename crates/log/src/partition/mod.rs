@@ -87,6 +87,8 @@ pub struct PartitionLog<S: Storage> {
     end_unverified: bool,
     /// Number of truncations, so that a move to another log directory can detect them.
     truncations: u64,
+    /// The value of `truncations` after the last one that removed all records.
+    last_full_truncation: u64,
     journal_state: JournalState,
     cursors: ReadCursors,
     /// The current compaction pass.
@@ -141,6 +143,7 @@ impl<S: Storage> PartitionLog<S> {
             closed_at: parts.closed_at,
             end_unverified: parts.end_unverified,
             truncations: 0,
+            last_full_truncation: 0,
             journal_state: JournalState::new(durable),
             cursors: ReadCursors::default(),
             compaction: Weak::new(),
@@ -355,6 +358,7 @@ impl<S: Storage> PartitionLog<S> {
             "the recovered log must be in the same directory"
         );
         recovered.truncations = self.truncations + 1;
+        recovered.last_full_truncation = self.last_full_truncation;
         recovered.config = Arc::clone(&self.config);
         *self = recovered;
     }

@@ -163,7 +163,9 @@ impl<S: Storage> Relocation<S> {
         self.truncate_to_divergence(source)?;
         // The current log may have been fully truncated to before the first copied record, or may have no records with
         // an epoch.
-        if source.log_start < self.future.log_start || source.end < self.future.end {
+        // Records that were fetched again may have been compacted further than the copied ones.
+        let was_emptied = self.truncations < source.last_full_truncation;
+        if was_emptied || source.log_start < self.future.log_start || source.end < self.future.end {
             let start = source.first_batch_offset().map_err(source_read_error)?;
             self.future.truncate_fully(start, now).map_err(RelocateError::Target)?;
         }

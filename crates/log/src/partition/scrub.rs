@@ -15,9 +15,10 @@ use crate::compact::Pace;
 use crate::epochs::LeaderEpochs;
 use crate::error::{LogError, OpenError};
 use crate::format::{INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name, offset_in_name};
+use crate::index::Entry as _;
 use crate::recovery::{ProducerRebuild, SegmentCheck, read_epochs, rebuild_producers};
 use crate::segment::Segment;
-use crate::storage::{Storage, if_exists, sync_file};
+use crate::storage::Storage;
 use crate::verify::{Remedy, SegmentList, Verified, verify_segments};
 
 /// A job that verifies a log's closed and synced segments.
@@ -145,6 +146,10 @@ impl<S: Storage> PartitionLog<S> {
         let mut rebuilt = 0;
         for base in bases {
             let Ok(at) = self.segments.binary_search_by_key(&base, Segment::base) else { continue };
+            // A truncation since the scrub has made it the active segment.
+            if at + 1 == self.segments.len() {
+                continue;
+            }
             let interval = self.config.index_interval_bytes;
             let old = self.segments.remove(at);
             let unchanged = Segment::existing(base, old.size(), old.index_bytes(), old.modified());
@@ -171,30 +176,37 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Rebuilds the transaction index of the closed segment at this index, from the last producer snapshot before it.
     fn rebuild_txn_index(&mut self, at: usize) -> Result<(), LogError> {
+        // A running pass has copied the wrong entries.
+        self.abort_compaction();
         let Self { segments, location, snapshots, config, .. } = self;
         let (old, end) = (&segments[at], segments[at + 1].base());
-        let unchanged =
-            Segment::existing(old.base(), old.size(), old.index_bytes(), old.modified());
+        let (base, mut index_bytes) = (old.base(), old.index_bytes());
+        // The replay works on a copy, so that a failure leaves the segment unchanged.
+        let (size, modified) = (old.size(), old.modified());
+        let original = std::mem::replace(
+            &mut segments[at],
+            Segment::existing(base, size, index_bytes, modified),
+        );
         let rebuild = ProducerRebuild {
-            rebuild_txn_index_from: Some(old.base()),
+            rebuild_txn_index_from: Some(base),
             without_producers: &[],
             end,
             limits: &config.decompress_limits,
         };
         let replayed =
             rebuild_producers(location, &mut segments[..=at], &mut snapshots.clone(), rebuild);
-        let segment = &mut segments[at];
-        if let Err(error) = replayed {
-            *segment = unchanged;
-            return Err(error.into());
-        }
-        segment.set_unsynced(false);
-        let written = segment.release(location).and_then(|()| {
-            let path = location.dir.join(file_name(segment.base(), TXN_INDEX_SUFFIX));
-            if_exists(location.storage.open(&path))?.map_or(Ok(()), |file| sync_file(&file))
-        });
-        self.dir_unsynced = true;
-        Ok(written.inspect_err(|_| self.health.fail())?)
+        let mut rebuilt = std::mem::replace(&mut segments[at], original);
+        replayed?;
+        let mut content = Vec::new();
+        rebuilt.aborted(location)?.iter().for_each(|txn| txn.encode(base, &mut content));
+        // Recovery would trust a partly written index.
+        let path = location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
+        let replaced = location.storage.replace_small(&path, &content);
+        // After an error, the file may have either content.
+        replaced.inspect_err(|_| self.health.fail())?;
+        index_bytes[2] = content.len() as u64;
+        self.segments[at] = Segment::existing(base, size, index_bytes, modified);
+        Ok(())
     }
 
     /// Deprecated alias of [`Self::rebuild_indexes`].

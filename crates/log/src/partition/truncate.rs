@@ -48,11 +48,16 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     /// Like [`Self::truncate_to`], but keeps the removed records in `.quarantine` files. An offset at or below the
-    /// log start offset empties the log without reading a segment.
+    /// log start offset empties the log without reading a segment. If the log has failed with
+    /// [`WrongEnd`](crate::AppendError::WrongEnd), an offset before the active segment makes it usable again.
     ///
     /// # Errors
     /// As for [`Self::truncate_to`].
     pub fn quarantine_from(&mut self, offset: Offset, now: WallTime) -> Result<Offset, LogError> {
+        if offset <= self.log_start || offset < self.active_segment_base() {
+            // The end stays unverified, so the log fails again if the truncation does not happen.
+            self.health.clear_wrong_end();
+        }
         self.reject_if_failed()?;
         if offset <= self.log_start {
             let kept = self.quarantine_paths(0)?;
@@ -194,6 +199,7 @@ impl<S: Storage> PartitionLog<S> {
 
     fn remove_all_records(&mut self, start: Offset, now: WallTime, kept: &Kept) -> io::Result<()> {
         self.truncations += 1;
+        self.last_full_truncation = self.truncations;
         self.cursors.clear();
         self.dir_unsynced = true;
         // Otherwise old epochs could apply to records after a gap.

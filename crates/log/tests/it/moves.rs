@@ -321,3 +321,27 @@ fn a_move_never_skips_records_because_of_a_corrupt_base_offset() {
     }
     assert_eq!(failed, BATCHES * 8 * 3);
 }
+
+#[test]
+fn a_move_starts_over_if_the_log_was_emptied_and_fetched_again() {
+    let (storage, mut log) = create(LogConfig { compact: true, ..config() });
+    let fetch = |log: &mut Log, base| {
+        let mut batch = BatchBuilder::new(Compression::None)
+            .base_offset(Offset(base))
+            .leader_epoch(LeaderEpoch(1));
+        batch.push_pair(Timestamp(1), Some(b"k"), Some(b"v"));
+        log.append_as_follower(batch.build().unwrap(), LeaderEpoch(1), at(5)).unwrap();
+    };
+    (0..3).for_each(|base| fetch(&mut log, base));
+    storage.create_dir(Path::new("b")).unwrap();
+    let mut moving =
+        Relocation::begin(&mut log, storage, Path::new("b"), Uuid([1; 16]), at(5)).unwrap();
+    let job = moving.plan(&mut log, 1 << 20, at(5)).unwrap();
+    moving.append(&job, job.read().unwrap(), at(5)).unwrap();
+    log.quarantine_from(Offset::ZERO, at(5)).unwrap();
+    for base in [0, 3] {
+        fetch(&mut log, base);
+    }
+    moving.take_over(&mut log, Uuid([2; 16]), at(5)).map_err(|failed| failed.1).unwrap();
+    assert_eq!(offsets(&mut log), [0, 3]);
+}

@@ -205,6 +205,13 @@ fn scrub_finds_and_rebuilds_any_transaction_index_that_changes_what_consumers_re
     let (mut log, _) = reopen(&disk_with(&intact), &config(), true, 0);
     assert_eq!(scrub(&log).findings, []);
     let expected = hidden(&mut log);
+    // A Kafka follower may store a last stable offset after the marker.
+    let mut files = intact.clone();
+    let next_base =
+        (5..END_OFFSET).find_map(|it| log.segment_base_of(Offset(it)).filter(|it| 4 < it.0));
+    let lso = next_base.expect("has a later segment").0.to_be_bytes();
+    files.get_mut(NAME).expect("has an index")[26..34].copy_from_slice(&lso);
+    assert_eq!(scrub(&reopen(&disk_with(&files), &config(), true, 0).0).findings, []);
     for variant in variants {
         let mut files = intact.clone();
         files.remove(NAME);

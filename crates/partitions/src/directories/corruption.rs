@@ -106,7 +106,6 @@ impl<S: Storage> LogDirectories<S> {
                 tracing::warn!(partition = %name, "the partition has no leader; postponing the repair of its corrupt replica until the next scrub");
                 return;
             }
-            Repair::Pending(_) if partition.has_wrong_end() => {}
             Repair::Pending(from) => self.truncate_if_confirmed(partition, state, from),
             Repair::Refetching { epoch, until } => {
                 let has_refetched = Some(until) <= partition.with_log(|log| log.end_offset());

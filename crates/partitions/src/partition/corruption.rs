@@ -81,6 +81,7 @@ impl<S: Storage> Partition<S> {
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         self.lower_cleaned_to(end);
         self.set_uncleanable(false);
+        state.has_wrong_end = false;
         state.waiting.on_truncated(end);
         let partition = &self.topic_partition;
         tracing::warn!(%partition, new_end_offset = %end, old_end_offset = %before, "truncated corrupt records and kept them in .quarantine files; re-replicating from the leader");

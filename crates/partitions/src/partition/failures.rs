@@ -81,15 +81,16 @@ impl<S: Storage> Partition<S> {
             AppendError::WrongEnd { .. } => {
                 state.has_wrong_end = true;
                 state.waiting.wake_all();
-                tracing::error!(partition = %self.topic_partition, %error, "the log is corrupt, and this replica is offline until the broker restarts");
+                tracing::error!(partition = %self.topic_partition, %error, "the log's last batch is corrupt; the replica is repaired if another one is in sync, and otherwise offline until the broker restarts");
             }
             _ => {}
         }
     }
 
-    /// Whether the log has failed because its last batch is corrupt. Only a restart recovers it.
-    pub(crate) fn has_wrong_end(&self) -> bool {
-        self.state.lock().has_wrong_end
+    /// The base offset of the active segment, if the log has failed because its last batch is corrupt.
+    pub(crate) fn corrupt_active_segment(&self) -> Option<Offset> {
+        let state = self.state.lock();
+        state.log().filter(|_| state.has_wrong_end).map(|log| log.active_segment_base())
     }
 
     /// Whether the disk has space for records. Internal topics may use the reserve.

@@ -227,27 +227,33 @@ fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
 
 /// After a clean shutdown, the last batch is not read until the first append.
 #[test]
-fn leader_with_a_corrupt_last_batch_resigns_and_is_repaired_by_a_restart() -> Result<()> {
+fn replica_with_a_corrupt_last_batch_is_repaired() -> Result<()> {
     let cluster = crate::start_cluster(3, &["replica.lag.time.max.ms=4000"])?;
     cluster.ottla(&["topic", "create", TOPIC, "-p", "1", "-r", "3"], "")?;
     cluster.wait_in_sync(TOPIC)?;
     cluster.ottla(&["produce", TOPIC], "one\n")?;
-    let leader = first_partition_leader(&cluster)?;
-    cluster.stop_node(leader)?;
-    let log = data_dir(&cluster, leader).join(format!("{TOPIC}-0/00000000000000000000.log"));
-    let mut content = std::fs::read(&log)?;
-    content[7] = 100;
-    std::fs::write(&log, content)?;
-    cluster.start_node(leader)?;
-    cluster.wait_in_sync(TOPIC)?;
-    cluster.ottla(&["partition", "elect", TOPIC], "")?;
-    wait_until("the corrupt replica to lead", TIMEOUT, || {
-        first_partition_leader(&cluster).is_ok_and(|it| it == leader)
-    })?;
-    cluster.ottla(&["produce", TOPIC], "two\n")?;
-    cluster.stop_node(leader)?;
-    cluster.start_node(leader)?;
-    cluster.wait_in_sync(TOPIC)?;
-    ensure!(crate::count_records(&cluster)? == 2);
+    let preferred = first_partition_leader(&cluster)?;
+    for (node, last_batch) in [(preferred, 0), (preferred % 3 + 1, 1)] {
+        cluster.stop_node(node)?;
+        let log = data_dir(&cluster, node).join(format!("{TOPIC}-0/00000000000000000000.log"));
+        let mut content = std::fs::read(&log)?;
+        // The batches have the same size.
+        let position = content.len() / (last_batch + 1) * last_batch;
+        content[position + 7] = 100;
+        std::fs::write(&log, content)?;
+        cluster.start_node(node)?;
+        cluster.wait_in_sync(TOPIC)?;
+        cluster.ottla(&["partition", "elect", TOPIC], "")?;
+        wait_until("the preferred leader", TIMEOUT, || {
+            first_partition_leader(&cluster).is_ok_and(|it| it == preferred)
+        })?;
+        cluster.ottla(&["produce", TOPIC], "two\n")?;
+        wait_until("the repair", TIMEOUT, || {
+            let log = std::fs::read_to_string(data_dir(&cluster, node).with_file_name("log"));
+            log.is_ok_and(|it| it.contains("re-replicated the corrupt records"))
+        })?;
+        cluster.wait_in_sync(TOPIC)?;
+    }
+    ensure!(crate::count_records(&cluster)? == 3);
     ensure_replicas_equal(cluster)
 }
