@@ -33,7 +33,7 @@ impl ConfigRules for NodeConfigRules {
         &self,
         resource: &ConfigResource,
         configs: &BTreeMap<String, String>,
-        _old: &BTreeMap<String, String>,
+        old: &BTreeMap<String, String>,
     ) -> Outcome {
         let broker = self.layers.texts();
         let outcome = match resource.kind {
@@ -48,6 +48,12 @@ impl ConfigRules for NodeConfigRules {
                 // Skip listener configs: they would be checked against this node's listeners instead of the broker's.
                 let mut configs = configs.clone();
                 configs.retain(|name, _| !is_listener_config(name));
+                // A misspelt key that is already stored must not block other changes.
+                configs.retain(|name, _| {
+                    !(old.contains_key(name)
+                        && table::listener_base(name)
+                            .is_some_and(|base| table::broker_key(base).is_none()))
+                });
                 self.layers.validate_change(Target::Broker, &configs)
             }
             ConfigKind::BrokerLogger => {

@@ -147,6 +147,14 @@ pub(crate) fn fetches_crls(text: Option<&str>) -> Result<bool, TlsError> {
 fn client_tls<'a>(raw: impl Fn(&str) -> Option<&'a str>) -> Result<Arc<ClientTls>, TlsError> {
     let mut settings =
         tls_settings(&|name| raw(name).map(str::trim).filter(|text| !text.is_empty()))?;
+    let trust_keys = ["ssl.truststore.location", "ssl.truststore.certificates"];
+    if let (None, None) = (&settings.trust_store, &settings.trust_certificates)
+        && let Some(key) = trust_keys.into_iter().find(|key| raw(key).is_some())
+    {
+        return Err(TlsError::Setting(format!(
+            "{key} is empty: set it, or remove it to trust the default CAs"
+        )));
+    }
     // An empty value disables host name verification.
     settings.verify_host = raw("ssl.endpoint.identification.algorithm")
         .is_none_or(|algorithm| !algorithm.trim().is_empty());
@@ -192,6 +200,13 @@ fn tls_settings<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Result<TlsSettin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_trust_store_value_is_rejected() {
+        let properties = [("security.protocol", "SSL"), ("ssl.truststore.location", " ")];
+        let read = Security::from_properties(&properties.map(|(k, v)| (k.into(), v.into())).into());
+        assert!(read.is_err_and(|error| error.to_string().contains("location is empty")));
+    }
 
     #[test]
     fn a_misspelt_crl_key_is_rejected() {

@@ -189,23 +189,7 @@ impl Layers {
                 )));
             }
         }
-        let config = BrokerConfig::read(&texts).map_err(|mut errors| {
-            ConfigError::rule(self.hide_resolved_values(&texts, errors.swap_remove(0).to_string()))
-        })?;
-        Ok((config, texts))
-    }
-
-    /// Replaces the values that config providers returned with their references. `resolved` is from [`Self::resolved`].
-    /// Otherwise a client could read a secret from the error for a path that refers to it.
-    pub fn hide_resolved_values(&self, resolved: &Texts, message: String) -> String {
-        let pairs =
-            self.merged.iter().filter_map(|(name, raw)| Some((raw, resolved.get(name)?.trim())));
-        let pairs = pairs.filter(|(raw, value)| raw.trim() != *value && !value.is_empty());
-        pairs.fold(message, |message, (raw, value)| {
-            // Errors show SASL mechanisms in upper case.
-            let parts = message.split(value).map(|part| part.replace(&value.to_uppercase(), raw));
-            Vec::from_iter(parts).join(raw)
-        })
+        Ok((BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))?, texts))
     }
 
     /// The reason a security config has no effect on a node with this configuration, either at all or for some

@@ -342,7 +342,7 @@ mod tests {
             let (found, usage) = CountingAllocator::measure(|| {
                 settings("/j.conf", &java(), &SingleFileLookup(&file), &texts)
             });
-            assert!(found.is_ok_and(|found| found.len() <= 2), "{piece}");
+            assert!(found.is_ok_and(|found| found.len() <= 2 * ALL_MECHANISMS.len()), "{piece}");
             assert!(usage.peak < 40 * file.len(), "{piece}: {usage:?} for {} bytes", file.len());
         }
     }

@@ -90,7 +90,7 @@ impl<C> Reloadable<C> {
     }
 
     /// Declares that the peers are brokers with the same stores. From now on, a new key store or trust store must pass
-    /// [`TlsSettings::check_own_certificate`].
+    /// [`TlsSettings::check_own_certificate`] if the stores in use do.
     pub fn set_inter_broker(&self) {
         self.is_inter_broker.store(true, Ordering::Release);
     }
@@ -234,7 +234,12 @@ impl<C> Reloadable<C> {
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
         }
-        if !has_same_stores && self.is_inter_broker.load(Ordering::Acquire) {
+        // If the stores in use fail the check too, it would only block renewals and the removal of a CA.
+        let in_use = Stores { crls: stores.crls.clone(), ..loaded.1.clone() };
+        if !has_same_stores
+            && self.is_inter_broker.load(Ordering::Acquire)
+            && peers::check_own(settings, &in_use, now).is_ok()
+        {
             peers::check_own(settings, stores, now)?;
         }
         (self.build)(settings, stores).map(Some)

@@ -74,6 +74,8 @@ fn inter_broker_stores_change_only_if_brokers_can_still_connect() {
         assert!(tls.replace(step, NOW).unwrap());
     }
     tls.check_rolling_change(&last, NOW).unwrap();
+    tls.reset(stores(&new, &[&old])).unwrap();
+    assert!(tls.replace(stores(&new, &[&old]), NOW).unwrap(), "a renewal makes nothing worse");
 }
 
 #[test]

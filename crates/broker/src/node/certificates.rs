@@ -91,13 +91,18 @@ pub(super) fn apply(parts: &NodeParts, config: &BrokerConfig, texts: &Texts) -> 
             Some(tls) if tls.has_settings(&settings) => tls.reload(now),
             Some(tls) => {
                 warn_about_ignored_suites(listener, &settings);
+                let is_starting =
+                    !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener);
                 // A change sent directly to a controller has not been validated.
                 if config.roles.broker && listener == config.listeners.inter_broker {
-                    settings.check_own_certificate(now)?;
+                    let mut checked = settings.clone();
+                    // As with static settings, an expired CRL does not keep the listener closed.
+                    checked.crl_file.take_if(|_| is_starting);
+                    checked.check_own_certificate(now)?;
                 }
                 // Dynamic settings were validated against the stores in use at the time, which may differ from the
                 // static ones.
-                if !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener) {
+                if is_starting {
                     return tls.reset(settings).map(|()| true);
                 }
                 tls.replace(settings, now)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ottla_client::Security;
 use ottla_config::{
     BrokerConfig, Layers, RevocationConfig, Texts, is_listener_config, is_security_config,
+    is_sensitive,
 };
 use ottla_net::run_blocking;
 use ottla_node_context::{OutgoingSecurity, tls_settings};
@@ -66,22 +67,31 @@ pub(crate) fn validate_security(
         let mut keys = keys.iter().filter(|key| affects_listeners(key));
         keys.any(|key| key.starts_with(&prefix) || !key.starts_with("listener.name."))
     };
-    run_blocking(|| {
+    let validated = run_blocking(|| {
         let (config, texts) = resolve_config(parts, layers)?;
-        let validate = || {
-            reject_ineffective_configs(parts, layers, &config)?;
-            validate_certificates(parts, &config, &texts, &is_affected)?;
-            parts.authentication.build_listeners(&config)?;
-            for destination in Destination::ALL {
-                if destination.listener(&config).is_some_and(|it| is_affected(it)) {
-                    let is_running = !parts.outgoing_awaiting_repair.lock().contains(&destination);
-                    outgoing_security(parts, destination, &config, &texts, is_running)?;
-                }
+        reject_ineffective_configs(parts, layers, &config)?;
+        validate_certificates(parts, &config, &texts, &is_affected)?;
+        parts.authentication.build_listeners(&config)?;
+        for destination in Destination::ALL {
+            if destination.listener(&config).is_some_and(|it| is_affected(it)) {
+                let is_running = !parts.outgoing_awaiting_repair.lock().contains(&destination);
+                outgoing_security(parts, destination, &config, &texts, is_running)?;
             }
-            dynamic_listeners::check_addresses(parts, &config)
-        };
-        validate().map_err(|error| layers.hide_resolved_values(&texts, error))
-    })
+        }
+        dynamic_listeners::check_addresses(parts, &config)
+    });
+    // Errors quote values that are not sensitive, so a client could read any secret that a config provider can.
+    let has_reference = |key: &str| layers.texts().get(key).is_some_and(|it| it.contains("${"));
+    match keys
+        .iter()
+        .find(|key| is_security_config(key) && !is_sensitive(key) && has_reference(key))
+    {
+        Some(key) if validated.is_err() => Err(format!(
+            "the change is invalid. The reason is withheld, because {key} refers to a config provider and the \
+             reason could contain a secret: to see it, set the value without a reference"
+        )),
+        _ => validated,
+    }
 }
 
 /// Whether a config defines listeners or their security settings.

@@ -172,11 +172,15 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
     let (path, own) = (|name: &str| dir.path().join(name), Authority::new("own", validity()?)?);
     let key_store = issue(&path("node"), &own, "localhost")?;
     let options = inter_broker_tls_options(&key_store, &trust(path("trust"), &[&own])?);
-    let node = Node::start(NodeKind::Ottla, super::settings::with_file_provider(options))?;
+    let node = Node::start(NodeKind::Ottla, settings::with_file_provider(options))?;
     std::fs::write(path("secrets"), format!("word={PASSWORD}"))?;
     let reference = format!("${{file:{}:word}}", path("secrets").display());
-    for key in [KEY_STORE, "listener.name.inner.ssl.keystore.type"] {
-        let error = alter_broker_configs(&mut admin(&node)?, 1, &[(key, &reference)])?;
+    for (key, prefix) in
+        [("keystore.location", ""), ("keystore.type", ""), ("principal.mapping.rules", "DEFAULT,")]
+    {
+        let (key, value) =
+            (format!("listener.name.inner.ssl.{key}"), format!("{prefix}{reference}"));
+        let error = alter_broker_configs(&mut admin(&node)?, 1, &[(&key, &value)])?;
         ensure!(
             error.as_ref().is_some_and(|it| !it.to_lowercase().contains(PASSWORD)),
             "{error:?}"
