@@ -481,6 +481,16 @@ impl IndexVerifier {
         is_complete: bool,
     ) {
         let (last, before) = (header.last_offset(), self.aborted.next);
+        // No other producer's transaction begins below the previous entry's last stable offset.
+        let previous = before.checked_sub(1).and_then(|at| *self.aborted.entries.get(at)?);
+        let is_below = |txn: AbortedTransaction| {
+            header.base_offset < txn.last_stable_offset
+                && header.producer_id != Some(txn.producer_id)
+        };
+        let is_data = header.attributes.is_transactional() && !header.attributes.is_control();
+        if is_data && previous.is_some_and(is_below) {
+            self.aborted.first_error.get_or_insert((before - 1, "last stable offset is too high"));
+        }
         let matches = |txn: &AbortedTransaction| {
             // A Kafka follower computes the last stable offset after the whole fetch, so it may be beyond the marker.
             txn.last_offset == last

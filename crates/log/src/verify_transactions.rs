@@ -1,7 +1,7 @@
 //! Compares the transaction index with the transaction markers. The index has no checksum, and a wrong entry exposes
 //! aborted records or hides committed ones.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use ottla_record::{Batch, BatchHeader, DecompressLimits};
@@ -12,7 +12,11 @@ use crate::txn_index::AbortedTransaction;
 
 /// The transactions in the batches seen so far.
 #[derive(Default)]
-pub(crate) struct TransactionTracker(HashMap<ProducerId, ProducerTransactions>);
+pub(crate) struct TransactionTracker {
+    producers: HashMap<ProducerId, ProducerTransactions>,
+    /// The first offsets of all open transactions.
+    open: BTreeSet<Offset>,
+}
 
 #[derive(Clone, Copy, Default)]
 struct ProducerTransactions {
@@ -26,25 +30,30 @@ struct ProducerTransactions {
 pub(crate) struct Abort {
     producer_id: ProducerId,
     seen: ProducerTransactions,
+    /// The first offset of the oldest transaction that stays open.
+    first_open: Option<Offset>,
 }
 
 impl TransactionTracker {
     /// Processes the next batch, whose checksum is valid. Returns the abort if it is an abort marker.
     pub(crate) fn observe(&mut self, header: &BatchHeader, bytes: &[u8]) -> Option<Abort> {
         let producer_id = header.producer_id.filter(|_| header.attributes.is_transactional())?;
-        let state = self.0.entry(producer_id).or_default();
+        let state = self.producers.entry(producer_id).or_default();
         if !header.attributes.is_control() {
             // Compaction keeps a producer's last batch without its records.
             if 0 < header.record_count {
-                state.first.get_or_insert(header.base_offset);
+                self.open.insert(*state.first.get_or_insert(header.base_offset));
             }
             return None;
         }
         let ended = ProducerTransactions { earliest: header.next_offset(), first: None };
         let seen = std::mem::replace(state, ended);
+        if let Some(first) = seen.first {
+            self.open.remove(&first);
+        }
         let batch = Batch::parse(Bytes::copy_from_slice(bytes)).ok()?;
         let marker = read_marker(&batch, &DecompressLimits::default()).ok()??;
-        marker.aborts.then_some(Abort { producer_id, seen })
+        marker.aborts.then_some(Abort { producer_id, seen, first_open: self.open.first().copied() })
     }
 }
 
@@ -59,5 +68,7 @@ impl Abort {
         let latest = self.seen.first.unwrap_or(entry.last_offset);
         entry.producer_id == self.producer_id
             && (self.seen.earliest..=latest).contains(&entry.first_offset)
+            // Readers stop at this entry if their range ends before its last stable offset.
+            && self.first_open.is_none_or(|first| entry.last_stable_offset <= first)
     }
 }

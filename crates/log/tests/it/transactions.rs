@@ -187,10 +187,13 @@ fn scrub_finds_and_rebuilds_any_transaction_index_that_changes_what_consumers_re
     let hidden = |log: &mut Log| -> Vec<bool> {
         let is_hidden = |batch: &Batch| {
             let header = batch.header();
-            let all = log.aborted_between(header.base_offset, Offset(END_OFFSET)).expect("reads");
+            let all = log.aborted_between(Offset::ZERO, header.next_offset()).expect("reads");
             let is_own = |txn: &&AbortedTransaction| Some(txn.producer_id) == header.producer_id;
             !header.attributes.is_control()
-                && all.iter().filter(is_own).any(|txn| txn.first_offset <= header.base_offset)
+                && all
+                    .iter()
+                    .filter(is_own)
+                    .any(|txn| (txn.first_offset..txn.last_offset).contains(&header.base_offset))
         };
         batches(&mut reopen(&disk_with(&intact), &config(), true, 0).0)
             .iter()
@@ -207,10 +210,7 @@ fn scrub_finds_and_rebuilds_any_transaction_index_that_changes_what_consumers_re
     let expected = hidden(&mut log);
     // A Kafka follower may store a last stable offset after the marker.
     let mut files = intact.clone();
-    let next_base =
-        (5..END_OFFSET).find_map(|it| log.segment_base_of(Offset(it)).filter(|it| 4 < it.0));
-    let lso = next_base.expect("has a later segment").0.to_be_bytes();
-    files.get_mut(NAME).expect("has an index")[26..34].copy_from_slice(&lso);
+    files.get_mut(NAME).expect("has an index")[33] += 1;
     assert_eq!(scrub(&reopen(&disk_with(&files), &config(), true, 0).0).findings, []);
     for variant in variants {
         let mut files = intact.clone();

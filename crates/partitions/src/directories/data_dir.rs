@@ -336,10 +336,12 @@ impl<S: Storage> DataDir<S> {
             opened = self.recover(&found, threads);
         }
         let partition = &found.info.partition;
+        let is_or_was_compacted = found.info.config.compact
+            || self.checkpoints.lock().get(Checkpoint::CleanerOffsets, partition).is_some();
         match opened {
             Ok(mut log) => {
                 // The leader may have compacted away tombstones and transaction markers that apply to the older records.
-                if let Some(log) = log.as_mut().filter(|_| found.info.config.compact) {
+                if let Some(log) = log.as_mut().filter(|_| is_or_was_compacted) {
                     let emptied = log.quarantine_from(Offset::ZERO, found.info.now);
                     emptied.map_err(|error| match error {
                         LogError::Disk(source) => {

@@ -171,6 +171,11 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Records that the controller has accepted a replica as lost.
     pub(super) fn confirm_lost(&self, id: PartitionId) {
+        // If the replica was still marked as lost from an earlier repair, no metadata change follows.
+        let is_repairing = self.corrupt.lock().contains_key(&id);
+        if is_repairing {
+            self.retry.lock().insert(id);
+        }
         if let Some(OfflinePartition {
             reason: OfflineReason::Incomplete { confirmed, .. }, ..
         }) = self.offline.lock().get_mut(&id)
