@@ -95,10 +95,7 @@ pub(super) fn apply(parts: &NodeParts, config: &BrokerConfig, texts: &Texts) -> 
                     !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener);
                 // A change sent directly to a controller has not been validated.
                 if config.roles.broker && listener == config.listeners.inter_broker {
-                    let mut checked = settings.clone();
-                    // As with static settings, an expired CRL does not keep the listener closed.
-                    checked.crl_file.take_if(|_| is_starting);
-                    checked.check_own_certificate(now)?;
+                    check_inter_broker(&settings, is_starting, now)?;
                 }
                 // Dynamic settings were validated against the stores in use at the time, which may differ from the
                 // static ones.
@@ -117,6 +114,18 @@ pub(super) fn apply(parts: &NodeParts, config: &BrokerConfig, texts: &Texts) -> 
     register_expiry_metrics(&new, &parts.node.metrics);
     parts.certificates.store(Arc::new(new));
     failed
+}
+
+/// Checks that brokers with these dynamic settings accept each other. As with static settings, an expired CRL does not
+/// keep them from applying at startup.
+pub(super) fn check_inter_broker(
+    settings: &TlsSettings,
+    is_starting: bool,
+    now: WallTime,
+) -> Result<(), TlsError> {
+    let mut settings = settings.clone();
+    settings.crl_file.take_if(|_| is_starting);
+    settings.check_own_certificate(now)
 }
 
 /// The certificate of the HTTP listener, if it has one.

@@ -67,8 +67,10 @@ pub(crate) fn validate_security(
         let mut keys = keys.iter().filter(|key| affects_listeners(key));
         keys.any(|key| key.starts_with(&prefix) || !key.starts_with("listener.name."))
     };
+    let mut is_resolved = false;
     let validated = run_blocking(|| {
         let (config, texts) = resolve_config(parts, layers)?;
+        is_resolved = true;
         reject_ineffective_configs(parts, layers, &config)?;
         validate_certificates(parts, &config, &texts, &is_affected)?;
         parts.authentication.build_listeners(&config)?;
@@ -80,18 +82,27 @@ pub(crate) fn validate_security(
         }
         dynamic_listeners::check_addresses(parts, &config)
     });
-    // Errors quote values that are not sensitive, so a client could read any secret that a config provider can.
-    let has_reference = |key: &str| layers.texts().get(key).is_some_and(|it| it.contains("${"));
-    match keys
-        .iter()
-        .find(|key| is_security_config(key) && !is_sensitive(key) && has_reference(key))
-    {
+    // Otherwise a client could read any secret that a config provider can. Stored configs count too, because a change
+    // can make them apply for the first time.
+    let is_exposed = |key: &str| if is_resolved { may_be_quoted(key) } else { !is_sensitive(key) };
+    let mut references =
+        layers.texts().iter().filter(|(_, text)| text.contains("${")).map(|it| it.0);
+    match references.find(|key| is_security_config(key) && is_exposed(key)) {
         Some(key) if validated.is_err() => Err(format!(
             "the change is invalid. The reason is withheld, because {key} refers to a config provider and the \
              reason could contain a secret: to see it, set the value without a reference"
         )),
         _ => validated,
     }
+}
+
+/// Whether a validation error may quote a part of this config's value. The JAAS options of OAUTHBEARER and GSSAPI include
+/// paths.
+fn may_be_quoted(key: &str) -> bool {
+    let has_only_passwords = ["plain", "scram-sha-256", "scram-sha-512"]
+        .iter()
+        .any(|mechanism| key.split('.').nth(3) == Some(mechanism));
+    !is_sensitive(key) || key.ends_with("sasl.jaas.config") && !has_only_passwords
 }
 
 /// Whether a config defines listeners or their security settings.
@@ -236,7 +247,7 @@ fn retry_if_outdated(parts: &NodeParts, listener: &str) -> bool {
 }
 
 /// Builds the security settings for outgoing connections, whose certificate changes are validated like those of
-/// listeners. Until the node `is_running`, dynamic settings replace the static ones without that validation.
+/// listeners. Until the node `is_running`, dynamic settings replace the static ones without being compared to them.
 fn outgoing_security(
     parts: &NodeParts,
     destination: Destination,
@@ -254,11 +265,11 @@ fn outgoing_security(
             let settings =
                 tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))?;
             let (is_changed, now) = (!tls.has_settings(&settings), parts.node.clock.wall());
+            if is_changed && destination == Destination::Brokers {
+                certificates::check_inter_broker(&settings, !is_running, now)?;
+            }
             if is_changed && !is_running {
                 return Ok(());
-            }
-            if is_changed && destination == Destination::Brokers {
-                settings.check_own_certificate(now)?;
             }
             tls.check_replacement(&settings, now).map(drop)
         };

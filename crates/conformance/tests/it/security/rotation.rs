@@ -186,6 +186,20 @@ fn ottla_does_not_return_a_resolved_secret_in_an_error() -> Result<()> {
             "{error:?}"
         );
     }
+    // The reference is stored first, and applies only when its listener is added.
+    let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,INNER:SSL,EXTRA:SSL";
+    let stored = [
+        ("listener.security.protocol.map", map),
+        ("listener.name.extra.ssl.keystore.location", &reference),
+    ];
+    let error = alter_broker_configs(&mut admin(&node)?, 1, &stored)?;
+    ensure!(error.is_none(), "{error:?}");
+    let config = std::fs::read_to_string(node.dir().join("server.properties"))?;
+    let listeners =
+        config.lines().find_map(|it| it.strip_prefix("listeners=")).context("listeners")?;
+    let listeners = format!("{listeners},EXTRA://127.0.0.1:{}", ottla_testkit::free_port()?);
+    let error = alter_broker_configs(&mut admin(&node)?, 1, &[("listeners", &listeners)])?;
+    ensure!(error.as_ref().is_some_and(|it| it.contains("withheld")), "{error:?}");
     Ok(())
 }
 
